@@ -17,6 +17,7 @@ mod fetch;
 mod git;
 mod http;
 mod order;
+mod sandbox;
 mod unpack;
 
 pub use error::FetchError;
@@ -50,6 +51,8 @@ pub fn main() -> ExitCode {
 }
 
 fn run() -> io::Result<()> {
+    // Before there is another thread, which would be outside.
+    sandbox::enter(&[Path::new(FOLDER), Path::new("/tmp")])?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         // Opened so, it ends at once if the agent is gone already.

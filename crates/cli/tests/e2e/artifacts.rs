@@ -252,6 +252,23 @@ fn repositories_and_files_of_the_node_are_fetched() {
 }
 
 #[test]
+fn what_fetches_runs_nothing_that_it_fetched_and_writes_only_where_it_must() {
+    world(|world| {
+        // A git that was taken over. Its container alone would allow all four.
+        let tries = "#!/bin/sh\ntry() { \"$@\" 2>/dev/null && printf 'yes ' >&2 || printf 'no ' >&2; }\n\
+                     try cp /bin/true /local/true; try /local/true; try touch /dev/shm/file; try touch /secrets/file; exit 1";
+        let git = world.file("programs/git", tries);
+        script(git.parent().unwrap(), "chmod 755 . git");
+        let _shown = Shown::new(git.parent().unwrap(), "/usr/local/sbin");
+        let agent = world.agent("n1").env(&[("PATH", "/usr/local/sbin:/usr/bin".to_owned())]).start();
+        let job = artifact(service("git", "").kind("batch").restarts(0, 1), json!({ "GetterSource": "git://127.0.0.1/repository" }));
+        agent.api().submit(&job);
+        let said = failure(&agent, &job);
+        assert!(said.ends_with("yes no no no"), "has the kernel Landlock? {said}");
+    });
+}
+
+#[test]
 fn a_repository_is_fetched_over_ssh_with_the_key_of_the_job() {
     world(|world| {
         let (folder, home) = (world.dir().join("files"), world.dir().join("home"));
