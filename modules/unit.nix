@@ -9,6 +9,7 @@
 let
   cfg = config.services.floe;
   isClient = cfg.client.enable;
+  drains = isClient && cfg.client.drainOnShutdown != null;
   hasNix = isClient && config.nix.enable;
   json = pkgs.formats.json { };
   written = json.generate "floe-agent.json" cfg.configuration;
@@ -105,6 +106,13 @@ in
       }
     ];
     environment.etc."floe/agent.json".source = file;
+    # By itself logind waits for five seconds. The two spans add up; the second is for tasks that are stopped at the deadline.
+    environment.etc."systemd/logind.conf.d/floe.conf" = lib.mkIf drains {
+      text = ''
+        [Login]
+        InhibitDelayMaxSec=${cfg.client.drainOnShutdown} 90s
+      '';
+    };
 
     users = lib.mkIf (!isClient) {
       users.floe = {

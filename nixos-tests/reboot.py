@@ -23,7 +23,19 @@ with subtest("a restart of the agent moves nothing"):
     t.assertEqual(task(second), pid)
     t.assertEqual(node(second)["LastDrain"], None)
 
-with subtest("before a machine is off its work runs elsewhere"):
+with subtest("only logind is believed that the machine goes down"):
+    second.wait_until_succeeds("systemd-inhibit --list --no-legend | grep '^floe .* shutdown .* delay'", timeout=60)
+    manager = "/org/freedesktop/login1 org.freedesktop.login1.Manager"
+    t.assertEqual(second.succeed(f"busctl get-property org.freedesktop.login1 {manager} InhibitDelayMaxUSec").split(), ["t", "210000000"])
+    (name,) = second.succeed("busctl list --unique --no-legend | grep floe.service | cut -d' ' -f1").split()
+    second.succeed(f"busctl emit {manager} PrepareForShutdown b true", f"busctl emit --destination {name} {manager} PrepareForShutdown b true")
+    second.succeed("sleep 1")
+    t.assertEqual(node(second)["LastDrain"], None)
+
+with subtest("before any unit of a machine is stopped its work runs elsewhere"):
+    # As a VPN that is stopped before the agent is.
+    cut = "$(command -v ip) route add unreachable 192.168.1.1"
+    second.succeed(f'systemd-run --remain-after-exit --property After=floe.service --property "ExecStop={cut}" true')
     second.shutdown()
     t.assertEqual(running(first, "web"), ["first"])
     t.assertEqual(page(first, "first"), "hello")
@@ -34,8 +46,9 @@ with subtest("it takes work again when it is back"):
     second.start()
     wait_for("it does", lambda: takes_work(second))
 
-with subtest("a server moves its own work before it goes"):
-    first.shutdown()
+with subtest("a server moves its own work before it goes, also when logind is not asked"):
+    first.execute("systemctl start --no-block poweroff.target", check_return=False, check_output=False)
+    first.wait_for_shutdown()
     t.assertEqual(get(second, "http://second:8080/").strip(), "hello")
     first.start()
     wait_for("it takes work", lambda: takes_work(first))

@@ -6,9 +6,14 @@
 //! | the machine goes down | it moves to other nodes, as in any drain; what has no other place ends with the machine, at once |
 //! | the machine is back | it may come again, unless somebody else has had the node drained |
 //!
+//! logind announces a shutdown while everything still runs, and waits. Where there is none, or it waits no more, the agent's own stop is held up.
 //! A note in the data folder tells this agent's own drain from anybody else's.
 
-use super::{notify::Supervisor, run::Interrupts};
+use super::{
+    inhibitor::{Logind, Shutdown},
+    notify::Supervisor,
+    run::Interrupts,
+};
 use crate::files;
 use anyhow::{Context, bail};
 use floe_api::{
@@ -26,12 +31,14 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use tokio::{process::Command, time::Instant};
+use tokio::{process::Command, sync::watch, time::Instant};
 
 /// How often a drain is looked at, and the servers are asked again that did not answer.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// How soon a node that is back asks again to be given work.
 const TRY_AGAIN: Duration = Duration::from_secs(5);
+/// How soon a logind is asked again that gave no lock.
+const ASK_LOGIND_AGAIN: Duration = Duration::from_secs(60);
 /// How long the servers may say nothing before the machine goes down all the same.
 const SILENCE: Duration = Duration::from_secs(15);
 /// How long tasks have to end once the drain's time is up.
@@ -73,22 +80,57 @@ impl Departure {
             return;
         }
         tokio::select! {
-            left = self.drain(terms, supervisor) => match left {
-                Ok(words) => tracing::info!("the machine goes down: {words}"),
-                Err(error) => tracing::warn!(error = format!("{error:#}"), "the machine goes down, and its work was not moved"),
-            },
+            () = self.move_work(terms, |status| supervisor.departing(status, SILENCE * 2)) => {}
             () = hurry.next() => tracing::warn!("the machine goes down, and nobody waits for its work to move"),
         }
     }
 
-    async fn drain(&self, terms: &DrainSpec, supervisor: &Supervisor) -> anyhow::Result<String> {
+    /// Takes work again after the last shutdown, and holds up the next ones that logind announces, whenever there are `terms`. For a node that the servers know.
+    /// `show` is told what a shutdown waits for, and `None` when none does any more.
+    pub(super) async fn attend(self, mut terms: watch::Receiver<Option<DrainSpec>>, show: impl Fn(Option<&str>)) {
+        self.end().await;
+        let mut is_told = false;
+        while terms.wait_for(Option::is_some).await.is_ok() {
+            let Err(error) = self.hold_up(&mut terms, &show).await else { continue };
+            if !std::mem::replace(&mut is_told, true) {
+                tracing::info!(error = format!("{error:#}"), "logind does not hold up shutdowns: work moves while other units stop");
+            }
+            tokio::time::sleep(ASK_LOGIND_AGAIN).await;
+        }
+    }
+
+    /// Holds up one shutdown. Returns when that was called off, or none is to be held up any more.
+    async fn hold_up(&self, terms: &mut watch::Receiver<Option<DrainSpec>>, show: &impl Fn(Option<&str>)) -> anyhow::Result<()> {
+        let mut logind = Logind::connect().await?;
+        let lock = logind.inhibit().await?;
+        tokio::select! {
+            announced = logind.wait_for(Shutdown::Announced) => announced?,
+            _ = terms.wait_for(Option::is_none) => return Ok(()),
+        }
+        let Some(terms) = terms.borrow().clone() else { return Ok(()) };
+        self.move_work(&terms, |status| show(Some(status))).await;
+        show(None);
+        drop(lock);
+        logind.wait_for(Shutdown::CalledOff).await?;
+        self.end().await;
+        Ok(())
+    }
+
+    async fn move_work(&self, terms: &DrainSpec, show: impl Fn(&str)) {
+        match self.drain(terms, show).await {
+            Ok(words) => tracing::info!("the machine goes down: {words}"),
+            Err(error) => tracing::warn!(error = format!("{error:#}"), "the machine goes down, and its work was not moved"),
+        }
+    }
+
+    async fn drain(&self, terms: &DrainSpec, show: impl Fn(&str)) -> anyhow::Result<String> {
         let node = self.patiently(|| self.api.node(self.node.as_str())).await?;
+        let was_eligible = node.scheduling_eligibility == SchedulingEligibility::Eligible;
+        // A second note would forget that the node took work before the first.
+        let is_drained = !was_eligible && self.read_note().ok().flatten().is_some_and(|note| is_of(&note, node.last_drain.as_ref()));
         // One that somebody else began has its own terms, and its own end.
-        if !node.drain {
-            let note = Note {
-                drain: format!("{}-{}", floe_runtime::boot_id()?, node.modify_index),
-                was_eligible: node.scheduling_eligibility == SchedulingEligibility::Eligible,
-            };
+        if !node.drain && !is_drained {
+            let note = Note { drain: format!("{}-{}", floe_runtime::boot_id()?, node.modify_index), was_eligible };
             files::write_whole(&self.note, &serde_json::to_vec(&note)?, true)?;
             let meta = [("message", "the machine goes down"), (MARK, &note.drain)];
             let request = NodeDrainRequest {
@@ -98,19 +140,17 @@ impl Departure {
             };
             self.patiently(|| self.put(&request)).await?;
         }
-        self.wait(terms, supervisor).await
+        self.wait(terms, show).await
     }
 
     /// Until nothing is left, or nothing of it has another place.
-    async fn wait(&self, terms: &DrainSpec, supervisor: &Supervisor) -> anyhow::Result<String> {
+    async fn wait(&self, terms: &DrainSpec, show: impl Fn(&str)) -> anyhow::Result<String> {
         let end = Instant::now() + terms.deadline.to_std() + LAST_TASKS;
         while Instant::now() < end {
             match self.patiently(|| self.look()).await? {
                 Left { moving: 0, staying: 0 } => return Ok("its work has moved".to_owned()),
                 Left { moving: 0, staying } => return Ok(format!("{staying} of its allocations have no other place, and end with it")),
-                Left { moving, .. } => {
-                    supervisor.departing(&format!("the machine goes down: {moving} allocations are to move first"), SILENCE * 2)
-                }
+                Left { moving, .. } => show(&format!("the machine goes down: {moving} allocations are to move first")),
             }
             tokio::time::sleep(LOOK_AGAIN).await;
         }
@@ -130,19 +170,23 @@ impl Departure {
     }
 
     /// Takes work again after a shutdown that moved it. For a node that the servers know again; asks until one answers.
-    pub(super) async fn end(self) {
+    async fn end(&self) {
         while let Err(error) = self.take_back().await {
             tracing::warn!(error = format!("{error:#}"), "this node drained when its machine went down, and does not take work again yet");
             tokio::time::sleep(TRY_AGAIN).await;
         }
     }
 
+    fn read_note(&self) -> anyhow::Result<Option<Note>> {
+        match files::read_bounded(&self.note, MAX_NOTE_BYTES) {
+            Ok(bytes) => serde_json::from_slice(&bytes).with_context(|| format!("read {}", self.note.display())),
+            Err(_) if !self.note.exists() => Ok(None),
+            Err(error) => Err(error).with_context(|| format!("read {}", self.note.display())),
+        }
+    }
+
     async fn take_back(&self) -> anyhow::Result<()> {
-        let note: Note = match files::read_bounded(&self.note, MAX_NOTE_BYTES) {
-            Ok(bytes) => serde_json::from_slice(&bytes).with_context(|| format!("read {}", self.note.display()))?,
-            Err(_) if !self.note.exists() => return Ok(()),
-            Err(error) => return Err(error).with_context(|| format!("read {}", self.note.display())),
-        };
+        let Some(note) = self.read_note()? else { return Ok(()) };
         let node = self.api.node(self.node.as_str()).await?;
         if is_of(&note, node.last_drain.as_ref()) {
             self.put(&NodeDrainRequest { mark_eligible: note.was_eligible, ..NodeDrainRequest::default() }).await?;
@@ -160,7 +204,7 @@ impl Departure {
     }
 
     /// Asks again when there was no answer, for a while.
-    async fn patiently<T, E: Into<anyhow::Error>>(&self, ask: impl AsyncFn() -> Result<T, E>) -> anyhow::Result<T> {
+    async fn patiently<T, E: Into<anyhow::Error>, F: Future<Output = Result<T, E>>>(&self, ask: impl Fn() -> F) -> anyhow::Result<T> {
         let end = Instant::now() + SILENCE;
         loop {
             match tokio::time::timeout_at(end, ask()).await {

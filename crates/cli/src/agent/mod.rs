@@ -5,6 +5,7 @@ mod config;
 mod departure;
 mod host;
 mod identity;
+mod inhibitor;
 mod logging;
 mod notify;
 mod operator;

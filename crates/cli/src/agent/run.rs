@@ -19,7 +19,7 @@ use floe_consensus::{Config, Consensus, DataFolder, ServerAddress, ServerId, Sta
 use floe_model::{Nanos, node::parse_core_list};
 use floe_rpc::{Acceptor, Channels, Security, Servers};
 use floe_server::{
-    Listener, Reloads, Server, ServerConfig, Serving,
+    Listener, Server, ServerConfig, Serving,
     http::{self, AccessControl},
     listen,
     peers::{Peers, announce},
@@ -70,7 +70,7 @@ pub(crate) struct Agent {
     /// The servers that it asks.
     servers: Option<Servers>,
     /// How its work moves when the machine goes down, if it does.
-    departs: RwLock<Option<DrainSpec>>,
+    departs: watch::Sender<Option<DrainSpec>>,
     /// The token by which root on this machine is known, if it is looked who asks.
     operator: Option<String>,
     /// Its configuration as its API shows it.
@@ -129,7 +129,7 @@ impl Agent {
             temporary,
             retry_join: watch::Sender::new(config.retry_join.clone()),
             servers: None,
-            departs: RwLock::new(config.drain_on_shutdown()),
+            departs: watch::Sender::new(config.drain_on_shutdown()),
             operator,
             shown: Arc::new(RwLock::new(shown_config(config, &path))),
             folder: path,
@@ -137,7 +137,7 @@ impl Agent {
         };
         let rpc = config.advertised(rpc_listener.address);
         let common = Common { config, folder: &folder, identity, channels: Channels::new(security.clone()), security, http, rpc };
-        match agent.start_parts(&common, ports, rpc_listener, around.reloads.clone()).await {
+        match agent.start_parts(&common, ports, rpc_listener, around).await {
             Ok(()) => Ok(agent),
             Err(error) => {
                 agent.stop(Ending::Failed(String::new())).await;
@@ -146,7 +146,7 @@ impl Agent {
         }
     }
 
-    async fn start_parts(&mut self, common: &Common<'_>, ports: Ports, rpc_listener: Listener, reloads: Reloads) -> anyhow::Result<()> {
+    async fn start_parts(&mut self, common: &Common<'_>, ports: Ports, rpc_listener: Listener, around: &Around) -> anyhow::Result<()> {
         let config = common.config;
         let peers = Peers::new(common.channels.clone(), &common.rpc);
         if config.server {
@@ -171,7 +171,7 @@ impl Agent {
             servers: servers.clone(),
             security: common.security.clone(),
             config: self.shown.clone(),
-            reloads,
+            reloads: around.reloads.clone(),
             access: self.operator.as_deref().map_or_else(AccessControl::off, AccessControl::with_operator),
             version: VERSION,
         };
@@ -196,9 +196,10 @@ impl Agent {
             self.servings.push(serve(port, http::router(agent.clone()), users.clone()));
         }
         if let (Some(client), Some(departure)) = (self.client.clone(), self.departure()?) {
+            let (terms, supervisor, usual) = (self.departs.subscribe(), around.supervisor.clone(), self.status());
             let back = async move {
                 client.wait_registered().await;
-                departure.end().await;
+                departure.attend(terms, |status| supervisor.ready(status.unwrap_or(&usual))).await;
             };
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(back));
         }
@@ -212,7 +213,7 @@ impl Agent {
 
     /// Has the node's work moved before the machine goes down, where that is wanted. Ends at once when somebody is in a `hurry`.
     pub(super) async fn depart(&self, supervisor: &Supervisor, hurry: &mut Interrupts) {
-        let terms = self.departs.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let terms = self.departs.borrow().clone();
         if let (Some(terms), Ok(Some(departure))) = (terms, self.departure()) {
             departure.begin(&terms, supervisor, hurry).await;
         }
@@ -254,7 +255,7 @@ impl Agent {
         if let Some(client) = &self.client {
             client.describe(description(config));
         }
-        *self.departs.write().unwrap_or_else(PoisonError::into_inner) = config.drain_on_shutdown();
+        self.departs.send_replace(config.drain_on_shutdown());
         let (mut shown, now) = (self.shown.write().unwrap_or_else(PoisonError::into_inner), shown_config(config, &self.folder));
         ["LogLevel", "Client.NodeClass", "Client.Meta"].iter().for_each(|option| reload::take(&mut shown, &now, option));
         Ok(())
