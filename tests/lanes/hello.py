@@ -113,14 +113,6 @@ job "once" {
   }
 }
 """
-# An image of one file, as `docker save` writes them.
-IMAGE = """
-cd "$(mktemp --directory)" && tar -cf layer.tar -C /bin busybox
-layer=$(sha256sum layer.tar | cut -d' ' -f1)
-echo '{"architecture":"amd64","os":"linux","rootfs":{"type":"layers","diff_ids":["sha256:'$layer'"]}}' >config.json
-echo '[{"Config":"config.json","RepoTags":["boxed:v1"],"Layers":["layer.tar"]}]' >manifest.json
-tar -cf /srv/image.tar manifest.json config.json layer.tar
-"""
 # Some of those that crates/cli/tests/e2e/points.rs goes through, all of them in namespaces.
 POINTS = ["start: the network is made", "start: the image is there", "start: the shim runs", "stop: the network is given back"]
 
@@ -265,7 +257,8 @@ with subtest("a stopped job leaves nothing"):
     with machine.nested("waiting until no link, namespace or mount is left"):
         retry(lambda _last_try: machine_state() - before == {"floe", "/var/lib/floe/alloc"}, 30)
 
-machine.succeed(f"bash -ec {shlex.quote(IMAGE)}", "floe system gc")
+machine.copy_from_host(Path(__file__).with_name("busybox-image.sh"), "/root/busybox-image.sh")
+machine.succeed("/root/busybox-image.sh /srv/image.tar", "floe system gc")
 idle = held()
 
 with subtest("a machine that lost its power runs what policies say, and nothing of the life before is left"):

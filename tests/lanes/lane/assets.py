@@ -35,6 +35,12 @@ def kernel():
     return _make(target, "build the guest kernel (about 14 CPU minutes)", lambda out: _script(HERE / "kernel.sh", out))
 
 
+def debian_kernel():
+    """The folder with Debian's own kernel, for qemu."""
+    recipe = HERE / "debian-kernel.sh"
+    return _make(CACHE / f"debian-{_digest([recipe])}", "fetch Debian's kernel", lambda out: _script(recipe, out))
+
+
 def image():
     """The disk image for the recipe in ./image as it is now."""
     recipe = sorted(path for path in (HERE / "image").rglob("*") if path.is_file())
@@ -89,8 +95,10 @@ def _forget_old_images(current):
             old.unlink(missing_ok=True)
 
 
-def missing_tools():
+def missing_tools(for_qemu):
     """Debian packages that the lane needs and the machine lacks."""
     needed = {"ip": "iproute2", "unshare": "util-linux", "mount": "mount", "mmdebstrap": "mmdebstrap", "mke2fs": "e2fsprogs", "xz": "xz-utils"}
+    if for_qemu:
+        needed |= {"qemu-system-x86_64": "qemu-system-x86", "depmod": "kmod", "busybox": "busybox-static"}
     path = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
     return sorted({package for tool, package in needed.items() if shutil.which(tool, path=path) is None})

@@ -14,6 +14,7 @@ from . import systems
 from .log import log
 from .machine import TestFailure, retry
 from .network import Switch, command
+from .qemu import QemuMachine
 from .uml import UmlMachine
 
 
@@ -47,8 +48,9 @@ def run(options):
         names = systems.node_names(described)
     else:
         names = options.nodes.split(",")
+    kind = QemuMachine if options.qemu else UmlMachine
     machines = [
-        UmlMachine(name, number, directory, switch, options.kernel, options.image, options.memory, names, folder)
+        kind(name, number, directory, switch, options.kernel, options.image, options.memory, names, folder)
         for number, name in enumerate(names, 1)
     ]
     try:

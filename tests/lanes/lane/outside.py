@@ -28,14 +28,15 @@ class Interrupted(Exception):
 
 def run(options, program):
     """Runs a script and returns the exit status: 0 when the script passed and nothing was left behind."""
-    problem = _problem()
+    problem = _problem(options)
     if problem:
         print(f"lanes: {problem}", flush=True)
         return 2
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, _interrupt)
     try:
-        kernel, image = assets.kernel(), assets.image()
+        kernel = assets.debian_kernel() if options.qemu else assets.kernel()
+        image = assets.image()
     except assets.AssetError as error:
         print(f"lanes: {error}", flush=True)
         return 2
@@ -55,10 +56,10 @@ def run(options, program):
     return status
 
 
-def _problem():
+def _problem(options):
     if os.geteuid() != 0:
         return "needs root: guests have their own network and mounts. Run it with sudo"
-    missing = assets.missing_tools()
+    missing = assets.missing_tools(options.qemu)
     if missing:
         return f"missing packages; apt-get install {' '.join(missing)}"
     if not os.path.exists("/dev/net/tun"):
@@ -74,7 +75,7 @@ def _run_inside(options, program, directory, kernel, image):
     command = [
         "unshare", "--net", "--mount", "--pid", "--fork", "--kill-child=SIGKILL", "--mount-proc",
         sys.executable, program, "--inside", "--directory", str(directory), "--kernel", str(kernel), "--image", str(image),
-        "--nodes", options.nodes, "--memory", str(options.memory), options.script,
+        "--nodes", options.nodes, "--memory", str(options.memory), *(["--qemu"] if options.qemu else []), options.script,
     ]
     for name in ("payload", "systems", "program"):
         if getattr(options, name):

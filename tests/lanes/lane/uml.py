@@ -87,8 +87,11 @@ class UmlMachine(Machine):
             f"ssl0=fd:{shell_fd},fd:{shell_fd}", f"vec0:transport=tap,ifname={self._port},depth=64,mac={self._hardware_address}",
             f"umid={self.name}", f"uml_dir={self._directory}/uml/",
         ]
-        guest = [f"lane.name={self.name}", f"lane.address={self._address}/24", "lane.link=vec0", f"lane.hosts={','.join(self._hosts)}"]
-        return kernel + guest + ([f"lane.system={self._systems}"] if self._systems else [])
+        return kernel + self._identity("vec0") + ([f"lane.system={self._systems}"] if self._systems else [])
+
+    def _identity(self, link):
+        """What the guest reads from its kernel's command line."""
+        return [f"lane.name={self.name}", f"lane.address={self._address}/24", f"lane.link={link}", f"lane.hosts={','.join(self._hosts)}"]
 
     def _read_console(self, pipe):
         with open(self._directory / "console.log", "ab") as file:
@@ -159,7 +162,7 @@ class UmlMachine(Machine):
                 received += self._receive(deadline, "the root shell")
         self._connected = True
         self.log(f"root shell after {time.monotonic() - self._started_at:.2f} seconds")
-        status, output = self._run(f"mkdir -p {SHARED_IN_GUEST} && {_mount_host(self._shared, SHARED_IN_GUEST)} 2>&1", True, True, 10)
+        status, output = self._run(f"mkdir -p {SHARED_IN_GUEST} && {self._mount_host(self._shared, SHARED_IN_GUEST)} 2>&1", True, True, 10)
         if status != 0:
             raise TestFailure(f"{self.name}: cannot mount the shared folder: {output}")
 
@@ -210,7 +213,7 @@ class UmlMachine(Machine):
         source = Path(source).resolve()
         mount = f"{SHARED_IN_GUEST}-copy"
         self.succeed(
-            f"mkdir -p {mount} $(dirname {shlex.quote(target)}) && {_mount_host(source.parent, mount)}"
+            f"mkdir -p {mount} $(dirname {shlex.quote(target)}) && {self._mount_host(source.parent, mount)}"
             f" && {{ cp -rL {mount}/{shlex.quote(source.name)} {shlex.quote(target)}; status=$?; umount {mount}; exit $status; }}"
         )
 
@@ -222,16 +225,13 @@ class UmlMachine(Machine):
         out.mkdir(parents=True, exist_ok=True)
         mount = f"{SHARED_IN_GUEST}-out"
         self.succeed(
-            f"mkdir -p {mount} && {_mount_host(out, mount)}"
+            f"mkdir -p {mount} && {self._mount_host(out, mount)}"
             f" && {{ cp -rL {shlex.quote(source)} {mount}/; status=$?; umount {mount}; exit $status; }}"
         )
 
     copy_from_vm = copy_from_machine
 
-
-def _mount_host(directory, mount):
-    """A command that mounts a folder of the host. Debian 12's mount(8) hands the path over by its own, later ones by name."""
-    path = shlex.quote(str(directory))
-    return f"{{ mount -t hostfs none {mount} -o {path} 2>/dev/null || mount -t hostfs none {mount} -o hostfs={path}; }}"
-
-
+    def _mount_host(self, directory, mount):
+        """A command that mounts a folder of the host. Debian 12's mount(8) hands the path over by its own, later ones by name."""
+        path = shlex.quote(str(directory))
+        return f"{{ mount -t hostfs none {mount} -o {path} 2>/dev/null || mount -t hostfs none {mount} -o hostfs={path}; }}"
