@@ -269,7 +269,9 @@ pub(crate) async fn remove(shared: &Arc<Shared>, id: &AllocId) {
 /// Removes the folders of an allocation, and what is mounted in them. Says whether there were any.
 pub(crate) fn remove_folders(paths: &NodePaths, alloc: &AllocId) -> std::io::Result<bool> {
     secrets::forget(paths, alloc);
-    match std::fs::remove_dir_all(paths.alloc(alloc).root) {
+    let root = paths.alloc(alloc).root;
+    crate::disk::quota::lift(&root);
+    match std::fs::remove_dir_all(root) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(false),
         removed => removed.map(|()| true),
     }

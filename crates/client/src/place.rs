@@ -4,6 +4,7 @@
 //! descriptors on both sides and follows no link; links among the files must stay among them; and what is no file, folder or link stays behind.
 
 use crate::files::{Attributes, WriteError, names, open_below, replace};
+use floe_runtime::Project;
 use nix::{
     dir::Dir,
     errno::Errno,
@@ -175,6 +176,10 @@ impl Work {
         fchown(&file, uid, gid).map_err(&failed)?;
         // Set-user-id programs are worth nothing to a task.
         fchmod(&file, Mode::from_bits_truncate(about.st_mode & 0o777)).map_err(&failed)?;
+        // What came before its allocation had folders does not count for its quota yet, and could not be moved.
+        if let Some(project) = Project::of(to) {
+            project.assign(&file).map_err(|error| failed(Errno::from_raw(error.io().raw_os_error().unwrap_or_default())))?;
+        }
         match renameat(from, name, to, new_name) {
             Err(Errno::EXDEV) => self.copy(File::from(file), about.st_mode & 0o777, to, new_name),
             result => result.map_err(failed),

@@ -6,7 +6,9 @@ use nix::{
     sys::stat::Mode,
 };
 use std::{
+    ffi::OsStr,
     fs, io,
+    ops::ControlFlow,
     os::{
         fd::{AsFd, AsRawFd, OwnedFd},
         unix::fs::MetadataExt,
@@ -33,43 +35,60 @@ pub(crate) enum Usage {
 /// # Errors
 /// When the disk cannot be read. What goes while it is looked at is none.
 pub(crate) fn measure(root: &Path, (logs, allowed): (&Path, u64), enough: u64) -> io::Result<Usage> {
+    let (mut bytes, mut in_logs, mut counted) = (0_u64, 0_u64, 0_u64);
+    let is_bounded = walk(root, |Found { folder, metadata, .. }| {
+        // Each name of a file with several has its part of it.
+        let links = if metadata.is_dir() { 1 } else { metadata.nlink().max(1) };
+        let sum = if folder.starts_with(logs) { &mut in_logs } else { &mut bytes };
+        *sum = sum.saturating_add(metadata.blocks().saturating_mul(BLOCK_BYTES) / links);
+        counted = bytes.saturating_add(in_logs.saturating_sub(allowed));
+        if counted > enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    Ok(if is_bounded { Usage::Bytes(counted) } else { Usage::Endless })
+}
+
+/// An entry of a folder.
+pub(super) struct Found<'a> {
+    /// Its folder, as a path below the root.
+    folder: &'a Path,
+    /// The same, opened.
+    pub(super) opened: &'a OwnedFd,
+    pub(super) name: &'a OsStr,
+    /// Of the entry itself, never of what a link leads to.
+    pub(super) metadata: &'a fs::Metadata,
+}
+
+/// Shows what is below `root` to `visit`, until that has seen enough. False when folders are nested too deep, or are too many.
+pub(super) fn walk(root: &Path, mut visit: impl FnMut(Found<'_>) -> ControlFlow<()>) -> io::Result<bool> {
     let root = nix::fcntl::open(root, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty())?;
-    let (mut bytes, mut in_logs) = (0_u64, 0_u64);
     let mut waiting = vec![PathBuf::new()];
     while let Some(folder) = waiting.pop() {
         let opened = match open(&root, &folder) {
             Ok(opened) => opened,
-            Err(Errno::ENAMETOOLONG) => return Ok(Usage::Endless),
+            Err(Errno::ENAMETOOLONG) => return Ok(false),
             // It went, became something else, or another file system is mounted there.
             Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP | Errno::EXDEV) => continue,
             Err(errno) => return Err(errno.into()),
         };
         for entry in fs::read_dir(format!("/proc/self/fd/{}", opened.as_raw_fd()))? {
             let entry = entry?;
-            // Of the entry itself, never of what a link leads to.
-            let metadata = match entry.metadata() {
-                Ok(metadata) => metadata,
+            let (name, metadata) = match entry.metadata() {
+                Ok(metadata) => (entry.file_name(), metadata),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
-            // Each name of a file with several has its part of it.
-            let links = if metadata.is_dir() { 1 } else { metadata.nlink().max(1) };
-            let own = metadata.blocks().saturating_mul(BLOCK_BYTES) / links;
-            let sum = if folder.starts_with(logs) { &mut in_logs } else { &mut bytes };
-            *sum = sum.saturating_add(own);
+            if visit(Found { folder: &folder, opened: &opened, name: &name, metadata: &metadata }).is_break() {
+                return Ok(true);
+            }
             if metadata.is_dir() {
-                waiting.push(folder.join(entry.file_name()));
+                waiting.push(folder.join(name));
+            }
+            if waiting.len() > MAX_WAITING {
+                return Ok(false);
             }
         }
-        let counted = bytes.saturating_add(in_logs.saturating_sub(allowed));
-        if counted > enough {
-            return Ok(Usage::Bytes(counted));
-        }
-        if waiting.len() > MAX_WAITING {
-            return Ok(Usage::Endless);
-        }
     }
-    Ok(Usage::Bytes(bytes.saturating_add(in_logs.saturating_sub(allowed))))
+    Ok(true)
 }
 
 fn open(root: &OwnedFd, folder: &Path) -> nix::Result<OwnedFd> {

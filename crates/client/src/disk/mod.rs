@@ -3,6 +3,7 @@
 //! | part | in | out |
 //! |---|---|---|
 //! | [`measure`] | an allocation's folders | bytes |
+//! | [`quota`] | an allocation's size | a limit that the file system enforces, where it can |
 //! | [`inherit`] | the folders of the allocation before | those of its successor, where the group wants that |
 //! | [`travel`] | an archive of those folders, from another node | the same |
 //! | [`watch`] | bytes, what the disk has free, time | when to look again, and whose end it is |
@@ -10,6 +11,7 @@
 
 mod inherit;
 mod measure;
+pub(crate) mod quota;
 mod room;
 mod travel;
 mod watch;

@@ -4,7 +4,7 @@ mod cpu;
 mod network;
 mod system;
 
-use crate::{config::ClientConfig, packages::Packages};
+use crate::{config::ClientConfig, disk::quota, packages::Packages, paths::NodePaths};
 use floe_model::{
     Node, NodeId, StringMap, Timestamp,
     network::NetworkResource,
@@ -55,6 +55,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, found: &Found<'_>) -> Nod
     set("unique.storage.volume", found.data.display().to_string());
     set("unique.storage.bytestotal", disk.total_bytes.to_string());
     set("unique.storage.bytesfree", disk.free_bytes.to_string());
+    set("storage.quotas", quota::is_enforced(NodePaths::new(found.data).allocs()).to_string());
     set("nomad.version", config.version.to_owned());
     set("nomad.service_discovery", "true".to_owned());
     set(FETCHES_FIRST, WITH_ARTIFACTS.to_owned());

@@ -5,6 +5,7 @@ use crate::{
     crash,
     db::{Change, words},
     disk,
+    paths::NodePaths,
 };
 use floe_model::{
     Allocation,
@@ -69,8 +70,8 @@ async fn prepare(
     alloc: &Arc<Allocation>,
     stopped: &CancellationToken,
 ) -> Result<(Option<Attachment>, Option<String>), String> {
-    let (paths, owner) = (shared.paths.alloc(&alloc.id), alloc.clone());
-    let folders = tokio::task::spawn_blocking(move || make_folders(&paths.root, &owner));
+    let (paths, owner) = (shared.paths.clone(), alloc.clone());
+    let folders = tokio::task::spawn_blocking(move || make_folders(&paths, &owner));
     let attachment = attach(shared, alloc).await?;
     crash::point("start: the network is made");
     let made = folders.await.map_err(|e| e.to_string()).and_then(|r| r.map_err(|e| words(&e)));
@@ -84,6 +85,8 @@ async fn prepare(
         Err(error) => Err(error),
     };
     crash::point("start: data is taken over");
+    let (root, owner) = (shared.paths.alloc(&alloc.id).root, alloc.clone());
+    drop(tokio::task::spawn_blocking(move || disk::quota::limit(&root, &owner)).await);
     // The network is remembered together with the allocation: after a crash in between, both are gone, and both are made anew.
     let saved = match inherited {
         Ok(told) => shared.db.write(changes).await.map(|()| told).map_err(|e| e.to_string()),
@@ -111,8 +114,12 @@ async fn inherit(shared: &Arc<Shared>, alloc: &Arc<Allocation>, stopped: &Cancel
     let (from, to, owner) = (shared.paths.alloc(&previous), shared.paths.alloc(&alloc.id), alloc.clone());
     let alone = shared.folders.lock().await;
     if from.root.exists() {
-        let moved = tokio::task::spawn_blocking(move || disk::take_over(&from, &to, &owner).words(previous.as_str())).await;
-        return Ok(moved.unwrap_or_else(|error| Some(format!("Did not take over what the allocation before kept: {error}"))));
+        let moved = tokio::task::spawn_blocking(move || {
+            let inherited = disk::take_over(&from, &to, &owner);
+            disk::quota::hand_over(&from.root);
+            inherited.words(previous.as_str())
+        });
+        return Ok(moved.await.unwrap_or_else(|error| Some(format!("Did not take over what the allocation before kept: {error}"))));
     }
     drop(alone);
     if !disk::wants_to_travel(alloc) {
@@ -152,13 +159,15 @@ fn port_maps(port: &PortMapping) -> Vec<PortMap> {
 }
 
 /// Makes the folders of an allocation; those that are there already stay as they are.
-fn make_folders(root: &Path, alloc: &Allocation) -> std::io::Result<()> {
+fn make_folders(paths: &NodePaths, alloc: &Allocation) -> std::io::Result<()> {
     let make = |path: &Path, mode: u32| -> std::io::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         // The umask must not decide.
         fs::set_permissions(path, fs::Permissions::from_mode(mode))
     };
-    make(root, 0o700)?;
+    let root = paths.alloc(&alloc.id).root;
+    make(&root, 0o700)?;
+    disk::quota::begin(paths, alloc);
     let shared = root.join("alloc");
     make(&shared, 0o755)?;
     make(&shared.join("data"), 0o777)?;
@@ -193,9 +202,10 @@ mod tests {
     #[test]
     fn folders_are_closed_to_others() {
         let dir = tempfile::tempdir().unwrap();
-        let root = dir.path().join("a");
-        make_folders(&root, &Allocation::default()).unwrap();
-        make_folders(&root, &Allocation::default()).unwrap();
+        let (paths, alloc) = (NodePaths::new(dir.path()), Allocation { id: "a".into(), ..Allocation::default() });
+        make_folders(&paths, &alloc).unwrap();
+        make_folders(&paths, &alloc).unwrap();
+        let root = paths.alloc(&alloc.id).root;
         let mode = |p: &str| fs::metadata(root.join(p)).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(""), mode("alloc/data"), mode("alloc/logs")), (0o700, 0o777, 0o755));
     }

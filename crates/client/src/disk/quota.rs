@@ -1,0 +1,74 @@
+//! A bound that holds at once, where the file system has project quotas: no write takes an allocation beyond what would end it at the next look.
+//!
+//! An allocation's folder has a project of its own. Folders cannot be moved between projects, so who takes over a sticky disk takes over its project, too.
+//! Nothing here keeps an allocation from running: one without a quota is measured, as all are.
+
+use super::{allowed_logs, measure, size_bytes, wants_data, watch};
+use crate::{db::words, files::open_below, paths::NodePaths};
+use floe_model::Allocation;
+use floe_runtime::Project;
+use nix::{fcntl::OFlag, sys::stat::Mode};
+use std::{fs::File, io, ops::ControlFlow, os::unix::fs::MetadataExt, path::Path};
+
+/// Whether allocations in this folder get quotas.
+pub(crate) fn is_enforced(allocs: &Path) -> bool {
+    File::open(allocs).is_ok_and(Project::can_be_below)
+}
+
+/// Gives a project to the allocation's folder, before anything is made in it.
+pub(crate) fn begin(paths: &NodePaths, alloc: &Allocation) {
+    let root = paths.alloc(&alloc.id).root;
+    if !is_enforced(paths.allocs()) || project_of(&root).is_some() {
+        return;
+    }
+    let previous = wants_data(alloc).then(|| File::open(paths.alloc(&alloc.previous_allocation).root).ok()).flatten();
+    let assigned = File::open(&root).and_then(|folder| {
+        let project = match previous {
+            Some(previous) => Project::of(previous).ok_or_else(|| io::Error::other("its sticky disk is older than the node's quotas"))?,
+            None => Project::unused(&folder, uuid::Uuid::new_v4().as_fields().0).map_err(io::Error::other)?,
+        };
+        project.assign(folder).map_err(io::Error::other)
+    });
+    if let Err(error) = assigned {
+        tracing::warn!(alloc = %alloc.id, error = %words(&error), "the allocation has no quota; its disk is measured");
+    }
+}
+
+/// Sets the allocation's limit. Not before it has taken over its data: until then the removal of the one before would [`lift`] it.
+pub(crate) fn limit(root: &Path, alloc: &Allocation) {
+    set(root, Some(watch::far_above(size_bytes(alloc)).saturating_add(allowed_logs(alloc))));
+}
+
+/// Takes the limit away, before the folder goes.
+pub(crate) fn lift(root: &Path) {
+    set(root, None);
+}
+
+/// Leaves the project to the allocation that has taken over the data: what stays behind counts no more.
+pub(crate) fn hand_over(root: &Path) {
+    let Some((_, folder)) = project_of(root) else { return };
+    let left = measure::walk(root, |found| {
+        // Nothing else has a size to speak of, or is safe to open; and a file's other name may be in what was moved.
+        if (found.metadata.is_dir() || found.metadata.is_file() && found.metadata.nlink() == 1)
+            && let Ok(file) = open_below(found.opened, found.name, OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty())
+        {
+            // One that fails counts on, until its folder is removed.
+            drop(Project::NONE.assign(file));
+        }
+        ControlFlow::Continue(())
+    });
+    if let Err(error) = Project::NONE.assign(folder).map_err(io::Error::other).and(left) {
+        tracing::warn!(path = %root.display(), error = %words(&error), "what an allocation left behind counts for the quota of the next one");
+    }
+}
+
+fn set(root: &Path, bytes: Option<u64>) {
+    if let Some(Err(error)) = project_of(root).map(|(project, folder)| project.limit(folder, bytes)) {
+        tracing::warn!(path = %root.display(), error = %words(&error), "an allocation's quota stays as it was");
+    }
+}
+
+fn project_of(root: &Path) -> Option<(Project, File)> {
+    let folder = File::open(root).ok()?;
+    Some((Project::of(&folder)?, folder))
+}
