@@ -20,8 +20,6 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use nix::fcntl::OFlag;
-use nix::unistd::pipe2;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Doing, SystemError};
@@ -119,7 +117,7 @@ impl TaskProcess {
         check(request)?;
         let what = || "start a helper";
         let (control, theirs) = UnixStream::pair().doing(what)?;
-        let pipe = || pipe2(OFlag::O_CLOEXEC).doing(|| "create a pipe");
+        let pipe = || crate::process::standard_pipe().doing(|| "create a pipe");
         let ((stdout, stdout_write), (stderr, stderr_write)) = (pipe()?, pipe()?);
         let mut command = Command::new(exe);
         command.arg("shim").arg(&self.handle().dir).env_clear().env(MARK, "1").current_dir("/");
@@ -261,7 +259,7 @@ mod tests {
     #[test]
     fn descriptors_travel() {
         let (one, other) = UnixStream::pair().unwrap();
-        let (read, write) = pipe2(OFlag::O_CLOEXEC).unwrap();
+        let (read, write) = crate::process::standard_pipe().unwrap();
         send_descriptor(&one, b"T", write.as_fd()).unwrap();
         drop(write);
         let mut kind = [0];

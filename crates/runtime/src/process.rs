@@ -137,6 +137,13 @@ pub(crate) fn wait_ended(pidfd: BorrowedFd<'_>, timeout: Duration) -> Result<boo
     }
 }
 
+/// A pipe for a standard stream of a task, which may open it again by a name (`/dev/stdout`) whoever it is. Only who can look into a process that has it finds it.
+pub(crate) fn standard_pipe() -> nix::Result<(OwnedFd, OwnedFd)> {
+    let (read, write) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
+    nix::sys::stat::fchmod(&read, nix::sys::stat::Mode::from_bits_truncate(0o666))?;
+    Ok((read, write))
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

@@ -39,6 +39,7 @@ mod bootstrap;
 mod checks;
 mod cluster;
 mod commands;
+mod conventions;
 mod cores;
 mod crash;
 mod debugging;

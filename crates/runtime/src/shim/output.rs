@@ -7,7 +7,7 @@ use std::path::Path;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl, open as open_file};
 use nix::sys::stat::Mode;
-use nix::unistd::{mkfifo, pipe2};
+use nix::unistd::mkfifo;
 
 use super::swallowing_device;
 use crate::error::{Doing, SystemError};
@@ -43,7 +43,7 @@ pub(super) fn open(logs: &LogSpec, named: Option<&Path>) -> Result<(Output, Owne
 fn open_stream(logs: &LogSpec, named: Option<&Path>, name: &str) -> Result<(Stream, OwnedFd), SystemError> {
     let log = RotatingLog::open(&logs.dir, &format!("{}.{name}", logs.stem), logs.max_files, logs.max_file_bytes)?;
     let pipe = || match named {
-        None => pipe2(OFlag::O_CLOEXEC),
+        None => crate::process::standard_pipe(),
         Some(folder) => named_pipe(&folder.join(name)),
     };
     let (read, write) = pipe().doing(|| format!("create a pipe for {name}"))?;

@@ -1,0 +1,42 @@
+//! What programs and job files count on, because other engines have it so.
+
+use crate::{
+    agent::Agent,
+    images::{image, job, registry::Registry},
+    job::{Job, service},
+    world::{World, world},
+};
+use serde_json::{Value, json};
+
+/// A service that runs a script in a container of an image, with more in its `config`; and the registry that has the image.
+fn boxed(world: &World, script: &str, more: Value) -> (Job, Registry) {
+    let registry = Registry::start();
+    registry.push("app", "v1", &image(world, "app"));
+    let job = job("boxed", &registry.name("app:v1")).task(|t| {
+        t["Config"]["args"] = json!([and_stay(script)]);
+        t["Config"].as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    });
+    (job, registry)
+}
+
+fn and_stay(script: &str) -> String {
+    format!("exec 2>&1; {script}; echo END; exec sleep 10000")
+}
+
+/// What a script of [`and_stay`] prints.
+fn said(agent: &Agent, job: &Job) -> String {
+    agent.api().wait_output(&agent.api().run_one(job), "t", "END").replace("END\n", "")
+}
+
+#[test]
+fn outputs_can_be_opened_by_their_names() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let script = "echo out >/dev/stdout; echo err >/dev/stderr";
+        let (job, _registry) = boxed(world, script, json!({}));
+        assert_eq!(said(&agent, &job), "out\nerr\n");
+        let alloc = agent.api().run_one(&service("plain", &and_stay(script)));
+        assert_eq!(agent.api().wait_output(&alloc, "t", "END"), "out\nerr\nEND\n");
+        assert_eq!(world.floe(&["alloc", "exec", &alloc, "/bin/sh", "-c", ": </dev/stdin && echo in >/dev/stdout"]).ok(), "in\n");
+    });
+}
