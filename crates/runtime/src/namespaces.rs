@@ -22,3 +22,14 @@ impl HostNamespaces {
         *self == Self::default()
     }
 }
+
+impl crate::TaskSpec {
+    /// The host name of the task's container.
+    pub fn seen_hostname(&self) -> String {
+        if self.host_namespaces.uts {
+            return nix::unistd::gethostname().map_or_else(|_| "localhost".to_owned(), |name| name.to_string_lossy().into_owned());
+        }
+        let name = self.hostname.as_deref().unwrap_or(&self.id);
+        name.get(..crate::MAX_HOSTNAME_BYTES).unwrap_or(name).to_owned()
+    }
+}

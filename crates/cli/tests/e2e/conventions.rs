@@ -4,7 +4,7 @@ use crate::{
     agent::Agent,
     images::{image, job, registry::Registry},
     job::{Job, service},
-    world::{World, world},
+    world::{Shown, World, world},
 };
 use serde_json::{Value, json};
 
@@ -38,5 +38,16 @@ fn outputs_can_be_opened_by_their_names() {
         let alloc = agent.api().run_one(&service("plain", &and_stay(script)));
         assert_eq!(agent.api().wait_output(&alloc, "t", "END"), "out\nerr\nEND\n");
         assert_eq!(world.floe(&["alloc", "exec", &alloc, "/bin/sh", "-c", ": </dev/stdin && echo in >/dev/stdout"]).ok(), "in\n");
+    });
+}
+
+#[test]
+fn a_container_finds_its_own_name_and_a_name_server_that_it_reaches() {
+    world(|world| {
+        let _shown = Shown::new(&world.file("resolv.conf", "nameserver 127.0.0.53\nnameserver 192.0.2.53\n"), "/etc/resolv.conf");
+        let agent = world.start_agent("n1");
+        let script = and_stay("grep -c \" $(hostname)$\" /etc/hosts; cat /etc/resolv.conf");
+        assert_eq!(said(&agent, &service("own", &script).network("bridge")), "1\nnameserver 192.0.2.53\n");
+        assert_eq!(said(&agent, &service("host", &script)), "1\nnameserver 127.0.0.53\nnameserver 192.0.2.53\n");
     });
 }

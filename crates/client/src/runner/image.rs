@@ -6,7 +6,7 @@ use super::{
     launch::{LaunchError, follow},
     mounts::{self, Mount, Mounted},
     send,
-    spec::{self, Draft, Outline, resolv_conf},
+    spec::{self, Draft, Outline, node_address},
 };
 use crate::{
     crash,
@@ -335,9 +335,7 @@ impl Config {
         if let Some(mb) = self.memory_hard_limit_mb {
             spec.resources.memory_max_bytes = Some(mb.saturating_mul(1 << 20));
         }
-        if !self.dns.servers.is_empty() || !self.dns.searches.is_empty() || !self.dns.options.is_empty() {
-            spec.resolv_conf = Some(resolv_conf(&self.dns));
-        }
+        draft.dns = Some(self.dns.clone()).filter(|dns| *dns != DnsConfig::default());
         spec.hosts = hosts(&self.extra_hosts, &node_address(shared))?;
         spec.image = Some(ImageRoot {
             layers: image.layers.clone(),
@@ -349,12 +347,7 @@ impl Config {
             groups: self.groups.clone(),
             privileged: self.privileged,
         });
-        let mut spec = draft.connected();
-        // On the host's network nobody else wrote the file.
-        if let Some(hosts) = spec.hosts.take_if(|_| spec.netns.is_none()) {
-            spec.hosts = Some(format!("127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n{hosts}"));
-        }
-        Ok(spec)
+        Ok(draft.connected())
     }
 
     /// File systems in memory that were asked for as mounts.
@@ -489,11 +482,6 @@ fn stop_signal(job: &str, image: &ImageConfig) -> Signal {
     let image = image.stop_signal.trim();
     let named = [job, image, DEFAULT_STOP_SIGNAL].into_iter().filter(|name| !name.is_empty());
     named.into_iter().find_map(|name| name.parse().ok()).unwrap_or_else(spec::default_kill_signal)
-}
-
-/// Where a task reaches its node.
-fn node_address(shared: &Shared) -> String {
-    shared.node().attributes.get("unique.network.ip-address").cloned().unwrap_or_default()
 }
 
 /// Lines for `/etc/hosts` from `name:address`; the address `host-gateway` is that of the node.

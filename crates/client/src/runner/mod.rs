@@ -14,6 +14,7 @@ mod image;
 mod launch;
 mod limits;
 mod mounts;
+mod names;
 mod packages;
 mod prepare;
 mod render;

@@ -5,6 +5,7 @@ use super::{
     confine::Confinement,
     folders::Folders,
     image::{capabilities, texts},
+    names::{self, Network},
     render::Stencil,
 };
 use crate::{
@@ -15,7 +16,7 @@ use crate::{
 };
 use floe_model::{
     Allocation, Task, TaskGroup, Value,
-    network::{DnsConfig, NetworkMode},
+    network::DnsConfig,
     task::{DEFAULT_LOG_FILE_MB, DEFAULT_LOG_FILES},
     variable::paths_of_task,
 };
@@ -48,6 +49,10 @@ pub(super) struct Draft {
     pub(super) env: TaskEnv,
     pub(super) task: Task,
     pub(super) stencil: Stencil,
+    /// What the task says of name servers, in place of its group.
+    pub(super) dns: Option<DnsConfig>,
+    /// What its own host name stands for.
+    address: String,
     group: TaskGroup,
     netns: Option<PathBuf>,
 }
@@ -118,7 +123,9 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
         shared.config.stores.iter().map(|(store, settings)| (*store, settings.folders_of(&alloc.namespace, &alloc.job_id))).collect();
     let folders = Folders { root: paths.root, own, seen };
     let stencil = Stencil { env: env.clone(), templates: task.templates.clone(), folders, secrets_are_new, variables, stores };
-    Ok(Draft { spec, env, task: task.clone(), stencil, group: group.clone(), netns })
+    let address = if netns.is_some() { alloc.network_status.as_ref().map(|n| n.address.clone()) } else { Some(node_address(shared)) };
+    let address = address.filter(|address| !address.is_empty()).unwrap_or_else(|| "127.0.0.1".to_owned());
+    Ok(Draft { spec, env, task: task.clone(), stencil, dns: None, address, group: group.clone(), netns })
 }
 
 impl Draft {
@@ -130,10 +137,26 @@ impl Draft {
     }
 
     /// The same with the network of its group, and what belongs to it.
-    pub(super) fn connected(mut self) -> TaskSpec {
-        network(&mut self.spec, &self.group, &self.env, self.netns);
-        self.spec
+    pub(super) fn connected(self) -> TaskSpec {
+        let Draft { mut spec, env, group, netns, dns, address, .. } = self;
+        let network = if netns.is_some() { Network::Own } else { Network::OfNode };
+        spec.netns = netns;
+        if spec.driver == Driver::RawExec || (spec.driver == Driver::External && network == Network::OfNode) {
+            return spec;
+        }
+        let hostname = group.network().map(|n| env.interpolate(&n.hostname)).filter(|name| !name.is_empty());
+        spec.hostname = spec.hostname.or(hostname);
+        let dns = dns.or_else(|| group.network()?.dns.clone()).or_else(|| (network == Network::Own).then(DnsConfig::default));
+        spec.resolv_conf = dns.map(|dns| names::resolv_conf(&dns, network));
+        let further = spec.hosts.take().unwrap_or_default();
+        spec.hosts = names::hosts(network, (&address, &spec.seen_hostname()), &further);
+        spec
     }
+}
+
+/// Where a task reaches its node.
+pub(super) fn node_address(shared: &Shared) -> String {
+    shared.node().attributes.get("unique.network.ip-address").cloned().unwrap_or_default()
 }
 
 /// The driver of the operator's that has this name on this node.
@@ -197,33 +220,6 @@ fn configure(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), Stri
     if spec.command.is_empty() { Err("config: command is missing".to_owned()) } else { Ok(()) }
 }
 
-fn network(spec: &mut TaskSpec, group: &TaskGroup, env: &TaskEnv, netns: Option<PathBuf>) {
-    spec.netns = netns;
-    let Some(network) = group.network().filter(|_| spec.driver != Driver::RawExec) else { return };
-    if matches!(network.network_mode(), NetworkMode::Host) {
-        return;
-    }
-    let hostname = env.interpolate(&network.hostname);
-    spec.hostname = spec.hostname.take().or(Some(hostname).filter(|h| !h.is_empty()));
-    spec.resolv_conf = spec.resolv_conf.take().or(network.dns.as_ref().map(resolv_conf));
-    let further = spec.hosts.take().unwrap_or_default();
-    let name = spec.hostname.clone().unwrap_or_else(|| "localhost".to_owned());
-    let own = env.vars().iter().find(|(k, _)| k.starts_with("NOMAD_ALLOC_IP_")).map(|(_, ip)| format!("{ip} {name}\n")).unwrap_or_default();
-    spec.hosts = Some(format!("127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n{own}{further}"));
-}
-
-pub(super) fn resolv_conf(dns: &DnsConfig) -> String {
-    let mut lines: Vec<String> = dns.servers.iter().map(|s| format!("nameserver {s}")).collect();
-    if !dns.searches.is_empty() {
-        lines.push(format!("search {}", dns.searches.join(" ")));
-    }
-    if !dns.options.is_empty() {
-        lines.push(format!("options {}", dns.options.join(" ")));
-    }
-    lines.push(String::new());
-    lines.join("\n")
-}
-
 fn limits(shared: &Shared, alloc: &Allocation, task: &Task) -> Resources {
     let none = BTreeMap::new();
     let tasks = if alloc.allocated_resources.tasks.is_empty() { &none } else { &alloc.allocated_resources.tasks };
@@ -242,20 +238,5 @@ fn limits(shared: &Shared, alloc: &Allocation, task: &Task) -> Resources {
         memory_max_bytes: max,
         cpus: held.cpu.reserved_cores,
         ..Resources::default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn name_servers_are_written_in_their_file() {
-        let dns = DnsConfig {
-            servers: vec!["10.0.0.1".to_owned()],
-            searches: vec!["a".to_owned(), "b".to_owned()],
-            options: vec!["ndots:2".to_owned()],
-        };
-        assert_eq!(resolv_conf(&dns), "nameserver 10.0.0.1\nsearch a b\noptions ndots:2\n");
     }
 }

@@ -1,6 +1,5 @@
 //! The drivers `exec` and `image`: a task as an OCI configuration, and the container that libcontainer makes of it.
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
@@ -28,7 +27,7 @@ use crate::error::Doing;
 use crate::namespaces::HostNamespaces;
 use crate::process::ProcessId;
 use crate::seccomp::Filter;
-use crate::spec::{DEFAULT_SHM_BYTES, ID_RANGE_SIZE, MAX_HOSTNAME_BYTES, TaskSpec};
+use crate::spec::{DEFAULT_SHM_BYTES, ID_RANGE_SIZE, TaskSpec};
 use crate::user::Identity;
 
 /// Kernel interfaces that tell about the host or change it.
@@ -56,15 +55,6 @@ const READ_ONLY_PATHS: &[&str] = &["/proc/bus", "/proc/fs", "/proc/irq", "/proc/
 
 /// What of the task's file system is there only once its container is.
 pub(super) const MOUNTED_INSIDE: &[&str] = &["/dev", "/proc"];
-
-/// The host name of a task's container.
-pub(super) fn hostname(spec: &TaskSpec) -> Cow<'_, str> {
-    if spec.host_namespaces.uts {
-        return nix::unistd::gethostname().map_or_else(|_| "localhost".into(), |name| name.to_string_lossy().into_owned().into());
-    }
-    let name = spec.hostname.as_deref().unwrap_or(&spec.id);
-    name.get(..MAX_HOSTNAME_BYTES).unwrap_or(name).into()
-}
 
 /// Creates the container and starts the program in it.
 pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: OwnedFd) -> Result<RunningTask, StartError> {
@@ -112,7 +102,7 @@ pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: O
 fn with_home(spec: &TaskSpec, identity: &Identity) -> TaskSpec {
     let mut spec = spec.clone();
     if spec.image.is_some() {
-        let hostname = hostname(&spec).into_owned();
+        let hostname = spec.seen_hostname();
         spec.env.entry("HOSTNAME".to_owned()).or_insert(hostname);
         spec.env.entry("HOME".to_owned()).or_insert_with(|| identity.home.clone());
     }
@@ -174,7 +164,7 @@ fn configuration(spec: &TaskSpec, identity: &Identity, cgroup: &Cgroup, made: &[
         .process(process(spec, identity)?)
         .linux(linux(spec, cgroup, made)?)
         .build()?;
-    configuration.set_hostname(Some(hostname(spec).into_owned()).filter(|_| !spec.host_namespaces.uts));
+    configuration.set_hostname(Some(spec.seen_hostname()).filter(|_| !spec.host_namespaces.uts));
     Ok(configuration)
 }
 

@@ -138,7 +138,7 @@ impl Builder<'_> {
                 (None, Err(_)) => {}
             }
         }
-        image::show_file(&self.root, "hostname", &format!("{}\n", super::container::hostname(self.spec)))?;
+        image::show_file(&self.root, "hostname", &format!("{}\n", self.spec.seen_hostname()))?;
         for tmpfs in &image.tmpfs {
             self.root.directory(&tmpfs.destination)?;
         }
@@ -213,7 +213,7 @@ impl Builder<'_> {
                 None => self.view_link(&ViewEntry { host: container.clone(), container })?,
             }
         }
-        let hostname = format!("{}\n", super::container::hostname(self.spec));
+        let hostname = format!("{}\n", self.spec.seen_hostname());
         fs::write(Path::new(ROOTFS).join("etc/hostname"), hostname).doing(|| "write /etc/hostname for the task")?;
         // /var/tmp is where some programs put files that /tmp is too small for; here both are the task's own directory.
         let var_tmp = Path::new(ROOTFS).join("var/tmp");

@@ -134,7 +134,7 @@ fn know_image(spec: &mut TaskSpec, rights: &Rights) -> Result<(), StartError> {
     if spec.image.is_some() {
         let root = Root::open(&Path::new("/proc").join(rights.pid().to_string()).join("root/."))?;
         let home = user::resolve_in(&root, spec.user.as_deref().unwrap_or(DEFAULT_IMAGE_USER))?.home;
-        let hostname = super::container::hostname(spec).into_owned();
+        let hostname = spec.seen_hostname();
         spec.env.entry("HOSTNAME".to_owned()).or_insert(hostname);
         spec.env.entry("HOME".to_owned()).or_insert(home);
     }
