@@ -18,10 +18,11 @@ mod task;
 pub use policy::{default_migrate, default_reschedule, default_restart, default_update};
 
 use crate::{
-    Job, JobType, StringMap, Task, TaskGroup,
+    Job, JobType, StringMap, Task, TaskGroup, Value,
     group::{DEFAULT_EPHEMERAL_DISK_MB, EphemeralDisk, MigrateStrategy, ReschedulePolicy, UpdateStrategy},
     ids::{DEFAULT_NAMESPACE, DEFAULT_NODE_POOL, DEFAULT_REGION},
     job::DEFAULT_PRIORITY,
+    validate::runs_images,
 };
 use service::Names;
 
@@ -90,6 +91,9 @@ fn group_defaults(group: &mut TaskGroup, from: &FromJob<'_>) {
     group.reschedule_policy = policy::reschedule(from.job_type, group.reschedule_policy.as_ref(), from.reschedule);
     group.migrate = policy::migrate(from.job_type, group.migrate.as_ref(), from.migrate);
     let restart = group.restart_policy.take().unwrap_or_default().or(&default_restart(from.job_type));
+    if wants_bridge(group) {
+        group.networks.iter_mut().for_each(|network| fill_text(&mut network.mode, "bridge"));
+    }
     group.networks.iter_mut().for_each(block::network);
     group.consul.iter_mut().for_each(block::consul);
     let names = Names { job: from.name, group: &group.name, task: GROUP_SERVICE_TASK };
@@ -98,6 +102,13 @@ fn group_defaults(group: &mut TaskGroup, from: &FromJob<'_>) {
         task::task(task, from.name, &group.name, &restart);
     }
     group.restart_policy = Some(restart);
+}
+
+/// Whether a group that names no mode counts on the bridge that other engines put containers behind: all its tasks are of images, and one publishes ports.
+fn wants_bridge(group: &TaskGroup) -> bool {
+    let may = |t: &Task| runs_images(&t.driver) && t.config.get("network_mode").and_then(Value::as_str).is_none_or(|mode| mode == "bridge");
+    let publishes = |t: &Task| t.config.get("ports").and_then(Value::as_array).is_some_and(|ports| !ports.is_empty());
+    group.tasks.iter().all(may) && group.tasks.iter().any(publishes)
 }
 
 fn ephemeral_disk(disk: &mut EphemeralDisk) {

@@ -2,6 +2,7 @@
 
 use crate::{
     agent::Agent,
+    http::Request,
     images::{image, job, registry::Registry},
     job::{Job, service},
     world::{Shown, World, world},
@@ -49,5 +50,19 @@ fn a_container_finds_its_own_name_and_a_name_server_that_it_reaches() {
         let script = and_stay("grep -c \" $(hostname)$\" /etc/hosts; cat /etc/resolv.conf");
         assert_eq!(said(&agent, &service("own", &script).network("bridge")), "1\nnameserver 192.0.2.53\n");
         assert_eq!(said(&agent, &service("host", &script)), "1\nnameserver 127.0.0.53\nnameserver 192.0.2.53\n");
+    });
+}
+
+#[test]
+fn a_container_that_publishes_a_port_is_behind_the_bridge() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let (job, _registry) = boxed(world, "busybox httpd -p 80 -h /etc", json!({ "ports": ["http"] }));
+        let job = job.network("").static_port("http", 8080, 80);
+        assert_eq!(said(&agent, &job), "");
+        assert_eq!(Request::new("GET", "/hello").send(([127, 0, 0, 1], 8080).into()).unwrap().text(), "hello from app\n");
+        let on_host = job.group(|g| g["Networks"][0]["Mode"] = json!("host"));
+        let refused = agent.api().send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": on_host.json() }).to_string())).text();
+        assert!(refused.contains("a port leads to no other"), "{refused}");
     });
 }

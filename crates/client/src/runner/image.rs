@@ -202,10 +202,6 @@ fn check_ports(config: &Config, alloc: &Allocation) -> Result<(), String> {
     let known: Vec<&str> = alloc.allocated_resources.shared.ports.iter().map(|p| p.label.as_str()).collect();
     match config.ports.iter().find(|label| !known.contains(&label.as_str())) {
         Some(label) => Err(format!("config: ports: the group's network has no port {label:?}")),
-        None if !config.ports.is_empty() && !super::prepare::has_own_network(alloc) => {
-            Err("config: ports: the task is on the host's own network: set the mode of the group's network to \"bridge\", or remove ports"
-                .to_owned())
-        }
         None => Ok(()),
     }
 }

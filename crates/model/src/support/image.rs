@@ -12,9 +12,9 @@ use crate::{
 pub(super) fn key(r: &mut Report, group: &TaskGroup, driver: &str, (key, value): (&str, &Value)) {
     match key {
         "image" | "command" | "args" | "entrypoint" | "hostname" | "readonly_rootfs" | "cap_drop" | "ulimit" | "shm_size" | "sysctl"
-        | "tmpfs" | "volumes" | "dns_servers" | "dns_search_domains" | "dns_options" | "extra_hosts" | "ports" | "auth"
-        | "image_pull_timeout" | "force_pull" | "pids_limit" | "cpu_hard_limit" | "cpu_cfs_period" | "memory_hard_limit" | "group_add"
-        | "labels" | "privileged" | "oom_score_adj" | "auth_soft_fail" => {}
+        | "tmpfs" | "volumes" | "dns_servers" | "dns_search_domains" | "dns_options" | "extra_hosts" | "auth" | "image_pull_timeout"
+        | "force_pull" | "pids_limit" | "cpu_hard_limit" | "cpu_cfs_period" | "memory_hard_limit" | "group_add" | "labels"
+        | "privileged" | "oom_score_adj" | "auth_soft_fail" => {}
         "cap_add" => capabilities(r, key, value, (false, "with userns_mode = \"host\" more are, where the node allows that")),
         "work_dir" if driver != "podman" => {}
         "working_dir" if driver != "docker" => {}
@@ -26,6 +26,12 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, driver: &str, (key, value):
         "devices" => blocks(value)
             .filter(|block| !block.is_string())
             .for_each(|block| r.within(key, |r| known(r, block, &["host_path", "container_path", "cgroup_permissions"]))),
+        "ports" => {
+            let of_node = group.network().filter(|n| n.network_mode() == NetworkMode::Host).into_iter().flat_map(|n| n.ports());
+            let mut named = of_node.filter(|port| blocks(value).any(|label| *label == port.label));
+            let why = "in the node's own network a port leads to no other; set the mode of the group's network to \"bridge\", or remove to";
+            r.refuse_if(named.any(|port| port.to > 0 && port.to != port.value), key, why);
+        }
         "network_mode" => {
             let mode = match group.network().map_or(NetworkMode::Host, |n| n.network_mode()) {
                 NetworkMode::Host => "host",
