@@ -200,12 +200,13 @@ wire! {
 
 /// What root may do in a container that asks for no more: the set of other engines, without those that have no effect in a user namespace or behind the
 /// filter of system calls.
-pub const CAPABILITIES: [&str; 9] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "SETFCAP", "SETGID", "SETPCAP", "SETUID"];
+pub const CAPABILITIES: [&str; 10] =
+    ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"];
 /// What root may have beyond them where the users of its container are those of the node: what the filter of system calls leaves open, and what leads to
 /// nobody else's files.
-pub const CAPABILITIES_OF_NODE: [&str; 4] = ["IPC_LOCK", "NET_ADMIN", "NET_RAW", "SYS_NICE"];
+pub const CAPABILITIES_OF_NODE: [&str; 5] = ["IPC_LOCK", "NET_ADMIN", "NET_BIND_SERVICE", "NET_RAW", "SYS_NICE"];
 /// What a job may name beyond that; all of it is given anyway, or has no use.
-const HARMLESS_CAPABILITIES: [&str; 4] = ["AUDIT_WRITE", "MKNOD", "NET_BIND_SERVICE", "SYS_CHROOT"];
+const HARMLESS_CAPABILITIES: [&str; 3] = ["AUDIT_WRITE", "MKNOD", "NET_BIND_SERVICE"];
 
 /// The name of a capability as it is compared: `cap_chown` and `CHOWN` are the same.
 pub fn capability(name: &str) -> String {

@@ -66,3 +66,17 @@ fn a_container_that_publishes_a_port_is_behind_the_bridge() {
         assert!(refused.contains("a port leads to no other"), "{refused}");
     });
 }
+
+#[test]
+fn daemons_can_shut_themselves_in_and_listen_on_low_ports_of_their_own() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let (job, _registry) = boxed(world, "busybox chroot /bin /busybox echo inside", json!({}));
+        assert_eq!(said(&agent, &job), "inside\n");
+        let low =
+            service("low", &and_stay("busybox httpd -p 80 && echo listens")).task(|t| t["Config"]["cap_add"] = json!(["net_bind_service"]));
+        let refused = agent.api().send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": low.json() }).to_string())).text();
+        assert!(refused.contains("NET_BIND_SERVICE has no effect"), "{refused}");
+        assert_eq!(said(&agent, &low.network("bridge")), "listens\n");
+    });
+}

@@ -54,7 +54,7 @@ fn with_the_nodes_users_root_can_have_more_but_never_its_disks() {
     let of = |add: &[&str], drop: &[&str]| capabilities(&texts(add), &texts(drop), true).map(|all| all.join(" "));
     assert_eq!(of(&["cap_net_admin"], &["ALL"]), Ok("NET_ADMIN".to_owned()));
     assert_eq!(of(&["mknod"], &[]), Ok(CAPABILITIES.join(" ")), "it has no use, and is not given");
-    assert!(of(&["all"], &[]).unwrap().ends_with("SETUID IPC_LOCK NET_ADMIN NET_RAW SYS_NICE"));
+    assert!(of(&["all"], &[]).unwrap().ends_with("SETUID SYS_CHROOT IPC_LOCK NET_ADMIN NET_BIND_SERVICE NET_RAW SYS_NICE"));
     for name in ["SYS_PTRACE", "SYS_ADMIN", "SYS_RAWIO", "DAC_READ_SEARCH"] {
         assert!(of(&[name], &[]).unwrap_err().contains("or too much"), "{name}");
     }

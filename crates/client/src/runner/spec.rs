@@ -189,6 +189,13 @@ fn configure(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), Stri
         task_of_driver.config = task.config.iter().map(|(key, value)| (key.clone(), interpolate(value, env))).collect();
         return Ok(());
     }
+    let names = |key: &str| task.config.get(key).map_or_else(|| Ok(Vec::new()), |value| texts(value, env));
+    let (add, mut drop) = (names("cap_add")?, names("cap_drop")?);
+    // Without a word such a task has none.
+    if !add.iter().any(|name| name.eq_ignore_ascii_case("all")) {
+        drop.push("ALL".to_owned());
+    }
+    spec.capabilities = capabilities(&add, &drop, false)?;
     match task.driver.as_str() {
         java::NAME => return java::configure(spec, &task.config, env),
         qemu::NAME => return qemu::configure(spec, &task.config, env),
@@ -210,13 +217,6 @@ fn configure(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), Stri
             (key, _) => return Err(format!("not supported yet: config {key:?} of driver {:?}", task.driver)),
         }
     }
-    let names = |key: &str| task.config.get(key).map_or_else(|| Ok(Vec::new()), |value| texts(value, env));
-    let (add, mut drop) = (names("cap_add")?, names("cap_drop")?);
-    // Without a word such a task has none.
-    if !add.iter().any(|name| name.eq_ignore_ascii_case("all")) {
-        drop.push("ALL".to_owned());
-    }
-    spec.capabilities = capabilities(&add, &drop, false)?;
     if spec.command.is_empty() { Err("config: command is missing".to_owned()) } else { Ok(()) }
 }
 

@@ -74,6 +74,16 @@ pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
     r.refuse_if(schedule.is_some(), "schedule", "");
 }
 
+/// Whether a container asks for a capability that counts only for the node's own users.
+fn wants_low_ports_of_node(group: &TaskGroup, task: &Task, added: &Value) -> bool {
+    let is_container = runs_images(&task.driver) || ["exec", "nix", "java"].contains(&task.driver.as_str());
+    let mut names = added.as_array().into_iter().flatten().filter_map(Value::as_str);
+    is_container
+        && task.config.get("privileged") != Some(&Value::Bool(true))
+        && group.network().is_none_or(|n| n.network_mode() == crate::network::NetworkMode::Host)
+        && names.any(|name| crate::task::capability(name) == "NET_BIND_SERVICE")
+}
+
 /// The keys of a driver that floe ships; placement explains why another driver has no node.
 fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
     for (key, value) in task.config.iter().filter(|(_, v)| !v.is_null()) {
@@ -81,6 +91,10 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
             // Root is the node's there, and can be given more.
             (_, "cap_add") if task.wants_host_users() => {
                 image::capabilities(r, key, value, (true, "or privileged = true, where the node allows that"));
+            }
+            (_, "cap_add") if wants_low_ports_of_node(group, task, value) => {
+                let remedy = "set the mode of the group's network to \"bridge\", where every port is open";
+                r.refuse_if(true, key, &format!("NET_BIND_SERVICE has no effect in the node's own network; {remedy}"));
             }
             ("exec" | "raw_exec" | "nix", "command" | "args" | "work_dir") | ("nix", "packages" | "fetch_timeout") => {}
             ("java", "jar_path" | "class" | "class_path" | "jvm_options" | "args" | "work_dir") => {}
@@ -92,9 +106,10 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
             ("qemu", "guest_agent") => r.refuse_if(*value == Value::Bool(true), key, "remove it, and reach the guest by its network"),
             ("exec" | "nix" | "java", "pid_mode" | "ipc_mode" | "ulimit" | "cpu_hard_limit" | "cpu_cfs_period" | "oom_score_adj") => {}
             ("raw_exec", "oom_score_adj") => {}
-            ("exec" | "nix", "cap_drop") => {}
-            ("exec" | "nix", "cap_add") => image::capabilities(r, key, value, (false, "or use raw_exec, where the node allows that")),
-            ("java", "cap_add" | "cap_drop") => r.refuse_if(true, key, "its tasks run without capabilities; remove it"),
+            ("exec" | "nix" | "java", "cap_drop") => {}
+            ("exec" | "nix" | "java", "cap_add") => {
+                image::capabilities(r, key, value, (false, "or use raw_exec, where the node allows that"))
+            }
             ("nix", "bind" | "bind_read_only") => r.refuse_if(true, key, "use the group's volume and the task's volume_mount"),
             ("nix", "nixpkgs") => r.refuse_if(true, key, "name the flake at each package, as in \"nixpkgs#hello\""),
             ("exec" | "raw_exec", _) => r.refuse_if(true, &quoted_key(key), "remove it"),

@@ -68,6 +68,7 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<(Root, Identity)
         Some(image) => builder.image_files(image)?,
         None => builder.host_files()?,
     }
+    image::network_parameters(spec)?;
     builder.task_dirs()?;
     builder.binds()?;
     builder.volumes(false)?;
@@ -145,7 +146,7 @@ impl Builder<'_> {
         if let Some(dir) = self.spec.work_dir.as_ref().filter(|dir| !MOUNTED_INSIDE.iter().any(|mount| dir.starts_with(mount))) {
             self.root.directory(dir)?;
         }
-        image::network_parameters(self.spec, image)
+        Ok(())
     }
 
     /// Directories first, so that a symbolic link can be kept as a link when what it points to is in view.
