@@ -80,3 +80,13 @@ fn daemons_can_shut_themselves_in_and_listen_on_low_ports_of_their_own() {
         assert_eq!(said(&agent, &low.network("bridge")), "listens\n");
     });
 }
+
+#[test]
+fn exec_finds_the_programs_of_a_nixos_machine() {
+    world(|world| {
+        std::fs::create_dir_all("/run/current-system/sw/bin").unwrap();
+        std::fs::copy("/usr/bin/echo", "/run/current-system/sw/bin/only-here").unwrap();
+        assert_eq!(said(&world.start_agent("n1"), &service("finds", &and_stay("only-here found"))), "found\n");
+        std::fs::remove_dir_all("/run/current-system").unwrap();
+    });
+}

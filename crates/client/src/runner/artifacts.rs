@@ -9,7 +9,7 @@ use super::{
     Event, Shared,
     launch::{self, LaunchError, blocking},
     send,
-    spec::{Draft, EXEC_PATH, Outline},
+    spec::{Draft, EXEC_PATH, NIXOS_PATH, Outline},
 };
 use crate::{
     crash,
@@ -356,7 +356,7 @@ impl Helper {
         let mut spec = TaskSpec::new(&self.id, Driver::Exec, PROGRAM, dirs, logs);
         spec.args = vec!["fetch-artifacts".to_owned()];
         // For git, which is where the agent finds it, or among the programs of a NixOS machine.
-        let path = format!("{}:{EXEC_PATH}:/run/current-system/sw/bin", std::env::var("PATH").unwrap_or_default());
+        let path = format!("{}:{EXEC_PATH}:{NIXOS_PATH}", std::env::var("PATH").unwrap_or_default());
         spec.env.insert("PATH".to_owned(), path);
         spec.allocs_mount = Some(self.shared.paths.allocs().to_owned());
         spec.cgroup_parent.clone_from(&self.shared.config.cgroup_parent);

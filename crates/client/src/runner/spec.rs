@@ -26,6 +26,8 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 /// The search path inside of containers.
 pub(super) const EXEC_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// Where a NixOS machine has its programs.
+pub(super) const NIXOS_PATH: &str = "/run/current-system/sw/bin";
 /// Bytes in a mebibyte.
 const MIB: u64 = 1 << 20;
 
@@ -92,6 +94,7 @@ pub(super) fn outline<'a>(shared: &Shared, alloc: &'a Allocation, name: &str) ->
     let text = |p: PathBuf| p.to_string_lossy().into_owned();
     let seen = Paths { alloc: text(seen.alloc), local: text(seen.local), secrets: text(seen.secrets) };
     let search = match driver {
+        Driver::Exec if task.driver != NIX => format!("{EXEC_PATH}:{NIXOS_PATH}"),
         Driver::Exec | Driver::Image => EXEC_PATH.to_owned(),
         Driver::RawExec | Driver::External => std::env::var("PATH").unwrap_or_else(|_| EXEC_PATH.to_owned()),
     };
