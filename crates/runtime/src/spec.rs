@@ -149,10 +149,12 @@ pub struct ImageRoot {
     /// Groups that the user belongs to beside its own: names of the image, or numbers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
-    /// Whether the task may do what the node's root may: user ids are the node's, it has all capabilities and devices, no system call is refused, and
-    /// set-user-id programs have their effect.
+    /// Whether the task may do what the node's root may: user ids are the node's, it has all capabilities and devices, and no system call is refused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub privileged: bool,
+    /// Whether the program is process 1 itself: it collects orphans, and gets only the signals that it handles.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_init: bool,
 }
 
 /// A file system in memory, whose content counts as the task's memory.

@@ -137,7 +137,7 @@ pub enum Attached {
     },
 }
 
-/// Finds a task again. A task whose shim was killed is ended too (the kernel does that at once, and this makes sure of it): nobody could
+/// Finds a task again. A task whose shim was killed is ended too (by the kernel at once, unless an image's own init has changed its user; else here): nobody could
 /// tell how it ends, and its output would go nowhere.
 ///
 /// # Errors

@@ -39,6 +39,7 @@ fn image(fixture: &Fixture) -> ImageRoot {
         sysctls: BTreeMap::new(),
         groups: Vec::new(),
         privileged: false,
+        is_init: false,
     }
 }
 

@@ -90,3 +90,26 @@ fn exec_finds_the_programs_of_a_nixos_machine() {
         std::fs::remove_dir_all("/run/current-system").unwrap();
     });
 }
+
+#[test]
+fn a_program_can_be_process_1() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let (job, _registry) = boxed(world, "echo $$; exit 7", json!({ "init": false }));
+        let failed = crate::images::failed(&agent, &job.kind("batch").restarts(0, 1));
+        assert_eq!(crate::api::event(&failed, "t", "Terminated")["ExitCode"], 7);
+        assert_eq!(agent.api().logs(&crate::api::id(&failed), "t", "stdout"), "1\n");
+    });
+}
+
+#[test]
+fn a_program_that_is_called_init_is_process_1() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let (job, _registry) = boxed(world, "", json!({ "entrypoint": ["/init"], "volumes": ["local/init:/init"] }));
+        let job = job.template("#!/bin/sh\ntrap exit TERM; echo $$; echo END; sleep 10000 & wait", "local/init");
+        let alloc = agent.api().run_one(&job.task(|t| t["Templates"][0]["Perms"] = json!("755")));
+        assert_eq!(agent.api().wait_output(&alloc, "t", "END"), "1\nEND\n");
+        assert_eq!(world.floe(&["alloc", "exec", &alloc, "cat", "/proc/1/comm"]).ok(), "init\n");
+    });
+}

@@ -76,7 +76,7 @@ pub(crate) fn job(id: &str, image: &str) -> Job {
 }
 
 /// An allocation of the job that failed.
-fn failed(agent: &Agent, job: &Job) -> Value {
+pub(crate) fn failed(agent: &Agent, job: &Job) -> Value {
     agent.api().submit(job);
     let found = agent
         .api()

@@ -71,6 +71,8 @@ struct Config {
     pull_timeout: Option<Duration>,
     force_pull: bool,
     privileged: bool,
+    /// Whether a first process of floe's runs the program.
+    init: Option<bool>,
 }
 
 /// What the container is labelled with: whoever reads its output elsewhere finds it there.
@@ -251,10 +253,11 @@ impl Config {
             "image_pull_timeout" => self.pull_timeout = Some(Nanos::parse(&text()?).map_err(|e| e.to_string())?.to_std()),
             "force_pull" => self.force_pull = *value == Value::Bool(true),
             "privileged" => self.privileged = *value == Value::Bool(true),
+            "init" => self.init = value.as_bool(),
             // Told with each line of the task's output that goes elsewhere.
             "labels" => {}
             // The only values that admission lets through are what is done anyway.
-            "init" | "interactive" | "tty" | "network_mode" | "healthchecks" | "cgroupns" | "security_opt" => {}
+            "interactive" | "tty" | "network_mode" | "healthchecks" | "cgroupns" | "security_opt" => {}
             key if Confinement::KEYS.contains(&key) => {}
             _ => return Err("not supported yet".to_owned()),
         }
@@ -342,6 +345,8 @@ impl Config {
             sysctls: self.sysctls.clone(),
             groups: self.groups.clone(),
             privileged: self.privileged,
+            // That of s6-overlay refuses to be anything else.
+            is_init: self.init.map_or_else(|| spec.command == "/init", |init| !init),
         });
         Ok(draft.connected())
     }

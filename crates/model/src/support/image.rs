@@ -13,7 +13,7 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, driver: &str, (key, value):
     match key {
         "image" | "command" | "args" | "entrypoint" | "hostname" | "readonly_rootfs" | "cap_drop" | "ulimit" | "shm_size" | "sysctl"
         | "tmpfs" | "volumes" | "dns_servers" | "dns_search_domains" | "dns_options" | "extra_hosts" | "auth" | "image_pull_timeout"
-        | "force_pull" | "pids_limit" | "cpu_hard_limit" | "cpu_cfs_period" | "memory_hard_limit" | "group_add" | "labels"
+        | "force_pull" | "pids_limit" | "cpu_hard_limit" | "cpu_cfs_period" | "memory_hard_limit" | "group_add" | "labels" | "init"
         | "privileged" | "oom_score_adj" | "auth_soft_fail" => {}
         "cap_add" => capabilities(r, key, value, (false, "with userns_mode = \"host\" more are, where the node allows that")),
         "work_dir" if driver != "podman" => {}
@@ -41,11 +41,6 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, driver: &str, (key, value):
             };
             r.refuse_if(value != mode, key, "the task is in the network of its group; set its mode there");
         }
-        "init" => r.refuse_if(
-            *value != Value::Bool(true),
-            key,
-            "a first process that collects orphans is always there; set it to true or remove it",
-        ),
         "interactive" | "tty" => r.refuse_if(*value != Value::Bool(false), key, "remove it"),
         "pid_mode" | "ipc_mode" | "uts_mode" => {
             r.refuse_if(value != "private" && value != "host", key, "use \"private\" or, where the node allows it, \"host\"");

@@ -151,6 +151,7 @@ fn plan(spec: &TaskSpec, program: &Path, link: &Link) -> Result<Plan, StartError
         link,
         failure,
         filter: (!spec.is_privileged()).then(Filter::standard),
+        is_init: spec.image.as_ref().is_some_and(|image| image.is_init),
     })
 }
 

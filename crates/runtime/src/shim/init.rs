@@ -1,7 +1,7 @@
 //! The first process of an `exec` container: it starts the task's program, collects orphans, and passes the program's exit status on.
 //!
 //! It exists because the kernel treats process 1 of a pid namespace specially: signals without a handler do nothing to it, and orphans
-//! that it does not collect stay for ever. Programs are rarely written for that.
+//! that it does not collect stay for ever. Programs are rarely written for that; one that is takes its place.
 //!
 //! It is a copy of the shim that runs with the task's user and without capabilities, cannot be traced, and loads the system call filter
 //! before it forks. It talks to the shim over one socket:
@@ -40,6 +40,8 @@ pub(super) struct Plan {
     pub(super) failure: RawFd,
     /// What the program may ask of the kernel; everything when there is none.
     pub(super) filter: Option<Filter>,
+    /// The program is process 1 itself.
+    pub(super) is_init: bool,
 }
 
 /// Makes libcontainer start init instead of the program itself. The environment is passed to the program exactly as planned:
@@ -62,6 +64,9 @@ impl Executor for InitExecutor {
         // The task does not outlive its shim: nobody could tell how it ended, and its output would go nowhere.
         nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).map_err(|errno| failed("tie the task to its shim", errno))?;
         self.plan.filter.iter().try_for_each(Filter::load).map_err(|errno| failed("load the system call filter", errno))?;
+        if self.plan.is_init {
+            become_program(&self.plan);
+        }
         // SAFETY: this process has one thread.
         match unsafe { fork() }.map_err(|errno| failed("fork the task's process", errno))? {
             ForkResult::Child => become_program(&self.plan),
@@ -93,7 +98,10 @@ fn close_all_but(one: RawFd, other: RawFd) -> nix::Result<()> {
 /// In the child: announce, wait for the answer, become the program.
 fn become_program(plan: &Plan) -> ! {
     let attempt = || -> nix::Result<()> {
-        setsid()?;
+        // Process 1 leads a session already.
+        if !plan.is_init {
+            setsid()?;
+        }
         send(plan.link, HELLO)?;
         receive_go(plan.link)?;
         reset_signals();

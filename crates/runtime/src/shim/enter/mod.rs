@@ -114,7 +114,8 @@ fn find(spec: &TaskSpec, started: &records::Started) -> Result<Option<(OwnedFd, 
         return Ok(Some((program, None)));
     }
     let what = || "find the task's first process";
-    let init = parent_of(task.pid).doing(what)?;
+    let is_init = spec.image.as_ref().is_some_and(|image| image.is_init);
+    let init = if is_init { task.pid } else { parent_of(task.pid).doing(what)? };
     // Among the node's processes a task can end its first one, and belongs to its shim then, which has all rights.
     if init == started.shim.pid {
         return Ok(None);

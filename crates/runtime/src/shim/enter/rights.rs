@@ -1,5 +1,5 @@
 //! What a task may do, read off its first process: that one is our own, took all the restrictions that the task has, and never changes them. A
-//! program that enters the task takes exactly these.
+//! program that enters the task takes exactly these. Where an image's own init is that process, they are what it has kept of them.
 
 use std::fs;
 use std::io;
