@@ -113,3 +113,12 @@ fn a_program_that_is_called_init_is_process_1() {
         assert_eq!(world.floe(&["alloc", "exec", &alloc, "cat", "/proc/1/comm"]).ok(), "init\n");
     });
 }
+
+#[test]
+fn a_privileged_container_sets_parameters_of_the_kernel() {
+    world(|world| {
+        let agent = world.agent("n1").set(|c| c["client"]["images"]["privileged"] = json!(true)).start();
+        let (job, _registry) = boxed(world, "echo 1 >/proc/sys/net/ipv4/ip_forward && echo set", json!({ "privileged": true }));
+        assert_eq!(said(&agent, &job.network("bridge")), "set\n");
+    });
+}

@@ -229,10 +229,9 @@ fn linux(spec: &TaskSpec, cgroup: &Cgroup, made: &[Made<'_>]) -> Result<Linux, S
         let own = image.sysctls.iter().filter(|(name, _)| !name.starts_with("net."));
         builder = builder.sysctl(own.map(|(name, value)| (name.clone(), value.clone())).collect::<HashMap<_, _>>());
     }
-    if !spec.is_privileged() {
-        let owned = |paths: &[&str]| paths.iter().map(|path| (*path).to_owned()).collect::<Vec<String>>();
-        builder = builder.masked_paths(owned(MASKED_PATHS)).readonly_paths(owned(READ_ONLY_PATHS));
-    }
+    // Without a word the library has lists of its own.
+    let closed = |paths: &[&str]| paths.iter().filter(|_| !spec.is_privileged()).map(|path| (*path).to_owned()).collect::<Vec<String>>();
+    builder = builder.masked_paths(closed(MASKED_PATHS)).readonly_paths(closed(READ_ONLY_PATHS));
     if spec.has_own_users() {
         builder = builder.uid_mappings(id_mappings(spec)?).gid_mappings(id_mappings(spec)?);
     }
