@@ -9,10 +9,10 @@ from pathlib import Path
 
 DATA = "/var/lib/floe"
 FORMATS = {"ext4": "mkfs.ext4 -q -O quota,project", "xfs": "mkfs.xfs -q"}
-SIZE_MIB = 8
+SIZE_MIB = 10
 # Half as much again, and a log file of 1 MiB for each of two outputs.
-QUOTA_MIB = 14
-CURL = 'curl --silent --show-error --fail-with-body --header "X-Nomad-Token: $(cat /run/floe/tokens/4646)" http://127.0.0.1:4646/v1'
+QUOTA_MIB = 17
+CURL = "curl --silent --show-error --fail-with-body http://127.0.0.1:4646/v1"
 ON_IMAGE = {"image": "docker-archive:/srv/image.tar", "command": "/busybox"}
 
 
@@ -93,9 +93,17 @@ def cores():
         clear("other", "pinned")
 
 
+def ulimits():
+    with subtest("a task may lock more memory and open more files than the agent"):
+        _, said = run("wide", "ulimit -l; ulimit -n", {"ulimit": {"memlock": "-1", "nofile": "1000000"}})
+        t.assertEqual(said, ["unlimited", "1000000"])
+        clear("wide")
+
+
 t.assertIsNotNone(payload, "limits.py needs --payload with the floe binary")
 machine.wait_for_unit("multi-user.target")
-machine.copy_from_host(payload, "/usr/local/bin/floe")
+# Not copied: most of the file is never read.
+machine.succeed(f"ln -s /host{shlex.quote(payload)} /usr/local/bin/floe")
 machine.copy_from_host(Path(__file__).with_name("busybox-image.sh"), "/root/busybox-image.sh")
 settings = {"client": {"images": {"sources": ["/srv"]}, "artifact": {"file_folders": ["/srv"]}}}
 machine.succeed("/root/busybox-image.sh /srv/image.tar", "head --bytes 1M /dev/zero >/srv/artifact", f"echo '{json.dumps(settings)}' >/etc/floe.json")
@@ -108,4 +116,5 @@ for kind, make in FORMATS.items():
     quotas(kind)
     if kind == "ext4":
         cores()
+        ulimits()
     machine.succeed("systemctl stop floe", f"umount --lazy {DATA}")

@@ -122,3 +122,15 @@ fn a_privileged_container_sets_parameters_of_the_kernel() {
         assert_eq!(said(&agent, &job.network("bridge")), "set\n");
     });
 }
+
+#[test]
+fn settings_are_taken_as_jobs_for_docker_write_them() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let more = json!({ "volumes": ["../alloc/data:/data"], "tmpfs": ["/run:rw,noexec,size=1m"], "ulimit": { "stack": "-1" } });
+        let (job, _registry) = boxed(world, "echo shared >/data/file; cat /alloc/data/file; ulimit -s", more);
+        assert_eq!(said(&agent, &job), "shared\nunlimited\n");
+        let alloc = agent.api().run_one(&job.task(|t| t["Config"]["args"] = json!([])));
+        agent.api().wait_output(&alloc, "t", "hello from app");
+    });
+}

@@ -65,10 +65,13 @@ impl Confinement {
     }
 }
 
-/// `soft:hard`, or one number for both.
+/// `soft:hard`, or one number for both; -1 is no limit.
 fn ulimit(name: &str, text: &str) -> Result<Ulimit, String> {
     let (soft, hard) = text.split_once(':').unwrap_or((text, text));
-    let number = |text: &str| text.trim().parse::<u64>().map_err(|_| format!("{name} must be a number, or two as in \"1024:4096\""));
+    let number = |text: &str| match text.trim() {
+        "-1" | "unlimited" => Ok(u64::MAX),
+        text => text.parse().map_err(|_| format!("{name} must be a number, or two as in \"1024:4096\"")),
+    };
     Ok(Ulimit { name: name.to_owned(), soft: number(soft)?, hard: number(hard)? })
 }
 

@@ -224,7 +224,7 @@ impl Config {
         match key {
             "image" => self.image = text()?,
             "command" => self.run.command = set(text()?),
-            "args" => self.run.args = Some(texts()?),
+            "args" => self.run.args = Some(texts()?).filter(|args| !args.is_empty()),
             "entrypoint" => self.run.entrypoint = Some(texts()?),
             "work_dir" | "working_dir" => self.work_dir = set(text()?),
             "hostname" => self.hostname = set(text()?),
@@ -394,12 +394,12 @@ fn bind(mount: &Mount, paths: &NodePaths, (alloc, task): (&Allocation, &str), ho
         path if path.starts_with('/') => {
             return Err(format!("{path} is a path of the host, which client.images.host_paths does not allow on this node"));
         }
-        path => match path.split_once('/').unwrap_or((path, "")) {
-            ("local", rest) => (PathBuf::from(rest), Some(own.task(task).join("local"))),
-            ("secrets", rest) => (PathBuf::from(rest), Some(own.task(task).join("secrets"))),
-            ("alloc", rest) => (PathBuf::from(rest), Some(own.shared())),
-            _ => return Err(format!("{path:?} must be below local/, secrets/ or alloc/")),
-        },
+        path => {
+            let of_task = ["local", "secrets", "tmp"].map(|name| (name, own.task(task).join(name)));
+            let mut folders = of_task.into_iter().chain([("alloc", own.shared()), ("../alloc", own.shared())]);
+            let found = folders.find_map(|(name, folder)| Some((Path::new(path).strip_prefix(name).ok()?.to_owned(), Some(folder))));
+            found.ok_or_else(|| format!("{path:?} must be below local/, secrets/ or alloc/"))?
+        }
     };
     Ok(Bind { source, below, destination: PathBuf::from(destination), read_only: *read_only })
 }
@@ -514,6 +514,8 @@ fn tmpfs(text: &str) -> Result<Tmpfs, String> {
             Some(("mode", value)) => {
                 tmpfs.mode = u32::from_str_radix(value, 8).ok().filter(|m| *m <= MOST_MODE).ok_or_else(|| bad(option))?
             }
+            // So it is anyway.
+            None if ["rw", "nosuid", "nodev", "noexec"].contains(&option) => {}
             _ => return Err(bad(option)),
         }
     }

@@ -66,7 +66,7 @@ pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: O
         privileged::add_devices(&mut spec.devices.nodes)?;
     }
     let spec = &spec;
-    check_ulimits(spec)?;
+    allow_ulimits(spec)?;
     let program = command::resolve(spec, |path| rootfs::probe(&root, path))?;
     // Before libcontainer goes there: of what fails in the container, it says only that something did.
     if let Some(dir) = spec.work_dir.as_ref().filter(|dir| !MOUNTED_INSIDE.iter().any(|mount| dir.starts_with(mount))) {
@@ -109,13 +109,16 @@ fn with_home(spec: &TaskSpec, identity: &Identity) -> TaskSpec {
     spec
 }
 
-/// Of a limit that cannot be set libcontainer says only that something failed.
-fn check_ulimits(spec: &TaskSpec) -> Result<(), StartError> {
+/// Makes room for the task's limits. Of one that cannot be set libcontainer says only that something failed.
+fn allow_ulimits(spec: &TaskSpec) -> Result<(), StartError> {
     for limit in &spec.ulimits {
         let resource = ulimit(&limit.name).ok_or_else(|| StartError::UnknownUlimit(limit.name.clone()))?;
         let number = rlimit_number(resource);
         let (_, most) = number.map(nix::sys::resource::getrlimit).transpose().doing(|| "read the node's limits")?.unwrap_or((0, u64::MAX));
-        if limit.hard > most {
+        // These cost only what the task's cgroup bounds anyway. The container inherits them, and could not raise them itself.
+        let may_rise = |number: &Resource| matches!(number, Resource::RLIMIT_NOFILE | Resource::RLIMIT_MEMLOCK | Resource::RLIMIT_NPROC);
+        let raise = |number| nix::sys::resource::setrlimit(number, limit.hard, limit.hard).is_ok();
+        if limit.hard > most && !number.filter(may_rise).is_some_and(raise) {
             return Err(StartError::UlimitAboveNode { name: limit.name.clone(), hard: limit.hard, most });
         }
     }
