@@ -443,6 +443,10 @@ impl TaskSpec {
         }
         for tmpfs in &image.tmpfs {
             self.validate_destination("tmpfs", &tmpfs.destination)?;
+            let mut mounted = self.binds.iter().map(|b| &b.destination).chain(self.volumes.iter().map(|v| &v.destination));
+            if let Some(hidden) = mounted.find(|at| at.starts_with(&tmpfs.destination)) {
+                return Err(self.invalid("tmpfs", format!("would hide what is mounted at {}: mount that elsewhere", hidden.display())));
+            }
         }
         let of_node = |name: &&String| !name.starts_with("net.") && self.host_namespaces.ipc;
         if let Some(name) = image.sysctls.keys().find(of_node) {

@@ -134,3 +134,22 @@ fn settings_are_taken_as_jobs_for_docker_write_them() {
         agent.api().wait_output(&alloc, "t", "hello from app");
     });
 }
+
+#[test]
+fn what_is_mounted_inside_of_a_mount_is_seen_but_nothing_is_made_in_one_that_is_read_only() {
+    world(|world| {
+        let words = world.file("volume/words", "volume ");
+        let agent = world.agent("n1").set(|c| c["client"]["host_volume"] = json!({ "data": { "path": words.parent() } })).start();
+        let volumes = ["secrets/key:/etc/app/key", "local/app:/etc/app:ro", "local/app/conf:/config/deep/conf"];
+        let (job, _registry) = boxed(world, "cat /config/words /config/deep/conf /etc/app/key", json!({ "volumes": volumes }));
+        let file = |text: &str, path: &str| json!({ "EmbeddedTmpl": text, "DestPath": path });
+        let job = job.task(|t| t["Templates"] = json!([file("conf ", "local/app/conf"), file("key", "secrets/key")]));
+        let job = job.group(|g| g["Volumes"] = json!({ "v": { "Type": "host", "Source": "data" } }));
+        let with = |read_only: bool| {
+            job.clone().task(|t| t["VolumeMounts"] = json!([{ "Volume": "v", "Destination": "/config", "ReadOnly": read_only }]))
+        };
+        let failure = crate::images::failure(&agent, &with(true));
+        assert!(failure.contains("/config/deep") && !words.with_file_name("deep").exists(), "{failure}");
+        assert_eq!(said(&agent, &with(false)), "volume conf key");
+    });
+}

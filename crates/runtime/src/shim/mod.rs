@@ -80,7 +80,7 @@ enum StartError {
     Volume(#[from] VolumeError),
     #[error(
         "the file system of volume {0}, or one that is mounted below it, cannot show files with other owners (id-mapped mounts), which volumes \
-         that are written need: put it on ext4, xfs, btrfs or tmpfs, or let the job ask for it with read_only"
+         that are written need: put it on ext4, xfs, btrfs or tmpfs, or let the job ask for it with read_only, or with userns_mode \"host\""
     )]
     VolumeOwners(String),
     #[error(

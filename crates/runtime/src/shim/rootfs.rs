@@ -18,12 +18,13 @@ use nix::sys::stat::Mode;
 use nix::unistd::{Gid, Uid, fchown};
 
 use super::container::MOUNTED_INSIDE;
+use super::volumes;
 use super::{StartError, idmap, image};
 use crate::cgroup::{Cgroup, Layout};
 use crate::error::{Doing, SystemError};
 use crate::mount::{Access, DetachedTree, Root, mount_new, path_of, set_propagation};
 use crate::secrets::unmount;
-use crate::spec::{DEFAULT_EXEC_USER, DEFAULT_IMAGE_USER, ID_RANGE_SIZE, ImageRoot, TaskSpec, ViewEntry};
+use crate::spec::{Bind, DEFAULT_EXEC_USER, DEFAULT_IMAGE_USER, ID_RANGE_SIZE, ImageRoot, TaskSpec, ViewEntry};
 use crate::user::{self, Identity};
 
 /// Where the shim mounts the task's file system, in its own mount namespace only. Every directory above must be open to all, because the
@@ -63,21 +64,21 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<(Root, Identity)
     if identity.uid >= ID_RANGE_SIZE || identity.gid >= ID_RANGE_SIZE {
         return Err(StartError::IdOutOfRange { uid: identity.uid, gid: identity.gid });
     }
-    let builder = Builder { root, spec, identity, user_namespace };
+    let mut builder = Builder { root, spec, identity, user_namespace, sources: Vec::new() };
     match &spec.image {
         Some(image) => builder.image_files(image)?,
         None => builder.host_files()?,
     }
     image::network_parameters(spec)?;
     builder.task_dirs()?;
-    builder.binds()?;
-    builder.volumes(false)?;
+    let (private, following) = volumes::in_order(spec);
+    builder.mount_all(&private)?;
     builder.device_mounts()?;
     mount_sysfs(spec)?;
     mount_cgroup_view(cgroup)?;
     // What is mounted on the host from now on does not appear in the task.
     set_propagation(Path::new(PRIVATE), MsFlags::MS_PRIVATE)?;
-    builder.volumes(true)?;
+    builder.mount_all(&following)?;
     if let Some(folder) = &spec.allocs_mount {
         unmount(folder)?;
     }
@@ -102,6 +103,8 @@ pub(super) struct Builder<'a> {
     pub(super) spec: &'a TaskSpec,
     identity: Identity,
     pub(super) user_namespace: OwnedFd,
+    /// The folders that are mounted so far, in their order, and what they are without an id map; `None` where nothing may be made in one.
+    pub(super) sources: Vec<(PathBuf, Option<Root>)>,
 }
 
 impl Builder<'_> {
@@ -221,7 +224,7 @@ impl Builder<'_> {
         fs::remove_dir(&var_tmp).and_then(|()| symlink("/tmp", &var_tmp)).doing(|| "link /var/tmp for the task")
     }
 
-    fn task_dirs(&self) -> Result<(), SystemError> {
+    fn task_dirs(&mut self) -> Result<(), SystemError> {
         let dirs = &self.spec.dirs;
         self.shared_dir(&dirs.alloc)?;
         self.own_dir(&dirs.local, "/local", Access::READ_WRITE)?;
@@ -231,8 +234,9 @@ impl Builder<'_> {
     }
 
     /// A directory of this task alone: it belongs to the task's user.
-    fn own_dir(&self, host: &Path, container: &str, access: Access) -> Result<(), SystemError> {
+    fn own_dir(&mut self, host: &Path, container: &str, access: Access) -> Result<(), SystemError> {
         let mapped = self.writable(host, Path::new(container), access)?;
+        self.sources.push((container.into(), Some(Root::open(host)?)));
         let shift = if mapped { 0 } else { self.spec.first_id() };
         let dir = open_dir(host)?;
         let (uid, gid) = (Uid::from_raw(self.identity.uid + shift), Gid::from_raw(self.identity.gid + shift));
@@ -241,8 +245,9 @@ impl Builder<'_> {
 
     /// The directory that all tasks of the allocation share, whoever they run as. Nobody else on the host can reach it, because the
     /// allocation's own directory is closed. Its logs are for reading only: a task must not rewrite what the shim appends to.
-    fn shared_dir(&self, host: &Path) -> Result<(), SystemError> {
+    fn shared_dir(&mut self, host: &Path) -> Result<(), SystemError> {
         self.writable(host, Path::new("/alloc"), Access::READ_WRITE)?;
+        self.sources.push(("/alloc".into(), Some(Root::open(host)?)));
         for name in ["", "data", "tmp"] {
             match open_dir(&host.join(name)) {
                 Ok(dir) => File::from(dir)
@@ -262,22 +267,22 @@ impl Builder<'_> {
         }
     }
 
-    fn binds(&self) -> Result<(), SystemError> {
-        for bind in &self.spec.binds {
-            let access = if bind.read_only { Access::READ_ONLY } else { Access::READ_WRITE };
-            let what = || format!("find {} to mount it at {}", bind.source.display(), bind.destination.display());
-            // Held until it is mounted: its name stands for it.
-            let held;
-            let source = match &bind.below {
-                Some(folder) => {
-                    held = Root::open(folder)?.directory(&bind.source)?;
-                    path_of(&held)
-                }
-                None => fs::canonicalize(&bind.source).doing(what)?,
-            };
-            self.prepare_inside_task_dirs(&bind.destination, source.is_dir())?;
-            self.writable(&source, &bind.destination, access)?;
-        }
+    pub(super) fn bind(&mut self, bind: &Bind) -> Result<(), SystemError> {
+        let access = if bind.read_only { Access::READ_ONLY } else { Access::READ_WRITE };
+        let what = || format!("find {} to mount it at {}", bind.source.display(), bind.destination.display());
+        // Held until it is mounted: its name stands for it.
+        let held;
+        let source = match &bind.below {
+            Some(folder) => {
+                held = Root::open(folder)?.directory(&bind.source)?;
+                path_of(&held)
+            }
+            None => fs::canonicalize(&bind.source).doing(what)?,
+        };
+        self.make_mount_point(&bind.destination, source.is_dir())?;
+        self.writable(&source, &bind.destination, access)?;
+        let may_write = source.is_dir() && (!bind.read_only || bind.below.is_some());
+        self.sources.push((bind.destination.clone(), may_write.then(|| Root::open(&source.join("."))).transpose()?));
         Ok(())
     }
 
@@ -286,7 +291,7 @@ impl Builder<'_> {
         for (i, mount) in self.spec.devices.mounts.iter().enumerate() {
             let source = fs::canonicalize(&mount.source)
                 .doing(|| format!("find {} of a device to mount it at {}", mount.source.display(), mount.destination.display()))?;
-            self.prepare_inside_task_dirs(&mount.destination, source.is_dir())?;
+            self.make_mount_point(&mount.destination, source.is_dir())?;
             self.make_room(&mount.destination, i)?;
             let tree = DetachedTree::clone_of(&source)?;
             tree.restrict(Access { read_only: mount.read_only, no_exec: mount.no_exec })?;
@@ -316,19 +321,12 @@ impl Builder<'_> {
         mount_new("overlay", &through, MsFlags::MS_NOSUID | MsFlags::MS_NODEV, &options)
     }
 
-    /// A mount point below a task's directory is made in the directory itself: through the id map the shim's root does not exist and may
+    /// A mount point below a mounted directory is made in the directory itself: through the id map the shim's root does not exist and may
     /// not own files. The directory is the root of the look-up, so a link that a task left there leads nowhere else.
-    pub(super) fn prepare_inside_task_dirs(&self, destination: &Path, is_dir: bool) -> Result<(), SystemError> {
-        let dirs = &self.spec.dirs;
-        let tmp = self.spec.image.is_none().then_some((&dirs.tmp, "/tmp"));
-        for (host, container) in [(&dirs.alloc, "/alloc"), (&dirs.local, "/local"), (&dirs.secrets, "/secrets")].into_iter().chain(tmp) {
-            match destination.strip_prefix(container) {
-                Ok(inside) if !inside.as_os_str().is_empty() => {
-                    let root = Root::open(host)?;
-                    drop(if is_dir { root.directory(inside)? } else { root.file(inside)? });
-                }
-                _ => {}
-            }
+    pub(super) fn make_mount_point(&self, destination: &Path, is_dir: bool) -> Result<(), SystemError> {
+        let around = self.sources.iter().rev().find_map(|(at, source)| Some((destination.strip_prefix(at).ok()?, source)));
+        if let Some((inside, Some(root))) = around {
+            drop(if is_dir { root.directory(inside)? } else { root.file(inside)? });
         }
         Ok(())
     }

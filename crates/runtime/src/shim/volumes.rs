@@ -3,20 +3,55 @@
 use super::StartError;
 use super::rootfs::Builder;
 use crate::error::{Doing, SystemError};
-use crate::mount::{Access, DetachedTree, path_of};
+use crate::mount::{Access, DetachedTree, Root, path_of, set_propagation};
 use crate::mountinfo::MountInfo;
+use crate::spec::{Bind, TaskSpec};
 use crate::volumes::{Volume, open_volume};
+use nix::mount::MsFlags;
 use std::fs;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::path::Path;
+
+/// What a job has mounted.
+#[derive(Clone, Copy)]
+pub(super) enum Wanted<'a> {
+    Bind(&'a Bind),
+    Volume(&'a Volume),
+}
+
+impl Wanted<'_> {
+    fn destination(&self) -> &Path {
+        match self {
+            Wanted::Bind(bind) => &bind.destination,
+            Wanted::Volume(volume) => &volume.destination,
+        }
+    }
+}
+
+/// Outer ones first, which would hide those in them. The second list has the volumes that follow the node's mounts, and what lies in them: what makes all
+/// mounts of the task private must come before it.
+pub(super) fn in_order(spec: &TaskSpec) -> (Vec<Wanted<'_>>, Vec<Wanted<'_>>) {
+    let mut all: Vec<Wanted<'_>> = spec.binds.iter().map(Wanted::Bind).chain(spec.volumes.iter().map(Wanted::Volume)).collect();
+    all.sort_by_key(|wanted| wanted.destination().components().count());
+    all.into_iter().partition(|wanted| !spec.volumes.iter().any(|v| v.follows_node && wanted.destination().starts_with(&v.destination)))
+}
 
 impl Builder<'_> {
-    /// Mounts the volumes that follow the node's mounts, or the others. The first come last: what makes all mounts of the task private must
-    /// not reach them.
-    pub(super) fn volumes(&self, following: bool) -> Result<(), StartError> {
-        self.spec.volumes.iter().filter(|v| v.follows_node == following).try_for_each(|v| self.volume(v))
+    pub(super) fn mount_all(&mut self, all: &[Wanted<'_>]) -> Result<(), StartError> {
+        for wanted in all {
+            match wanted {
+                Wanted::Bind(bind) => self.bind(bind)?,
+                Wanted::Volume(volume) => self.volume(volume)?,
+            }
+            if !matches!(wanted, Wanted::Volume(volume) if volume.follows_node) {
+                let mounted = self.root.find(wanted.destination()).doing(|| format!("find {}", wanted.destination().display()))?;
+                set_propagation(&path_of(&mounted), MsFlags::MS_PRIVATE)?;
+            }
+        }
+        Ok(())
     }
 
-    fn volume(&self, volume: &Volume) -> Result<(), StartError> {
+    fn volume(&mut self, volume: &Volume) -> Result<(), StartError> {
         // Held until it is mounted: its name stands for it.
         let held = open_volume(&volume.source)?;
         let name = || volume.source.display().to_string();
@@ -26,10 +61,12 @@ impl Builder<'_> {
         let tree = DetachedTree::clone_of(&path_of(&held))?;
         tree.restrict(Access { read_only: volume.read_only, no_exec: false })?;
         // Unmapped, all of it would belong to nobody, and what the task writes to somebody else. What everybody may read can still be read.
-        if !tree.map_ids(self.user_namespace.as_fd())? && !volume.read_only {
+        if !tree.map_ids(self.user_namespace.as_fd())? && !volume.read_only && self.spec.has_own_users() {
             return Err(StartError::VolumeOwners(name()));
         }
-        self.prepare_inside_task_dirs(&volume.destination, true)?;
+        self.make_mount_point(&volume.destination, true)?;
+        let source = (!volume.read_only).then(|| Root::open(&path_of(&held).join("."))).transpose()?;
+        self.sources.push((volume.destination.clone(), source));
         let target = self.root.directory(&volume.destination)?;
         Ok(tree.attach(target.as_fd())?)
     }
