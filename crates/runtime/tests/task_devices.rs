@@ -132,6 +132,7 @@ fn hooks_make_the_file_system_before_the_task_starts() {
     let root = "$(sed 's/.*\"root\":{\"path\":\"\\([^\"]*\\)\".*/\\1/' config.json)";
     spec.devices.hooks = vec![
         hook(&format!("cat > {root}/etc/hooked; echo >> {root}/etc/hooked; echo $WHO $# >> {root}/etc/hooked"), Some(30)),
+        hook(&format!("test ! -e {root}/proc/1 && mount -t tmpfs over {root}/proc/driver"), None),
         // Does not read what it is told.
         hook("echo second > /run/floe/shim/rootfs/etc/second", None),
     ];

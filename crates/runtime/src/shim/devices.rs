@@ -23,7 +23,7 @@ use super::init::reset_signals;
 use super::rootfs::BUNDLE;
 use crate::devices::{DeviceNode, Hook, NodeType};
 use crate::error::{Doing, SystemError};
-use crate::mount::mount_new;
+use crate::mount::{Access, DetachedTree, Root, mount_new};
 use crate::process;
 use crate::spec::TaskSpec;
 
@@ -109,8 +109,19 @@ impl Made<'_> {
 
 /// Runs the hooks in order. The container's file system is there, and its configuration lies in the bundle; it has no process yet.
 pub(super) fn run_hooks(spec: &TaskSpec) -> Result<(), SystemError> {
+    if spec.devices.hooks.is_empty() {
+        return Ok(());
+    }
+    // Hooks count on a /proc: one of NVIDIA's mounts over a file there, to keep its libraries from making devices, which they cannot here anyway. The
+    // container's own is mounted later. Of the node's it has only what drivers show: through its processes a link of the image would lead out.
+    let proc = super::rootfs::path().join("proc");
+    mount_new("tmpfs", &proc, MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC, "size=4k,mode=755")?;
+    let drivers = DetachedTree::clone_of(Path::new("/proc/driver"))?;
+    drivers.restrict(Access::READ_ONLY)?;
+    drivers.attach(Root::open(&proc)?.directory(Path::new("/driver"))?.as_fd())?;
     let deadline = Instant::now() + HOOKS_TIMEOUT;
-    spec.devices.hooks.iter().try_for_each(|hook| run_hook(hook, &spec.id, deadline))
+    spec.devices.hooks.iter().try_for_each(|hook| run_hook(hook, &spec.id, deadline))?;
+    nix::mount::umount2(&proc, nix::mount::MntFlags::MNT_DETACH).doing(|| "take the hooks' /proc away")
 }
 
 fn run_hook(hook: &Hook, id: &str, deadline: Instant) -> Result<(), SystemError> {
