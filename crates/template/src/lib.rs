@@ -137,7 +137,7 @@ fn words(error: &ExecError, session: &lookup::Session) -> String {
 }
 
 /// Reads `KEY=VALUE` lines, as a template with `env = true` renders them: blank lines and `#` comments are skipped, a value may stand in
-/// single or double quotes.
+/// single quotes, or in double quotes with the escapes of JSON, as `toJSON` writes it.
 ///
 /// # Errors
 /// Names the first line that is neither, without what it holds.
@@ -154,10 +154,24 @@ pub fn parse_env_file(text: &str) -> Result<Vec<(String, String)>, String> {
         if key.is_empty() || key.contains(char::is_whitespace) {
             return Err(format!("line {}: what stands before the = is not the name of a variable", number + 1));
         }
-        let quoted = ['"', '\''].iter().find_map(|q| value.strip_prefix(*q)?.strip_suffix(*q));
-        vars.push((key.to_owned(), quoted.unwrap_or(value).to_owned()));
+        // Quotes that were put around anything, without escapes.
+        let bare = || ['"', '\''].iter().find_map(|q| value.strip_prefix(*q)?.strip_suffix(*q)).unwrap_or(value).to_owned();
+        vars.push((key.to_owned(), env_value(value).unwrap_or_else(bare)));
     }
     Ok(vars)
+}
+
+/// A value without its quotes, and without a comment behind it.
+fn env_value(text: &str) -> Option<String> {
+    let (value, rest) = if text.starts_with('"') {
+        let mut values = serde_json::Deserializer::from_str(text).into_iter::<String>();
+        (values.next()?.ok()?, text.get(values.byte_offset()..)?)
+    } else if let Some(quoted) = text.strip_prefix('\'') {
+        quoted.split_once('\'').map(|(value, rest)| (value.to_owned(), rest))?
+    } else {
+        (text.split(" #").next()?.trim_end().to_owned(), "")
+    };
+    (rest.is_empty() || rest.trim_start().starts_with('#')).then_some(value)
 }
 
 #[cfg(test)]

@@ -389,6 +389,11 @@ fn environment_files_are_read() {
     assert_eq!(vars, want);
     assert_eq!(parse_env_file("A=1\noops"), Err("line 2: expected KEY=VALUE".to_owned()));
     assert!(parse_env_file("A B=1").is_err());
+    let value = |text: &str| parse_env_file(&format!("A={text}")).map(|mut vars| vars.remove(0).1).ok();
+    for (text, want) in [(r#""a\"b\\c\n\u0026 #" # why"#, "a\"b\\c\n& #"), (r"'a\n' # why", r"a\n"), ("a#b  # why", "a#b")] {
+        assert_eq!(value(text).as_deref(), Some(want));
+    }
+    assert_eq!([r#""a"#, r#""a"b""#, r#""\q""#, "'a"].map(|text| value(text).unwrap()), ["\"a", "a\"b", r"\q", "'a"]);
 }
 
 #[test]
