@@ -75,6 +75,11 @@ impl TaskEnv {
         env
     }
 
+    /// What `env` of a template knows: the variables, and the node's `node.*`, `attr.*` and `meta.*`.
+    pub fn with_node(&self) -> StringMap {
+        self.node.clone().into_iter().chain(self.vars.clone()).collect()
+    }
+
     fn set(&mut self, key: &str, value: impl Into<String>) {
         self.vars.insert(key.to_owned(), value.into());
     }

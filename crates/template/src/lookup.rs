@@ -233,11 +233,12 @@ pub(crate) fn nomad_service(args: &[Value]) -> Answer {
         3 => (Some((crate::numbers::count(NAME, args, 0)?, text(NAME, args, 1)?)), text(NAME, args, 2)?),
         n => return failed(format!("{NAME}: {n} argument(s), and it takes a name, or a count, a key and a name")),
     };
-    if name.is_empty() || name.contains(['.', '@', '|']) {
-        return failed(format!("{NAME}: not supported yet: tags, filters and regions in {name:?}; name the service, and look at .Tags"));
+    if name.is_empty() || name.contains(['@', '|']) {
+        return failed(format!("{NAME}: not supported yet: filters and regions in {name:?}; name the service, or TAG.SERVICE"));
     }
-    let instances = match look(Dependency::Service(name)) {
-        Some(Found::Service(instances)) => instances,
+    let (tag, name) = name.rsplit_once('.').map_or((None, name.as_str()), |(tag, name)| (Some(tag.to_owned()), name));
+    let instances: Vec<ServiceRegistration> = match look(Dependency::Service(name.to_owned())) {
+        Some(Found::Service(all)) => all.iter().filter(|one| tag.as_ref().is_none_or(|tag| one.tags.contains(tag))).cloned().collect(),
         _ => return Ok(Value::Array(Vec::new())),
     };
     let chosen = choice.map_or_else(|| instances.iter().collect(), |(count, key)| choose(&instances, count, &key));

@@ -243,7 +243,8 @@ fn services_are_read() {
     let names = vec![ServiceName { name: "db".to_owned(), tags: vec!["x".to_owned()] }];
     let names = vec![(Dependency::Services, Found::Services(Arc::new(names)))];
     assert_eq!(text("{{ range nomadServices }}{{ .Name }} {{ .Tags | join \",\" }}{{ end }}", names), "db x");
-    assert!(failure("{{ nomadService \"main.db\" }}", found()).contains("not supported yet"));
+    assert_eq!(text("{{ range nomadService \"bb.db\" }}{{ .ID }}{{ end }}", found()), "bb");
+    assert!(failure("{{ nomadService \"db@east\" }}", found()).contains("not supported yet"));
     assert!(failure("{{ nomadService 1 \"db\" }}", found()).contains("a count, a key and a name"));
     assert!(failure("{{ nomadService -1 \"k\" \"db\" }}", found()).contains("negative"));
 }

@@ -153,3 +153,12 @@ fn what_is_mounted_inside_of_a_mount_is_seen_but_nothing_is_made_in_one_that_is_
         assert_eq!(said(&agent, &with(false)), "volume conf key");
     });
 }
+
+#[test]
+fn templates_know_their_node() {
+    world(|world| {
+        let job = service("node", &and_stay("cat /local/node"))
+            .template(r#"{{ env "node.unique.name" }} {{ env "attr.kernel.name" }}"#, "local/node");
+        assert_eq!(said(&world.start_agent("n1"), &job), "n1 linux");
+    });
+}

@@ -210,8 +210,7 @@ impl Stencil {
         };
         let delimiters = Delimiters { left: template.left_delim.clone(), right: template.right_delim.clone() };
         let style = Style { delimiters, error_on_missing_key: template.err_missing_key == Some(true) };
-        let mut values =
-            Values { env: env.vars().clone(), paths: self.variables.clone(), stores: self.stores.clone(), found: found.clone() };
+        let mut values = Values { env: env.with_node(), paths: self.variables.clone(), stores: self.stores.clone(), found: found.clone() };
         let mut files = 0;
         loop {
             let rendered = floe_template::render(&source, &style, &values).map_err(|e| e.to_string())?;
