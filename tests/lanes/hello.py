@@ -68,7 +68,11 @@ job "NAME" {
       driver = "exec"
       config {
         command = "/bin/busybox"
-        args    = ["httpd", "-f", "-p", "8080", "-h", "/etc"]
+        args    = ["httpd", "-f", "-p", "8080", "-h", "/local"]
+      }
+      template {
+        data        = "whole"
+        destination = "local/page"
       }
       resources {
         cpu    = 50
@@ -264,13 +268,14 @@ idle = held()
 with subtest("a machine that lost its power runs what policies say, and nothing of the life before is left"):
     write("/root/kept.hcl", PAIR.replace("NAME", "kept"))
     write("/root/once.hcl", ONCE)
+    # What the test put there. What floe writes from here on, floe has to make last.
+    machine.succeed("sync")
     machine.succeed("floe job run -detach /root/kept.hcl && floe job run -detach /root/once.hcl")
     kept, once = allocation("kept", "running")["ID"], allocation("once", "running")["ID"]
-    page = "curl --silent --fail http://127.0.0.1:8080/hostname"
+    page = "curl --silent --fail http://127.0.0.1:8080/page | grep whole"
     machine.wait_until_succeeds(page, timeout=30)
     before = held()
     t.assertEqual(len([line for line in before if f'8080 comment "{kept}"' in line]), 2)
-    machine.succeed("sync")
     machine.crash()
     machine.start()
     machine.wait_for_unit("multi-user.target")

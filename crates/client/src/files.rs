@@ -7,7 +7,7 @@ use nix::{
     errno::Errno,
     fcntl::{OFlag, OpenHow, ResolveFlag, openat2, renameat},
     sys::stat::{Mode, fchmod, mkdirat},
-    unistd::{Gid, Uid, UnlinkatFlags, fchown, unlinkat},
+    unistd::{Gid, Uid, UnlinkatFlags, fchown, fsync, unlinkat},
 };
 use std::{
     ffi::OsStr,
@@ -175,7 +175,9 @@ pub(crate) fn replace(dir: &OwnedFd, name: &OsStr, content: &[u8], attributes: A
             fchown(&file, attributes.uid.map(Uid::from_raw), attributes.gid.map(Gid::from_raw)).map_err(refused)?;
         }
         fchmod(&file, Mode::from_bits_truncate(attributes.mode & 0o7777)).map_err(refused)?;
-        renameat(dir.as_fd(), temporary.as_os_str(), dir.as_fd(), name).map_err(refused)
+        // What was written is remembered, and not written again after a power cut.
+        fsync(&file).map_err(refused)?;
+        renameat(dir.as_fd(), temporary.as_os_str(), dir.as_fd(), name).and_then(|()| fsync(dir)).map_err(refused)
     };
     let result = write();
     if result.is_err() {
