@@ -3,12 +3,16 @@
 
 use crate::{db::words, paths::NodePaths};
 use floe_model::{AllocId, Task};
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 /// How much a task may keep in it where its job does not say, in mebibytes.
 const DEFAULT_SECRETS_MB: u64 = 1;
 
-/// Makes sure that a task's folder for secrets is in memory, as large as its `resources` say. Tells whether it is new, and so without what was in it.
+/// Makes sure that a task's folder for secrets is in memory, as large as its `resources` say. Tells whether it lacks what earlier starts put there:
+/// from when it is made until it is [`filled`], however many starts and agents that takes.
 ///
 /// # Errors
 /// In words, when it cannot be made.
@@ -17,7 +21,19 @@ pub(crate) fn make(paths: &NodePaths, folder: &Path, task: &Task) -> Result<bool
     let bytes = asked.unwrap_or(DEFAULT_SECRETS_MB) << 20;
     // Only now: a node that has run nothing has nothing mounted.
     let made = floe_runtime::own_mount(paths.allocs()).and_then(|()| floe_runtime::mount_secrets(folder, bytes));
-    made.map_err(|e| words(&e))
+    if made.map_err(|e| words(&e))? {
+        drop(fs::remove_file(mark(folder)));
+    }
+    Ok(fs::read_to_string(mark(folder)).ok() != Some(floe_runtime::boot_id().map_err(|e| words(&e))?.to_string()))
+}
+
+/// Notes that artifacts and templates are in the folder, until the machine goes down. Where that fails, the next start brings them again.
+pub(crate) fn filled(folder: &Path) {
+    drop(floe_runtime::boot_id().map(|boot| fs::write(mark(folder), boot)));
+}
+
+fn mark(folder: &Path) -> PathBuf {
+    folder.with_file_name("private").join("secrets-filled")
 }
 
 /// Forgets the secrets of all tasks of an allocation. Its folders stay.

@@ -183,3 +183,23 @@ fn a_job_that_was_stopped_while_its_node_was_dead_ends_when_it_is_back() {
         assert!(!runs(pid));
     });
 }
+
+#[test]
+fn secrets_that_went_with_the_machine_come_back_also_when_the_first_try_is_cut_off() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let job = service("keys", "echo \"<$(cat /secrets/key)>\"; exec sleep 10000").template("key", "secrets/key").restarts(3, 1);
+        let alloc = agent.api().run_one(&job);
+        agent.api().wait_output(&alloc, "t", "<key>");
+        let task = nix::unistd::Pid::from_raw(agent.task_pid(&alloc, "t"));
+        assert!(agent.terminate().success());
+        nix::sys::signal::kill(task, nix::sys::signal::Signal::SIGKILL).unwrap();
+        floe_runtime::unmount_secrets(&agent.data().join("alloc").join(&alloc).join("t/secrets")).unwrap();
+        agent.dies_at(Some("start: the task is drafted"));
+        agent.launch();
+        agent.wait();
+        agent.dies_at(None);
+        agent.start();
+        assert_eq!(agent.api().wait_output(&alloc, "t", ">\n<"), "<key>\n<key>\n");
+    });
+}

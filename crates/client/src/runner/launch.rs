@@ -12,7 +12,7 @@ use crate::{
     devices,
     drivers::wasm::NAME as WASM,
     fingerprint::NIX,
-    volumes,
+    secrets, volumes,
 };
 use floe_model::{AllocId, Allocation, Timestamp};
 use floe_runtime::{Attached, Driver, SpawnError, TaskHandle, TaskProcess, TaskSpec};
@@ -162,6 +162,7 @@ async fn bring(
     crash::point("start: what it runs is there");
     let held = alloc.allocated_resources.tasks.get(task).map(|t| t.devices.clone()).unwrap_or_default();
     let give = move |shared: &Shared, _: &str| {
+        secrets::filled(&spec.dirs.secrets);
         // A driver that is just being replaced has its devices again soon.
         devices::give(&held, &shared.config.cdi_folders, &mut spec).map_err(|words| LaunchError { words, fatal: false })?;
         // So has a disk that is just being mounted again.

@@ -64,7 +64,7 @@ pub(super) struct Stencil {
     pub(super) env: TaskEnv,
     pub(super) templates: Vec<Template>,
     pub(super) folders: Folders,
-    /// The folder for secrets was made anew for this start: what an earlier one wrote there is gone.
+    /// The folder for secrets was made anew and not filled since: what an earlier start wrote there is gone.
     pub(super) secrets_are_new: bool,
     /// The variables that the task may read.
     pub(super) variables: Vec<String>,
