@@ -449,3 +449,13 @@ fn shims_outlive_what_they_were_forked_from_and_that_is_replaced() {
     assert!(second.shim.is_running());
     destroy(&fixture.shim_dir()).unwrap();
 }
+
+#[test]
+fn a_task_that_a_shutdown_ends_has_not_succeeded() {
+    let fixture = Fixture::new("shutdown");
+    let (handle, _process) = fixture.start(&fixture.exec("trap 'exit 0' INT TERM; echo up; sleep 1000 & wait"));
+    fixture.wait_for_output("up");
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(handle.shim.pid), nix::sys::signal::Signal::SIGTERM).unwrap();
+    let status = fixture.finish(&handle);
+    assert!(status.exit_code == 0 && status.error.as_ref().is_some_and(|why| why.contains("shuts down")), "{status:?}");
+}

@@ -40,11 +40,13 @@ pub(super) fn supervise(
     mut output: Output,
     signals: &SignalFd,
 ) -> Result<ExitStatus, SystemError> {
+    let mut was_interrupted = false;
     let wait_status = loop {
         wait_for_event(signals, &output)?;
         while let Ok(Some(signal)) = signals.read_signal() {
             if i32::try_from(signal.ssi_signo).is_ok_and(|number| number == libc::SIGTERM || number == libc::SIGINT) {
                 pass_on(spec, &task);
+                was_interrupted = true;
             }
         }
         // Before looking for an end, so that a task that writes and ends at once is not cut short by a pipe that is still full.
@@ -54,7 +56,11 @@ pub(super) fn supervise(
         }
     };
     let finished_at_ns = now_ns();
-    let status = task.outcome.and_then(super::external::outcome).unwrap_or_else(|| decode(wait_status));
+    let mut status = task.outcome.and_then(super::external::outcome).unwrap_or_else(|| decode(wait_status));
+    // Who ends politely when he is asked has not done his work.
+    if was_interrupted && status.is_success() {
+        status.error = Some("it was asked to end from outside of floe, as when its machine shuts down".to_owned());
+    }
     cgroup.kill_all(Seen::default(), reap_orphans)?;
     output.drain();
     Ok(ExitStatus { oom_killed: status.oom_killed || cgroup.oom_kills() > 0, finished_at_ns, ..status })
