@@ -57,6 +57,12 @@ impl Soon {
         }
     }
 
+    /// What could not be written goes with the next write, before what came since.
+    fn put_back(&mut self, unwritten: Vec<Change>) {
+        let since = self.take();
+        unwritten.into_iter().chain(since).for_each(|change| self.add(change));
+    }
+
     fn take(&mut self) -> Vec<Change> {
         let statuses = std::mem::take(&mut self.statuses).into_values().map(Change::Status);
         let mut changes = std::mem::take(&mut self.changes);
@@ -121,12 +127,13 @@ fn run(state: &LocalState, mut inbox: mpsc::Receiver<Write>, soon: &Mutex<Soon>)
         {
             batch.push(next);
         }
-        let soon = lock(soon).take();
-        let changes: Vec<&Change> = soon.iter().chain(batch.iter().flat_map(|(changes, _)| changes)).collect();
+        let taken = lock(soon).take();
+        let changes: Vec<&Change> = taken.iter().chain(batch.iter().flat_map(|(changes, _)| changes)).collect();
         let nothing = changes.is_empty();
         let result = if nothing { Ok(()) } else { apply(state, &changes).map_err(|e| DbError(words(&e))) };
         if let Err(error) = &result {
             tracing::error!(%error, "the client's state was not written");
+            lock(soon).put_back(taken);
         }
         for (_, reply) in batch {
             // Nobody may be waiting any more.
@@ -191,6 +198,15 @@ mod tests {
         assert_eq!(taken.len(), 3, "{taken:?}");
         assert!(taken.iter().any(|c| c.contains("Complete")) && taken.iter().filter(|c| c.contains("Running")).count() == 1, "{taken:?}");
         assert!(soon.take().is_empty());
+    }
+
+    #[test]
+    fn what_was_not_written_waits_and_hides_nothing_newer() {
+        let mut soon = Soon::default();
+        soon.add(status("a", AllocClientStatus::Complete));
+        soon.put_back(vec![status("a", AllocClientStatus::Running), status("b", AllocClientStatus::Failed)]);
+        let waiting: Vec<_> = soon.statuses.values().map(|s| s.client_status).collect();
+        assert_eq!(waiting, [AllocClientStatus::Complete, AllocClientStatus::Failed]);
     }
 
     #[tokio::test]

@@ -485,7 +485,9 @@ impl Runner {
             }
             crash::point("stop: the network is given back");
             let fetchers = tasks.iter().map(|t| shared.paths.shims().join(fetcher_id(&id, t)));
-            let dirs: Vec<_> = tasks.iter().map(|t| shared.paths.shim(&id, t)).chain(fetchers).collect();
+            // Until the end is written down, only their records know how the tasks ended. Those that stay are the next agent's.
+            let is_written = shared.db.flush().await.is_ok();
+            let dirs: Vec<_> = tasks.iter().filter(|_| is_written).map(|t| shared.paths.shim(&id, t)).chain(fetchers).collect();
             let destroyed = tokio::task::spawn_blocking(move || dirs.iter().try_for_each(|d| floe_runtime::destroy(d))).await;
             crash::point("stop: the shims' records are gone");
             image::release(&shared, &id, &tasks).await;

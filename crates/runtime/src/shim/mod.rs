@@ -104,6 +104,18 @@ enum StartError {
     Container(#[from] libcontainer::error::LibcontainerError),
 }
 
+impl StartError {
+    fn status(&self) -> ExitStatus {
+        const SCARCE: [i32; 5] = [libc::ENOSPC, libc::EDQUOT, libc::ENOMEM, libc::EAGAIN, libc::ENFILE];
+        let may_pass = match self {
+            StartError::Driver { may_pass, .. } => *may_pass,
+            StartError::System(error) => error.io().raw_os_error().is_some_and(|errno| SCARCE.contains(&errno)),
+            _ => false,
+        };
+        ExitStatus { may_pass, ..ExitStatus::failed_to_start(chain(self)) }
+    }
+}
+
 /// A task whose program runs.
 struct RunningTask {
     /// The program.
@@ -145,16 +157,10 @@ fn complain(text: &str) {
 fn run(dir: &Path, ready: OwnedFd) -> ExitCode {
     let (spec, cgroup) = match set_up(dir) {
         Ok(set_up) => set_up,
-        Err(error) => return record_exit(dir, &ExitStatus::failed_to_start(chain(&error))),
+        Err(error) => return record_exit(dir, &error.status()),
     };
     let mut ready = Some(ready);
-    let status = match run_task(&spec, dir, &cgroup, &mut ready) {
-        Ok(status) => status,
-        Err(error) => {
-            let may_pass = matches!(error, StartError::Driver { may_pass: true, .. });
-            ExitStatus { may_pass, ..ExitStatus::failed_to_start(chain(&error)) }
-        }
-    };
+    let status = run_task(&spec, dir, &cgroup, &mut ready).unwrap_or_else(|error| error.status());
     let code = finish(dir, &cgroup, status);
     // A start that failed is reported only now, when nothing is left of it.
     drop(ready);
@@ -261,4 +267,16 @@ fn c_string(text: &str) -> Result<CString, StartError> {
 /// is `/dev/null` by the container's own, opened for reading only.
 fn swallowing_device() -> Result<OwnedFd, SystemError> {
     Ok(File::options().write(true).open("/dev/zero").doing(|| "open /dev/zero")?.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::errno::Errno;
+
+    #[test]
+    fn a_start_that_lacks_room_is_tried_again() {
+        let may_pass = |errno| StartError::System(SystemError::new("open the log", errno)).status().may_pass;
+        assert_eq!([Errno::ENOSPC, Errno::EDQUOT, Errno::ENOENT].map(may_pass), [true, true, false]);
+    }
 }
