@@ -8,7 +8,8 @@
 //! | any but gone | all tasks dead | ending | clean up |
 //! | ending | cleaned | gone | |
 //!
-//! A task's gate ([`order`]) opens once. What starts a task again later is its restart policy.
+//! A task's gate ([`order`]) opens once. What starts a task again later is its restart policy; only one that a new agent found ended (after a reboot: all)
+//! waits for its gate again.
 //!
 //! | hook | starts when | its end | ends with the group in step |
 //! |---|---|---|---|

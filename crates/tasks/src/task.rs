@@ -7,6 +7,7 @@
 //! | starting | start failed | backoff or dead (restart policy) | wake |
 //! | running | exited | backoff or dead (restart policy) | wake |
 //! | backoff | its moment came | starting | start |
+//! | backoff, restarting, when the group begins again | what would start it | waiting | |
 //! | waiting, backoff | `stop` | dead | |
 //! | running | `stop`, with a shutdown delay | delaying | wake at the delay's end |
 //! | starting, running; delaying when its moment came, or nobody waits for it any more | `stop` | stopping | signal, wake at the kill timeout |
@@ -98,6 +99,8 @@ pub struct TaskMachine {
     tracker: Tracker,
     kill_timeout: Nanos,
     shutdown_delay: Nanos,
+    /// Its next start waits for its gate as the first one did: the others may have ended, too.
+    keeps_order: bool,
 }
 
 impl TaskMachine {
@@ -111,6 +114,7 @@ impl TaskMachine {
             tracker: Tracker::new(task.restart_policy.as_ref(), OnSuccess::of(task, job_type)),
             kill_timeout: task.kill_timeout(),
             shutdown_delay: task.shutdown_delay,
+            keeps_order: false,
         }
     }
 
@@ -129,7 +133,7 @@ impl TaskMachine {
     pub fn note(&mut self, event: TaskEvent) {
         self.state.push_event(event);
     }
-    /// True until it was asked to start for the first time.
+    /// True while it waits for its gate.
     pub fn is_waiting(&self) -> bool {
         self.phase == Phase::Waiting
     }
@@ -277,11 +281,15 @@ impl TaskMachine {
 
     fn restart_as_asked(&mut self, now: Timestamp) -> Vec<TaskStep> {
         self.state.push_event(events::restarting(now, Nanos::ZERO, "as was asked for"));
-        self.phase = Phase::Starting;
         self.state.state = TaskPhase::Pending;
         self.state.restarts += 1;
         self.state.last_restart = now;
-        vec![TaskStep::Start]
+        self.start_again()
+    }
+
+    fn start_again(&mut self) -> Vec<TaskStep> {
+        self.phase = Phase::Waiting;
+        if std::mem::take(&mut self.keeps_order) { Vec::new() } else { self.begin() }
     }
 
     /// Somebody wants it started anew, which its restart policy does not count. One that waits for its next start has it now; one that has not
@@ -297,8 +305,7 @@ impl TaskMachine {
             // That it starts again was counted and said when it ended.
             Phase::Backoff { .. } => {
                 self.state.push_event(events::restart_signaled(now, why));
-                self.phase = Phase::Starting;
-                vec![TaskStep::Start]
+                self.start_again()
             }
             _ => Vec::new(),
         }
@@ -374,10 +381,7 @@ impl TaskMachine {
     /// Time passed.
     pub fn tick(&mut self, now: Timestamp) -> Vec<TaskStep> {
         match &self.phase {
-            Phase::Backoff { until } if *until <= now => {
-                self.phase = Phase::Starting;
-                vec![TaskStep::Start]
-            }
+            Phase::Backoff { until } if *until <= now => self.start_again(),
             Phase::Delaying { until, why } if *until <= now => {
                 let why = why.clone();
                 self.kill(&why, now)

@@ -34,6 +34,9 @@ impl AllocMachine {
             let unwanted = why.as_deref().filter(|_| !machine.order.is_poststop(name));
             steps.extend(task.recover(found, unwanted, now, jitter).into_iter().map(|s| lift(name, s)));
         }
+        if !machine.may_have_processes() {
+            machine.tasks.values_mut().for_each(TaskMachine::keep_order);
+        }
         let begun = |t: &TaskMachine| t.may_have_process() || t.is_dead() || t.has_run() || t.state().restarts > 0;
         if machine.tasks.values().any(begun) {
             machine.phase = Phase::Running;

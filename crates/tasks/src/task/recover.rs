@@ -79,6 +79,11 @@ impl TaskMachine {
         }
     }
 
+    /// If it is to start again, it waits for its gate then.
+    pub fn keep_order(&mut self) {
+        self.keeps_order = matches!(self.phase, Phase::Backoff { .. });
+    }
+
     /// A start waits until all tasks were looked at: the group may be ending.
     fn not_at_once(&mut self, steps: Vec<TaskStep>, now: Timestamp) -> Vec<TaskStep> {
         if steps != [TaskStep::Start] {
@@ -98,15 +103,14 @@ impl TaskMachine {
     /// Until when the task waited for its next start when it was saved: nothing of it ran then, and what was found is its last life, which
     /// was judged already.
     fn restart_at(&self, found: &Recovered) -> Option<Timestamp> {
-        // What the driver told of a start that came to nothing is no start, nor is the wish for one.
-        const NO_START: [&str; 2] = [event::DRIVER, event::RESTART_SIGNALED];
-        let last = self.state.events.iter().rfind(|e| !NO_START.contains(&e.event_type.as_str()));
-        let last = last.filter(|e| e.event_type == event::RESTARTING)?;
-        let until = Timestamp(last.time).plus(Nanos(last.start_delay));
+        // Not by its last event: a start that is under way tells of downloads and templates, so much that older events are dropped.
+        let TaskState { state: TaskPhase::Pending, restarts: 1.., last_restart, events, .. } = &self.state else { return None };
+        let delay = events.iter().rfind(|e| e.event_type == event::RESTARTING).map_or(0, |e| e.start_delay);
+        let until = last_restart.plus(Nanos(delay));
         match found {
             Recovered::Running => None,
             Recovered::Lost(_) | Recovered::NotStarted => Some(until),
-            Recovered::Exited(exit) => (exit.at.0 <= last.time).then_some(until),
+            Recovered::Exited(exit) => (exit.at <= *last_restart).then_some(until),
         }
     }
 

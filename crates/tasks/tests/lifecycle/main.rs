@@ -541,4 +541,28 @@ fn the_death_of_the_agent_between_prestart_and_main_starts_main_once() {
     }
 }
 
+#[test]
+fn after_a_reboot_tasks_start_in_their_order() {
+    let alloc = alloc(JobType::Service, vec![task("db", PRE_SIDECAR, 5), after(task("web", None, 5), "db", AfterState::Healthy)]);
+    let mut life = Life::of(&alloc);
+    assert_eq!([life.prepared(), life.started("db"), life.pass(10), life.started("web")], ["start db", "", "start web", ""]);
+    let lost = ["db", "web"].map(|name| (name.to_owned(), Recovered::Lost("the machine was restarted".to_owned())));
+    let mut life = Life { machine: AllocMachine::recover(&alloc, &life.machine.task_states(), lost.into(), at(20), 0).0, now: 20 };
+    assert_eq!([life.pass(5), life.started("db"), life.pass(10)], ["start db", "", "start web"]);
+}
+
+#[test]
+fn an_end_is_judged_once_whatever_the_next_start_has_told() {
+    let alloc = alloc(JobType::Service, vec![task("web", None, 0)]);
+    let mut life = Life::of(&alloc);
+    life.prepared();
+    life.started("web");
+    life.tell(Input::Restart { task: "web".to_owned(), reason: String::new() });
+    assert_eq!(life.exited("web", 1), "start web");
+    life.tell(Input::Template { task: "web".to_owned(), message: "Missing: a variable".to_owned() });
+    let found = [("web".to_owned(), Recovered::Exited(Exit { code: 1, at: at(0), ..Exit::default() }))];
+    let mut life = Life { machine: AllocMachine::recover(&alloc, &life.machine.task_states(), found.into(), at(1), 0).0, now: 1 };
+    assert_eq!(life.pass(0), "start web");
+}
+
 mod random;
