@@ -497,8 +497,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// As [`ApiClient::get`].
-    pub async fn restart_tasks(&self, alloc: &str, task: Option<&str>) -> Result<(), ApiError> {
-        let request = AllocRestartRequest { task_name: task.unwrap_or_default().to_owned(), all_tasks: false };
+    pub async fn restart_tasks(&self, alloc: &str, request: AllocRestartRequest) -> Result<(), ApiError> {
         self.put::<serde_json::Value>(&format!("/v1/client/allocation/{}/restart", escape(alloc)), &[], &request).await.map(drop)
     }
 

@@ -77,6 +77,8 @@ pub struct LogPiece {
 pub enum TaskAction {
     /// Start them anew, in place.
     Restart,
+    /// Start all of them anew in their order, also prestart and poststart tasks that have ended.
+    RestartAll,
     /// Send them this signal, such as `SIGHUP`.
     Signal(String),
 }

@@ -324,6 +324,9 @@ pub(crate) struct TasksArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AllocRestartArgs {
+    /// Begin the whole group again in its order, with prestart and poststart tasks that have ended
+    #[arg(long, conflicts_with_all = ["task", "task_flag"])]
+    pub(crate) all_tasks: bool,
     #[command(flatten)]
     pub(crate) tasks: TasksArgs,
 }

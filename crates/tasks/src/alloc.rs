@@ -8,8 +8,8 @@
 //! | any but gone | all tasks dead | ending | clean up |
 //! | ending | cleaned | gone | |
 //!
-//! A task's gate ([`order`]) opens once. What starts a task again later is its restart policy; only one that a new agent found ended (after a reboot: all)
-//! waits for its gate again.
+//! A task's gate ([`order`]) opens once. What starts a task again later is its restart policy; only when a new agent finds none of them running (a reboot),
+//! and after [`Input::RestartAll`], they wait for their gates again.
 //!
 //! | hook | starts when | its end | ends with the group in step |
 //! |---|---|---|---|
@@ -128,6 +128,8 @@ pub enum Input {
         /// Why, for the events.
         reason: String,
     },
+    /// Somebody wants the group to begin again, with the tasks that have ended; why, for the events.
+    RestartAll(String),
     /// A check was made.
     Checked {
         /// Which.
@@ -273,6 +275,14 @@ impl AllocMachine {
     pub fn running(&self) -> impl Iterator<Item = &str> {
         self.tasks.iter().filter(|(_, task)| task.is_running()).map(|(name, _)| name.as_str())
     }
+    /// The tasks that wait for the moment that their restart policy named.
+    pub fn backing_off(&self) -> impl Iterator<Item = &str> {
+        self.tasks.iter().filter(|(_, task)| task.is_backing_off()).map(|(name, _)| name.as_str())
+    }
+    /// Whether [`Input::RestartAll`] is acted on: not while the group ends, or a start is under way that would come out of its order.
+    pub fn can_begin_again(&self) -> bool {
+        self.end.is_none() && self.tasks.values().all(|task| task.is_running() || !task.may_have_process())
+    }
     /// How often a task was started again, or is about to be.
     pub fn restarts(&self, task: &str) -> u64 {
         self.tasks.get(task).map_or(0, |t| t.state().restarts)
@@ -380,7 +390,11 @@ impl AllocMachine {
             }
             Input::Exited { task, exit } => return self.ended(&task, now, |t| t.exited(&exit, now, jitter)),
             Input::Restart { task, reason } if self.end.is_none() => return self.one(&task, |t| t.restart(&reason, now)),
-            Input::Restart { .. } => {}
+            Input::RestartAll(reason) if self.can_begin_again() => {
+                let names: Vec<String> = self.tasks.keys().cloned().collect();
+                return names.iter().flat_map(|name| self.one(name, |t| t.restart_in_order(&reason, now))).collect();
+            }
+            Input::Restart { .. } | Input::RestartAll(_) => {}
             Input::Checked { check, result } => return self.checked(&check, result, now),
             Input::Signaled { task, signal, reason } => self.note(&task, events::signaling(now, &signal, &reason)),
             Input::Template { task, message } => self.note(&task, events::template(now, &message)),
@@ -516,6 +530,9 @@ impl AllocMachine {
         }
         let deadline = self.max_run.and_then(|most| Some(self.began?.plus(most)));
         let mut steps: Vec<Step> = deadline.map(Step::WakeAt).into_iter().collect();
+        if self.tasks.values().any(TaskMachine::makes_way) {
+            return steps;
+        }
         let waiting: Vec<String> = self.tasks.iter().filter(|(_, t)| t.is_waiting()).map(|(n, _)| n.clone()).collect();
         for name in waiting {
             match self.order.gate(&name, &self.tasks, &self.checks, now) {

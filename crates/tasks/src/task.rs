@@ -18,7 +18,8 @@
 //! | restarting | `stop` | stopping | wake at the kill timeout |
 //! | backoff | `restart` | starting | start |
 //! | delaying, stopping | exited, start failed | dead | |
-//! | dead | anything | dead | |
+//! | dead | `restart_in_order` | waiting | |
+//! | dead | anything else | dead | |
 //!
 //! When it may begin and when it is to stop is decided by [`crate::alloc`], from where all tasks of the group are.
 
@@ -156,6 +157,14 @@ impl TaskMachine {
     /// True while its process runs and nobody asked it to stop.
     pub fn is_running(&self) -> bool {
         self.phase == Phase::Running
+    }
+    /// True while it waits for the moment that its restart policy named.
+    pub fn is_backing_off(&self) -> bool {
+        matches!(self.phase, Phase::Backoff { .. })
+    }
+    /// True while it ends so that the group can begin again.
+    pub fn makes_way(&self) -> bool {
+        self.keeps_order && matches!(self.phase, Phase::Restarting { .. })
     }
     /// True while it is to have a delay before it is asked to stop.
     pub fn has_shutdown_delay(&self) -> bool {
@@ -309,6 +318,17 @@ impl TaskMachine {
             }
             _ => Vec::new(),
         }
+    }
+
+    /// As [`TaskMachine::restart`], when the whole group begins again: also one that has ended, and each when its gate opens.
+    pub fn restart_in_order(&mut self, why: &str, now: Timestamp) -> Vec<TaskStep> {
+        self.keeps_order = !matches!(self.phase, Phase::Waiting | Phase::Starting);
+        if !self.is_dead() {
+            return self.restart(why, now);
+        }
+        self.state.push_event(events::restart_signaled(now, why));
+        self.state.finished_at = Timestamp::default();
+        self.restart_as_asked(now)
     }
 
     /// It runs, and is not well: it ends, as if it had failed by itself.

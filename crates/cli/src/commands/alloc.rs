@@ -8,7 +8,7 @@ pub(super) use fs::fs;
 
 use super::{monitor, reasons, resolve, usage};
 use crate::{
-    args::{AllocLogsArgs, AllocSignalArgs, AllocStatusArgs, AllocStopArgs, TasksArgs},
+    args::{AllocLogsArgs, AllocRestartArgs, AllocSignalArgs, AllocStatusArgs, AllocStopArgs},
     output::{self, Progress, columns, pairs},
 };
 use anyhow::{Context, bail};
@@ -240,11 +240,14 @@ pub(super) async fn stop(client: &ApiClient, args: &AllocStopArgs) -> anyhow::Re
     Ok(if came == monitor::Came::Up { ExitCode::SUCCESS } else { ExitCode::from(2) })
 }
 
-pub(super) async fn restart(client: &ApiClient, args: &TasksArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn restart(client: &ApiClient, args: &AllocRestartArgs) -> anyhow::Result<ExitCode> {
+    let (args, all_tasks) = (&args.tasks, args.all_tasks);
     let alloc = resolve::alloc(client, &args.alloc).await?;
     let task = args.task.as_ref().or(args.task_flag.as_ref());
-    client.restart_tasks(alloc.id.as_str(), task.map(String::as_str)).await?;
-    output::line(format!("{} of allocation {}: told to start anew", whom(task), output::id(alloc.id.as_str(), false)));
+    let request = floe_api::types::AllocRestartRequest { task_name: task.cloned().unwrap_or_default(), all_tasks };
+    client.restart_tasks(alloc.id.as_str(), request).await?;
+    let whom = if all_tasks { "All tasks".to_owned() } else { whom(task) };
+    output::line(format!("{whom} of allocation {}: told to start anew", output::id(alloc.id.as_str(), false)));
     Ok(ExitCode::SUCCESS)
 }
 

@@ -68,7 +68,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             AllocCommand::Exec(args) => wait(alloc::exec(&client(global)?, &args)),
             AllocCommand::Fs(args) => wait(alloc::fs(&client(global)?, &args)),
             AllocCommand::Stop(args) => wait(alloc::stop(&client(global)?, &args)),
-            AllocCommand::Restart(args) => wait(alloc::restart(&client(global)?, &args.tasks)),
+            AllocCommand::Restart(args) => wait(alloc::restart(&client(global)?, &args)),
             AllocCommand::Signal(args) => wait(alloc::signal(&client(global)?, &args)),
         },
         Command::Node { command } => match command {

@@ -8,6 +8,7 @@ use crate::{
     world::{HOST, World, eventually, world},
 };
 use serde_json::Value;
+use serde_json::json;
 use std::{net::SocketAddr, path::Path};
 
 /// A page that must stay, and what is known of it.
@@ -201,5 +202,22 @@ fn secrets_that_went_with_the_machine_come_back_also_when_the_first_try_is_cut_o
         agent.dies_at(None);
         agent.start();
         assert_eq!(agent.api().wait_output(&alloc, "t", ">\n<"), "<key>\n<key>\n");
+    });
+}
+
+#[test]
+fn a_restart_ends_a_wait_and_one_of_all_tasks_runs_prestart_tasks_again() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let mut first = service("", "printf x >>/alloc/data/runs").json()["TaskGroups"][0]["Tasks"][0].clone();
+        (first["Name"], first["Lifecycle"]) = (json!("first"), json!({ "Hook": "prestart" }));
+        let job = service("again", "mkdir /local/once && exit 1; cat /alloc/data/runs; echo .; exec sleep 10000").restarts(1, 600_000);
+        let alloc = agent.api().run_one(&job.group(|g| g["Tasks"].as_array_mut().unwrap().push(first)));
+        agent.api().wait_alloc(&alloc, "it waits", |a| a["TaskStates"]["t"]["Restarts"] == 1);
+        world.floe(&["alloc", "restart", &alloc]).ok();
+        agent.api().wait_output(&alloc, "t", "x.");
+        agent.api().wait_alloc(&alloc, "it runs", |a| a["TaskStates"]["t"]["State"] == "running");
+        world.floe(&["alloc", "restart", "-all-tasks", &alloc]).ok();
+        assert_eq!(agent.api().wait_output(&alloc, "t", "xx."), "x.\nxx.\n");
     });
 }

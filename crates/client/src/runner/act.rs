@@ -33,6 +33,13 @@ impl Runner {
                 tasks.into_iter().for_each(|task| self.tell(Input::Restart { task, reason: REASON.to_owned() }));
                 drop(reply.send(Ok(())));
             }
+            TaskAction::RestartAll if !self.machine.can_begin_again() => {
+                drop(reply.send(Err(ActError::NotRunning("a task is just starting or ending; ask again when it has".to_owned()))));
+            }
+            TaskAction::RestartAll => {
+                self.tell(Input::RestartAll(REASON.to_owned()));
+                drop(reply.send(Ok(())));
+            }
             TaskAction::Signal(name) => match name.parse::<Signal>() {
                 Ok(signal) if !name.is_empty() => self.send_signal(tasks, signal, reply),
                 _ => drop(reply.send(Err(ActError::InvalidSignal(name)))),
@@ -40,14 +47,15 @@ impl Runner {
         }
     }
 
-    /// The tasks that run and are meant.
+    /// The tasks that are meant, of those that run; for a restart also of those that wait for one.
     fn meant(&self, request: &ActRequest) -> Result<Vec<String>, ActError> {
         let names = task_names(&self.alloc);
         if let Some(task) = request.task.as_ref().filter(|task| !names.contains(task)) {
             return Err(ActError::UnknownTask { alloc: request.alloc.clone(), task: task.clone(), tasks: names.join(", ") });
         }
         let is_meant = |name: &&str| request.task.as_ref().is_none_or(|task| task == name);
-        let running: Vec<String> = self.machine.running().filter(is_meant).map(str::to_owned).collect();
+        let waiting = self.machine.backing_off().filter(|_| !matches!(request.action, TaskAction::Signal(_)));
+        let running: Vec<String> = self.machine.running().chain(waiting).filter(is_meant).map(str::to_owned).collect();
         match (&request.task, running.is_empty()) {
             (_, false) => Ok(running),
             (Some(task), true) => Err(ActError::NotRunning(format!("task {task:?} is not running"))),

@@ -14,10 +14,10 @@ use floe_model::AllocId;
 
 pub(super) async fn restart(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let wish = if ctx.body.is_empty() { AllocRestartRequest::default() } else { ctx.decode::<AllocRestartRequest>()?.value };
-    if wish.all_tasks {
-        return Err(Failure::bad("not supported yet: AllTasks; without it, or with a TaskName, tasks that run are started anew"));
+    if wish.all_tasks && !wish.task_name.is_empty() {
+        return Err(Failure::bad("AllTasks and TaskName exclude each other: leave one of them out"));
     }
-    act(ctx, id, "restart", wish.task_name, TaskAction::Restart).await
+    act(ctx, id, "restart", wish.task_name, if wish.all_tasks { TaskAction::RestartAll } else { TaskAction::Restart }).await
 }
 
 pub(super) async fn signal(ctx: &Ctx, id: String) -> Result<Reply, Failure> {

@@ -275,7 +275,7 @@ impl NodeApi for FakeNode {
     fn act(&self, request: ActRequest) -> BoxFuture<'static, Result<(), ActError>> {
         async move {
             match (request.task.as_deref(), request.action) {
-                (None | Some("task"), TaskAction::Restart) => Ok(()),
+                (None | Some("task"), TaskAction::Restart) | (_, TaskAction::RestartAll) => Ok(()),
                 (_, TaskAction::Signal(signal)) if signal == "SIGHUP" => Ok(()),
                 (_, TaskAction::Signal(signal)) => Err(ActError::InvalidSignal(signal)),
                 (Some(task), TaskAction::Restart) => Err(ActError::NotRunning(format!("task {task:?} is not running"))),

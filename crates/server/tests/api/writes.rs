@@ -13,7 +13,7 @@ async fn tasks_are_restarted_and_signalled_where_they_run() {
     assert_eq!(world.put(&at("restart"), &json!({"TaskName": "task"})).await.ok(), json!({}));
     assert_eq!(world.put_bytes(&at("restart"), Vec::new()).await.ok(), json!({}));
     world.put(&at("restart"), &json!({"TaskName": "gone"})).await.fails(400, "task \"gone\" is not running: nothing was done");
-    world.put(&at("restart"), &json!({"AllTasks": true})).await.fails_with(400, "not supported yet: AllTasks");
+    world.put(&at("restart"), &json!({"AllTasks": true, "TaskName": "task"})).await.fails_with(400, "AllTasks and TaskName");
     assert_eq!(world.put(&at("signal"), &json!({"Task": "task", "Signal": "SIGHUP"})).await.ok(), json!({}));
     world.put(&at("signal"), &json!({"Task": "task", "Signal": "x"})).await.fails_with(400, "invalid signal \"x\"");
     world.put("/v1/client/allocation/none/signal", &json!({"Signal": "SIGHUP"})).await.fails(404, "alloc not found");

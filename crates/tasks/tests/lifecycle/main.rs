@@ -565,4 +565,15 @@ fn an_end_is_judged_once_whatever_the_next_start_has_told() {
     assert_eq!(life.pass(0), "start web");
 }
 
+#[test]
+fn a_group_that_begins_again_ends_first_and_runs_its_prestart_tasks() {
+    let mut life = Life::of(&alloc(JobType::Service, vec![task("init", PRE, 0), task("web", None, 0), task("bye", STOP, 0)]));
+    assert_eq!(life.prepared(), "start init");
+    for _ in 0..2 {
+        assert_eq!([life.started("init"), life.exited("init", 0), life.started("web")], ["", "start web", ""]);
+        assert_eq!([life.tell(Input::RestartAll(String::new())), life.exited("web", 130)], ["signal web", "start init"]);
+        assert_eq!(life.status(), AllocClientStatus::Running);
+    }
+}
+
 mod random;
