@@ -1,5 +1,5 @@
-//! Tasks of `java`, `qemu` and `wasm`. Programs that say how they were called stand in for them: a JVM, a qemu or a wasmtime of its own is too much for a
-//! test, and whether they work is not what is tested.
+//! Tasks of `java`, `qemu` and `wasm`. But for one test with a real qemu, programs that say how they were called stand in for them: a JVM or a wasmtime is
+//! too much to install for a test.
 
 use crate::{
     agent::Agent,
@@ -159,5 +159,24 @@ fn a_module_comes_from_a_registry() {
         let failed = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").cloned();
         let alloc = agent.api().wait("it failed", &wrong.path("/allocations"), failed);
         assert!(text(&event(&alloc, "t", "Driver Failure")["DisplayMessage"]).contains("run it with driver \"wasm\""), "{alloc:#}");
+    });
+}
+
+#[test]
+fn a_real_qemu_boots_its_disk_and_offers_the_guests_agent() {
+    world(|world| {
+        // A boot sector that writes "#!" to the serial port and halts.
+        let mut sector = vec![0xba, 0xf8, 0x03, 0xb0, b'#', 0xee, 0xb0, b'!', 0xee, 0xfa, 0xf4];
+        sector.resize(510, 0);
+        sector.extend([0x55, 0xaa]);
+        let server = crate::images::registry::Registry::start();
+        server.put("/disk", sector);
+        let agent = world.start_agent("n1");
+        let alloc = agent.api().run_one(&service("vm", "").driver("qemu").task(|t| {
+            t["Config"] = json!({ "image_path": "local/disk", "guest_agent": true });
+            t["Artifacts"] = json!([{ "GetterSource": format!("http://{}/disk", server.address), "Chown": true }]);
+        }));
+        agent.api().wait_output(&alloc, "t", "#!");
+        assert!(agent.data().join("alloc").join(&alloc).join("t/tmp/qa.sock").exists());
     });
 }

@@ -108,6 +108,10 @@ fn arguments(config: &BTreeMap<String, Value>, env: &TaskEnv, memory_mb: u64) ->
     if is_shut_down(config) {
         all.extend(["-monitor".to_owned(), format!("unix:/tmp/{MONITOR},server=on,wait=off")]);
     }
+    if config.get("guest_agent") == Some(&Value::Bool(true)) {
+        all.extend(["-chardev", "socket,path=/tmp/qa.sock,server=on,wait=off,id=agent", "-device", "virtio-serial"].map(str::to_owned));
+        all.extend(["-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0"].map(str::to_owned));
+    }
     let forwards = forwards(config, env)?;
     if !forwards.is_empty() {
         all.extend([

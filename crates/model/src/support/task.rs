@@ -103,7 +103,7 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
                 "image_path" | "accelerator" | "drive_interface" | "machine_type" | "emulator" | "args" | "port_map" | "graceful_shutdown",
             ) => {}
             ("wasm", "module" | "args" | "options" | "image" | "auth" | "force_pull" | "image_pull_timeout") => {}
-            ("qemu", "guest_agent") => r.refuse_if(*value == Value::Bool(true), key, "remove it, and reach the guest by its network"),
+            ("qemu", "guest_agent") => {}
             ("exec" | "nix" | "java", "pid_mode" | "ipc_mode" | "ulimit" | "cpu_hard_limit" | "cpu_cfs_period" | "oom_score_adj") => {}
             ("raw_exec", "oom_score_adj") => {}
             ("exec" | "nix" | "java", "cap_drop") => {}

@@ -272,7 +272,7 @@ fn programs_of_the_node_have_their_own_keys() {
     let java =
         json!({ "jar_path": "x", "class": "y", "class_path": "z", "jvm_options": [], "args": [], "work_dir": "/", "pid_mode": "private" });
     let qemu = json!({ "image_path": "x", "accelerator": "kvm", "drive_interface": "ide", "machine_type": "pc", "args": [], "port_map": {},
-                       "emulator": "qemu-system-arm", "graceful_shutdown": true, "guest_agent": false });
+                       "emulator": "qemu-system-arm", "graceful_shutdown": true, "guest_agent": true });
     let wasm = json!({ "module": "x", "args": [], "options": ["-S", "http"] });
     assert_eq!([lines("java", java), lines("qemu", qemu), lines("wasm", wasm)], [const { Vec::<String>::new() }; 3]);
     let refused = |driver: &str, key: &str, value: serde_json::Value| {
@@ -280,7 +280,6 @@ fn programs_of_the_node_have_their_own_keys() {
         assert!(found.iter().any(|line| line.contains(&format!("config -> {key}: "))), "{found:?}");
     };
     refused("java", "cap_add", json!(["chown"]));
-    refused("qemu", "guest_agent", json!(true));
 }
 
 #[test]
