@@ -52,6 +52,13 @@ impl Registry {
     fn remove(&self, id: &AllocId) {
         self.entries.write().unwrap_or_else(PoisonError::into_inner).remove(id);
     }
+    /// The allocation that this one replaces, the one before that, and so on, as far as this node knows them.
+    fn ancestors(&self, alloc: &Allocation) -> Vec<AllocId> {
+        let entries = self.read();
+        let before = |id: &AllocId| Some(entries.get(id)?.alloc.previous_allocation.clone());
+        let line = std::iter::successors(Some(alloc.previous_allocation.clone()), before);
+        line.take_while(|id| !id.is_empty()).take(entries.len() + 1).collect()
+    }
     /// The servers' index of each allocation.
     pub(crate) fn indexes(&self) -> BTreeMap<AllocId, u64> {
         self.read().iter().map(|(id, e)| (id.clone(), e.alloc.alloc_modify_index)).collect()
@@ -140,14 +147,15 @@ impl Keeper {
 
     fn start(&self, alloc: Arc<Allocation>) {
         tracing::info!(alloc = %alloc.id, name = %alloc.name, "allocation received");
-        let runner = Runner::start(self.shared.clone(), alloc.clone(), self.in_the_way(&alloc));
+        let ancestors = self.registry.ancestors(&alloc);
+        let runner = Runner::start(self.shared.clone(), alloc.clone(), self.in_the_way(&alloc, &ancestors), ancestors);
         self.registry.insert(Entry { alloc, runner });
         crash::point("start: received");
     }
 
-    /// Allocations that must end before `new` may start: the one that it replaces, and those that hold its ports, devices or processors, or a volume that only one
+    /// Allocations that must end before `new` may start: its ancestors, and those that hold its ports, devices or processors, or a volume that only one
     /// may write. The servers count them as ended from the moment when they decide so.
-    fn in_the_way(&self, new: &Allocation) -> Vec<watch::Receiver<bool>> {
+    fn in_the_way(&self, new: &Allocation, ancestors: &[AllocId]) -> Vec<watch::Receiver<bool>> {
         let ports = |a: &Allocation| a.allocated_resources.shared.ports.iter().map(|p| p.value).collect::<Vec<_>>();
         let volumes = |a: &Allocation| a.job.as_deref().map(|job| used_by(job, a)).unwrap_or_default();
         let cores = |a: &Allocation| a.allocated_resources.tasks.values().flat_map(|t| t.cpu.reserved_cores.clone()).collect::<Vec<_>>();
@@ -161,7 +169,7 @@ impl Keeper {
                 || volumes(a).iter().any(writes)
                 || cores(a).iter().any(|c| wanted.3.contains(c))
         };
-        let in_the_way = others.filter(|e| e.alloc.id == new.previous_allocation || has_what_is_wanted(&e.alloc));
+        let in_the_way = others.filter(|e| ancestors.contains(&e.alloc.id) || has_what_is_wanted(&e.alloc));
         in_the_way.map(|e| e.runner.ended.clone()).collect()
     }
 

@@ -268,6 +268,11 @@ impl Allocation {
         let is_fetched = |task: &Task| task.is_fetched() || (with_artifacts && !task.artifacts.is_empty());
         !previous.is_empty() && !failed && group().is_some_and(|g| g.tasks.iter().any(is_fetched))
     }
+    /// True once its node has said that it has folders, and with them what the allocation before it kept.
+    pub fn was_prepared(&self) -> bool {
+        let is_told = |s: &TaskState| s.events.iter().any(|e| e.event_type == event::TASK_SETUP);
+        self.task_states.values().any(|s| !s.started_at.is_never() || s.restarts > 0 || is_told(s))
+    }
     /// True once its node has said that everything that it runs is there.
     pub fn has_fetched(&self) -> bool {
         self.task_states.values().flat_map(|s| &s.events).any(|e| e.event_type == event::FETCHED)

@@ -43,6 +43,12 @@ impl State {
         self.awaits_successor(alloc) && !drain().is_some_and(|drain| is_due(drain, now))
     }
 
+    /// Who has the data that an allocation takes over: the one before it, unless that ended before its turn came, and so on.
+    pub fn data_giver(&self, alloc: &Allocation) -> Option<&Allocation> {
+        let line = std::iter::successors(self.alloc(&alloc.previous_allocation), |later| self.alloc(&later.previous_allocation));
+        line.take(MAX_SUCCESSORS).find(|earlier| earlier.was_prepared() || !earlier.client_status.is_terminal()).map(|found| &**found)
+    }
+
     fn is_fetching(&self, alloc: &Allocation) -> bool {
         let is_wanted = alloc.desired_status == AllocDesiredStatus::Run && alloc.client_status == AllocClientStatus::Pending;
         let Some(tells) = self.node(&alloc.node_id).and_then(|node| node.attributes.get(FETCHES_FIRST)) else { return false };

@@ -173,3 +173,29 @@ fn data_of_a_node_that_is_gone_is_missed_and_nobody_waits_for_it() {
         server.api().stop_all_jobs();
     });
 }
+
+#[test]
+fn data_outlives_an_update_that_never_started() {
+    world(|world| {
+        let (server, left, right) = two_nodes(world);
+        let artifacts = crate::images::registry::Registry::start();
+        artifacts.put("/there", "there");
+        let with = |class: &str, path: &str| {
+            keeper(class, 20).task(|t| t["Artifacts"] = json!([{ "GetterSource": format!("http://{}/{path}", artifacts.address) }]))
+        };
+        left.api().wait_output(&server.api().run_one(&keeper("left", 20)), "t", "wrote");
+        for (node, lines) in [(&left, "left\nlast\nown\n"), (&right, "left\nlast\nleft\nlast\nown\n")] {
+            let mistyped = with(node.name(), "missing");
+            server.api().submit(&mistyped);
+            server.api().wait("it is not found", &mistyped.path("/allocations"), |all| {
+                all.as_array()?
+                    .iter()
+                    .find(|a| a["ClientStatus"] == "pending" && a.to_string().contains("Failed Artifact Download"))
+                    .map(drop)
+            });
+            let said = node.api().wait_output(&server.api().run_one(&with(node.name(), "there")), "t", "wrote");
+            assert!(said.starts_with(lines), "{said}");
+        }
+        server.api().stop_all_jobs();
+    });
+}

@@ -3,14 +3,17 @@
 //! Folders are moved, not copied: it takes no time and no room, and a crash leaves each of them in one place or the other. Whoever prepares the
 //! allocation again finds those that were moved already.
 
-use crate::paths::{AllocPaths, file_name};
-use floe_model::{Allocation, TaskGroup};
+use crate::paths::{AllocPaths, NodePaths, file_name};
+use floe_model::{AllocId, Allocation, TaskGroup};
 use nix::{
     errno::Errno,
     fcntl::{OFlag, open},
     sys::stat::Mode,
 };
 use std::path::{Path, PathBuf};
+
+/// A file in the folder of an allocation until it has taken over what there is to take.
+const AWAITED: &str = ".awaits-data";
 
 /// What became of the data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,8 +24,29 @@ pub(crate) struct Inherited {
     pub(crate) left: Vec<String>,
 }
 
+/// Whose data the allocation takes over, if it wants any: the newest of its ancestors that has some here, else the oldest that is known. Those between
+/// were replaced before their turn came, as one with a mistyped image is.
+pub(crate) fn giver(paths: &NodePaths, alloc: &Allocation, ancestors: &[AllocId]) -> Option<AllocId> {
+    wants_data(alloc).then(|| ancestors.iter().find(|id| has_data(&paths.alloc(id))).or(ancestors.last()).cloned()).flatten()
+}
+
+/// Whether its successor is to take what is in these folders.
+pub(crate) fn has_data(paths: &AllocPaths) -> bool {
+    paths.root.exists() && !paths.root.join(AWAITED).exists()
+}
+
+/// Notes that these folders are empty only because the data is still elsewhere.
+pub(crate) fn awaits_data(paths: &AllocPaths) -> std::io::Result<()> {
+    std::fs::write(paths.root.join(AWAITED), "")
+}
+
+/// Takes that note back.
+pub(crate) fn has_come(paths: &AllocPaths) {
+    drop(std::fs::remove_file(paths.root.join(AWAITED)));
+}
+
 /// Whether the allocation's group wants the data of the allocation before.
-pub(crate) fn wants_data(alloc: &Allocation) -> bool {
+fn wants_data(alloc: &Allocation) -> bool {
     !alloc.previous_allocation.is_empty() && is_sticky(alloc)
 }
 
@@ -49,6 +73,7 @@ pub(super) fn kept(alloc: &Allocation) -> Vec<PathBuf> {
 /// Moves it. The folders of `to` are made, and empty unless they were moved before.
 pub(crate) fn take_over(from: &AllocPaths, to: &AllocPaths, alloc: &Allocation) -> Inherited {
     let mut inherited = Inherited::default();
+    has_come(to);
     for folder in kept(alloc) {
         let name = folder.display().to_string();
         match move_folder(&from.root.join(&folder), &to.root.join(&folder)) {

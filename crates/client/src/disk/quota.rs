@@ -3,9 +3,9 @@
 //! An allocation's folder has a project of its own. Folders cannot be moved between projects, so who takes over a sticky disk takes over its project, too.
 //! Nothing here keeps an allocation from running: one without a quota is measured, as all are.
 
-use super::{allowed_logs, measure, size_bytes, wants_data, watch};
+use super::{allowed_logs, has_data, measure, size_bytes, watch};
 use crate::{db::words, files::open_below, paths::NodePaths};
-use floe_model::Allocation;
+use floe_model::{AllocId, Allocation};
 use floe_runtime::Project;
 use nix::{fcntl::OFlag, sys::stat::Mode};
 use std::{fs::File, io, ops::ControlFlow, os::unix::fs::MetadataExt, path::Path};
@@ -16,12 +16,12 @@ pub(crate) fn is_enforced(allocs: &Path) -> bool {
 }
 
 /// Gives a project to the allocation's folder, before anything is made in it.
-pub(crate) fn begin(paths: &NodePaths, alloc: &Allocation) {
+pub(crate) fn begin(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocId>) {
     let root = paths.alloc(&alloc.id).root;
     if !is_enforced(paths.allocs()) || project_of(&root).is_some() {
         return;
     }
-    let previous = wants_data(alloc).then(|| File::open(paths.alloc(&alloc.previous_allocation).root).ok()).flatten();
+    let previous = giver.map(|id| paths.alloc(id)).filter(has_data).and_then(|from| File::open(from.root).ok());
     let assigned = File::open(&root).and_then(|folder| {
         let project = match previous {
             Some(previous) => Project::of(previous).ok_or_else(|| io::Error::other("its sticky disk is older than the node's quotas"))?,

@@ -190,6 +190,8 @@ pub(crate) struct Runner {
     tidies: watch::Sender<bool>,
     /// Others whose ports or data this one waits for.
     waits_for: Vec<watch::Receiver<bool>>,
+    /// Those whose place it takes, the newest first. None for one that was taken over from an earlier agent: it has their data.
+    ancestors: Vec<AllocId>,
     /// While a preparation is under way: ends its wait for others.
     preparing: Option<CancellationToken>,
     /// The clean-up waits for the end of the preparation, or what that makes would stay.
@@ -228,6 +230,7 @@ impl Runner {
             ended,
             tidies,
             waits_for: Vec::new(),
+            ancestors: Vec::new(),
             preparing: None,
             clean_up_due: false,
         };
@@ -235,10 +238,16 @@ impl Runner {
     }
 
     /// Starts a new allocation once those of `waits_for` have ended.
-    pub(crate) fn start(shared: Arc<Shared>, alloc: Arc<Allocation>, waits_for: Vec<watch::Receiver<bool>>) -> RunnerHandle {
+    pub(crate) fn start(
+        shared: Arc<Shared>,
+        alloc: Arc<Allocation>,
+        waits_for: Vec<watch::Receiver<bool>>,
+        ancestors: Vec<AllocId>,
+    ) -> RunnerHandle {
         let machine = AllocMachine::new(&limits::within(&alloc, shared.config.max_kill_timeout), clock::now());
         let (mut runner, handle) = Self::build(shared, alloc, machine);
         runner.waits_for = waits_for;
+        runner.ancestors = ancestors;
         tokio::spawn(runner.run(Vec::new()));
         handle
     }
@@ -296,7 +305,10 @@ impl Runner {
         match event {
             Event::Updated(alloc) => {
                 self.alloc = alloc.clone();
-                self.shared.db.write_soon(vec![Change::Allocation(alloc.clone())]);
+                // What is remembered counts as prepared. One that is remembered as it was before gets this news again.
+                if self.preparing.is_none() {
+                    self.shared.db.write_soon(vec![Change::Allocation(alloc.clone())]);
+                }
                 self.tell(Input::Updated(Box::new(limits::within(&alloc, self.shared.config.max_kill_timeout))));
                 self.report();
             }
@@ -325,7 +337,11 @@ impl Runner {
             }
             Event::Told(task, message) => self.tell(Input::Told { task, message }),
             Event::Templates(task, news) => self.hear_of_templates(task, news),
-            Event::PrepareFailed(error) => self.prepared(Input::PrepareFailed(error)),
+            Event::PrepareFailed(error) => {
+                self.prepared(Input::PrepareFailed(error));
+                // Its successor finds the data of the one before through it.
+                self.shared.db.write_soon(vec![Change::Allocation(self.alloc.clone())]);
+            }
             Event::Started(task, process, at) => {
                 self.watch(task.clone(), process);
                 crash::point("start: the task runs");

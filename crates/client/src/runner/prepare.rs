@@ -8,7 +8,7 @@ use crate::{
     paths::NodePaths,
 };
 use floe_model::{
-    Allocation,
+    AllocId, Allocation,
     network::{NetworkMode, PortMapping},
 };
 use floe_network::{AttachRequest, Attachment, PortMap, Protocol};
@@ -24,7 +24,7 @@ impl Runner {
     /// Prepares beside the runner, and says what came of it.
     pub(super) fn prepare(&mut self) {
         let (shared, alloc, events) = (self.shared.clone(), self.alloc.clone(), self.events.clone());
-        let waits_for = std::mem::take(&mut self.waits_for);
+        let (waits_for, ancestors) = (std::mem::take(&mut self.waits_for), std::mem::take(&mut self.ancestors));
         let stopped = CancellationToken::new();
         self.preparing = Some(stopped.clone());
         tokio::spawn(async move {
@@ -39,7 +39,7 @@ impl Runner {
             let turn = stopped.run_until_cancelled(turn).await;
             crash::point("start: its turn has come");
             let result = match turn {
-                Some(Ok(())) => prepare(&shared, &alloc, &stopped).await,
+                Some(Ok(())) => prepare(&shared, &alloc, &ancestors, &stopped).await,
                 Some(Err(why)) => Err(why),
                 None => Err("it was stopped before its turn came".to_owned()),
             };
@@ -68,10 +68,12 @@ pub(super) fn has_own_network(alloc: &Allocation) -> bool {
 async fn prepare(
     shared: &Arc<Shared>,
     alloc: &Arc<Allocation>,
+    ancestors: &[AllocId],
     stopped: &CancellationToken,
 ) -> Result<(Option<Attachment>, Option<String>), String> {
-    let (paths, owner) = (shared.paths.clone(), alloc.clone());
-    let folders = tokio::task::spawn_blocking(move || make_folders(&paths, &owner));
+    let giver = disk::giver(&shared.paths, alloc, ancestors);
+    let (paths, owner, from) = (shared.paths.clone(), alloc.clone(), giver.clone());
+    let folders = tokio::task::spawn_blocking(move || make_folders(&paths, &owner, from.as_ref()));
     let attachment = attach(shared, alloc).await?;
     crash::point("start: the network is made");
     let made = folders.await.map_err(|e| e.to_string()).and_then(|r| r.map_err(|e| words(&e)));
@@ -80,9 +82,9 @@ async fn prepare(
         changes.push(Change::Network(alloc.id.clone(), attachment.clone()));
     }
     crash::point("start: the folders are made");
-    let inherited = match made {
-        Ok(()) => inherit(shared, alloc, stopped).await,
-        Err(error) => Err(error),
+    let inherited = match (made, giver) {
+        (Ok(()), Some(giver)) => inherit(shared, alloc, giver, stopped).await.inspect(|_| disk::has_come(&shared.paths.alloc(&alloc.id))),
+        (made, _) => made.map(|()| None),
     };
     crash::point("start: data is taken over");
     let (root, owner) = (shared.paths.alloc(&alloc.id).root, alloc.clone());
@@ -106,14 +108,15 @@ async fn prepare(
 ///
 /// # Errors
 /// When the allocation is not wanted any more.
-async fn inherit(shared: &Arc<Shared>, alloc: &Arc<Allocation>, stopped: &CancellationToken) -> Result<Option<String>, String> {
-    if !disk::wants_data(alloc) {
-        return Ok(None);
-    }
-    let previous = alloc.previous_allocation.clone();
+async fn inherit(
+    shared: &Arc<Shared>,
+    alloc: &Arc<Allocation>,
+    previous: AllocId,
+    stopped: &CancellationToken,
+) -> Result<Option<String>, String> {
     let (from, to, owner) = (shared.paths.alloc(&previous), shared.paths.alloc(&alloc.id), alloc.clone());
     let alone = shared.folders.lock().await;
-    if from.root.exists() {
+    if disk::has_data(&from) {
         let moved = tokio::task::spawn_blocking(move || {
             let inherited = disk::take_over(&from, &to, &owner);
             disk::quota::hand_over(&from.root);
@@ -159,15 +162,19 @@ fn port_maps(port: &PortMapping) -> Vec<PortMap> {
 }
 
 /// Makes the folders of an allocation; those that are there already stay as they are.
-fn make_folders(paths: &NodePaths, alloc: &Allocation) -> std::io::Result<()> {
+fn make_folders(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocId>) -> std::io::Result<()> {
     let make = |path: &Path, mode: u32| -> std::io::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         // The umask must not decide.
         fs::set_permissions(path, fs::Permissions::from_mode(mode))
     };
     let root = paths.alloc(&alloc.id).root;
+    let is_new = !root.exists();
     make(&root, 0o700)?;
-    disk::quota::begin(paths, alloc);
+    disk::quota::begin(paths, alloc, giver);
+    if is_new && giver.is_some() {
+        disk::awaits_data(&paths.alloc(&alloc.id))?;
+    }
     let shared = root.join("alloc");
     make(&shared, 0o755)?;
     make(&shared.join("data"), 0o777)?;
@@ -203,8 +210,8 @@ mod tests {
     fn folders_are_closed_to_others() {
         let dir = tempfile::tempdir().unwrap();
         let (paths, alloc) = (NodePaths::new(dir.path()), Allocation { id: "a".into(), ..Allocation::default() });
-        make_folders(&paths, &alloc).unwrap();
-        make_folders(&paths, &alloc).unwrap();
+        make_folders(&paths, &alloc, None).unwrap();
+        make_folders(&paths, &alloc, None).unwrap();
         let root = paths.alloc(&alloc.id).root;
         let mode = |p: &str| fs::metadata(root.join(p)).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(""), mode("alloc/data"), mode("alloc/logs")), (0o700, 0o777, 0o755));

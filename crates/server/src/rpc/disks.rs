@@ -32,7 +32,7 @@ pub(super) async fn of_previous(
         return Err((StatusCode::FORBIDDEN, format!("allocation {} is not on node {}", asked.alloc, asked.node_id)));
     }
     let gone = || (StatusCode::NOT_FOUND, format!("allocation {:?} is not known any more", alloc.previous_allocation.as_str()));
-    let previous = view.alloc(&alloc.previous_allocation).ok_or_else(gone)?;
+    let previous = view.data_giver(alloc).ok_or_else(gone)?;
     if !previous.client_status.is_terminal() {
         return Err(not_yet(format!("allocation {} has not ended", previous.id)));
     }
