@@ -35,7 +35,7 @@ pub(crate) enum LinkError {
     #[error("{what}: cannot reach server {server}: {cause}")]
     Unreachable { what: &'static str, server: String, cause: String },
     #[error("{what}: server {server} refused: {message}")]
-    Refused { what: &'static str, server: String, message: String },
+    Refused { what: &'static str, server: String, status: StatusCode, message: String },
     #[error("{what}: not supported yet by server {server}, which is of an older version: upgrade it")]
     NotSupportedYet { what: &'static str, server: String },
     #[error("{what}: server {server} cannot yet: {message}")]
@@ -90,8 +90,9 @@ impl Link {
         if response.status() == StatusCode::NOT_FOUND && [rpc::VALUES, rpc::TURN].contains(&path) {
             return Err(LinkError::NotSupportedYet { what, server });
         }
+        let status = response.status();
         let message = read_body(response.into_body(), MAX_MESSAGE_BYTES, ANSWER_TIMEOUT).await.unwrap_or_default();
-        Err(LinkError::Refused { what, server, message: String::from_utf8_lossy(&message).into_owned() })
+        Err(LinkError::Refused { what, server, status, message: String::from_utf8_lossy(&message).into_owned() })
     }
 
     async fn call<T: DeserializeOwned>(&self, what: &'static str, path: &str, body: &impl Serialize) -> Result<T, LinkError> {

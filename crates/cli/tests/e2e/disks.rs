@@ -199,3 +199,23 @@ fn data_outlives_an_update_that_never_started() {
         server.api().stop_all_jobs();
     });
 }
+
+#[test]
+fn data_waits_for_an_agent_that_starts_again() {
+    world(|world| {
+        let (server, left, right) = two_nodes(world);
+        let first = server.api().run_one(&keeper("left", 20));
+        left.api().wait_output(&first, "t", "wrote");
+        right.kill();
+        let job = keeper("right", 20);
+        server.api().submit(&job);
+        let second = text(&server.api().wait_status(&first, "complete")["NextAllocation"]).to_owned();
+        left.kill();
+        right.start();
+        eventually("it has asked in vain", || right.log().contains("it is asked for again").then_some(()));
+        left.start();
+        server.api().wait_status(&second, "running");
+        assert!(right.api().wait_output(&second, "t", "wrote").starts_with("left\nlast\n"));
+        server.api().stop_all_jobs();
+    });
+}

@@ -20,7 +20,7 @@ use std::{
     os::unix::fs::DirBuilderExt,
     path::Path,
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -32,6 +32,10 @@ const PIECE_BYTES: usize = 64 << 10;
 const SILENCE: Duration = Duration::from_secs(30);
 /// How soon is asked again while the allocation before has not ended.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
+/// How long it is tried again after the way has failed: agents restart within that, all of them at a switch of the cluster.
+const PATIENCE: Duration = Duration::from_secs(300);
+/// How often a transfer that was cut off is begun again.
+const MAX_CUT_OFF: u32 = 5;
 /// Where what comes is kept until it is whole, below the allocation's folder.
 const INCOMING: &str = ".incoming";
 const MIB: u64 = 1 << 20;
@@ -45,6 +49,9 @@ pub(crate) fn send(entry: &Entry, paths: &NodePaths) -> Result<BoxStream<'static
         return Err(DiskError::StillRuns(alloc.id.clone()));
     }
     let root = paths.alloc(&alloc.id).root;
+    if !root.exists() {
+        return Err(DiskError::UnknownAlloc(alloc.id.clone()));
+    }
     let (pieces, rest) = mpsc::channel::<Piece>(WAITING);
     tokio::task::spawn_blocking(move || {
         let mut sink = Sink { pieces: pieces.clone(), piece: Vec::with_capacity(PIECE_BYTES) };
@@ -62,13 +69,28 @@ pub(crate) fn send(entry: &Entry, paths: &NodePaths) -> Result<BoxStream<'static
 /// # Errors
 /// In words. Nothing of it is there then.
 pub(crate) async fn fetch(link: &Link, to: &AllocPaths, alloc: &Arc<Allocation>) -> Result<Inherited, String> {
-    let body = loop {
+    let (mut answered, mut transfers, mut is_told) = (Instant::now(), 0, false);
+    loop {
         match link.disk_of_previous(&alloc.id).await {
-            Ok(body) => break body,
-            Err(LinkError::NotYet { .. }) => tokio::time::sleep(ASK_AGAIN).await,
-            Err(error) => return Err(error.to_string()),
+            Ok(body) => match receive(body, to, alloc).await {
+                Err(FolderError::CutOff) if transfers < MAX_CUT_OFF => (answered, transfers) = (Instant::now(), transfers + 1),
+                taken => return taken.map_err(|e| e.to_string()),
+            },
+            Err(LinkError::NotYet { .. }) => answered = Instant::now(),
+            Err(error @ LinkError::Refused { status, .. }) if status.is_client_error() => return Err(error.to_string()),
+            Err(error) if answered.elapsed() > PATIENCE => return Err(error.to_string()),
+            Err(_) if is_told => {}
+            Err(error) => {
+                is_told = true;
+                tracing::warn!(alloc = %alloc.id, %error, "the data of the allocation before has not come; it is asked for again");
+            }
         }
-    };
+        tokio::time::sleep(ASK_AGAIN).await;
+    }
+}
+
+/// Puts an archive in place when it is whole, and on disk.
+async fn receive(body: Incoming, to: &AllocPaths, alloc: &Arc<Allocation>) -> Result<Inherited, FolderError> {
     let (pieces, rest) = mpsc::channel::<Piece>(WAITING);
     let (to, alloc) = (to.clone(), alloc.clone());
     let stop = CancellationToken::new();
@@ -78,34 +100,30 @@ pub(crate) async fn fetch(link: &Link, to: &AllocPaths, alloc: &Arc<Allocation>)
         let incoming = AllocPaths { root: to.root.join(INCOMING) };
         let source = Source { rest, piece: Bytes::new() };
         let budget = u64::try_from(alloc.allocated_resources.shared.disk_mb).unwrap_or(0).saturating_mul(MIB);
-        let unpacked = make_empty(&incoming.root).map_err(|e| FolderError::Other(e.to_string()));
-        let taken =
-            unpacked.and_then(|()| unpack_folders(source, &incoming.root, budget, &stop)).map(|()| take_over(&incoming, &to, &alloc));
+        let other = |error: io::Error| FolderError::Other(error.to_string());
+        let sync = || fs::File::open(&to.root).and_then(|folder| Ok(nix::unistd::syncfs(folder)?)).map_err(other);
+        let unpacked = make_empty(&incoming.root).map_err(other).and_then(|()| unpack_folders(source, &incoming.root, budget, &stop));
+        let taken = unpacked.and_then(|()| sync()).map(|()| take_over(&incoming, &to, &alloc));
         if let Err(error) = remove(&incoming.root) {
             tracing::warn!(path = %incoming.root.display(), %error, "what came from another node was not removed");
         }
-        taken.map_err(|e| e.to_string())
+        taken
     });
-    forward(body, pieces).await;
-    let taken = unpack.await.map_err(|e| e.to_string())?;
+    let forwarded = forward(body, pieces).await;
+    let taken = unpack.await.map_err(|e| FolderError::Other(e.to_string()))?;
     drop(given_up);
-    taken
+    taken.map_err(|error| forwarded.err().unwrap_or(error))
 }
 
 /// Hands the pieces on until they end, or nobody takes them.
-async fn forward(body: Incoming, pieces: mpsc::Sender<Piece>) {
+async fn forward(body: Incoming, pieces: mpsc::Sender<Piece>) -> Result<(), FolderError> {
     let mut stream = body.into_data_stream();
-    loop {
-        let piece = match tokio::time::timeout(SILENCE, stream.next()).await {
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the other node fell silent")),
-            Ok(None) => return,
-            Ok(Some(piece)) => piece.map_err(io::Error::other),
-        };
-        let is_over = piece.is_err();
-        if pieces.send(piece).await.is_err() || is_over {
-            return;
+    while let Some(piece) = tokio::time::timeout(SILENCE, stream.next()).await.map_err(|_| FolderError::CutOff)? {
+        if pieces.send(Ok(piece.map_err(|_| FolderError::CutOff)?)).await.is_err() {
+            break;
         }
     }
+    Ok(())
 }
 
 fn make_empty(folder: &Path) -> io::Result<()> {

@@ -13,7 +13,7 @@ use floe_api::{
     node::DiskError,
     rpc::{self, FetchDisk},
 };
-use floe_model::AllocId;
+use floe_model::{AllocId, NodeStatus};
 use floe_rpc::Caller;
 
 /// For a node that has the successor: what the allocation before it kept.
@@ -42,12 +42,16 @@ pub(super) async fn of_previous(
     let node =
         view.node(&previous.node_id).ok_or_else(|| (StatusCode::NOT_FOUND, format!("node {} is not known any more", previous.node_id)))?;
     let path = format!("{}{}", rpc::DISK_HERE, previous.id);
-    Ok(proxy::to_agent(&agent, node, &path, None).await.unwrap_or_else(IntoResponse::into_response))
+    match proxy::to_agent(&agent, node, &path, None).await {
+        // Nobody is to wait for it.
+        Err(_) if node.status == NodeStatus::Down => Err((StatusCode::GONE, format!("cannot reach node {}, which is down", node.name))),
+        answer => Ok(answer.unwrap_or_else(IntoResponse::into_response)),
+    }
 }
 
 /// For servers: what an allocation of the node in this process kept.
 pub(super) async fn here(Extension(agent): Extension<Agent>, Path(id): Path<String>) -> Result<Response, Failure> {
-    let node = agent.node.get().ok_or_else(|| (StatusCode::NOT_FOUND, "this agent runs no tasks".to_owned()))?;
+    let node = agent.node.get().ok_or_else(|| (StatusCode::SERVICE_UNAVAILABLE, "this agent runs no tasks yet".to_owned()))?;
     match node.disk(AllocId::from(id)).await {
         Ok(pieces) => Ok(Body::from_stream(pieces).into_response()),
         Err(error @ DiskError::UnknownAlloc(_)) => Err((StatusCode::NOT_FOUND, error.to_string())),

@@ -361,7 +361,7 @@ mod tests {
             let request = Request::get(&of_a).body(Body::empty()).unwrap();
             assert_eq!(port.clone().layer(Extension(caller)).oneshot(request).await.unwrap().status(), refused);
         }
-        assert_eq!(node_says(member(Role::Server), &of_a).await, StatusCode::NOT_FOUND, "there is no node");
+        assert_eq!(node_says(member(Role::Server), &of_a).await, StatusCode::SERVICE_UNAVAILABLE, "there is no node");
         let asks = async |caller: Caller, node: &str| {
             let asked = encode(&rpc::FetchDisk { node_id: node.into(), alloc: "a".into() }).unwrap();
             port.clone().layer(Extension(caller)).oneshot(Request::post(rpc::DISK).body(Body::from(asked)).unwrap()).await.unwrap().status()
