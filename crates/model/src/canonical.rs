@@ -113,8 +113,8 @@ fn wants_bridge(group: &TaskGroup) -> bool {
 
 fn ephemeral_disk(disk: &mut EphemeralDisk) {
     let EphemeralDisk { sticky, migrate, size_mb } = disk;
-    sticky.get_or_insert(false);
-    migrate.get_or_insert(false);
+    // What is to follow to other nodes stays on the same one all the more.
+    *sticky.get_or_insert(false) |= *migrate.get_or_insert(false);
     size_mb.get_or_insert(DEFAULT_EPHEMERAL_DISK_MB);
 }
 

@@ -111,7 +111,7 @@ fn keeper(class: &str, size_mb: u64) -> Job {
                   head -c 12000000 /dev/urandom > /alloc/data/large; echo wrote; trap 'sleep 1; echo last >> /alloc/data/lines; exit' TERM INT; \
                   sleep 10000 & wait";
     service("keeper", script)
-        .group(|g| g["EphemeralDisk"] = json!({ "SizeMB": size_mb, "Sticky": true, "Migrate": true }))
+        .group(|g| g["EphemeralDisk"] = json!({ "SizeMB": size_mb, "Migrate": true }))
         .task(|t| t["Meta"] = json!({ "v": class }))
         .set(|j| j["Constraints"] = json!([{ "LTarget": "${node.class}", "Operand": "=", "RTarget": class }]))
 }

@@ -48,12 +48,7 @@ pub(super) fn group(r: &mut Report, job_type: JobType, group: &TaskGroup) {
             r.refuse_if(!best, &format!("reconcile {}", quoted(reconcile)), "the one that was placed last is kept; remove it");
         });
     }
-    if let Some(EphemeralDisk { size_mb: _, sticky, migrate }) = ephemeral_disk {
-        let alone = *migrate == Some(true) && *sticky != Some(true);
-        r.within("ephemeral_disk", |r| {
-            r.refuse_if(alone, "migrate without sticky", "nothing is kept that could go elsewhere; set sticky, too")
-        });
-    }
+    let (None | Some(EphemeralDisk { size_mb: _, sticky: _, migrate: _ })) = ephemeral_disk;
     updates.iter().for_each(|u| r.within("update", |r| update(r, job_type, u)));
     networks.iter().for_each(|n| r.within("network", |r| network(r, n)));
     for (i, s) in services.iter().enumerate() {

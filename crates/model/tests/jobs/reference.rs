@@ -54,7 +54,6 @@ const NOTES: &[(&str, &str)] = &[
     ("TaskGroups[].Services[].Checks[].AddressMode", "(`host` or `alloc`)"),
     ("TaskGroups[].Services[].OnUpdate", "other than `require_healthy`"),
     ("TaskGroups[].Services[].Provider", "other than `nomad`"),
-    ("TaskGroups[].EphemeralDisk.Migrate", "without `Sticky`"),
     ("TaskGroups[].Scaling.Policy", "(docs/guide/scaling.md; other keys are refused)"),
     ("TaskGroups[].Volumes", "(a block for each label)"),
     ("TaskGroups[].Volumes.data.Type", "other than `host`"),

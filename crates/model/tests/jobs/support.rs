@@ -45,7 +45,6 @@ fn each_field_that_is_not_acted_on_is_refused_by_name() {
         ("/Update", json!({"Canary": 1}), g, "update -> canary: "),
         ("/TaskGroups/0/Update", json!({"AutoRevert": true}), g, "update -> auto_revert: "),
         ("/TaskGroups/0/Update", json!({"AutoPromote": true}), g, "update -> auto_promote: "),
-        ("/TaskGroups/0/EphemeralDisk", json!({"Migrate": true}), g, "ephemeral_disk -> migrate without sticky: "),
         ("/TaskGroups/0/Disconnect", json!({"LostAfter": "1m"}), g, "disconnect -> lost_after: "),
         ("/TaskGroups/0/Disconnect", json!({"Replace": false}), g, "disconnect -> replace: "),
         ("/TaskGroups/0/Disconnect", json!({"Reconcile": "longest_running"}), g, "disconnect -> reconcile \"longest_running\": "),
@@ -279,7 +278,7 @@ fn programs_of_the_node_have_their_own_keys() {
         let found = lines(driver, json!({ "jar_path": "x", "image_path": "x", (key): value }));
         assert!(found.iter().any(|line| line.contains(&format!("config -> {key}: "))), "{found:?}");
     };
-    refused("java", "cap_add", json!(["chown"]));
+    refused("java", "cap_add", json!(["sys_admin"]));
 }
 
 #[test]
