@@ -59,6 +59,12 @@ impl Registry {
         let line = std::iter::successors(Some(alloc.previous_allocation.clone()), before);
         line.take_while(|id| !id.is_empty()).take(entries.len() + 1).collect()
     }
+    /// Who has an allocation's data: itself, or a successor here that was stopped just while it took it over, which the servers never hear.
+    pub(crate) fn holder_of_data(&self, id: &AllocId, paths: &NodePaths) -> Option<Entry> {
+        let ended: Vec<Entry> = self.read().values().filter(|e| e.runner.has_ended()).cloned().collect();
+        let heirs = ended.into_iter().filter(|e| self.ancestors(&e.alloc).contains(id) && crate::disk::has_data(&paths.alloc(&e.alloc.id)));
+        heirs.max_by_key(|e| e.alloc.create_index).or_else(|| self.get(id))
+    }
     /// The servers' index of each allocation.
     pub(crate) fn indexes(&self) -> BTreeMap<AllocId, u64> {
         self.read().iter().map(|(id, e)| (id.clone(), e.alloc.alloc_modify_index)).collect()
@@ -202,15 +208,21 @@ impl Keeper {
     }
 
     /// The servers wait for the end of something that this node does not have (its database was lost): it is over.
-    fn say_gone(&self, alloc: &Allocation) {
-        self.shared.reporter.say(AllocUpdate {
+    fn say_gone(&self, alloc: &Arc<Allocation>) {
+        let status = AllocUpdate {
             id: alloc.id.clone(),
             node_id: self.shared.node().id.clone(),
             client_status: AllocClientStatus::Complete,
             client_description: "the node has nothing of it".to_owned(),
             task_states: alloc.task_states.clone(),
             ..AllocUpdate::default()
-        });
+        };
+        // Its successor finds the data of the one before through it.
+        if crate::disk::is_sticky(alloc) {
+            self.shared.db.write_soon(vec![Change::Allocation(alloc.clone()), Change::Status(status.clone())]);
+            self.registry.insert(Entry { alloc: alloc.clone(), runner: RunnerHandle::ended_already() });
+        }
+        self.shared.reporter.say(status);
     }
 
     /// Removes an allocation with its folders; one that still runs is stopped first.

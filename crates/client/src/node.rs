@@ -655,7 +655,8 @@ impl NodeApi for Client {
     }
 
     fn disk(&self, alloc: AllocId) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<bytes::Bytes>>, DiskError>> {
-        let (entry, paths) = (self.inner.registry.get(&alloc), self.inner.shared.paths.clone());
+        let paths = self.inner.shared.paths.clone();
+        let entry = self.inner.registry.holder_of_data(&alloc, &paths);
         Box::pin(async move {
             match entry {
                 Some(entry) => disk::send(&entry, &paths),

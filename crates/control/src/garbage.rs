@@ -90,7 +90,8 @@ fn evals_and_allocs(view: &State, now: Timestamp, keep: Thresholds) -> (Vec<Eval
             continue;
         }
         let own: Vec<_> = view.allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == eval.id).collect();
-        if own.iter().all(|a| a.client_status.is_terminal() && Timestamp(a.modify_time).plus(threshold) <= now) {
+        if own.iter().all(|a| a.client_status.is_terminal() && Timestamp(a.modify_time).plus(threshold) <= now && !view.is_data_awaited(a))
+        {
             evals.push(eval.id.clone());
             allocs.extend(own.iter().map(|a| a.id.clone()));
         }

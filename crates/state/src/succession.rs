@@ -49,6 +49,17 @@ impl State {
         line.take(MAX_SUCCESSORS).find(|earlier| earlier.was_prepared() || !earlier.client_status.is_terminal()).map(|found| &**found)
     }
 
+    /// Whether a sticky disk waits here, or is found through here: no successor has got as far as to take the data, and the job goes on.
+    pub fn is_data_awaited(&self, alloc: &Allocation) -> bool {
+        let job = self.job(&alloc.job_key()).filter(|job| !job.stop && !job.job_type.is_batch());
+        let is_sticky = job.and_then(|job| job.group(&alloc.task_group)?.ephemeral_disk.as_ref()?.sticky) == Some(true);
+        let later = std::iter::successors(self.alloc(&alloc.next_allocation), |earlier| self.alloc(&earlier.next_allocation));
+        // The last of them is still wanted, or what has failed is to be replaced.
+        let mut unprepared = later.take(MAX_SUCCESSORS).take_while(|a| !a.was_prepared());
+        let is_last = |a: &Allocation| a.next_allocation.is_empty() && a.desired_status == AllocDesiredStatus::Run;
+        is_sticky && (is_last(alloc) || unprepared.any(|a| is_last(a)))
+    }
+
     fn is_fetching(&self, alloc: &Allocation) -> bool {
         let is_wanted = alloc.desired_status == AllocDesiredStatus::Run && alloc.client_status == AllocClientStatus::Pending;
         let Some(tells) = self.node(&alloc.node_id).and_then(|node| node.attributes.get(FETCHES_FIRST)) else { return false };

@@ -219,3 +219,26 @@ fn data_waits_for_an_agent_that_starts_again() {
         server.api().stop_all_jobs();
     });
 }
+
+#[test]
+fn data_outlives_a_collection_and_an_update_that_its_node_never_saw() {
+    world(|world| {
+        let (server, left, _right) = two_nodes(world);
+        let version = |v: &str| {
+            keeper("left", 20).group(|g| g["EphemeralDisk"] = json!({ "SizeMB": 20, "Sticky": true })).task(|t| t["Meta"]["v"] = json!(v))
+        };
+        left.api().wait_output(&server.api().run_one(&version("1")), "t", "wrote");
+        left.kill();
+        server.api().evaluate(&version("2"));
+        server.api().evaluate(&version("3"));
+        left.start();
+        let running = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "running" && a["JobVersion"] == 2).map(id);
+        let third = server.api().wait("the third runs", &version("3").path("/allocations"), running);
+        assert!(left.api().wait_output(&third, "t", "wrote").starts_with("1\nlast\n"));
+        nix::sys::signal::kill(nix::unistd::Pid::from_raw(left.task_pid(&third, "t")), nix::sys::signal::Signal::SIGKILL).unwrap();
+        server.api().wait_status(&third, "failed");
+        server.api().put("/v1/system/gc", &json!({}));
+        assert!(server.api().try_get(&format!("/v1/allocation/{third}")).is_some(), "it has the data");
+        server.api().stop_all_jobs();
+    });
+}

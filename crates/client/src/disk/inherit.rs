@@ -32,7 +32,9 @@ pub(crate) fn giver(paths: &NodePaths, alloc: &Allocation, ancestors: &[AllocId]
 
 /// Whether its successor is to take what is in these folders.
 pub(crate) fn has_data(paths: &AllocPaths) -> bool {
-    paths.root.exists() && !paths.root.join(AWAITED).exists()
+    let data = paths.shared().join("data");
+    // An agent may have died between the move and the note of it.
+    paths.shared().exists() && (!paths.root.join(AWAITED).exists() || data.exists() && !is_empty(&data))
 }
 
 /// Notes that these folders are empty only because the data is still elsewhere.
@@ -51,7 +53,7 @@ fn wants_data(alloc: &Allocation) -> bool {
 }
 
 /// Whether the next allocation of its group will want its data.
-pub(super) fn is_sticky(alloc: &Allocation) -> bool {
+pub(crate) fn is_sticky(alloc: &Allocation) -> bool {
     group(alloc).and_then(|g| g.ephemeral_disk.as_ref()).is_some_and(|d| d.sticky == Some(true))
 }
 
@@ -73,7 +75,6 @@ pub(super) fn kept(alloc: &Allocation) -> Vec<PathBuf> {
 /// Moves it. The folders of `to` are made, and empty unless they were moved before.
 pub(crate) fn take_over(from: &AllocPaths, to: &AllocPaths, alloc: &Allocation) -> Inherited {
     let mut inherited = Inherited::default();
-    has_come(to);
     for folder in kept(alloc) {
         let name = folder.display().to_string();
         match move_folder(&from.root.join(&folder), &to.root.join(&folder)) {

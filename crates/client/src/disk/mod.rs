@@ -31,8 +31,7 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-use inherit::is_sticky;
-pub(crate) use inherit::{awaits_data, giver, has_come, has_data, take_over, wants_to_travel};
+pub(crate) use inherit::{awaits_data, giver, has_come, has_data, is_sticky, take_over, wants_to_travel};
 pub(crate) use room::keep_room;
 pub(crate) use travel::{fetch, send};
 use watch::Watch;

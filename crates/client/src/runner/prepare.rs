@@ -169,7 +169,7 @@ fn make_folders(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocId>) 
         fs::set_permissions(path, fs::Permissions::from_mode(mode))
     };
     let root = paths.alloc(&alloc.id).root;
-    let is_new = !root.exists();
+    let is_new = !root.join("alloc").exists();
     make(&root, 0o700)?;
     disk::quota::begin(paths, alloc, giver);
     if is_new && giver.is_some() {
