@@ -252,3 +252,10 @@ fn a_privileged_task_may_do_what_the_nodes_root_may() {
     let written = fixture.path("web/image/upper/new");
     assert_eq!(fs::metadata(&written).unwrap().uid(), 0, "its root is the node's");
 }
+
+#[test]
+fn nothing_is_mounted_over_the_root_by_a_link() {
+    let words =
+        refusal("overroot", |_, spec| std::os::unix::fs::symlink("/", spec.image.as_ref().unwrap().layers[0].join("local")).unwrap());
+    assert!(words.contains("mount at /local: it leads to the root"), "{words}");
+}

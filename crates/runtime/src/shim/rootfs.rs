@@ -200,8 +200,15 @@ impl Builder<'_> {
         self.attach(tree, host, container)
     }
 
-    fn attach(&self, tree: DetachedTree, host: &Path, container: &Path) -> Result<(), SystemError> {
+    pub(super) fn attach(&self, tree: DetachedTree, host: &Path, container: &Path) -> Result<(), SystemError> {
         let target = if host.is_dir() { self.root.directory(container)? } else { self.root.file(container)? };
+        // By a link of the image. What was checked of the root would be hidden then, from all that is mounted by its path.
+        if fs::read_link(path_of(&target)).is_ok_and(|path| path == Path::new(ROOTFS)) {
+            return Err(SystemError::new(
+                format!("mount at {}", container.display()),
+                std::io::Error::other("it leads to the root of the image"),
+            ));
+        }
         tree.attach(target.as_fd())
     }
 

@@ -67,8 +67,7 @@ impl Builder<'_> {
         self.make_mount_point(&volume.destination, true)?;
         let source = (!volume.read_only).then(|| Root::open(&path_of(&held).join("."))).transpose()?;
         self.sources.push((volume.destination.clone(), source));
-        let target = self.root.directory(&volume.destination)?;
-        Ok(tree.attach(target.as_fd())?)
+        Ok(self.attach(tree, &path_of(&held), &volume.destination)?)
     }
 }
 
