@@ -202,11 +202,13 @@ impl Store {
 
     /// Remembers an image whose layers are all there.
     pub(crate) fn put_record(&self, key: &str, record: Record) -> Result<(), ImageError> {
+        let mut known = self.lock();
         self.save(key, &record)?;
-        self.lock().records.insert(key.to_owned(), record);
+        known.records.insert(key.to_owned(), record);
         Ok(())
     }
 
+    /// Only under the lock: two at once would share a temporary file, and an older record could come last.
     fn save(&self, key: &str, record: &Record) -> Result<(), ImageError> {
         let json = serde_json::to_vec(record).map_err(|e| failed("write", Path::new(key), e.into()))?;
         write_file(&self.folder.join("images").join(format!("{key}.json")), &json)
@@ -241,9 +243,7 @@ impl Store {
         drop(fs::remove_file(self.user_file(user)));
         if let Some(record) = known.records.get_mut(&entry.key) {
             record.used_at_ms = now_ms();
-            let record = record.clone();
-            drop(known);
-            if let Err(error) = self.save(&entry.key, &record) {
+            if let Err(error) = self.save(&entry.key, record) {
                 tracing::warn!(%error, "when an image was used last was not written down");
             }
         }

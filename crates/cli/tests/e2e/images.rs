@@ -467,3 +467,16 @@ fn a_privileged_container_runs_where_that_is_allowed() {
         agent.api().stop(&job);
     });
 }
+
+#[test]
+fn containers_of_one_image_that_end_at_once_do_not_meet_at_its_record() {
+    world(|world| {
+        let (agent, registry) = (world.start_agent("n1"), Registry::start());
+        registry.push("app", "v1", &image(world, "app"));
+        let job = job("many", &registry.name("app:v1")).copies(8);
+        agent.api().run(&job);
+        agent.api().stop(&job);
+        eventually("nobody uses it", || fs::read_dir(agent.data().join("client/images/users")).unwrap().next().is_none().then_some(()));
+        assert!(!agent.log().contains("was not written down"));
+    });
+}
