@@ -22,9 +22,9 @@ KillMode=process
 Delegate=yes
 Restart=on-failure
 OOMScoreAdjust=-900
-# Where the agent is to die: the next one goes on.
+# Where agents are to die: the last line counts, and goes with the agent that it has killed.
 EnvironmentFile=-/run/floe-dies
-ExecStartPost=/usr/bin/rm --force /run/floe-dies
+ExecStopPost=-/bin/sh -c 'test $$EXIT_STATUS = KILL && head --lines -1 /run/floe-dies >/run/rest && mv /run/rest /run/floe-dies'
 """
 GREEDY = """
 job "greedy" {
@@ -94,6 +94,30 @@ job "NAME" {
   }
 }
 """
+# One task with an image, a template and a port, which says that it ran and does not listen to its signal.
+MORTAL = """
+job "NAME" {
+  group "one" {
+    network {
+      port "http" { static = 8080 }
+    }
+    task "boxed" {
+      driver       = "docker"
+      kill_timeout = "1s"
+      config {
+        image   = "docker-archive:/srv/image.tar"
+        command = "/busybox"
+        args    = ["sh", "-c", "trap '' TERM; cat /local/word >>/alloc/data/lives; sleep 10000"]
+        ports   = ["http"]
+      }
+      template {
+        data        = "ran"
+        destination = "local/word"
+      }
+    }
+  }
+}
+"""
 # One that its policy does not start again.
 ONCE = """
 job "once" {
@@ -117,8 +141,24 @@ job "once" {
   }
 }
 """
-# Some of those that crates/cli/tests/e2e/points.rs goes through, all of them in namespaces.
-POINTS = ["start: the network is made", "start: the image is there", "start: the shim runs", "stop: the network is given back"]
+# Where agents die, one after the other, in the lives of some jobs. crates/cli/tests/e2e/points.rs has all points, in namespaces.
+LIVES = [
+    {
+        "start": [
+            "received", "its turn has come", "no network is in the way", "the network is made", "the folders are made", "data is taken over", "remembered", "prepared",
+            "the task is drafted", "artifacts are there", "a template is written", "templates are rendered", "the image is there", "what it runs is there",
+            "before the shim", "the shim runs", "the servers know",
+        ],
+        "stop": ["received", "remembered", "before the signal", "after the signal", "before the kill", "after the kill", "before it is tidied up"],
+        "removal": ["begun", "folders are gone", "forgotten"],
+    },
+    {"start": ["the process is found"], "stop": ["heard", "the shim has ended", "the network is given back"]},
+    {"start": ["the process is on its way to the disk"], "stop": ["the end is heard", "the shims' records are gone"]},
+    {"start": ["the task runs"], "stop": ["images are given back"]},
+    {"start": ["that is told"], "stop": ["secrets are gone"]},
+    {"stop": ["the end is told"]},
+    {"stop": ["that is remembered"]},
+]
 
 # Who asks is root on the machine.
 AS_ROOT = "--header \"X-Nomad-Token: $(cat /run/floe/tokens/4646)\""
@@ -177,6 +217,11 @@ def nothing_left(last_try):
     if last_try:
         t.assertEqual(left, set())
     return not left
+
+
+def died_at(phase):
+    """Waits until an agent has died at each point of this phase."""
+    machine.wait_until_fails(f"sleep 0.5; grep '{phase}: ' /run/floe-dies", timeout=180)
 
 
 def answers():
@@ -294,16 +339,23 @@ with subtest("a machine that lost its power runs what policies say, and nothing 
     machine.succeed("floe job stop kept && floe job stop once", timeout=120)
     retry(nothing_left, 30)
 
-for number, point in enumerate(POINTS):
-    with subtest(f"an agent that dies at {point!r} leaves nothing"):
+t.assertEqual(len({(phase, point) for life in LIVES for phase in life for point in life[phase]}), 40)
+for number, life in enumerate(LIVES):
+    points = [f"{phase}: {point}" for phase in life for point in life[phase]]
+    with subtest(f"agents that die at {len(points)} points from {points[0]!r} on run the task once, and leave nothing"):
         name = f"dies-{number}"
-        write("/root/dies.hcl", PAIR.replace("NAME", name))
-        write("/run/floe-dies", f'FLOE_CRASH_AT="{point}"')
+        write("/root/dies.hcl", MORTAL.replace("NAME", name))
+        write("/run/floe-dies", "".join(f'FLOE_CRASH_AT="{point}"\n' for point in reversed(points)))
         machine.succeed("systemctl restart floe.service")
         answers()
-        machine.succeed("floe job run -detach /root/dies.hcl")
-        allocation(name, "running")
-        machine.wait_until_succeeds(f"floe job stop -detach {name}", timeout=60)
-        machine.wait_until_succeeds("test $(systemctl show --property NRestarts --value floe.service) = 1", timeout=60)
+        # The agent may die before it has answered.
+        machine.execute("floe job run -detach /root/dies.hcl 2>&1")
+        died_at("start")
+        lives = f"cat {DATA}/alloc/{allocation(name, 'running')['ID']}/alloc/data/lives"
+        machine.wait_until_succeeds(lives, timeout=30)
+        machine.execute(f"floe job stop -detach {name} 2>&1")
+        died_at("stop")
         allocation(name, "complete")
-        retry(nothing_left, 30)
+        t.assertEqual(machine.succeed(lives), "ran")
+        retry(nothing_left, 60)
+        died_at("removal")
