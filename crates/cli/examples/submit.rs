@@ -114,6 +114,8 @@ async fn parts() {
     let dir = tempfile::tempdir().unwrap();
     let (copy, token_file) = (dir.path().join("floe"), dir.path().join("token"));
     fs::copy(namespace::floe(), &copy).unwrap();
+    // Pages of a program that was just built cannot be given back before they are on disk.
+    fs::File::open(namespace::floe()).unwrap().sync_all().unwrap();
     let server = Agent::with(copy, json!({ "server": { "enabled": true } }));
     let api = ApiClient::new(ADDRESS, None, None).unwrap();
     server.ready(&api).await;
@@ -124,7 +126,13 @@ async fn parts() {
     settings["client"]["servers"] = json!(["127.0.0.1:4647"]);
     let client = Agent::with(namespace::floe(), settings);
     client.ready(&ApiClient::new("http://127.0.0.1:4656", None, None).unwrap()).await;
+    rest("client, just started", &client).await;
+    // Long enough for it to give back what its start needed, and for all that it does again and again to have come round since.
+    tokio::time::sleep(Duration::from_secs(75)).await;
     rest("client", &client).await;
+    println!("its first task runs after {:.1} ms", submit(&api, "first", "bridge").await);
+    stop(&api, "first").await;
+    rest("client that has run a task", &client).await;
     client.end();
     server.end();
 }

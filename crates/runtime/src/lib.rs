@@ -29,6 +29,7 @@ mod mountinfo;
 mod namespaces;
 mod preflight;
 mod process;
+mod program;
 mod quota;
 mod records;
 mod seccomp;
@@ -53,6 +54,7 @@ pub use external::{DriverError, DriverState, ExternalDriver, ExternalTask, clear
 pub use namespaces::HostNamespaces;
 pub use preflight::{Problem, image_preflight, preflight};
 pub use process::{ProcessId, boot_id};
+pub use program::page_out_program;
 pub use quota::Project;
 pub use records::{ExitStatus, Started, TaskHandle};
 pub use secrets::{give_up_mount, mount_secrets, own_mount, unmount_secrets};

@@ -31,6 +31,7 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::{Arc, PoisonError, RwLock},
+    time::Duration,
 };
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
@@ -42,6 +43,8 @@ use tokio_util::sync::CancellationToken;
 const DEFAULT_GC_DISK_PERCENT: u8 = 80;
 /// The most time that tasks have to end after their kill signal.
 const DEFAULT_MAX_KILL_TIMEOUT: Nanos = Nanos::from_secs(30);
+/// How long after its registration a client has found its drivers, and started what waited for it.
+const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
 /// How an agent ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -188,6 +191,10 @@ impl Agent {
         if config.client {
             let client = Client::start(client_config(common, servers), common.folder).await?;
             self.client = Some(client.clone());
+            // No election is to wait for a disk to bring its code.
+            if !config.server {
+                tokio::spawn(self.stop.clone().run_until_cancelled_owned(shed_start(client.clone())));
+            }
             let _ = agent.node.set(Arc::new(client));
         }
         let known = common.rpc.parse::<SocketAddr>().ok().map(|known| known.ip());
@@ -325,6 +332,15 @@ impl Agent {
         if let Some(temporary) = &self.temporary {
             temporary.remove();
         }
+    }
+}
+
+/// Gives back the code that only the start needed, once that is over: it is most of what an idle client holds.
+async fn shed_start(client: Client) {
+    client.wait_registered().await;
+    tokio::time::sleep(SETTLED_AFTER).await;
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(floe_runtime::page_out_program).await {
+        tracing::debug!(error = floe_runtime::chain(&error), "what the start needed stays in memory");
     }
 }
 
