@@ -52,7 +52,7 @@ mod report;
 mod runner;
 mod secrets;
 #[cfg(test)]
-#[path = "../../runtime/tests/support/swap.rs"]
+#[path = "../../runtime/tests/it/support/swap.rs"]
 mod swap;
 mod usage;
 mod values;

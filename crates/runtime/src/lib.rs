@@ -39,7 +39,7 @@ mod signal;
 mod socket;
 mod spec;
 #[cfg(test)]
-#[path = "../tests/support/swap.rs"]
+#[path = "../tests/it/support/swap.rs"]
 mod swap;
 mod task;
 mod user;

@@ -1,0 +1,8 @@
+//! The integration tests of floe-inventory, in one binary so that they are compiled and linked once.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
+
+mod support;
+
+mod plans;
+mod rules;
+mod words;

@@ -1,0 +1,77 @@
+//! Specifications of host volumes: one language, three syntaxes, and a place for each mistake.
+
+use floe_jobspec::{Format, ParseInput, parse_volume};
+use floe_model::{
+    HostVolume,
+    host_volume::{AccessMode, AttachmentMode},
+};
+
+const HCL: &str = r#"
+name         = "data"
+type         = "host"
+plugin_id    = "mkdir"
+node_pool    = "default"
+capacity_min = "10GiB"
+capacity_max = "20G"
+capability {
+  access_mode     = "single-node-single-writer"
+  attachment_mode = "file-system"
+}
+constraint {
+  attribute = "${attr.kernel.name}"
+  value     = "linux"
+}
+parameters {
+  mode = "0755"
+  uid  = 1000
+}
+"#;
+
+const JSON: &str = r#"{
+  "name": "data", "type": "host", "plugin_id": "mkdir", "node_pool": "default", "capacity_min": "10GiB", "capacity_max": "20G",
+  "capability": [{ "access_mode": "single-node-single-writer", "attachment_mode": "file-system" }],
+  "constraint": [{ "attribute": "${attr.kernel.name}", "value": "linux" }],
+  "parameters": { "mode": "0755", "uid": 1000 }
+}"#;
+
+const NIX: &str = r#"{
+  name = "data"; type = "host"; plugin_id = "mkdir"; node_pool = "default"; capacity_min = "10GiB"; capacity_max = "20G";
+  capability = { access_mode = "single-node-single-writer"; attachment_mode = "file-system"; };
+  constraint = [ { attribute = "\${attr.kernel.name}"; value = "linux"; } ];
+  parameters = { mode = "0755"; uid = 1000; };
+}"#;
+
+fn parse(text: &str, format: Format) -> Result<HostVolume, String> {
+    parse_volume(&ParseInput::text(text, "volume", format)).map_err(|e| e.to_string())
+}
+
+#[test]
+fn three_syntaxes_say_the_same() {
+    let volume = parse(HCL, Format::Hcl2).unwrap();
+    assert_eq!((volume.name.as_str(), volume.plugin_id.as_str(), volume.node_pool.as_str()), ("data", "mkdir", "default"));
+    assert_eq!((volume.min_bytes, volume.max_bytes), (10 << 30, 20_000_000_000));
+    let modes: Vec<_> = volume.capabilities.iter().map(|c| (c.access_mode, c.attachment_mode)).collect();
+    assert_eq!(modes, [(AccessMode::SingleWriter, AttachmentMode::FileSystem)]);
+    assert_eq!(volume.constraints.first().map(|c| (c.l_target.as_str(), c.r_target.as_str())), Some(("${attr.kernel.name}", "linux")));
+    assert_eq!(volume.parameters, [("mode", "0755"), ("uid", "1000")].map(|(k, v)| (k.to_owned(), v.to_owned())).into());
+    assert_eq!(parse(JSON, Format::Json).unwrap(), volume);
+    assert_eq!(parse(NIX, Format::Nix).unwrap(), volume);
+}
+
+#[test]
+fn mistakes_have_their_place() {
+    let said = |text: &str| parse(text, Format::Hcl2).unwrap_err();
+    for (text, words) in [
+        ("type = \"host\"", "name is missing"),
+        ("name = \"a\"\ntype = \"csi\"", "not supported yet: type \"csi\""),
+        ("name = \"a\"\ncapacity_min = \"much\"", "capacity_min \"much\" is no size"),
+        ("name = \"a\"\npluginid = \"mkdir\"", "unknown attribute pluginid: did you mean plugin_id?"),
+        ("name = \"a\"\ncapability {\n access_mode = \"writer\"\n}", "single-node-writer"),
+        ("name = \"a\"\nvariable \"x\" {}", "not supported yet: variable outside of job files"),
+        ("name = ", "volume:1"),
+    ] {
+        assert!(said(text).contains(words), "{words}: {}", said(text));
+    }
+    assert!(said("name = \"a\"\npluginid = \"mkdir\"").contains("volume:2"), "{}", said("name = \"a\"\npluginid = \"mkdir\""));
+    assert!(parse("[]", Format::Json).unwrap_err().contains("expected a map"));
+}

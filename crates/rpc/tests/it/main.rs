@@ -1,0 +1,9 @@
+//! The integration tests of floe-rpc, in one binary so that they are compiled and linked once.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
+
+mod support;
+
+mod bounds;
+mod callers;
+mod connections;
+mod pipes;

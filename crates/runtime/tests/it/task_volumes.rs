@@ -1,0 +1,140 @@
+//! Volumes as tasks see them: whose files are whose, what cannot be written, and what is mounted on the node later. Needs root and cgroups.
+
+use crate::support::{Fixture, TestMount, eventually};
+use floe_runtime::{Driver, TaskSpec, Volume};
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+fn volume(source: impl Into<PathBuf>, destination: &str) -> Volume {
+    Volume { source: source.into(), destination: destination.into(), read_only: false, follows_node: false }
+}
+
+fn with(mut spec: TaskSpec, volumes: &[Volume]) -> TaskSpec {
+    spec.volumes = volumes.to_vec();
+    spec
+}
+
+fn folder(path: PathBuf, owner: u32, mode: u32) -> PathBuf {
+    fs::create_dir_all(&path).unwrap();
+    chown(&path, Some(owner), Some(owner)).unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
+    path
+}
+
+#[test]
+fn a_task_sees_the_owners_on_disk_and_writes_as_who_it_is() {
+    let fixture = Fixture::new("volumeids");
+    let data = folder(fixture.path("data"), 999, 0o700);
+    fs::write(data.join("file"), "content\n").unwrap();
+    chown(data.join("file"), Some(0), Some(0)).unwrap();
+    let mut spec = with(
+        fixture.exec("stat -c %u /srv/data /srv/data/file; cat /srv/data/file; echo new > /srv/data/new && echo written; stat -c %u /local/below/er/new"),
+        &[volume(&data, "/srv/data"), Volume { read_only: true, ..volume(&data, "/local/below/er") }],
+    );
+    spec.user = Some("999:999".to_owned());
+    assert!(fixture.run(&spec).is_success(), "{}", fixture.stderr());
+    assert_eq!(fixture.stdout(), "999\n0\ncontent\nwritten\n999\n");
+    assert_eq!(fs::metadata(data.join("new")).unwrap().uid(), 999);
+    // Another user is kept out by the permissions, as on the node.
+    let mut other = with(fixture.exec("cat /srv/data/file || echo closed"), &[volume(&data, "/srv/data")]);
+    other.user = Some("998:998".to_owned());
+    fixture.run(&other);
+    assert!(fixture.stdout().ends_with("closed\n"), "{}", fixture.stdout());
+}
+
+#[test]
+fn what_is_read_only_cannot_be_written_and_devices_in_it_cannot_be_opened() {
+    let fixture = Fixture::new("volumero");
+    let data = folder(fixture.path("data"), 65_534, 0o777);
+    assert!(Command::new("mknod").arg("-m666").arg(data.join("zero")).args(["c", "1", "5"]).status().unwrap().success());
+    let script = "echo x > /v/x || echo refused; head -c1 /v/zero || echo no device; mkdir /v/sub || echo refused";
+    let spec = with(fixture.exec(script), &[Volume { read_only: true, ..volume(&data, "/v") }]);
+    fixture.run(&spec);
+    assert_eq!(fixture.stdout(), "refused\nno device\nrefused\n");
+    let spec = with(fixture.exec("head -c1 /v/zero || echo no device; echo x > /v/x && echo written"), &[volume(&data, "/v")]);
+    fixture.run(&spec);
+    assert!(fixture.stdout().ends_with("no device\nwritten\n"), "{}", fixture.stdout());
+}
+
+#[test]
+fn a_path_with_a_link_is_not_followed() {
+    let fixture = Fixture::new("volumelink");
+    // One task may write `outer`, and another one has `outer/inner`: the first must not choose what the second gets.
+    let outer = folder(fixture.path("outer"), 65_534, 0o777);
+    folder(outer.join("inner"), 65_534, 0o777);
+    let secret = folder(fixture.path("secret"), 0, 0o777);
+    let inner = volume(outer.join("inner"), "/v");
+    assert!(
+        fixture.run(&with(fixture.exec("rmdir /outer/inner && ln -s ../secret /outer/inner"), &[volume(&outer, "/outer")])).is_success()
+    );
+    let text = fixture.refused(&with(fixture.exec("true"), std::slice::from_ref(&inner))).to_string();
+    assert!(text.contains("goes through a symbolic link: name the folder that it leads to"), "{text}");
+    // Links in a volume lead where they lead for the task: not out of its own file system.
+    symlink(&secret, outer.join("out")).unwrap();
+    let status = fixture.run(&with(fixture.exec("ls /outer/out/ || echo nothing there"), &[volume(&outer, "/outer")]));
+    assert!(status.is_success() && fixture.stdout().ends_with("nothing there\n"), "{}", fixture.stdout());
+}
+
+#[test]
+fn what_cannot_be_mounted_is_said() {
+    let fixture = Fixture::new("volumesaid");
+    let refused = |volume: Volume| fixture.refused(&with(fixture.exec("true"), &[volume])).to_string();
+    assert!(refused(volume(fixture.path("missing"), "/v")).contains("missing is not there: make the folder"));
+    let data = folder(fixture.path("data"), 0, 0o755);
+    assert!(refused(volume(&data, "/proc/x")).contains("volumes"), "the kernel's");
+    assert!(refused(volume("relative", "/v")).contains("must be an absolute path"));
+    let raw = fixture.spec(Driver::RawExec, "/bin/true", &[]);
+    assert!(
+        with(raw, &[volume(&data, "/v")]).validate().unwrap_err().to_string().contains("volumes is not supported by the raw_exec driver")
+    );
+    // A file system without mapped owners: everybody's files can be read, but nothing is written as somebody else.
+    let odd = TestMount::new("ramfs", "mode=0755", fixture.path("odd"));
+    fs::write(odd.path().join("file"), "for everybody\n").unwrap();
+    let text = refused(volume(odd.path(), "/v"));
+    assert!(text.contains("cannot show files with other owners") && text.contains("read_only"), "{text}");
+    let reads = with(fixture.exec("cat /v/file"), &[Volume { read_only: true, ..volume(odd.path(), "/v") }]);
+    assert!(fixture.run(&reads).is_success() && fixture.stdout() == "for everybody\n", "{}", fixture.stdout());
+}
+
+/// A bind mount of a folder on itself, with this propagation.
+fn mount_on_itself(path: &Path, propagation: &str) {
+    let run = |args: &[&str]| assert!(Command::new("mount").args(args).arg(path).status().unwrap().success(), "mount {args:?}");
+    run(&["--bind", path.to_str().unwrap()]);
+    run(&[propagation]);
+}
+
+#[test]
+fn what_is_mounted_later_reaches_the_task_that_asks_for_it() {
+    let fixture = Fixture::new("volumelater");
+    let data = folder(fixture.path("data"), 65_534, 0o777);
+    for inside in ["later", "sooner"] {
+        folder(data.join(inside), 65_534, 0o777);
+    }
+    mount_on_itself(&data, "--make-private");
+    let following = |source: &Path| Volume { follows_node: true, ..volume(source, "/v") };
+    let text = fixture.refused(&with(fixture.exec("true"), &[following(&data)])).to_string();
+    assert!(text.contains("mounts there are private on this node: make them shared"), "{text}");
+    mount_on_itself(&data, "--make-shared");
+    let sooner = TestMount::new("tmpfs", "mode=0777", data.join("sooner"));
+    fs::write(sooner.path().join("file"), "sooner\n").unwrap();
+
+    let script = "cat /v/sooner/file; echo ready; until cat /v/later/file 2>/dev/null; do sleep 0.1; done; \
+                  cat /private/later/file 2>/dev/null || echo not there; echo x > /v/x && echo written; sleep 1000";
+    let spec = with(fixture.exec(script), &[following(&data), volume(&data, "/private")]);
+    let (handle, process) = fixture.start(&spec);
+    fixture.wait_for_output("ready");
+    let later = TestMount::new("tmpfs", "mode=0777", data.join("later"));
+    fs::write(later.path().join("file"), "later\n").unwrap();
+    fixture.wait_for_output("written");
+    assert_eq!(fixture.stdout(), "sooner\nready\nlater\nnot there\nwritten\n");
+    // The task keeps no file system of the node busy: what is unmounted there goes here, too.
+    drop(later);
+    process.kill_all();
+    fixture.finish(&handle);
+    drop(sooner);
+    eventually("both mounts to be gone", || {
+        Command::new("umount").arg(&data).status().unwrap().success() && Command::new("umount").arg(&data).status().unwrap().success()
+    });
+}

@@ -1,0 +1,13 @@
+//! The integration tests of floe-scheduler, in one binary so that they are compiled and linked once.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
+
+mod support;
+
+mod convergence;
+mod devices;
+mod drain;
+mod golden;
+mod preview;
+mod properties;
+mod rolling;
+mod volumes;

@@ -1,0 +1,153 @@
+//! Volumes of nodes: placed where they are, one by one where each allocation has its own; and words for what is not there.
+
+use crate::support::{World, job, node};
+use floe_model::{
+    HostVolume, Job, JobType, Node, NodeStatus,
+    host_volume::{AccessMode, Capability},
+    node::HostVolumeInfo,
+    volume::VolumeRequest,
+};
+use floe_state::{Command, Outcome, host_volumes::HostVolumeChange};
+
+fn with_volume(i: usize, name: &str) -> Node {
+    let mut node = node(i);
+    node.host_volumes.insert(name.to_owned(), HostVolumeInfo { path: "/srv/data".to_owned(), ..HostVolumeInfo::default() });
+    node
+}
+
+fn asking(count: i64, per_alloc: bool) -> Job {
+    let mut job = job("web", JobType::Service, count);
+    let request = VolumeRequest { volume_type: "host".to_owned(), source: "data".to_owned(), per_alloc, ..VolumeRequest::default() };
+    job.task_groups[0].volumes.insert("v".to_owned(), request);
+    job
+}
+
+fn placed(w: &World) -> Vec<(String, String)> {
+    let live = w.state.allocs().filter(|a| !a.is_terminal());
+    let mut placed: Vec<_> = live.map(|a| (a.name.clone(), a.node_id.to_string())).collect();
+    placed.sort();
+    placed
+}
+
+fn pairs(list: &[(&str, &str)]) -> Vec<(String, String)> {
+    list.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect()
+}
+
+#[test]
+fn each_allocation_goes_to_the_node_that_has_the_volume_of_its_index() {
+    let mut w = World::default();
+    // None of them is the first in every order of nodes.
+    for (i, name) in [(1, "other"), (2, "data[1]"), (3, "data"), (4, "data[0]")] {
+        w.add(with_volume(i, name));
+    }
+    w.register(&asking(3, true));
+    w.settle();
+    assert_eq!(placed(&w), pairs(&[("web.g[0]", "n4"), ("web.g[1]", "n2")]));
+    assert!(w.log.contains("Nodes with missing host volume \"data[2]\": 4 nodes excluded by filter"), "{}", w.log);
+    // It comes with a node, and the one that waited is placed.
+    w.add(with_volume(5, "data[2]"));
+    w.wake();
+    assert_eq!(placed(&w), pairs(&[("web.g[0]", "n4"), ("web.g[1]", "n2"), ("web.g[2]", "n5")]));
+    // An update goes where the volume is.
+    let mut changed = asking(3, true);
+    changed.task_groups[0].tasks[0].env.insert("A".to_owned(), "b".to_owned());
+    changed.task_groups[0].update = None;
+    changed.update = None;
+    w.register(&changed);
+    w.settle();
+    assert_eq!(placed(&w), pairs(&[("web.g[0]", "n4"), ("web.g[1]", "n2"), ("web.g[2]", "n5")]));
+}
+
+#[test]
+fn what_no_node_has_is_said() {
+    let mut w = World::default();
+    let mut read_only = with_volume(1, "data");
+    read_only.host_volumes.values_mut().for_each(|v| v.read_only = true);
+    w.add(read_only);
+    w.add(node(2));
+    w.register(&asking(1, false));
+    w.settle();
+    assert!(w.log.contains("Nodes with missing host volume \"data\" that may be written: 1 node excluded by filter"), "{}", w.log);
+    assert!(w.log.contains("Nodes with missing host volume \"data\": 1 node excluded by filter"), "{}", w.log);
+}
+
+/// A volume `data` that was made on a node.
+fn made(w: &mut World, i: usize) -> String {
+    let wish = HostVolume {
+        name: "data".to_owned(),
+        node_id: node(i).id,
+        namespace: "default".into(),
+        capabilities: vec![Capability::default(), Capability { access_mode: AccessMode::SingleWriter, ..Capability::default() }],
+        ..HostVolume::default()
+    };
+    let begun = w.run(Command::HostVolume(Box::new(HostVolumeChange::Begin(Box::new(wish)))));
+    let Outcome::HostVolume(id) = begun else { panic!("{begun:?}") };
+    let done = HostVolumeChange::Finish { id: id.clone(), host_path: "/v".to_owned(), capacity_bytes: 0 };
+    w.run(Command::HostVolume(Box::new(done)));
+    let mut offering = with_volume(i, "data");
+    offering.host_volumes.values_mut().for_each(|v| v.id = id.to_string());
+    w.add(offering);
+    id.to_string()
+}
+
+fn requesting(job: &mut Job) -> &mut VolumeRequest {
+    job.task_groups[0].volumes.get_mut("v").unwrap()
+}
+
+#[test]
+fn a_made_volume_is_used_as_it_allows() {
+    let mut w = World::with_nodes(2);
+    made(&mut w, 1);
+    let mut job = asking(2, false);
+    requesting(&mut job).access_mode = "single-node-single-writer".to_owned();
+    w.register(&job);
+    w.settle();
+    assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1")]), "the second one would write beside it");
+    assert!(w.log.contains("Nodes with missing host volume \"data\" that nobody else writes: 1 node excluded"), "{}", w.log);
+    made(&mut w, 2);
+    w.wake();
+    assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1"), ("web.g[1]", "n2")]));
+    // An update takes the place of what writes now.
+    job.task_groups[0].tasks[0].env.insert("A".to_owned(), "b".to_owned());
+    (job.update, job.task_groups[0].update) = (None, None);
+    w.register(&job);
+    w.settle();
+    assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1"), ("web.g[1]", "n2")]));
+    requesting(&mut job).access_mode = "single-node-multi-writer".to_owned();
+    w.register(&job);
+    w.settle();
+    assert!(w.log.contains("missing host volume \"data\" with access mode single-node-multi-writer"), "{}", w.log);
+}
+
+#[test]
+fn what_is_sticky_comes_back_to_its_volume_or_waits_for_it() {
+    let mut w = World::with_nodes(3);
+    made(&mut w, 1);
+    let mut job = asking(1, false);
+    requesting(&mut job).sticky = true;
+    w.register(&job);
+    w.settle();
+    assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1")]));
+    // Another node has one of the same name, and more room.
+    made(&mut w, 2);
+    w.node_status("n1", NodeStatus::Down);
+    w.settle();
+    assert_eq!(placed(&w), []);
+    assert!(w.log.contains("missing host volume \"data\" of claim "), "{}", w.log);
+    let back = w.state.node(&"n1".into()).unwrap().clone();
+    w.add((*back).clone());
+    w.wake();
+    assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1")]));
+}
+
+#[test]
+fn nobody_keeps_account_of_a_volume_of_a_configuration() {
+    let mut w = World::default();
+    w.add(with_volume(1, "data"));
+    let mut job = asking(1, false);
+    requesting(&mut job).sticky = true;
+    w.register(&job);
+    w.settle();
+    assert_eq!(placed(&w), []);
+    assert!(w.log.contains("missing host volume \"data\" that was made or registered through the API"), "{}", w.log);
+}

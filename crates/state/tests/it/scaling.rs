@@ -1,0 +1,140 @@
+//! Counts are scaled, remembered, and kept when their job is registered again.
+
+use crate::support::{Machine, alloc, job, key};
+use floe_model::{
+    AllocClientStatus, Deployment, EvalTrigger, Job, JobType, deployment::DeploymentStatus, job::ScalingPolicy, scaling::MAX_EVENTS,
+};
+use floe_state::{
+    Command, Outcome, Plan, State, Table,
+    command::Refusal,
+    scaling::{SCALING, ScaleJob, ScalingRefusal},
+};
+
+fn scaled(count: i64, (min, max): (i64, i64)) -> Job {
+    let mut job = job("a", JobType::Service);
+    let scaling = ScalingPolicy { min: Some(min), max: Some(max), enabled: Some(true), ..ScalingPolicy::default() };
+    (job.task_groups[0].count, job.task_groups[0].scaling) = (Some(count), Some(scaling));
+    job
+}
+
+fn wish(count: impl Into<Option<i64>>) -> ScaleJob {
+    ScaleJob {
+        key: key("a"),
+        group: "web".to_owned(),
+        count: count.into(),
+        message: "why".to_owned(),
+        error: false,
+        meta: [("by".to_owned(), "me".into())].into(),
+        enforce_index: None,
+    }
+}
+
+fn scale(m: &mut Machine, wish: ScaleJob) -> Result<(), Refusal> {
+    match m.run(Command::ScaleJob(Box::new(wish))).outcome {
+        Outcome::Job { .. } => Ok(()),
+        Outcome::Refused(why) => Err(why),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn refused(m: &mut Machine, wish: ScaleJob) -> ScalingRefusal {
+    match scale(m, wish) {
+        Err(Refusal::Scaling(why)) => why,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn count(state: &State) -> u32 {
+    state.job(&key("a")).unwrap().task_groups[0].count()
+}
+
+#[test]
+fn a_count_changes_within_its_bounds_without_a_new_version() {
+    let mut m = Machine::with_node();
+    assert_eq!(Command::ScaleJob(Box::new(wish(1))).since(), SCALING);
+    assert!(matches!(scale(&mut m, wish(2)), Err(Refusal::JobNotFound(_))));
+    m.register(scaled(2, (1, 3)));
+    assert_eq!(count(&m.state), 2);
+    m.register(scaled(1, (1, 3)));
+    assert_eq!(count(&m.state), 1, "nobody scaled it, so its file counts");
+    let before = m.state.job(&key("a")).unwrap().clone();
+    scale(&mut m, wish(3)).unwrap();
+    let after = m.state.job(&key("a")).unwrap().clone();
+    assert_eq!((count(&m.state), after.version, after.job_modify_index), (3, before.version, m.state.index()));
+    assert_eq!(m.state.job_versions(&key("a")).len(), 2);
+    assert!(m.state.evals().any(|e| e.triggered_by == EvalTrigger::Scaling));
+    assert_eq!(refused(&mut m, wish(4)), ScalingRefusal::AboveMaximum { count: 4, max: 3 });
+    assert_eq!(refused(&mut m, wish(0)), ScalingRefusal::BelowMinimum { count: 0, min: 1 });
+    assert!(matches!(refused(&mut m, ScaleJob { group: "x".to_owned(), ..wish(1) }), ScalingRefusal::NoGroup { .. }));
+    let old = ScaleJob { enforce_index: Some(before.job_modify_index), ..wish(1) };
+    assert!(matches!(scale(&mut m, old), Err(Refusal::IndexConflict { .. })));
+    assert_eq!(m.state.scaling_events(&key("a")).unwrap().groups["web"].len(), 1, "what is refused is no event");
+
+    // The counts of a job that is registered again are kept as far as its policy allows them.
+    m.register(scaled(1, (1, 3)));
+    assert_eq!((count(&m.state), m.state.job(&key("a")).unwrap().version), (3, before.version));
+    m.register(scaled(1, (1, 2)));
+    assert_eq!(count(&m.state), 2);
+    let mut fixed = scaled(1, (1, 3));
+    fixed.task_groups[0].scaling.as_mut().unwrap().enabled = Some(false);
+    m.register(fixed);
+    assert_eq!(count(&m.state), 1);
+    m.run(Command::DeregisterJob { key: key("a"), purge: false, no_shutdown_delay: false });
+    assert_eq!(refused(&mut m, wish(1)), ScalingRefusal::Stopped("a".to_owned()));
+    m.register(scaled(2, (1, 3)));
+    assert_eq!(count(&m.state), 2, "what was stopped begins as its job says");
+    m.register(scaled(3, (1, 3)));
+    assert_eq!(count(&m.state), 3, "and stays its file's until it is scaled again");
+    assert_eq!(State::decode(&m.state.encode()).unwrap().encode(), m.state.encode());
+    m.run(Command::DeregisterJob { key: key("a"), purge: true, no_shutdown_delay: false });
+    assert_eq!(m.state.scaling_events(&key("a")), None);
+}
+
+#[test]
+fn what_happened_is_remembered_the_newest_first() {
+    let mut m = Machine::with_node();
+    m.register(scaled(1, (0, 100)));
+    assert_eq!(m.state.last_scaled(&key("a"), "web"), None);
+    for count in 1..=30 {
+        scale(&mut m, wish(count)).unwrap();
+    }
+    let at = m.state.last_scaled(&key("a"), "web").unwrap();
+    let before_notes = m.clone();
+    for _ in 0..=MAX_EVENTS {
+        scale(&mut m, ScaleJob { error: true, ..wish(None) }).unwrap();
+    }
+    assert_eq!(m.state.last_scaled(&key("a"), "web"), Some(at), "word of trouble is no change, and does not hide one");
+    m = before_notes;
+    scale(&mut m, ScaleJob { error: true, ..wish(None) }).unwrap();
+    let events = m.state.scaling_events(&key("a")).unwrap().groups["web"].clone();
+    assert_eq!((events.len(), events[0].error, events[0].count, events[0].previous_count), (MAX_EVENTS, true, None, 30));
+    assert_eq!((events[0].eval_id.clone(), events[1].eval_id.is_some(), events[1].previous_count), (None, true, 29));
+    assert_eq!(m.state.table_index(Table::ScalingEvents), m.state.index());
+    let shown = m.state.redacted().unwrap();
+    let shown = &shown.scaling_events(&key("a")).unwrap().groups["web"][0];
+    assert!(shown.message != "why" && shown.meta.is_empty(), "{shown:?}");
+}
+
+#[test]
+fn a_deployment_comes_to_its_end_first() {
+    let mut m = Machine::with_node();
+    let job = scaled(1, (0, 3));
+    m.register(job.clone());
+    let deployment = Deployment {
+        id: "d".into(),
+        namespace: job.namespace.clone(),
+        job_id: job.id.clone(),
+        status: DeploymentStatus::Running,
+        ..Deployment::default()
+    };
+    let present = m.state.job(&key("a")).map(|j| Box::new((**j).clone()));
+    m.run(Command::Plan(Box::new(Plan {
+        job: present,
+        deployment: Some(deployment),
+        placements: vec![alloc("x", &job, 0)],
+        ..Plan::default()
+    })));
+    m.report("x", AllocClientStatus::Running);
+    assert_eq!(refused(&mut m, wish(2)), ScalingRefusal::Deployment("a".to_owned()));
+    scale(&mut m, ScaleJob { error: true, ..wish(None) }).unwrap();
+}
