@@ -9,13 +9,14 @@
 let
   cfg = config.services.floe;
   # On a server the one by which its agent knows root. It is there as soon as the agent is.
+  localToken = "/run/floe/tokens/${toString cfg.ports.http}";
   token =
-    if !cfg.acl.enable then
+    if !(cfg.configuration.acl.enabled or true) then
       null
     else if cfg.jobsTokenFile != null then
       cfg.jobsTokenFile
     else
-      "/run/floe/tokens/${toString cfg.ports.http}";
+      localToken;
   isInline = job: builtins.isAttrs job && job.type or "" != "derivation";
   ending = file: builtins.head (builtins.match ".*\\.(nix|hcl|nomad|json)" (toString file));
   copy =
@@ -45,9 +46,11 @@ in
 
     systemd.services.floe-jobs = {
       description = "floe's declared jobs";
-      wantedBy = [ "multi-user.target" ];
-      wants = [ "floe.service" ];
+      # The agent pulls this unit in, never the reverse: with Wants=, Requires= or Requisite=, each retry would cancel `systemctl stop floe`.
+      wantedBy = [ "multi-user.target" "floe.service" ];
       after = [ "floe.service" ];
+      # An agent that has not started yet (a secret is late) has written no token. Skip instead of using up the retries; its next start brings us back.
+      unitConfig = lib.optionalAttrs (token == localToken) { ConditionPathExists = token; };
       # Five times in an hour; then it has failed.
       startLimitIntervalSec = 3600;
       serviceConfig = import ./sandbox.nix // {

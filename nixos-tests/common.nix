@@ -51,6 +51,9 @@ let
   };
 in
 {
+  documentation.enable = false;
+  # Each allocation reserves 300 MiB, so the default 1,024 MiB holds only two or three.
+  virtualisation.diskSize = 4096;
   services.floe = {
     # The default route of a test's machine leads to the test driver, and its address there is the same on all.
     client.advertiseAddress = lib.mkIf cfg.client.enable cfg.bindAddress;

@@ -16,7 +16,8 @@ def wait_for(what, check, timeout=120):
             return check()
         except Exception as error:
             if last_try:
-                log.error(f"{what}: {error!r}")
+                # Not log.error, which exits before the journals are printed.
+                log.warning(f"{what}: {error!r}")
             return False
 
     with machines[0].nested(what):
@@ -40,13 +41,19 @@ def secret(machine, name, text):
     machine.succeed("sync")
 
 
-def share_secrets(servers):
-    """What servers have in common before they begin a cluster."""
-    shared = servers[0].succeed("floe server bootstrap-secret")
-    key = servers[0].succeed("floe server keyring-key -out /root/key >&2 && cat /root/key")
-    for machine in servers:
-        secret(machine, "bootstrap", shared)
-        secret(machine, "keyring-key", key)
+def server_secrets(machine):
+    """Generates the secrets that servers share, by file name."""
+    return {
+        "bootstrap": machine.succeed("floe server bootstrap-secret"),
+        "keyring-key": machine.succeed("floe server keyring-key -out /root/key >&2 && cat /root/key"),
+    }
+
+
+def share_secrets(servers, secrets=None):
+    """Installs the given secrets, or new ones, on the servers."""
+    for name, text in (secrets or server_secrets(servers[0])).items():
+        for machine in servers:
+            secret(machine, name, text)
 
 
 def let_in(machine, server, role="client"):
@@ -106,7 +113,9 @@ def says(machine):
     return machine.succeed("journalctl --no-pager --boot --unit floe.service --output cat")
 
 
-def switch(machine, name):
-    """What `nixos-rebuild switch` does, to a second configuration of the machine; `base` is the one that it booted."""
+def switch(machine, name, statuses=(0,)):
+    """Switches to a specialisation, or to `base`, as `nixos-rebuild switch` does. Exit status 4 means that a unit failed."""
     inside = "" if name == "base" else f"/specialisation/{name}"
-    machine.succeed(f"/run/booted-system{inside}/bin/switch-to-configuration test >&2", timeout=120)
+    status, output = machine.execute(f"/run/booted-system{inside}/bin/switch-to-configuration test 2>&1", timeout=120)
+    machine.log(f"switch to {name}: status {status}: {output}")
+    t.assertIn(status, statuses, output)

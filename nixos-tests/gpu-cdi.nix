@@ -15,6 +15,8 @@
       };
       null = gpu "0" "/dev/null";
       zero = gpu "1" "/dev/zero";
+      # A store directory, as the real driver is. Files in /etc are symlinks that would dangle inside a task.
+      driver = pkgs.writeTextDir "version" "580";
       specification = {
         cdiVersion = "0.5.0";
         kind = "nvidia.com/gpu";
@@ -30,7 +32,7 @@
           env = [ "NVIDIA_VISIBLE_DEVICES=void" ];
           mounts = [
             {
-              hostPath = "/etc/gpu";
+              hostPath = "${driver}";
               containerPath = "/run/opengl-driver";
               options = [
                 "ro"
@@ -72,6 +74,7 @@
     in
     {
       imports = [ alone.machine ];
+      system.extraDependencies = [ driver ];
       services.floe.client.gpu.enable = true;
       # There is no driver, and everybody has been told so.
       hardware.nvidia-container-toolkit.suppressNvidiaDriverAssertion = true;
@@ -89,7 +92,6 @@
       };
       environment.etc = {
         "gpu/cdi.json".text = builtins.toJSON specification;
-        "gpu/version".text = "580";
         "jobs/train.json".text = builtins.toJSON (job "train" 2 { device."nvidia/gpu".count = 1; });
         "jobs/more.json".text = builtins.toJSON (job "more" 1 { device."nvidia/gpu".count = 1; });
         "jobs/none.json".text = builtins.toJSON (job "none" 1 { });

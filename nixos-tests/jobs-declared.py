@@ -31,7 +31,8 @@ with subtest("what is not declared any more is stopped, and what was run by hand
     t.assertEqual(task(machine), pid)
 
 with subtest("what somebody ran by hand is not taken over"):
-    switch(machine, "taken")
+    # The switch reports floe-jobs as failed if the refusal comes before the switch ends.
+    switch(machine, "taken", statuses=(0, 4))
     wait_for("it says so", lambda: "web" in said() and machine.get_unit_property("floe-jobs.service", "Result") == "exit-code")
     t.assertNotIn("floe.declared-by", job("web").get("Meta") or {})
     t.assertEqual(task(machine), pid)

@@ -14,15 +14,22 @@ def well(machine):
 start_all()
 
 with subtest("a server that waits for the others counts as started"):
-    share_secrets(SERVERS)
-    server1.wait_for_unit("floe.service")
+    # The others cannot start without their secrets, so server1 is certain to wait.
+    secrets = server_secrets(server1)
+    share_secrets([server1], secrets)
+    server1.succeed("systemctl restart floe.service", timeout=120)
     t.assertIn("waiting to begin a cluster of 3 servers", server1.get_unit_property("floe.service", "StatusText"))
 
 with subtest("three servers begin a cluster"):
+    share_secrets([server2, server3], secrets)
     for machine in SERVERS:
         machine.wait_for_unit("floe.service")
         wait_for(f"{machine.name} knows three voters", lambda: voters(machine) == NAMES)
     wait_for("one leads", lambda: leader(server1) in NAMES)
+
+with subtest("declared jobs are reconciled although the agent's secrets came late"):
+    wait_for("floe-jobs has finished", lambda: server2.get_unit_property("floe-jobs.service", "SubState") == "exited")
+    t.assertEqual(server2.get_unit_property("floe-jobs.service", "NRestarts"), "0")
 
 with subtest("a server without a client has no rights"):
     status = server1.succeed(f"cat /proc/{agent(server1)}/status")
@@ -42,9 +49,9 @@ with subtest("the RPC port is open to the others, and to nobody else"):
     server2.succeed("nc -z server1 4647")
     # An address of the same network that the inventory does not name.
     server2.succeed("ip address add 192.168.1.99/24 dev $(ip -o route get 192.168.1.3 | sed 's/.* dev \\([^ ]*\\) .*/\\1/')")
-    server2.fail("nc -z -w 3 -s 192.168.1.99 server1 4647")
+    server2.fail("nc -z -w 1 -s 192.168.1.99 server1 4647")
     server2.succeed("ip address delete 192.168.1.99/24 dev $(ip -o route get 192.168.1.3 | sed 's/.* dev \\([^ ]*\\) .*/\\1/')")
-    client1.fail("nc -z -w 3 server1 4646")
+    client1.fail("nc -z -w 1 server1 4646")
 
 with subtest("a job runs on both clients"):
     t.assertIn("this machine is a client", client1.fail("floe job run /etc/jobs/web-twice.json 2>&1"))

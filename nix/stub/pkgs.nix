@@ -88,6 +88,7 @@ let
         meta = env.meta or { };
       };
     writeText = name: text: fake name { inputs = [ text ]; };
+    writeTextDir = name: text: fake name { inputs = [ text ]; passthru.files.${name} = text; };
     writeShellApplication =
       {
         name,

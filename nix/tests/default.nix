@@ -74,6 +74,11 @@ let
     what = "${name}: it should say \"${words}\" and nothing else, and it says: ${builtins.toJSON texts}";
   };
 
+  # Starting such a unit would cancel a stop of the agent, or start it again in the middle of a recovery.
+  startsAgent = service: builtins.any (kind: builtins.elem "floe.service" (service.${kind} or [ ])) [ "wants" "requires" "requisite" "bindsTo" "upholds" ];
+  agentStarters = config: builtins.attrNames (lib.filterAttrs (_: startsAgent) config.systemd.services)
+    ++ builtins.filter (unit: unit != "multi-user.target") config.systemd.services.floe.wantedBy;
+
   problems =
     builtins.concatMap (
       name:
@@ -102,6 +107,7 @@ let
       in
       lib.optional (!result.ok) result.what
     ) (builtins.attrNames cases.refused)
+    ++ builtins.concatMap (name: map (unit: "${name}: ${unit} would start a stopped agent") (agentStarters all.${name})) (builtins.attrNames all)
     ++ inventories.problems saysNothingElse
     ++ switches.problems;
 in
@@ -116,10 +122,7 @@ else
         jobUnits
         jobTexts
         ;
-      scenarios = builtins.mapAttrs (
-        name: test:
-        import ./lane.nix { inherit lib pkgs; } (test // { inherit (self.checks.${system}.${name}) nodes; })
-      ) (import ../../nixos-tests { inherit self; });
+      scenarios = import ./scenarios.nix { inherit self lib pkgs; };
       count =
         builtins.length (builtins.attrNames cases.accepted)
         + builtins.length (builtins.attrNames cases.refused)

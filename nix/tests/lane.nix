@@ -9,11 +9,11 @@ let
     "environment"
     "partOf"
     "path"
-    "unitConfig"
   ];
   unit =
     service:
     assert builtins.all (name: service.${name} == [ ] || service.${name} == { }) unwritten;
+    assert removeAttrs service.unitConfig [ "ConditionPathExists" ] == { };
     assert service.restartIfChanged && !service.reloadIfChanged;
     import ./unit.nix { inherit lib; } service;
   # A path as a name; nothing of it is built.
@@ -112,7 +112,7 @@ let
       users = builtins.attrNames config.users.users;
       tmpfiles = config.systemd.tmpfiles.rules;
       firewall = firewall config.networking.firewall;
-      folders = lib.optionalAttrs (config.systemd.services ? floe-jobs) (folders config.services.floe);
+      folders = lib.optionalAttrs (config.systemd.services ? floe-jobs) (folders config.services.floe) // builtins.listToAttrs (map (directory: lib.nameValuePair (plain directory) directory.files) config.system.extraDependencies);
       # What is in everybody's path.
       path = map plain config.environment.systemPackages;
       # What the store holds, by the path of the package: the name of its program.

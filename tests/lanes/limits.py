@@ -22,7 +22,7 @@ def until(find):
     try:
         retry(lambda _last_try: found.append(find()) or found[-1], 120)
     except AssertionError:
-        log.error(machine.execute(f"journalctl --no-pager --unit floe --lines 40; {CURL}/allocations")[1])
+        log.warning(machine.execute(f"journalctl --no-pager --unit floe --lines 40; {CURL}/allocations")[1])
         raise
     return found[-1]
 

@@ -122,6 +122,9 @@ in
     nixpkgs.overlays = option (types.listOf types.raw) [ ];
     nixpkgs.config = option types.raw { };
     system.stateVersion = mkOption { type = types.str; };
+    system.extraDependencies = option (types.listOf types.package) [ ];
+    documentation.enable = option types.bool true;
+    virtualisation.diskSize = option types.ints.positive 1024;
     boot = {
       kernelModules = strings;
       kernelParams = strings;

@@ -14,6 +14,7 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -22,6 +23,8 @@ PROGRAMS = Path("/usr/local/bin")
 # What this program put there, to be taken away when a configuration does not have it any more.
 WRITTEN = Path("/var/lib/lane-written")
 FAILED_UNITS = 4
+# How long switch-to-configuration waits for systemd before it looks for failed units.
+SETTLE_SECONDS = 0.25
 
 
 def run(*command):
@@ -37,15 +40,27 @@ def must(*command):
         sys.exit(1)
 
 
+def unit_states(units):
+    """The state of each unit, as systemd properties."""
+    if not units:
+        return []
+    show = ["systemctl", "show", "--property=Id,ActiveState,SubState,ExecMainStatus", *units]
+    shown = subprocess.run(show, stdout=subprocess.PIPE, text=True, check=True).stdout
+    return [dict(line.split("=", 1) for line in block.splitlines()) for block in shown.strip().split("\n\n")]
+
+
 def active_units(units):
     """Those of these units that run, or are about to."""
-    shown = subprocess.run(["systemctl", "show", "--property=Id,ActiveState", *units], stdout=subprocess.PIPE, text=True, check=True).stdout
-    found = set()
-    for block in shown.strip().split("\n\n"):
-        values = dict(line.split("=", 1) for line in block.splitlines())
-        if values.get("ActiveState") in ("active", "activating", "reloading"):
-            found.add(values["Id"])
-    return found
+    return {unit["Id"] for unit in unit_states(units) if unit["ActiveState"] in ("active", "activating", "reloading")}
+
+
+def failed_units(units):
+    """The units that fail a NixOS switch: failed ones, and those that wait for a restart after a non-zero exit."""
+    return [
+        unit["Id"]
+        for unit in unit_states(units)
+        if unit["ActiveState"] == "failed" or (unit["SubState"] == "auto-restart" and unit["ExecMainStatus"] != "0")
+    ]
 
 
 def contents(system):
@@ -125,6 +140,7 @@ def switch(name, system):
     if stop:
         must("systemctl", "stop", *stop)
     activate(name, system)
+    must("systemctl", "reset-failed")
     must("systemctl", "daemon-reload")
     well = True
     if reload:
@@ -137,7 +153,10 @@ def switch(name, system):
     well = run("systemctl", "start", "default.target") and well
     again = [unit for unit in stop if unit in after]
     well = (not again or run("systemctl", "start", *again)) and well
-    sys.exit(0 if well else FAILED_UNITS)
+    time.sleep(SETTLE_SECONDS)
+    if failed := failed_units(after):
+        print(f"warning: the following units failed: {', '.join(failed)}", file=sys.stderr)
+    sys.exit(0 if well and not failed else FAILED_UNITS)
 
 
 def tunnel(name):

@@ -30,7 +30,7 @@ def subtest(name):
         try:
             yield
         except Exception:
-            log.error(f"subtest failed: {name}")
+            log.warning(f"subtest failed: {name}")
             raise
 
 

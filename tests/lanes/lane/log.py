@@ -1,6 +1,7 @@
 """What a run prints: lines with the time since its start, indented by what they belong to."""
 
 import contextlib
+import sys
 import time
 
 
@@ -15,7 +16,12 @@ class Log:
         machine = f"{attributes['machine']}: " if attributes and "machine" in attributes else ""
         print(f"[{self.elapsed():7.2f}] {'  ' * self._depth}{machine}{message}", flush=True)
 
-    info = warning = error = log
+    info = warning = log
+
+    def error(self, message):
+        """Logs and exits, as the NixOS test driver does."""
+        self.log(message)
+        sys.exit(1)
 
     def elapsed(self):
         """Seconds since the run began."""
