@@ -18,7 +18,7 @@ with subtest("a server that waits for the others counts as started"):
     secrets = server_secrets(server1)
     share_secrets([server1], secrets)
     server1.succeed("systemctl restart floe.service", timeout=120)
-    t.assertIn("waiting to begin a cluster of 3 servers", server1.get_unit_property("floe.service", "StatusText"))
+    t.assertIn("waiting to bootstrap a cluster of 3 servers", server1.get_unit_property("floe.service", "StatusText"))
 
 with subtest("three servers begin a cluster"):
     share_secrets([server2, server3], secrets)
@@ -40,7 +40,7 @@ with subtest("a server without a client has no rights"):
     t.assertEqual(server1.succeed("stat --format '%U %a' /var/lib/floe /var/lib/floe/identity").split(), ["floe", "700", "floe", "600"])
 
 with subtest("clients without a token say so, and join with one"):
-    wait_for("it says what is missing", lambda: "make a token on a server" in says(client1))
+    wait_for("it says what is missing", lambda: "create a token on a server" in says(client1))
     for machine in CLIENTS:
         let_in(machine, server1)
     wait_for("both are in", lambda: ready(server2) == ["client1", "client2"])

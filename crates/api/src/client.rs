@@ -156,7 +156,7 @@ impl ApiClient {
             .no_proxy()
             .tls_backend_preconfigured(tls.map_or_else(trust_nobody, Ok)?)
             .build()
-            .map_err(|e| format!("make an HTTP client: {e}"))?;
+            .map_err(|e| format!("create an HTTP client: {e}"))?;
         Ok(Self { address: address.trim_end_matches('/').to_owned(), namespace, token, operator, is_stale: false, http })
     }
 
@@ -256,7 +256,7 @@ impl ApiClient {
         while let Some(inner) = cause.source() {
             cause = inner;
         }
-        let cause = if source.is_timeout() { "no answer in time".to_owned() } else { cause.to_string() };
+        let cause = if source.is_timeout() { "no response before the timeout".to_owned() } else { cause.to_string() };
         ApiError::Unreachable { address: self.address.clone(), cause, source }
     }
 
@@ -618,7 +618,7 @@ async fn refusal(response: Response, path: &str) -> ApiError {
     let status = response.status();
     let reason = response.headers().get(REASON_HEADER).and_then(|v| v.to_str().ok()).and_then(Reason::parse);
     let message = response.text().await.unwrap_or_default();
-    let message = if message.trim().is_empty() { format!("the agent answered {status} to {path}") } else { message.trim().to_owned() };
+    let message = if message.trim().is_empty() { format!("the agent returned {status} for {path}") } else { message.trim().to_owned() };
     ApiError::Refused { status: status.as_u16(), reason, message }
 }
 

@@ -122,7 +122,7 @@ impl Work<'_> {
         let mut list = Vec::new();
         http::download(&http::client()?, address, &StringMap::new(), &mut list, MAX_LIST_BYTES).await?;
         let name = self.source.file_name();
-        let missing = || FetchError::Shape(format!("the list of checksums has none for {name:?}"));
+        let missing = || FetchError::Shape(format!("the checksum list has no entry for {name:?}"));
         Checksum::find(&String::from_utf8_lossy(&list), &name).ok_or_else(missing)
     }
 
@@ -143,13 +143,13 @@ impl Work<'_> {
     fn take_file(&self, file: &Path, name: &str) -> Result<(), FetchError> {
         let failed = || FetchError::io("take the file");
         if !self.source.folder.is_empty() {
-            return Err(FetchError::Shape(format!("it is one file, and has no folder {:?}", self.source.folder)));
+            return Err(FetchError::Shape(format!("it is one file, and has no directory {:?}", self.source.folder)));
         }
         match self.wanted.shape {
             Shape::File => fs::rename(file, &self.at).map_err(failed()),
-            Shape::Folder => Err(FetchError::Shape("it is one file, and mode \"dir\" wants an archive or a repository".to_owned())),
+            Shape::Folder => Err(FetchError::Shape("it is one file, but mode \"dir\" requires an archive or a repository".to_owned())),
             Shape::Any if name.is_empty() => {
-                Err(FetchError::Shape("its address has no name for the file: set the option filename, or mode \"file\"".to_owned()))
+                Err(FetchError::Shape("its URL has no file name: set the option filename, or mode \"file\"".to_owned()))
             }
             Shape::Any => fs::create_dir(&self.at).and_then(|()| fs::rename(file, self.at.join(name))).map_err(failed()),
         }
@@ -159,7 +159,7 @@ impl Work<'_> {
         let failed = || FetchError::io("take the files");
         let wanted = folder.join(&self.source.folder);
         if !wanted.is_dir() {
-            return Err(FetchError::Shape(format!("it has no folder {:?}", self.source.folder)));
+            return Err(FetchError::Shape(format!("it has no directory {:?}", self.source.folder)));
         }
         if self.wanted.shape != Shape::File {
             return fs::rename(wanted, &self.at).map_err(failed());
@@ -168,7 +168,7 @@ impl Work<'_> {
             fs::read_dir(&wanted).and_then(|entries| entries.map(|e| e.map(|e| e.path())).collect()).map_err(failed())?;
         match files.as_slice() {
             [file] if file.is_file() => fs::rename(file, &self.at).map_err(failed()),
-            _ => Err(FetchError::Shape("mode \"file\" wants an archive with one file in it, and nothing else".to_owned())),
+            _ => Err(FetchError::Shape("mode \"file\" requires an archive with exactly one file".to_owned())),
         }
     }
 }
@@ -183,7 +183,7 @@ fn region(address: &str) -> &str {
 
 /// Where the helper sees a file of the node.
 fn shared(path: &str, folders: &[String]) -> Result<PathBuf, FetchError> {
-    let refused = || FetchError::Shape(format!("{path} is in no folder that the node gives away (client.artifact.file_folders)"));
+    let refused = || FetchError::Shape(format!("{path} is not in an allowed directory (client.artifact.file_folders)"));
     let found = folders.iter().enumerate().find_map(|(i, folder)| Some((i, Path::new(path).strip_prefix(folder).ok()?)));
     let (number, inside) = found.ok_or_else(refused)?;
     let root = Path::new(SHARED).join(number.to_string());
@@ -195,7 +195,7 @@ fn copy(from: &Path, to: &mut File, most: u64) -> Result<(), FetchError> {
     let failed = || FetchError::io("read the file");
     let file = File::open(from).map_err(failed())?;
     if !file.metadata().map_err(failed())?.is_file() {
-        return Err(FetchError::Shape("not supported yet: folders of the node; pack it, or use a volume".to_owned()));
+        return Err(FetchError::Shape("not supported yet: directories of the node; pack it, or use a volume".to_owned()));
     }
     let copied = io::copy(&mut file.take(most.saturating_add(1)), to).map_err(failed())?;
     if copied > most { Err(FetchError::TooLarge(most)) } else { Ok(()) }

@@ -19,7 +19,7 @@ pub(crate) async fn clone(source: &Source, to: &Path) -> Result<(), FetchError> 
     let option = |name: &str| source.options.get(name).filter(|value| !value.is_empty());
     let ssh = key(option("sshkey"), to)?;
     let run = async |command, arguments: &[&str]| git(command, arguments, to, &ssh).await;
-    fs::create_dir(to).map_err(FetchError::io("make a folder"))?;
+    fs::create_dir(to).map_err(FetchError::io("create a directory"))?;
     run("init", &["--quiet"]).await?;
     let wanted = option("ref").map_or("HEAD", String::as_str);
     let depth = option("depth").map(|depth| format!("--depth={depth}"));

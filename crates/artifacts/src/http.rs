@@ -47,15 +47,15 @@ pub(crate) async fn download(
         let status = answer.status();
         if let (true, Some(location)) = (status.is_redirection(), answer.headers().get(LOCATION)) {
             let next = location.to_str().ok().and_then(|location| at.join(location).ok());
-            let next = next.ok_or_else(|| failed(&at, "it sends on to no address".to_owned()))?;
+            let next = next.ok_or_else(|| failed(&at, "it redirects to an invalid URL".to_owned()))?;
             if at.scheme() == "https" && next.scheme() != "https" {
-                return Err(failed(&at, format!("it sends on to {}, which is not encrypted", shown(&next))));
+                return Err(failed(&at, format!("it redirects to {}, which is not encrypted", shown(&next))));
             }
             at = next;
             continue;
         }
         if status != StatusCode::OK {
-            return Err(failed(&at, format!("the server answered {status}")));
+            return Err(failed(&at, format!("the server returned {status}")));
         }
         let mut body = answer.into_body();
         let mut left = most;
@@ -67,7 +67,7 @@ pub(crate) async fn download(
         }
         return Ok(());
     }
-    Err(failed(&first, format!("it sends on more than {MAX_REDIRECTS} times")))
+    Err(failed(&first, format!("it redirects more than {MAX_REDIRECTS} times")))
 }
 
 fn request(at: &Url, headers: Option<&StringMap>) -> Result<Request<Full<Bytes>>, String> {
@@ -90,7 +90,7 @@ fn request(at: &Url, headers: Option<&StringMap>) -> Result<Request<Full<Bytes>>
 }
 
 fn value(text: &str) -> Result<HeaderValue, String> {
-    HeaderValue::from_str(text).map_err(|_| "a header holds what no header can".to_owned())
+    HeaderValue::from_str(text).map_err(|_| "a header contains invalid characters".to_owned())
 }
 
 /// An address without what may be secret.

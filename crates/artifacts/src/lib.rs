@@ -61,7 +61,7 @@ fn run() -> io::Result<()> {
         let outcome = tokio::select! {
             outcome = fetch(&order, Path::new(FOLDER)) => outcome,
             // Nothing more is sent.
-            _ = pipe.read_u8() => return Err(io::Error::other("the agent has ended, or needs this no more")),
+            _ = pipe.read_u8() => return Err(io::Error::other("the agent exited or cancelled the download")),
         };
         std::fs::write(OUTCOME, serde_json::to_vec(&outcome)?)
     })?;

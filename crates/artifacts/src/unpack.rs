@@ -63,7 +63,7 @@ impl Tree<'_> {
                 EntryKind::Folder => fs::create_dir_all(&path).map_err(|e| told(&path, &e)),
                 EntryKind::File => match self.write(&path, entry.mode, entry.content)? {
                     written if written == entry.size => Ok(()),
-                    _ => Err("it was cut off".to_owned()),
+                    _ => Err("it was truncated".to_owned()),
                 },
                 EntryKind::Link => {
                     self.links.push((path, OsStr::from_bytes(&entry.link).into()));
@@ -108,7 +108,7 @@ impl Tree<'_> {
         let mut path = self.root.to_owned();
         for part in raw.split(|b| *b == b'/').filter(|part| !matches!(*part, b"" | b".")) {
             if part == b".." {
-                return Err(format!("the path {:?} leads out of it", String::from_utf8_lossy(raw)));
+                return Err(format!("the path {:?} escapes the archive", String::from_utf8_lossy(raw)));
             }
             path.push(OsStr::from_bytes(part));
         }
@@ -138,7 +138,7 @@ impl Tree<'_> {
             self.bytes = self.bytes.saturating_add(n as u64);
             if self.bytes > self.limits.decompression_size_limit {
                 let most = self.limits.decompression_size_limit;
-                return Err(format!("it comes to more than {most} bytes, which is the node's client.artifact.decompression_size_limit"));
+                return Err(format!("it unpacks to more than {most} bytes, which is the node's client.artifact.decompression_size_limit"));
             }
             file.write_all(piece.get(..n).unwrap_or_default()).map_err(told)?;
         }

@@ -56,8 +56,8 @@ fn hostile_archives_write_nothing_outside() {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "only the archive and its tree");
         result.unwrap_err()
     };
-    assert!(refused(&[entry("../x", b'0', "", b"x")]).contains("leads out"));
-    assert!(refused(&[entry("a/../../x", b'0', "", b"x")]).contains("leads out"));
+    assert!(refused(&[entry("../x", b'0', "", b"x")]).contains("escapes"));
+    assert!(refused(&[entry("a/../../x", b'0', "", b"x")]).contains("escapes"));
     // The link would be in the place of the folder that the file needs.
     assert!(refused(&[entry("a", b'2', target, b""), entry("a/x", b'0', "", b"x")]).contains("a: File exists"));
     assert!(refused(&[entry("a", b'1', "/etc/passwd", b"")]).contains("No such file"));

@@ -74,10 +74,10 @@ async fn files_and_archives_take_the_shape_that_is_wanted() {
         assert_eq!((outcome.failure, text(folder.path(), path).as_str()), (None, "one\n"), "{name} {shape:?}");
     }
     for (name, shape, words) in [
-        ("one", Shape::Folder, "wants an archive"),
-        ("both.tgz", Shape::File, "one file in it"),
-        ("both.tgz//none", Shape::Any, "no folder \"none\""),
-        ("one//none", Shape::Any, "no folder \"none\""),
+        ("one", Shape::Folder, "requires an archive"),
+        ("both.tgz", Shape::File, "exactly one file"),
+        ("both.tgz//none", Shape::Any, "no directory \"none\""),
+        ("one//none", Shape::Any, "no directory \"none\""),
     ] {
         let why = failure(at(name), shape).await;
         assert!(why.contains(words), "{name} {shape:?}: {why}");

@@ -8,7 +8,7 @@ const VERSIONS: &[&str] = &["0.3", "0.4", "0.5", "0.6", "0.7", "0.8", "1.0", "1.
 
 pub(crate) fn version(text: &str) -> Result<(), String> {
     let understood = text.rsplit_once('.').is_some_and(|(first, last)| VERSIONS.contains(&first) && is_number(last));
-    if understood { Ok(()) } else { Err(format!("cdiVersion {} is not understood: 0.3.0 to 1.1.0 are", quoted(text))) }
+    if understood { Ok(()) } else { Err(format!("cdiVersion {} is not supported: use 0.3.0 to 1.1.0", quoted(text))) }
 }
 
 fn is_number(text: &str) -> bool {
@@ -28,7 +28,7 @@ pub(crate) fn devices(devices: &[RawDevice]) -> Result<(), String> {
             return Err(within("its name must be letters, digits, and _ - . : between them".to_owned()));
         }
         if !names.insert(name) {
-            return Err(within("is there more than once".to_owned()));
+            return Err(within("is defined more than once".to_owned()));
         }
         annotations(&device.annotations).map_err(within)?;
         edits(&device.container_edits).map_err(within)?;

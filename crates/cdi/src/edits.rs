@@ -110,7 +110,7 @@ impl Edits {
     pub(crate) fn add(&mut self, more: &Edits) -> Result<(), String> {
         for (name, value) in &more.env {
             if let Some(other) = self.env.insert(name.clone(), value.clone()).filter(|other| other != value) {
-                return Err(format!("variable {name} is to be {} and {}", quoted(&other), quoted(value)));
+                return Err(format!("variable {name} has conflicting values {} and {}", quoted(&other), quoted(value)));
             }
         }
         add_all(&mut self.nodes, &more.nodes, |n| &n.path, "device node")?;
@@ -125,7 +125,7 @@ fn add_all<T: Clone + PartialEq>(all: &mut Vec<T>, more: &[T], place: fn(&T) -> 
     for one in more {
         match all.iter().find(|o| place(o) == place(one)) {
             Some(same) if same == one => {}
-            Some(_) => return Err(format!("{what} {} is wanted in two ways", quoted(place(one)))),
+            Some(_) => return Err(format!("{what} {} has conflicting definitions", quoted(place(one)))),
             None => all.push(one.clone()),
         }
     }
@@ -185,7 +185,7 @@ fn mount(raw: &RawMount) -> Result<Mount, String> {
 fn hook(raw: &RawHook) -> Result<Hook, String> {
     let RawHook { hook_name, path, args, env, timeout } = raw;
     if hook_name != HOOK {
-        return Err(format!("not supported yet: hook {hook_name} ({}); of the hooks floe runs {HOOK}", quoted(path)));
+        return Err(format!("not supported yet: hook {hook_name} ({}); floe only runs {HOOK}", quoted(path)));
     }
     Ok(Hook { path: path.clone(), args: args.clone(), env: env.clone(), timeout_s: timeout.and_then(|t| u64::try_from(t).ok()) })
 }

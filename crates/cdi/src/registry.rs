@@ -94,7 +94,7 @@ impl Registry {
         let mut files = BTreeSet::new();
         for (kind, name) in wanted {
             let within = |why: &str| format!("device {kind}={name}: {why}");
-            let device = self.devices.get(&(kind.clone(), name.to_owned())).ok_or_else(|| within("no file has it any more"))?;
+            let device = self.devices.get(&(kind.clone(), name.to_owned())).ok_or_else(|| within("no CDI file defines it any more"))?;
             if let Some(obstacle) = &device.obstacle {
                 return Err(within(obstacle));
             }
@@ -162,7 +162,7 @@ impl Registry {
     fn bound(&mut self) {
         let beyond: Vec<_> = self.devices.keys().skip(MAX_DEVICES).cloned().collect();
         if !beyond.is_empty() {
-            self.problems.push(format!("{} devices are left out: a node has at most {MAX_DEVICES}", beyond.len()));
+            self.problems.push(format!("{} devices are skipped: a node has at most {MAX_DEVICES}", beyond.len()));
         }
         for key in beyond {
             self.devices.remove(&key);

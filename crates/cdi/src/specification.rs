@@ -116,7 +116,7 @@ pub fn read(text: &str, format: Format) -> Result<Specification, String> {
         // Without the lines around the place: what is wrong is told in one.
         Format::Yaml => serde_saphyr::from_str(text).map_err(|e| e.without_snippet().to_string()),
     };
-    let raw = raw.map_err(|e| format!("is no specification of devices: {e}"))?;
+    let raw = raw.map_err(|e| format!("is not a CDI specification: {e}"))?;
     check::version(&raw.cdi_version)?;
     let kind = Kind::parse(&raw.kind)?;
     check::edits(&raw.container_edits)?;

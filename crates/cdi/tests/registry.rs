@@ -78,7 +78,7 @@ fn a_container_gets_what_its_devices_need_together() {
     assert!(edits.mounts[0].read_only && edits.nodes[0].read && edits.nodes[0].write);
     let one = registry.edits([(&devices[1].kind, "1")]).unwrap();
     assert_eq!(one.nodes.iter().map(|n| n.path.as_str()).collect::<Vec<_>>(), ["/dev/nvidiactl", "/dev/nvidia1"]);
-    assert_eq!(registry.edits([(&devices[0].kind, "7")]).unwrap_err(), "device nvidia.com/gpu=7: no file has it any more");
+    assert_eq!(registry.edits([(&devices[0].kind, "7")]).unwrap_err(), "device nvidia.com/gpu=7: no CDI file defines it any more");
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn a_broken_file_is_named_and_the_others_count() {
     let registry = Registry::of(&[files]);
     assert_eq!(names(&registry), ["v.com/c=0"]);
     let [problem] = registry.problems.as_slice() else { panic!("{:?}", registry.problems) };
-    assert!(problem.starts_with("broken.json is no specification of devices: EOF while parsing"), "{problem}");
+    assert!(problem.starts_with("broken.json is not a CDI specification: EOF while parsing"), "{problem}");
 }
 
 #[test]
@@ -140,7 +140,7 @@ kind: nvidia.com/gpu
     let refused = |text: &str| floe_cdi::read(text, Format::Yaml).unwrap_err();
     for text in ["", "kind: x", "kind: [", "cdiVersion: 0.5.0\nkind: v.com/c\ndevices: []\nbelongsTo: me\n"] {
         let why = refused(text);
-        assert!(why.starts_with("is no specification of devices: ") && !why.contains('\n'), "{why}");
+        assert!(why.starts_with("is not a CDI specification: ") && !why.contains('\n'), "{why}");
     }
     // Names for parts of a text could make much of little.
     let lists =
@@ -169,7 +169,7 @@ fn what_floe_does_not_do_is_refused_by_name_device_by_device() {
     assert_eq!(obstacle("/containerEdits", "intelRdt", json!({"closID": "x"})), "not supported yet: intelRdt");
     assert_eq!(obstacle(own, "netDevices", json!([{"hostInterfaceName": "eth0", "name": "eth1"}])), "not supported yet: netDevices");
     for name in ["prestart", "createRuntime", "startContainer", "poststart", "poststop"] {
-        let want = format!("not supported yet: hook {name} (\"/bin/h\"); of the hooks floe runs createContainer");
+        let want = format!("not supported yet: hook {name} (\"/bin/h\"); floe only runs createContainer");
         assert_eq!(obstacle(own, "hooks", json!([{"hookName": name, "path": "/bin/h"}])), want);
     }
     let mount = |more: Value| {
@@ -227,13 +227,13 @@ fn every_field_is_understood() {
 fn what_is_malformed_is_said() {
     let edits = "/devices/0/containerEdits";
     for (at, key, value, want) in [
-        ("", "cdiVersion", json!("0.2.0"), "cdiVersion \"0.2.0\" is not understood: 0.3.0 to 1.1.0 are"),
-        ("", "cdiVersion", json!("1.2.0"), "cdiVersion \"1.2.0\" is not understood: 0.3.0 to 1.1.0 are"),
-        ("", "cdiVersion", json!("1.0"), "cdiVersion \"1.0\" is not understood: 0.3.0 to 1.1.0 are"),
+        ("", "cdiVersion", json!("0.2.0"), "cdiVersion \"0.2.0\" is not supported: use 0.3.0 to 1.1.0"),
+        ("", "cdiVersion", json!("1.2.0"), "cdiVersion \"1.2.0\" is not supported: use 0.3.0 to 1.1.0"),
+        ("", "cdiVersion", json!("1.0"), "cdiVersion \"1.0\" is not supported: use 0.3.0 to 1.1.0"),
         ("", "kind", json!("gpu"), "kind \"gpu\" must be vendor/class, for example \"nvidia.com/gpu\""),
         ("", "kind", json!("1v/c"), "kind \"1v/c\" must be vendor/class, for example \"nvidia.com/gpu\""),
         ("", "devices", json!([]), "has no devices"),
-        ("", "devices", json!([{"name": "a"}, {"name": "a"}]), "device \"a\": is there more than once"),
+        ("", "devices", json!([{"name": "a"}, {"name": "a"}]), "device \"a\": is defined more than once"),
         ("/devices/0", "name", json!("a/b"), "device \"a/b\": its name must be letters, digits, and _ - . : between them"),
         (edits, "env", json!(["A"]), "device \"0\": env \"A\" must be NAME=value"),
         (edits, "deviceNodes", json!([{"path": "dev"}]), "device \"0\": path of a device node \"dev\" must be absolute, without '..'"),
@@ -266,7 +266,7 @@ fn what_is_malformed_is_said() {
         assert_eq!(with(at, key, value).unwrap_err(), want);
     }
     let unknown = with(edits, "deviceNode", json!([])).unwrap_err();
-    assert!(unknown.starts_with("is no specification of devices: unknown field `deviceNode`"), "{unknown}");
+    assert!(unknown.starts_with("is not a CDI specification: unknown field `deviceNode`"), "{unknown}");
 }
 
 #[test]
@@ -287,7 +287,7 @@ fn bounds_hold_at_the_bound_and_one_past_it() {
     let at = Registry::of(&[folder(&[devices(MAX_DEVICES, "a.com/c")])]);
     assert_eq!((at.devices().count(), at.problems.len()), (MAX_DEVICES, 0));
     let past = Registry::of(&[folder(&[devices(MAX_DEVICES, "a.com/c"), devices(1, "b.com/c")])]);
-    assert_eq!(past.problems, ["1 devices are left out: a node has at most 1024"]);
+    assert_eq!(past.problems, ["1 devices are skipped: a node has at most 1024"]);
     assert_eq!(past.devices().count(), MAX_DEVICES);
 }
 

@@ -30,13 +30,13 @@ impl Folder {
         if real.starts_with(&self.root) {
             Ok(real)
         } else {
-            Err(FilesError::Other("it is a link that leads out of the job's folder".to_owned()))
+            Err(FilesError::Other("it is a symlink that points outside the job's directory".to_owned()))
         }
     }
 
     fn list_into(&self, folder: &Path, depth: usize, max: usize, found: &mut Vec<String>) -> Result<(), FilesError> {
         if depth > MAX_DEPTH {
-            return Err(FilesError::Other(format!("the folder is deeper than {MAX_DEPTH} levels")));
+            return Err(FilesError::Other(format!("the directory is deeper than {MAX_DEPTH} levels")));
         }
         let mut entries: Vec<_> = fs::read_dir(folder).map_err(io)?.collect::<Result<_, _>>().map_err(io)?;
         entries.sort_by_key(fs::DirEntry::file_name);
@@ -48,7 +48,7 @@ impl Folder {
                 && let Ok(relative) = entry.path().strip_prefix(&self.root)
             {
                 if found.len() >= max {
-                    return Err(FilesError::Other(format!("the folder has more than {max} files")));
+                    return Err(FilesError::Other(format!("the directory has more than {max} files")));
                 }
                 found.push(relative.to_string_lossy().into_owned());
             }

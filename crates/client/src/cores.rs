@@ -85,7 +85,7 @@ impl Cores {
             let Some(process) = member.process.as_ref().filter(|_| member.told.as_ref() != Some(&shared)) else { continue };
             match process.confine(&shared) {
                 Ok(()) => member.told = Some(shared.clone()),
-                Err(error) => tracing::warn!(%alloc, %task, %error, "a task stays on processors that others have for themselves"),
+                Err(error) => tracing::warn!(%alloc, %task, %error, "failed to move a task off reserved cores"),
             }
         }
     }

@@ -132,7 +132,7 @@ fn run(state: &LocalState, mut inbox: mpsc::Receiver<Write>, soon: &Mutex<Soon>)
         let nothing = changes.is_empty();
         let result = if nothing { Ok(()) } else { apply(state, &changes).map_err(|e| DbError(words(&e))) };
         if let Err(error) = &result {
-            tracing::error!(%error, "the client's state was not written");
+            tracing::error!(%error, "failed to write the client state");
             lock(soon).put_back(taken);
         }
         for (_, reply) in batch {

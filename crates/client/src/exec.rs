@@ -49,8 +49,7 @@ impl Sessions {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.entry(id.clone()).or_default();
         if *count >= MAX_SESSIONS {
-            let words =
-                format!("{MAX_SESSIONS} commands run in allocation {:?} already, and no more are allowed: end one of them", id.as_str());
+            let words = format!("the limit of {MAX_SESSIONS} exec sessions in allocation {:?} is reached: close one of them", id.as_str());
             return Err(NodeError::Busy(words));
         }
         *count += 1;
@@ -80,21 +79,20 @@ pub(crate) async fn exec(
 ) -> Result<BoxStream<'static, ExecOutput>, NodeError> {
     let task = task(&entry, &request)?;
     let process = entry.runner.processes().await.remove(&task);
-    let process =
-        process.ok_or_else(|| NodeError::Invalid(format!("task {task:?} is not running: there is nothing to run a command in")))?;
+    let process = process.ok_or_else(|| NodeError::Invalid(format!("task {task:?} is not running: cannot exec into it")))?;
     let turn = sessions.enter(&request.alloc)?;
     // Arguments may hold secrets.
     let name = request.command.first().cloned().unwrap_or_default();
     let (alloc, asked_by) = (request.alloc, request.asked_by);
-    tracing::info!(%alloc, %task, command = %name, terminal = request.terminal, by = %asked_by, "a command is run in a task");
+    tracing::info!(%alloc, %task, command = %name, terminal = request.terminal, by = %asked_by, "exec session started");
     let wish = EnterRequest { command: request.command, terminal: request.terminal };
     let session = tokio::task::spawn_blocking(move || start(&process, &wish, &exe)).await;
     let session = session.map_err(|e| NodeError::Failed(format!("run the command: {e}")))??;
     let (out, output) = mpsc::channel(WAITING);
     tokio::spawn(async move {
         let end = session.run(input, out).await;
-        let end = end.map_or_else(|| "its user left".to_owned(), |code| format!("exit code {code}"));
-        tracing::info!(%alloc, %task, command = %name, by = %asked_by, end, "a command in a task has ended");
+        let end = end.map_or_else(|| "the caller disconnected".to_owned(), |code| format!("exit code {code}"));
+        tracing::info!(%alloc, %task, command = %name, by = %asked_by, end, "exec session ended");
         drop(turn);
     });
     Ok(stream::unfold(output, |mut output| async move { Some((output.recv().await?, output)) }).boxed())
@@ -190,7 +188,7 @@ fn start(process: &TaskProcess, wish: &EnterRequest, exe: &std::path::Path) -> R
         EnterError::Command(_) | EnterError::Refused(_) => NodeError::Invalid(error.to_string()),
         EnterError::System(_) => NodeError::Failed(words(&error)),
     })?;
-    Session::of(entered).map_err(|error| NodeError::Failed(format!("take over a command's streams: {error}")))
+    Session::of(entered).map_err(|error| NodeError::Failed(format!("attach to the command's streams: {error}")))
 }
 
 impl Session {
@@ -235,7 +233,7 @@ impl Session {
         drop(control);
         let waited = tokio::task::spawn_blocking(move || helper.wait()).await;
         if let Ok(Err(error)) = waited {
-            tracing::warn!(%error, "the helper of a command was not waited for");
+            tracing::warn!(%error, "failed to wait for the exec helper");
         }
         end
     }

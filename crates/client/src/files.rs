@@ -21,7 +21,7 @@ use std::{
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteError {
     /// The path leaves the task's folder.
-    #[error("{0:?} is not below the task's folder: give a relative path without \"..\"")]
+    #[error("{0:?} is not below the task's directory: give a relative path without \"..\"")]
     Outside(String),
     /// The kernel refused; a link in the way counts as that.
     #[error("write {path}: {source}{}", if matches!(.source, Errno::ELOOP | Errno::ENOTDIR) { " (a symbolic link or a file is in the way)" } else { "" })]
@@ -56,7 +56,7 @@ impl WriteError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     /// The path leaves the task's folder.
-    #[error("{0:?} is not below the task's folder: give a relative path without \"..\"")]
+    #[error("{0:?} is not below the task's directory: give a relative path without \"..\"")]
     Outside(String),
     /// The kernel refused; a link in the way counts as that.
     #[error("read {path}: {source}{}", if matches!(.source, Errno::ELOOP | Errno::ENOTDIR) { " (a symbolic link or a file is in the way)" } else { "" })]
@@ -67,7 +67,7 @@ pub(crate) enum ReadError {
         source: Errno,
     },
     /// Not what can be read to its end.
-    #[error("read {0}: it is no file")]
+    #[error("read {0}: it is not a file")]
     NoFile(String),
     /// Too much.
     #[error("read {path}: it has more than {most} bytes")]

@@ -24,7 +24,7 @@ pub(crate) async fn collect(registry: Registry, paths: NodePaths, only: Option<A
         }
         None => registry.read().iter().filter(|(_, entry)| entry.runner.has_ended()).map(|(id, _)| id.clone()).collect(),
     };
-    tokio::task::spawn_blocking(move || remove(&paths, &over)).await.map_err(|e| NodeError::Failed(format!("remove folders: {e}")))?
+    tokio::task::spawn_blocking(move || remove(&paths, &over)).await.map_err(|e| NodeError::Failed(format!("remove directories: {e}")))?
 }
 
 /// All that can be removed are; the first that cannot is told.
@@ -34,12 +34,12 @@ fn remove(paths: &NodePaths, over: &[AllocId]) -> Result<usize, NodeError> {
     for id in over {
         match remove_folders(paths, id) {
             Ok(true) => {
-                tracing::info!(alloc = %id, "removed the folders of an allocation that has ended");
+                tracing::info!(alloc = %id, "removed the directories of a terminal allocation");
                 gone += 1;
             }
             Ok(false) => {}
             Err(error) => {
-                failed = failed.or_else(|| Some(format!("remove the folders of allocation {:?}: {}", id.as_str(), words(&error))))
+                failed = failed.or_else(|| Some(format!("remove the directories of allocation {:?}: {}", id.as_str(), words(&error))))
             }
         }
     }

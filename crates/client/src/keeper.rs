@@ -124,7 +124,8 @@ impl Keeper {
         let (due, next) = cut_off(&limits, leased, clock::now());
         for entry in entries.into_iter().filter(|e| due.contains(&e.alloc.id)) {
             if let Some(after) = limits.get(&entry.alloc.id) {
-                tracing::warn!(alloc = %entry.alloc.id, %after, "no server was reached for so long that the allocation is to end");
+                tracing::warn!(alloc = %entry.alloc.id, %after, "stopping the allocation: no server was reachable within \
+                    stop_on_client_after");
                 let _ = entry.runner.events.send(Event::CutOff(*after)).await;
                 self.cut_off.insert(entry.alloc.id.clone());
             }
@@ -189,14 +190,14 @@ impl Keeper {
     /// it again.
     fn stop(&self, alloc: Arc<Allocation>, reason: String) {
         let Some(entry) = self.registry.get(&alloc.id) else { return };
-        tracing::info!(alloc = %alloc.id, %reason, "allocation is to stop");
+        tracing::info!(alloc = %alloc.id, %reason, "stopping allocation");
         self.registry.insert(Entry { alloc: alloc.clone(), runner: entry.runner.clone() });
         let db = self.shared.db.clone();
         let skips_delay = alloc.desired_transition.no_shutdown_delay == Some(true);
         tokio::spawn(async move {
             crash::point("stop: received");
             if let Err(error) = db.write(vec![Change::Allocation(alloc)]).await {
-                tracing::warn!(%error, "a stop was not written down");
+                tracing::warn!(%error, "failed to persist an allocation stop");
             }
             crash::point("stop: remembered");
             if skips_delay {
@@ -213,7 +214,7 @@ impl Keeper {
             id: alloc.id.clone(),
             node_id: self.shared.node().id.clone(),
             client_status: AllocClientStatus::Complete,
-            client_description: "the node has nothing of it".to_owned(),
+            client_description: "the node has no state for it".to_owned(),
             task_states: alloc.task_states.clone(),
             ..AllocUpdate::default()
         };
@@ -231,7 +232,7 @@ impl Keeper {
         let (shared, registry) = (self.shared.clone(), self.registry.clone());
         tokio::spawn(async move {
             if !entry.runner.has_ended() {
-                entry.runner.stop("the servers forgot it".to_owned()).await;
+                entry.runner.stop("the servers garbage-collected it".to_owned()).await;
                 let _ = entry.runner.ended.clone().wait_for(|e| *e).await;
             }
             shared.forwarders.finish(std::slice::from_ref(&id), LAST_LINES).await;
@@ -252,7 +253,8 @@ impl Keeper {
         for entry in entries {
             let mut ended = entry.runner.ended.clone();
             if tokio::time::timeout_at(deadline, ended.wait_for(|e| *e)).await.is_err() {
-                tracing::error!(alloc = %entry.alloc.id, "the allocation did not end in time; its tasks are ended when the agent starts again");
+                tracing::error!(alloc = %entry.alloc.id, "the allocation did not stop in time; its tasks will be killed when the agent \
+                    restarts");
             }
         }
     }
@@ -276,12 +278,12 @@ pub(crate) async fn remove(shared: &Arc<Shared>, id: &AllocId) {
     let alone = shared.folders.lock().await;
     let removed = tokio::task::spawn_blocking(move || remove_folders(&paths, &alloc));
     if let Ok(Err(error)) = removed.await {
-        tracing::warn!(alloc = %id, error = %words(&error), "the allocation's folders were not removed");
+        tracing::warn!(alloc = %id, error = %words(&error), "failed to remove the allocation's directories");
     }
     drop(alone);
     crash::point("removal: folders are gone");
     if let Err(error) = shared.db.write(vec![Change::Forget(id.clone())]).await {
-        tracing::error!(alloc = %id, %error, "the client's state was not written");
+        tracing::error!(alloc = %id, %error, "failed to write the client state");
     }
     crash::point("removal: forgotten");
 }

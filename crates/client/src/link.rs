@@ -30,17 +30,17 @@ const MAX_MESSAGE_BYTES: usize = 64 << 10;
 /// A call that did not come to an answer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
-    #[error("{what}: this agent knows no server")]
+    #[error("{what}: this agent has no known servers")]
     NoServer { what: &'static str },
     #[error("{what}: cannot reach server {server}: {cause}")]
     Unreachable { what: &'static str, server: String, cause: String },
     #[error("{what}: server {server} refused: {message}")]
     Refused { what: &'static str, server: String, status: StatusCode, message: String },
-    #[error("{what}: not supported yet by server {server}, which is of an older version: upgrade it")]
+    #[error("{what}: not supported yet by server {server}, which runs an older version: upgrade it")]
     NotSupportedYet { what: &'static str, server: String },
-    #[error("{what}: server {server} cannot yet: {message}")]
+    #[error("{what}: server {server} is not ready: {message}")]
     NotYet { what: &'static str, server: String, message: String },
-    #[error("{what}: server {server} answered nonsense: {cause}")]
+    #[error("{what}: server {server} returned an invalid response: {cause}")]
     Nonsense { what: &'static str, server: String, cause: String },
 }
 
@@ -104,7 +104,7 @@ impl Link {
 
     /// Asks for what templates read, and waits so long for something that is not known.
     pub(crate) async fn values(&self, wants: &[Want], index: u64, wait: Duration) -> Result<rpc::Values, LinkError> {
-        let what = "ask for what templates read";
+        let what = "fetch template data";
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(rpc::MAX_WAIT_MS);
         let ask = AskValues { node_id: self.node_id.clone(), index, wants: wants.to_vec(), wait_ms };
         let (server, response) = self.post_within(what, rpc::VALUES, &ask, wait + ANSWER_TIMEOUT).await?;
@@ -116,13 +116,13 @@ impl Link {
     /// Whether an allocation may act on what changed for all of its group, or still may; see [`rpc::AskTurn`].
     pub(crate) async fn turn(&self, alloc: &AllocId, is_well: Option<bool>) -> Result<rpc::Turn, LinkError> {
         let asked = rpc::AskTurn { node_id: self.node_id.clone(), alloc: alloc.clone(), is_well };
-        self.call("ask for a turn", rpc::TURN, &asked).await
+        self.call("request a rolling change slot", rpc::TURN, &asked).await
     }
 
     /// What the allocation before this one kept on its node, as it comes.
     pub(crate) async fn disk_of_previous(&self, alloc: &AllocId) -> Result<Incoming, LinkError> {
         let asked = rpc::FetchDisk { node_id: self.node_id.clone(), alloc: alloc.clone() };
-        self.post("fetch the data of the allocation before", rpc::DISK, &asked).await.map(|(_, response)| response.into_body())
+        self.post("fetch the previous allocation's data", rpc::DISK, &asked).await.map(|(_, response)| response.into_body())
     }
 
     pub(crate) async fn report(&self, allocs: &[AllocUpdate]) -> Result<(), LinkError> {
@@ -155,7 +155,7 @@ impl Link {
             }
             let wait = match lease {
                 Ok(lease) if lease.unknown => {
-                    tracing::info!("the servers do not know this node (any more); it registers again");
+                    tracing::info!("this node is unknown to the servers; re-registering");
                     registered.send_replace(false);
                     Duration::ZERO
                 }
@@ -173,7 +173,7 @@ impl Link {
                     Duration::from_millis(lease.ttl_ms / 2)
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "no word to the servers");
+                    tracing::warn!(%error, "failed to contact the servers");
                     next_wait(&mut retry)
                 }
             };
@@ -238,7 +238,7 @@ impl Link {
         let mut deframer = Deframer::default();
         loop {
             let piece: Bytes = match tokio::time::timeout(SILENCE, pieces.next()).await {
-                Err(_) => return Err(unreachable("no sign of life".to_owned())),
+                Err(_) => return Err(unreachable("no keepalive received".to_owned())),
                 Ok(None) => return Ok(()),
                 Ok(Some(Err(e))) => return Err(unreachable(words(&e))),
                 Ok(Some(Ok(piece))) => piece,

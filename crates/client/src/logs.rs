@@ -44,7 +44,7 @@ fn open(dir: &Folder, stem: &str, number: u64) -> io::Result<File> {
     // Who opens a pipe would wait for somebody who writes.
     let flags = O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK;
     let file = OpenOptions::new().read(true).custom_flags(flags).open(dir.path(&format!("{stem}.{number}")))?;
-    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is no regular file")) }
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is not a regular file")) }
 }
 
 impl Cursor {

@@ -82,16 +82,16 @@ fn joined(before: &NodeMetadata, more: Said) -> Result<Said, NodeError> {
     if let Some(key) =
         more.keys().find(|key| key.is_empty() || key.contains(|c: char| c.is_whitespace() || c.is_control() || "{}$\"".contains(c)))
     {
-        return Err(NodeError::Invalid(format!("{key:?} cannot be a key of a node's meta: jobs name it as ${{meta.KEY}}")));
+        return Err(NodeError::Invalid(format!(
+            "{key:?} is not a valid node metadata key: jobs must be able to reference it as ${{meta.KEY}}"
+        )));
     }
     let mut said = before.dynamic.clone();
     said.extend(more);
     said.retain(|key, value| value.as_ref() != before.configured.get(key));
     let bytes: usize = said.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, String::len)).sum();
     if bytes > MOST {
-        return Err(NodeError::Invalid(format!(
-            "that would be {bytes} bytes of meta, and a node may have {MOST} beside its configuration"
-        )));
+        return Err(NodeError::Invalid(format!("dynamic node metadata would total {bytes} bytes; the limit is {MOST}")));
     }
     Ok(said)
 }

@@ -178,7 +178,7 @@ impl Client {
         }
         let state = LocalState::open(folder)?;
         let mut memory = remember(&state, config.node_id.as_ref())?;
-        let db = Db::start(state).map_err(|source| StartError::Io { what: "start the thread of the client's state".to_owned(), source })?;
+        let db = Db::start(state).map_err(|source| StartError::Io { what: "start the client state thread".to_owned(), source })?;
         reap(&paths, &memory).await;
         secrets::forget_all(&paths, memory.allocs.iter().filter(|a| memory.is_over(a)).map(|a| a.id.clone()).collect()).await;
         let (network, no_bridge, broken) = open_network(&config, &memory).await;
@@ -200,7 +200,7 @@ impl Client {
         let nvidia = Nvidia::default();
         let known = devices::first_look(&config.cdi_folders, &nvidia, &mut node).await;
         let folders = volumes::Folders::new(folder.path(), config.host_volumes_dir.as_deref(), config.host_volume_plugin_dir.as_deref());
-        folders.make_own().map_err(|source| StartError::Io { what: "make the folder of host volumes".to_owned(), source })?;
+        folders.make_own().map_err(|source| StartError::Io { what: "create the host volumes directory".to_owned(), source })?;
         let made = std::mem::take(&mut memory.volumes).into_iter().map(|(id, kept)| (id, folders.found(kept)));
         let offered = Offered { configured: config.host_volumes.clone(), made: made.collect() };
         volumes::first_look_at_plugins(&folders, &mut node).await;
@@ -357,7 +357,7 @@ impl Client {
         if let Some(network) = &self.inner.shared.network
             && let Err(error) = network.close().await
         {
-            tracing::error!(error = %words(&error), "the allocation network was not removed");
+            tracing::error!(error = %words(&error), "failed to remove the allocation network");
         }
         secrets::give_up(&self.inner.shared.paths);
         self.remove_empty_folders();
@@ -371,7 +371,7 @@ impl Client {
         for path in [parent.join(floe_runtime::SHIMS_CGROUP), parent.to_owned()] {
             match floe_runtime::Cgroup::new(path) {
                 Ok(cgroup) => cgroup.remove_if_empty(),
-                Err(error) => tracing::debug!(error = %words(&error), "the tasks' cgroup was not looked for"),
+                Err(error) => tracing::debug!(error = %words(&error), "failed to look up the tasks' cgroup"),
             }
         }
         // A folder that is not empty is somebody's.
@@ -441,7 +441,7 @@ async fn open_images(config: &ClientConfig, paths: &NodePaths, memory: &Memory, 
     });
     let images = opened.await.map_err(|e| e.to_string()).flatten();
     if let Err(why) = &images {
-        tracing::error!(error = %why, "images of containers cannot be run on this node");
+        tracing::error!(error = %why, "container images cannot be run on this node");
     }
     images
 }
@@ -451,9 +451,9 @@ async fn keep_images(images: Images, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(LOOK_FOR_OLD_IMAGES)).await.is_some() {
         let images = images.clone();
         match tokio::task::spawn_blocking(move || images.collect_garbage()).await {
-            Ok(Ok(gone)) => gone.iter().for_each(|name| tracing::info!(image = %name, "removed an image that nobody uses")),
-            Ok(Err(error)) => tracing::warn!(error = %words(&error), "images that nobody uses were not removed"),
-            Err(error) => tracing::warn!(%error, "images that nobody uses were not removed"),
+            Ok(Ok(gone)) => gone.iter().for_each(|name| tracing::info!(image = %name, "removed an unused image")),
+            Ok(Err(error)) => tracing::warn!(error = %words(&error), "failed to remove unused images"),
+            Err(error) => tracing::warn!(%error, "failed to remove unused images"),
         }
     }
 }
@@ -479,17 +479,17 @@ async fn reap(paths: &NodePaths, memory: &Memory) {
         Ok(Ok(left)) => {
             for id in &left.destroyed {
                 if memory.allocs.iter().any(|a| id.starts_with(a.id.as_str())) {
-                    tracing::debug!(task = %id, "removed the records of a task that is over");
+                    tracing::debug!(task = %id, "removed the records of a finished task");
                 } else {
-                    tracing::warn!(task = %id, "ended a task that nobody remembers");
+                    tracing::warn!(task = %id, "stopped an orphaned task");
                 }
             }
             for (id, error) in &left.failed {
-                tracing::error!(task = %id, %error, "a task that nobody remembers was not ended");
+                tracing::error!(task = %id, %error, "failed to stop an orphaned task");
             }
         }
-        Ok(Err(error)) => tracing::error!(error = %words(&error), "leftover tasks were not looked for"),
-        Err(error) => tracing::error!(%error, "leftover tasks were not looked for"),
+        Ok(Err(error)) => tracing::error!(error = %words(&error), "failed to scan for orphaned tasks"),
+        Err(error) => tracing::error!(%error, "failed to scan for orphaned tasks"),
     }
 }
 
@@ -507,7 +507,7 @@ async fn open_network(config: &ClientConfig, memory: &Memory) -> (Option<Network
         }
         Err(error) => {
             let why = words(&error);
-            tracing::error!(error = %why, "allocations cannot be connected to a bridge on this node");
+            tracing::error!(error = %why, "bridge networking is unavailable on this node");
             (None, Some(why), BTreeSet::new())
         }
     }
@@ -551,7 +551,7 @@ async fn resume(
     for (task, attached) in attached {
         let recovered = match attached {
             Attached::Running(process) => {
-                tracing::info!(alloc = %alloc.id, %task, "found a running task again");
+                tracing::info!(alloc = %alloc.id, %task, "reattached to a running task");
                 found.running.insert(task.clone(), Arc::new(process));
                 Recovered::Running
             }
@@ -568,9 +568,9 @@ async fn reconnect(shared: &Arc<Shared>, alloc: &Arc<Allocation>) -> Option<Atta
     if alloc.is_server_terminal() {
         return None;
     }
-    tracing::warn!(alloc = %alloc.id, "the network of the allocation was gone; its tasks start anew");
+    tracing::warn!(alloc = %alloc.id, "the allocation's network was lost; restarting its tasks");
     runner::reconnect(shared, alloc).await.unwrap_or_else(|error| {
-        tracing::error!(alloc = %alloc.id, %error, "the network of the allocation was not made again");
+        tracing::error!(alloc = %alloc.id, %error, "failed to recreate the allocation's network");
         None
     })
 }
@@ -591,7 +591,7 @@ fn find_tasks(
             Ok(Attached::Running(process)) if lost_network => {
                 process.kill_all();
                 let _ = process.wait(Duration::from_secs(10));
-                Attached::Lost { reason: "the network of the allocation was gone".to_owned() }
+                Attached::Lost { reason: "the allocation's network was lost".to_owned() }
             }
             Ok(attached) => attached,
             Err(error) => Attached::Lost { reason: words(&error) },

@@ -53,11 +53,11 @@ pub(crate) enum PlaceError {
         #[source]
         source: Errno,
     },
-    #[error("the link {path} leads to {target:?}, which is not among the files that came with it")]
+    #[error("the link {path} points to {target:?}, which is outside the copied files")]
     LeadsOut { path: String, target: String },
     #[error("it has more than {MAX_ENTRIES} files")]
     TooMany,
-    #[error("its folders are more than {MAX_DEPTH} deep")]
+    #[error("its directories are more than {MAX_DEPTH} deep")]
     TooDeep,
     #[error("{0} is too large for the task's secrets")]
     TooLarge(String),
@@ -296,10 +296,10 @@ mod tests {
         assert!(refused("local/link").contains("in the way"));
         assert!(refused("local/link/deeper").contains("in the way"));
         for outside in ["../x", "local/../../x", "/etc"] {
-            assert!(refused(outside).contains("not below the task's folder"), "{outside}");
+            assert!(refused(outside).contains("not below the task's directory"), "{outside}");
         }
         symlink(outside.path(), from.join("bad")).unwrap();
-        assert!(refused("local").contains("not among the files"));
+        assert!(refused("local").contains("outside the copied files"));
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
         // A helper that was taken over may leave a link in place of its files.
         symlink(outside.path(), stage.path().join("1")).unwrap();

@@ -49,7 +49,7 @@ pub(crate) fn reconcile(known: &BTreeMap<AllocId, Known>, desired: Desired) -> V
                 let reason = if unwanted {
                     alloc.desired_description.clone()
                 } else {
-                    "the servers gave it up while this node was silent".to_owned()
+                    "the servers marked it lost while this node was disconnected".to_owned()
                 };
                 stops.push(Action::Stop(alloc, reason));
             }

@@ -84,7 +84,7 @@ impl Reporter {
                     crash::point("stop: the servers know");
                 }
                 if let Err(error) = sent {
-                    tracing::warn!(%error, "the servers did not take a report");
+                    tracing::warn!(%error, "failed to report allocation status to the servers");
                     self.put_back(reports);
                     if stop.run_until_cancelled(tokio::time::sleep(RETRY)).await.is_none() {
                         return;

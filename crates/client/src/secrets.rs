@@ -43,7 +43,7 @@ pub(crate) fn forget(paths: &NodePaths, alloc: &AllocId) {
     for entry in fs::read_dir(&root).into_iter().flatten().flatten() {
         let folder = entry.path().join("secrets");
         if let Err(error) = floe_runtime::unmount_secrets(&folder) {
-            tracing::warn!(path = %folder.display(), error = %words(&error), "a task's secrets were not removed");
+            tracing::warn!(path = %folder.display(), error = %words(&error), "failed to remove a task's secrets");
         }
     }
 }
@@ -53,13 +53,13 @@ pub(crate) async fn forget_all(paths: &NodePaths, allocs: Vec<AllocId>) {
     let paths = paths.clone();
     let forgotten = tokio::task::spawn_blocking(move || allocs.iter().for_each(|id| forget(&paths, id)));
     if let Err(error) = forgotten.await {
-        tracing::warn!(%error, "secrets were not removed");
+        tracing::warn!(%error, "failed to remove secrets");
     }
 }
 
 /// Forgets all secrets of a node on which nothing runs any more.
 pub(crate) fn give_up(paths: &NodePaths) {
     if let Err(error) = floe_runtime::give_up_mount(paths.allocs()) {
-        tracing::warn!(error = %words(&error), "the mount of the allocations' folder was not given up; it goes with the machine");
+        tracing::warn!(error = %words(&error), "failed to unmount the allocations directory; it stays mounted until reboot");
     }
 }

@@ -131,7 +131,7 @@ impl Values {
                 }
                 Some(Err(error)) => {
                     let since = *failing_since.get_or_insert_with(Instant::now);
-                    tracing::debug!(error = %words(&error), "what templates read was not asked for");
+                    tracing::debug!(error = %words(&error), "failed to fetch template data");
                     self.lock().failed(words(&error), since.elapsed() >= AWAY);
                     self.found.send_modify(|n| *n += 1);
                     true
@@ -166,7 +166,7 @@ impl Reading {
     pub(crate) fn want(&mut self, wants: BTreeSet<Dependency>) -> Result<(), String> {
         let wants: BTreeSet<Dependency> = wants.into_iter().filter(|d| !matches!(d, Dependency::File(_))).collect();
         if wants.len() > MAX_PER_TASK {
-            return Err(format!("the templates of the task read {} values, and at most {MAX_PER_TASK} are followed", wants.len()));
+            return Err(format!("the task's templates read {} values, and at most {MAX_PER_TASK} can be watched", wants.len()));
         }
         if wants == self.wants {
             return Ok(());

@@ -116,7 +116,7 @@ impl Fingerprint {
 
     fn log(&self) {
         if !self.problems.is_empty() {
-            tracing::warn!(problems = %self.problems, "some volumes cannot be given to tasks");
+            tracing::warn!(problems = %self.problems, "some volumes are unavailable to tasks");
         }
     }
 }
@@ -161,7 +161,7 @@ pub(crate) async fn keep_looking(
 async fn look(offered: &Offered, folders: &Folders) -> Option<Fingerprint> {
     let (offered, folders) = (offered.clone(), folders.clone());
     let looked = tokio::task::spawn_blocking(move || Fingerprint::read(&offered, &folders)).await;
-    looked.inspect_err(|error| tracing::error!(error = %words(error), "the volumes of this node were not looked for")).ok()
+    looked.inspect_err(|error| tracing::error!(error = %words(error), "failed to scan host volumes")).ok()
 }
 
 /// What a task's volumes are on this node, those first that others are below.
@@ -198,12 +198,12 @@ fn volume(
     let source = request.source_of(alloc.index());
     let known = offered.all().get(source.as_str()).copied().ok_or_else(|| format!("this node has no host volume {source:?}"))?;
     if known.read_only && !request.read_only {
-        return Err(format!("host volume {source:?} is read-only on this node: ask for it with read_only"));
+        return Err(format!("host volume {source:?} is read-only on this node: set read_only"));
     }
     let read_only = request.read_only || mount.read_only == Some(true);
     let follows_node = mount.propagation_mode == HOST_TO_TASK;
     if read_only && follows_node {
-        return Err("what is mounted later could be written: use propagation_mode \"private\"".to_owned());
+        return Err("later submounts would be writable: use propagation_mode \"private\"".to_owned());
     }
     let destination = mount_place(destination).map_err(|why| format!("destination {destination:?} {why}"))?;
     Ok(Volume { source: known.path.to_owned(), destination, read_only, follows_node })
@@ -248,7 +248,7 @@ mod tests {
         let found = Fingerprint::read(&offered, &folders);
         let ids: Vec<_> = found.volumes.iter().map(|(name, info)| (name.as_str(), info.id.as_str(), info.read_only)).collect();
         assert_eq!(ids, [("both", "", true), ("own", "1", false)]);
-        assert!(found.problems.starts_with("keys: ") && found.problems.contains("the agent's own folder"), "{}", found.problems);
+        assert!(found.problems.starts_with("keys: ") && found.problems.contains("the agent's data directory"), "{}", found.problems);
     }
 
     #[test]
@@ -317,7 +317,7 @@ mod tests {
         let why = |r: VolumeRequest, m: VolumeMount, d: &str| asked(r, m, d).unwrap_err();
         assert!(why(request("ro", false), mount(None, ""), "/x").contains("is read-only on this node"));
         assert!(why(request("other", false), mount(None, ""), "/x").contains("no host volume \"other\""));
-        assert!(why(request("data", true), mount(None, HOST_TO_TASK), "/x").contains("could be written"));
+        assert!(why(request("data", true), mount(None, HOST_TO_TASK), "/x").contains("submounts would be writable"));
         assert!(why(request("data", false), mount(None, ""), "/a/../../etc").contains("\"..\""));
     }
 }

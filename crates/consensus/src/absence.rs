@@ -72,7 +72,7 @@ async fn stand(server: &Consensus, followed: &Followed) {
     if agree <= voters / 2 {
         return;
     }
-    tracing::info!(leader = %followed.leader.id, agree, voters, "the leader's process has ended: this server stands for election");
+    tracing::info!(leader = %followed.leader.id, agree, voters, "the leader's process has exited; starting an election");
     let request = TransferRequest::new(followed.vote.clone(), server.id().clone(), None);
     // Only a stopped core does not take it; and when this server follows another by now, it does nothing.
     let _stopped = server.raft().handle_transfer_leader(request).await;

@@ -150,7 +150,7 @@ fn judge(own: &DigestReport, reports: &Reports, voters: &BTreeSet<ServerId>) -> 
     if counts.len() > 1 {
         tracing::error!(
             index,
-            "the states of the servers differ in {tables}; which one is right is known when the other voters report: start them"
+            "the states of the servers differ in {tables}; the other voters are needed to determine the correct one: start them"
         );
     }
     Ok(())

@@ -29,7 +29,7 @@ pub(crate) enum DecodeError {
     )]
     FutureKind { index: u64, kind: u8 },
     #[error(
-        "decode log entry {index}: it is whole, but this build does not understand it; it was written by a newer version, so upgrade floe on \
+        "decode log entry {index}: it is intact, but this build cannot decode it; it was written by a newer version, so upgrade floe on \
          this server"
     )]
     FutureEntry {

@@ -120,7 +120,7 @@ impl Config {
             Start::Bootstrap { voters } if voters.contains_key(&self.id) => Ok(Some(voters)),
             Start::Bootstrap { .. } => {
                 let text =
-                    format!("this server ({}) is not among the voters that begin the cluster; name it there, or let it join", self.id);
+                    format!("this server ({}) is not among the initial voters; add it to them, or join an existing cluster", self.id);
                 Err(OpenError::Config(text))
             }
         }

@@ -20,7 +20,10 @@ pub enum StopReason {
 
 /// The cluster writes commands that a server does not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the cluster runs version {cluster}, but this server knows versions up to {known}; upgrade floe on this server: it cannot go back")]
+#[error(
+    "the cluster runs version {cluster}, but this server supports versions up to {known}; upgrade floe on this server: downgrades are \
+    not supported"
+)]
 pub struct TooOld {
     /// The cluster's version.
     pub cluster: u32,
@@ -84,7 +87,7 @@ pub enum OpenError {
     #[error("open server: {0}")]
     Stopped(StopReason),
     /// A single server did not come to lead within the time given.
-    #[error("open server: it did not become ready within {0:?}; look at the log for what the disk is doing")]
+    #[error("open server: it did not become ready within {0:?}; check the log for disk problems")]
     NotReady(Duration),
     /// The first entry of a new cluster could not be written.
     #[error("open server: write the cluster's version")]
@@ -104,7 +107,7 @@ pub enum OpenError {
 #[derive(Debug, thiserror::Error)]
 pub enum ProposeError {
     /// No leader took it while one was waited for. Nothing was done.
-    #[error("propose {command}: no server leads at present; {advice}")]
+    #[error("propose {command}: no cluster leader; {advice}")]
     Unavailable {
         /// The command's kind.
         command: &'static str,
@@ -112,15 +115,15 @@ pub enum ProposeError {
         advice: String,
     },
     /// It was decided as the leader, and this server does not lead (any more). Nothing was done.
-    #[error("propose {command}: this server does not lead any more, and what it decided as the leader is void")]
+    #[error("propose {command}: this server lost leadership, so its proposal was discarded")]
     NotLeading {
         /// The command's kind.
         command: &'static str,
     },
     /// Not all servers know the command yet. Nothing was done.
     #[error(
-        "propose {command}: this needs cluster version {needed}, and the cluster runs version {present} until all of its servers are upgraded; \
-         upgrade or remove the servers that know less (floe server members)"
+        "propose {command}: this needs cluster version {needed}, and the cluster runs version {present} until all of its servers are \
+         upgraded; upgrade or remove the older servers (floe server members)"
     )]
     NotYet {
         /// The command's kind.
@@ -131,7 +134,7 @@ pub enum ProposeError {
         present: u32,
     },
     /// Too much waits. Nothing was done.
-    #[error("propose {command}: {limit} proposals wait already and none was done within {after:?}; try again later")]
+    #[error("propose {command}: {limit} proposals are already pending and none finished within {after:?}; try again later")]
     Overloaded {
         /// The command's kind.
         command: &'static str,
@@ -151,7 +154,7 @@ pub enum ProposeError {
         limit: usize,
     },
     /// No answer in time. It may have been done or may still be done.
-    #[error("propose {command}: no answer within {after:?}; it may still be carried out, so look before you try again")]
+    #[error("propose {command}: no response within {after:?}; it may still be applied, so check before retrying")]
     Timeout {
         /// The command's kind.
         command: &'static str,
@@ -159,15 +162,13 @@ pub enum ProposeError {
         after: Duration,
     },
     /// The leader changed or could not be reached meanwhile. It may have been done or may still be done.
-    #[error("propose {command}: the leader was lost meanwhile; it may still be carried out, so look before you try again")]
+    #[error("propose {command}: the leader was lost; it may still be applied, so check before retrying")]
     OutcomeUnknown {
         /// The command's kind.
         command: &'static str,
     },
     /// It was done, but this server does not show it yet.
-    #[error(
-        "propose {command}: it was carried out as entry {index}, but this server has not applied that within {after:?}; do not try it again"
-    )]
+    #[error("propose {command}: it was committed as entry {index}, but this server has not applied it within {after:?}; do not retry")]
     Behind {
         /// The command's kind.
         command: &'static str,
@@ -185,7 +186,7 @@ pub enum ProposeError {
         reason: StopReason,
     },
     /// This server stopped in the middle of it. It may have been done or may still be done: others may have the entry.
-    #[error("propose {command}: {reason}; it may still be carried out, so look before you try again")]
+    #[error("propose {command}: {reason}; it may still be applied, so check before retrying")]
     Interrupted {
         /// The command's kind.
         command: &'static str,
@@ -193,7 +194,7 @@ pub enum ProposeError {
         reason: StopReason,
     },
     /// It cannot be written as MessagePack.
-    #[error("propose {command}: it cannot be written down")]
+    #[error("propose {command}: it cannot be encoded")]
     Encode {
         /// The command's kind.
         command: &'static str,
@@ -213,7 +214,7 @@ impl ProposeError {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// No leader answered while one was waited for.
-    #[error("{action}: no server leads at present; {advice}")]
+    #[error("{action}: no cluster leader; {advice}")]
     Unavailable {
         /// What was asked.
         action: &'static str,
@@ -221,7 +222,7 @@ pub enum ReadError {
         advice: String,
     },
     /// No answer in time.
-    #[error("{action}: no answer within {after:?}; try again")]
+    #[error("{action}: no response within {after:?}; try again")]
     Timeout {
         /// What was asked.
         action: &'static str,

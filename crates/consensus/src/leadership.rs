@@ -134,7 +134,7 @@ fn note_end(raft: &Raft, stop: &StopCell) {
     }
     let reason = match raft.metrics().borrow_watched().running_state.clone() {
         Err(fatal) => StopReason::Failed(format!("the Raft core ended: {fatal}")),
-        Ok(()) => StopReason::Failed("the Raft core ended without saying why".to_owned()),
+        Ok(()) => StopReason::Failed("the Raft core stopped without an error".to_owned()),
     };
     stop.set(reason);
 }

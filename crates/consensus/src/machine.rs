@@ -43,7 +43,7 @@ const APPLY_ENTRIES: usize = 256;
 /// An entry cannot be applied. What it left of the state must not be used.
 #[derive(Debug, thiserror::Error)]
 enum ApplyError {
-    #[error("apply entry {index} ({command}): {message}; this is a defect of floe, please report it with the server's log")]
+    #[error("apply entry {index} ({command}): {message}; this is a bug in floe, please report it with the server's log")]
     Panicked { index: u64, command: &'static str, message: String },
     #[error("apply entry {index}: an earlier entry failed")]
     Broken { index: u64 },

@@ -22,7 +22,7 @@ pub struct Event {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EventError {
     /// The subscriber was too slow: events are lost to it. It must take a view and go on from there.
-    #[error("read events: {missed} were missed; take a view of the state and go on from it")]
+    #[error("read events: {missed} were missed; read the current state and resume from there")]
     Lagged {
         /// How many.
         missed: u64,

@@ -39,13 +39,13 @@ pub enum RecoverError {
     #[error(transparent)]
     Log(#[from] LogError),
     /// The folder holds no server that was in a cluster.
-    #[error("recover: this data folder has no log of a server that was a member of a cluster; there is nothing to go on with")]
+    #[error("recover: this data directory has no Raft log of a cluster member; there is nothing to recover")]
     Empty,
     /// There is nothing to recover from.
     #[error("recover: this server is the only voter of its cluster already; start its agent")]
     Alone,
     /// A survivor is none of the members.
-    #[error("recover: {0} is no member of this server's cluster; look at the list of members")]
+    #[error("recover: {0} is not a member of this server's cluster; check the member list")]
     NotMember(ServerId),
     /// Something is written in a way that this build does not know.
     #[error("recover: {0}")]

@@ -24,7 +24,7 @@ pub(crate) fn side_by_side(work: Vec<Work<'_>>) {
     thread::scope(|scope| {
         for _ in 0..helpers {
             if let Err(error) = thread::Builder::new().name("restore".to_owned()).spawn_scoped(scope, help) {
-                tracing::debug!("no thread to restore the state with: {error}");
+                tracing::debug!("cannot start a thread to restore the state: {error}");
             }
         }
         help();

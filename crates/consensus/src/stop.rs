@@ -20,7 +20,7 @@ impl StopCell {
         let first = self.reason.send_if_modified(|present| {
             let first = present.is_none();
             if first {
-                tracing::error!("this server stops taking part: {reason}");
+                tracing::error!("stopping Raft on this server: {reason}");
                 *present = Some(reason);
             }
             first

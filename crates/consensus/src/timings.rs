@@ -76,7 +76,7 @@ impl Timings {
         if self.leader_wait <= self.election_max {
             let (wait, max) = (self.leader_wait, self.election_max);
             return refuse(format!(
-                "leader_wait is {wait:?} and election_max {max:?}, so nobody would wait for an election to end; make leader_wait longer \
+                "leader_wait is {wait:?} and election_max {max:?}, so requests would time out during an election; make leader_wait longer \
                  than election_max"
             ));
         }

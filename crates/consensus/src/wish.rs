@@ -56,7 +56,7 @@ impl Wish {
 impl TryFrom<Bytes> for Wish {
     type Error = &'static str;
     fn try_from(payload: Bytes) -> Result<Self, &'static str> {
-        Self::of_record(&payload).ok_or("an entry says that it is a command, and is none")
+        Self::of_record(&payload).ok_or("a command entry does not contain a valid command")
     }
 }
 

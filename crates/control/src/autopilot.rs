@@ -212,7 +212,7 @@ pub fn warn_of_even(voters: usize) -> Option<String> {
     if voters == 0 || !voters.is_multiple_of(2) {
         return None;
     }
-    let word = if voters == 2 { "tolerates no failure" } else { "tolerates no more failures than with one server less" };
+    let word = if voters == 2 { "tolerates no failure" } else { "tolerates no more failures than with one server fewer" };
     Some(format!("{voters} voters: the cluster {word}; an odd number is better"))
 }
 

@@ -131,7 +131,7 @@ impl Autoscaler {
                 wish = Some(wish.unwrap_or(count).max(count));
                 troubles.push(format!("check {:?}: {why}", check.name));
             }
-            let sees = found.value.map(|value| format!("check {:?} sees {}", check.name, figure(value)));
+            let sees = found.value.map(|value| format!("check {:?} measured {}", check.name, figure(value)));
             wishes.add(check, wish, sees.unwrap_or_default());
         }
         watched.troubled = if troubles.is_empty() { 0 } else { watched.troubled.saturating_add(1) };
@@ -147,7 +147,7 @@ impl Autoscaler {
         if allowed == count {
             return stays();
         }
-        let bound = if allowed == wanted { String::new() } else { format!(", and would have {wanted}, which its bounds do not allow") };
+        let bound = if allowed == wanted { String::new() } else { format!("; the desired count {wanted} is outside the policy's limits") };
         Verdict::Scale { count: allowed, why: format!("{why}{bound}") }
     }
 }

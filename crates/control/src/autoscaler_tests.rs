@@ -72,7 +72,7 @@ fn a_target_is_kept_by_more_at_once_and_by_fewer_when_the_whole_window_agrees() 
     assert!(w.scaler.due(&w.state, w.now).is_empty(), "a policy with something unknown is not carried out");
     w = World::new(4, (1, 10), json!({"cooldown": "1m", "check": {"a": target(50.0)}}));
     assert_eq!(w.count(50.4), None, "so near is near enough");
-    assert_eq!(w.look(&[Ok(75.0)]), Verdict::Scale { count: 6, why: "check \"a\" sees 75".to_owned() });
+    assert_eq!(w.look(&[Ok(75.0)]), Verdict::Scale { count: 6, why: "check \"a\" measured 75".to_owned() });
     // The look at 75 lies within the window of a minute.
     for _ in 0..5 {
         assert_eq!(w.count(10.0), None);
@@ -84,7 +84,7 @@ fn a_target_is_kept_by_more_at_once_and_by_fewer_when_the_whole_window_agrees() 
     }
     assert_eq!(w.count(100.0), Some(2));
     let Verdict::Scale { count: 10, why } = w.look(&[Ok(5000.0)]) else { panic!("bounds hold") };
-    assert_eq!(why, "check \"a\" sees 5000, and would have 100, which its bounds do not allow");
+    assert_eq!(why, "check \"a\" measured 5000; the desired count 100 is outside the policy's limits");
 }
 
 #[test]

@@ -56,7 +56,7 @@ pub enum Step<Id> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle<Id> {
     /// Nobody answers at an address.
-    #[error("{address} does not answer: {why}")]
+    #[error("{address} does not respond: {why}")]
     Silent {
         /// Where.
         address: String,
@@ -64,7 +64,7 @@ pub enum Obstacle<Id> {
         why: String,
     },
     /// Two configurations.
-    #[error("{address} has bootstrap_expect = {theirs}, and this server {ours}: give all of them the same")]
+    #[error("{address} has bootstrap_expect = {theirs}, but this server has {ours}: set the same value on all servers")]
     OtherExpect {
         /// Where the other one is.
         address: String,
@@ -83,8 +83,8 @@ pub enum Obstacle<Id> {
     },
     /// More servers are named than are expected.
     #[error(
-        "{found} servers answer at the addresses of retry_join, this one included, and bootstrap_expect is {expect}: name those that begin \
-         the cluster, and let the others join it with tokens"
+        "{found} servers respond at the retry_join addresses, this one included, but bootstrap_expect is {expect}: list only the initial \
+         servers, and join the others with tokens"
     )]
     TooMany {
         /// How many there are.
@@ -104,7 +104,7 @@ pub enum Obstacle<Id> {
         first: Id,
     },
     /// All are there; the rest takes a moment.
-    #[error("{first} is to begin the cluster")]
+    #[error("{first} will bootstrap the cluster")]
     First {
         /// Who begins.
         first: Id,

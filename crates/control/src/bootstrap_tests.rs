@@ -28,9 +28,9 @@ fn why(step: Step<u32>) -> Vec<String> {
 fn the_lowest_of_those_that_are_expected_is_supported_and_begins_once_all_say_so() {
     assert_eq!(step(None, waits(3, None), waits(2, None)), Step::Support(1));
     assert_eq!(step(None, waits(3, None), waits(0, None)), Step::Support(0));
-    assert_eq!(why(step(Some(1), waits(3, Some(1)), waits(2, None))), ["1 is to begin the cluster"]);
+    assert_eq!(why(step(Some(1), waits(3, Some(1)), waits(2, None))), ["1 will bootstrap the cluster"]);
     assert_eq!(step(Some(1), waits(3, Some(1)), waits(2, Some(1))), Step::Begin([1, 2, 3].into()));
-    assert_eq!(why(step(Some(0), waits(3, Some(0)), waits(0, Some(0)))), ["0 is to begin the cluster"]);
+    assert_eq!(why(step(Some(0), waits(3, Some(0)), waits(0, Some(0)))), ["0 will bootstrap the cluster"]);
 }
 
 #[test]
@@ -42,19 +42,22 @@ fn a_server_that_is_in_a_cluster_is_asked_whatever_else_there_is() {
 
 #[test]
 fn nobody_is_supported_before_every_address_answers() {
-    assert_eq!(why(step(None, silent(), waits(2, None))), ["b does not answer: connection refused"]);
+    assert_eq!(why(step(None, silent(), waits(2, None))), ["b does not respond: connection refused"]);
     assert_eq!(why(step(Some(1), silent(), silent())).len(), 2);
 }
 
 #[test]
 fn configurations_that_do_not_fit_are_named() {
     let other = Seen::Waiting(Founder { id: 3, expect: 5, supports: None });
-    assert_eq!(why(step(None, other, waits(2, None))), ["b has bootstrap_expect = 5, and this server 3: give all of them the same"]);
+    assert_eq!(
+        why(step(None, other, waits(2, None))),
+        ["b has bootstrap_expect = 5, but this server has 3: set the same value on all servers"]
+    );
     assert!(why(step(None, waits(2, None), waits(2, None)))[0].starts_with("only 2 servers are named in retry_join"));
     let own = Founder { id: 1, expect: 2, supports: None };
     let seen = Seen::Waiting(Founder { id: 2, expect: 2, supports: None });
     let third = Seen::Waiting(Founder { id: 3, expect: 2, supports: None });
-    assert!(why(own.step(&[("b".to_owned(), seen), ("c".to_owned(), third)].into()))[0].starts_with("3 servers answer"));
+    assert!(why(own.step(&[("b".to_owned(), seen), ("c".to_owned(), third)].into()))[0].starts_with("3 servers respond"));
 }
 
 #[test]

@@ -60,7 +60,10 @@ impl Rolling {
         let missed = view.allocs_of_job(&group.0).filter(|a| a.task_group == group.1 && is_missed(a, alloc, update, now)).map(|a| &a.id);
         let busy: BTreeSet<&AllocId> = acting.chain(missed).filter(|busy| *busy != id).collect();
         if let Some(first) = busy.first().filter(|_| busy.len() >= most) {
-            return Err(format!("{} of its group restart or are not well, {first} for one, and {most} may at a time", busy.len()));
+            return Err(format!(
+                "{} other allocations in the group are applying a change or unavailable, including {first}; update.max_parallel is {most}",
+                busy.len()
+            ));
         }
         self.acting.insert(id.clone(), Acting { group, heard: now, well_since: None });
         Ok(())

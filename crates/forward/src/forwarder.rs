@@ -69,7 +69,7 @@ impl Forwarder {
                 None => return,
                 Some(Answer::Taken) => return self.watcher.settle(all, 0).await,
                 Some(Answer::Refused(lines, why)) => {
-                    tracing::warn!(forwarder = self.watcher.name, lines, why, "lines were refused, and are lost");
+                    tracing::warn!(forwarder = self.watcher.name, lines, why, "log lines were rejected and dropped");
                     return self.watcher.settle(all.saturating_sub(lines), lines).await;
                 }
                 Some(Answer::Away(why)) => self.watcher.say_away(why),
@@ -138,7 +138,7 @@ impl Watcher {
     async fn settle(&self, sent: u64, refused: u64) {
         self.with_table(Table::settle).await;
         if self.progress.borrow().status.problem.is_some() {
-            tracing::info!(forwarder = self.name, "logs are forwarded again");
+            tracing::info!(forwarder = self.name, "log forwarding resumed");
         }
         self.progress.send_modify(|progress| {
             progress.status.sent_lines += sent;
@@ -149,7 +149,7 @@ impl Watcher {
 
     fn say_away(&self, why: String) {
         if self.progress.borrow().status.problem.is_none() {
-            tracing::warn!(forwarder = self.name, why, "logs are not forwarded; what rotation removes until they are is lost");
+            tracing::warn!(forwarder = self.name, why, "log forwarding is failing; logs rotated out before it resumes will be lost");
         }
         self.progress.send_modify(|progress| progress.status.problem = Some(why));
     }

@@ -207,7 +207,7 @@ impl Log {
 fn read(path: &Path, offset: u64, max_bytes: usize) -> io::Result<Vec<u8>> {
     let mut file: File = OpenOptions::new().read(true).custom_flags(O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK).open(path)?;
     if !file.metadata()?.is_file() {
-        return Err(io::Error::other("it is no regular file"));
+        return Err(io::Error::other("it is not a regular file"));
     }
     file.seek(SeekFrom::Start(offset))?;
     let mut bytes = Vec::new();

@@ -54,14 +54,15 @@ impl Table {
         if let Some(folder) = path.parent()
             && let Err(error) = fs::create_dir_all(folder)
         {
-            tracing::warn!(path = %folder.display(), %error, "the folder was not made in which is written down how far logs were forwarded");
+            tracing::warn!(path = %folder.display(), %error, "failed to create the log forwarding checkpoint directory");
         }
         let saved = fs::read(&path).and_then(|bytes| serde_json::from_slice::<Saved>(&bytes).map_err(io::Error::from));
         let is_new = saved.is_err();
         if let Err(error) = &saved
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(path = %path.display(), %error, "it is not known how far logs were forwarded; what is there of running allocations is sent again");
+            tracing::warn!(path = %path.display(), %error, "cannot read the log forwarding checkpoint; resending the logs of running \
+                allocations");
         }
         let saved = saved.unwrap_or_default();
         Self {
@@ -116,7 +117,7 @@ impl Table {
     fn look_at(&mut self, id: &AllocId, outputs: &Outputs, has_ended: bool) {
         let found = match open(outputs) {
             Ok(found) => found,
-            Err(error) => return tracing::debug!(alloc = %id, %error, "the folder of the logs is looked at again later"),
+            Err(error) => return tracing::debug!(alloc = %id, %error, "failed to scan the log directory; retrying later"),
         };
         let mut is_over = has_ended;
         for (task, stream) in outputs.tasks.iter().flat_map(|task| [(task, Stream::Stdout), (task, Stream::Stderr)]) {
@@ -211,7 +212,8 @@ impl Table {
         if let Err(error) = &written
             && !self.told_of_file
         {
-            tracing::warn!(path = %self.path.display(), %error, "it is not written down how far logs are forwarded; a restart repeats lines");
+            tracing::warn!(path = %self.path.display(), %error, "failed to save the log forwarding checkpoint; a restart will repeat \
+                lines");
         }
         self.told_of_file = written.is_err();
         self.saved = saved;

@@ -42,7 +42,7 @@ pub enum TrustError {
         why: String,
     },
     /// Those that the system has.
-    #[error("the system's certificates: {0}; install them (ca-certificates), or name the server's authority as ca_cert")]
+    #[error("the system's certificates: {0}; install them (ca-certificates), or set ca_cert to the server's CA")]
     System(String),
     /// TLS cannot be set up.
     #[error("TLS: {0}")]
@@ -100,7 +100,7 @@ pub fn serve(certificate: &Path, key: &Path) -> Result<ServerConfig, String> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
     let chain = chain.map_err(|e| fail(certificate, e.to_string()))?;
     if chain.is_empty() {
-        return Err(fail(certificate, "holds no certificate in PEM".to_owned()));
+        return Err(fail(certificate, "contains no certificate in PEM".to_owned()));
     }
     let secret = PrivateKeyDer::from_pem_file(key).map_err(|e| fail(key, e.to_string()))?;
     let tls = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(|e| e.to_string())?;
@@ -117,14 +117,14 @@ fn provider() -> Arc<CryptoProvider> {
 fn named(path: &Path) -> Result<RootCertStore, String> {
     let about = path.metadata().map_err(|e| e.to_string())?;
     if !about.is_file() || about.len() > MAX_CA_BYTES {
-        return Err("is no PEM file of authorities".to_owned());
+        return Err("is not a PEM file of CA certificates".to_owned());
     }
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_file_iter(path).map_err(|e| e.to_string())? {
         roots.add(certificate.map_err(|e| e.to_string())?).map_err(|e| e.to_string())?;
     }
     if roots.is_empty() {
-        return Err("holds no certificate: give the authority that signed the server's, in PEM".to_owned());
+        return Err("contains no certificate: provide the CA that signed the server's certificate, in PEM".to_owned());
     }
     Ok(roots)
 }
@@ -135,7 +135,7 @@ fn system() -> Result<RootCertStore, TrustError> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {
-        return Err(TrustError::System(found.errors.first().map_or_else(|| "none are there".to_owned(), ToString::to_string)));
+        return Err(TrustError::System(found.errors.first().map_or_else(|| "none found".to_owned(), ToString::to_string)));
     }
     Ok(roots)
 }
@@ -150,7 +150,7 @@ pub fn causes(error: &dyn Error) -> String {
     }
     if text.contains("invalid peer certificate") {
         text.push_str(
-            " (its authority must be among ca_cert, or among the system's without that, and its certificate must name the address's host)",
+            " (its CA must be in ca_cert, or in the system trust store if that is unset, and its certificate must match the host name)",
         );
     }
     text
@@ -172,15 +172,15 @@ mod tests {
         let folder = tempfile::tempdir()?;
         let file = folder.path().join("ca.pem");
         assert!(refusal(&file).starts_with(&format!("ca_cert {}: No such file", file.display())));
-        assert!(refusal(folder.path()).contains("no PEM file"));
+        assert!(refusal(folder.path()).contains("not a PEM file"));
         fs::write(&file, "")?;
-        assert!(refusal(&file).contains("holds no certificate"));
+        assert!(refusal(&file).contains("contains no certificate"));
         fs::write(&file, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")?;
         assert!(refusal(&file).contains("certificate"));
         fs::File::create(&file)?.set_len(MAX_CA_BYTES + 1)?;
-        assert!(refusal(&file).contains("no PEM file"));
+        assert!(refusal(&file).contains("not a PEM file"));
         fs::File::create(&file)?.set_len(MAX_CA_BYTES)?;
-        assert!(refusal(&file).contains("holds no certificate"));
+        assert!(refusal(&file).contains("contains no certificate"));
         Ok(())
     }
 }

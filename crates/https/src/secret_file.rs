@@ -45,7 +45,7 @@ pub enum SecretFileError {
     NotAFile,
     /// Its mode lets others in.
     #[error(
-        "can be read or changed by others than its owner (mode {mode:04o}): chmod {wanted} it, and replace the secret if somebody may have read it"
+        "is readable or writable by other users (mode {mode:04o}): chmod {wanted} it, and replace the secret if it may have been exposed"
     )]
     Open {
         /// The mode that it has.
@@ -57,10 +57,13 @@ pub enum SecretFileError {
     #[error("belongs to user {0}, who can change it: chown it to the user that the agent runs as, or to root")]
     Owner(u32),
     /// It has more bytes than such a secret.
-    #[error("is larger than {0} bytes, so it is something else")]
+    #[error("is larger than {0} bytes, too large for a secret file")]
     TooLarge(usize),
     /// It is in the agent's folder.
-    #[error("lies in data_dir, beside what it protects: who copies that folder has both; keep it elsewhere, such as in /run/keys")]
+    #[error(
+        "is inside data_dir, next to the data it protects: a copy of that directory would expose both; keep it elsewhere, such as in \
+        /run/keys"
+    )]
     BesideTheData,
 }
 

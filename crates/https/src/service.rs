@@ -52,13 +52,13 @@ pub enum CallError {
     #[error("{0}")]
     Token(String),
     /// It took too long.
-    #[error("no answer within {} s", .0.as_secs())]
+    #[error("no response within {} s", .0.as_secs())]
     Deadline(Duration),
     /// Nobody is there, or the connection broke.
     #[error("cannot be reached: {0}")]
     Unreachable(String),
     /// More than anybody would want to know.
-    #[error("its answer has more than {} KiB", .0 >> 10)]
+    #[error("its response has more than {} KiB", .0 >> 10)]
     TooLarge(usize),
 }
 
@@ -119,7 +119,7 @@ impl Service {
         let bytes = secret_file::read(path, Readers::Group, MAX_TOKEN_BYTES);
         let bytes = bytes.map_err(|why| format!("token_file {} {why}", path.display()))?;
         let text = std::str::from_utf8(bytes.trim_ascii()).ok().filter(|t| !t.is_empty() && t.bytes().all(|b| b.is_ascii_graphic()));
-        text.map(|text| Zeroizing::new(text.to_owned())).ok_or_else(|| format!("token_file {} holds no token", path.display()))
+        text.map(|text| Zeroizing::new(text.to_owned())).ok_or_else(|| format!("token_file {} contains no token", path.display()))
     }
 
     fn request(&self, method: Method, path: &str, token: &str, body: Bytes) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
@@ -184,9 +184,9 @@ pub fn origin(address: &str, secrets: &str) -> Result<String, String> {
     let wrong = |why: &str| format!("address {address:?} {why}; write https://HOST:PORT");
     // Before anything repeats it.
     if address.contains('@') {
-        return Err("address has a user or a password in it; write https://HOST:PORT".to_owned());
+        return Err("address contains a username or password; write https://HOST:PORT".to_owned());
     }
-    let uri: Uri = address.parse().map_err(|e| wrong(&format!("is none: {e}")))?;
+    let uri: Uri = address.parse().map_err(|e| wrong(&format!("is invalid: {e}")))?;
     let (Some(scheme), Some(host)) = (uri.scheme_str(), uri.host()) else { return Err(wrong("has no scheme or no host")) };
     if !uri.path().trim_matches('/').is_empty() || uri.query().is_some() {
         return Err(wrong("has a path"));
@@ -195,8 +195,8 @@ pub fn origin(address: &str, secrets: &str) -> Result<String, String> {
     let port = match scheme {
         "https" => 443,
         "http" if loopback => 80,
-        "http" => return Err(wrong(&format!("is not encrypted: {secrets} would cross the network for all to see"))),
-        _ => return Err(wrong("has another scheme")),
+        "http" => return Err(wrong(&format!("is not encrypted: {secrets} would be sent in plaintext"))),
+        _ => return Err(wrong("has an unsupported scheme")),
     };
     Ok(format!("{scheme}://{}:{}", host.to_ascii_lowercase(), uri.port_u16().unwrap_or(port)))
 }

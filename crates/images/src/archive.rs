@@ -105,13 +105,13 @@ pub(crate) fn contents(image: &str, path: &Path, stop: &CancellationToken) -> Re
         error => unusable(format!("{}: {error}", path.display())),
     })?;
     let manifest =
-        small.get(Path::new("manifest.json")).ok_or_else(|| unusable("it has no manifest.json: make it by docker save".to_owned()))?;
+        small.get(Path::new("manifest.json")).ok_or_else(|| unusable("it has no manifest.json: create it with docker save".to_owned()))?;
     let images: Vec<Wire> = serde_json::from_slice(manifest).map_err(|e| unusable(format!("its manifest.json cannot be read: {e}")))?;
     let [wire] = images.as_slice() else {
         return Err(unusable(format!("its archive holds {} images: save one", images.len())));
     };
     if wire.layers.len() > MAX_LAYERS {
-        return Err(unusable(format!("it has {} layers, and at most {MAX_LAYERS} are possible", wire.layers.len())));
+        return Err(unusable(format!("it has {} layers, and at most {MAX_LAYERS} are allowed", wire.layers.len())));
     }
     let place = |name: &str| layer::path(name.as_bytes()).map_err(|e| unusable(e.to_string()));
     let config = small.remove(&place(&wire.config)?).ok_or_else(|| unusable(format!("its configuration {} is missing", wire.config)))?;

@@ -53,9 +53,7 @@ pub struct Command {
 pub(crate) enum BadConfig {
     #[error("its configuration cannot be read: {0}")]
     Unreadable(String),
-    #[error(
-        "it is for {found}, but this node needs {wanted}: build it for that, or let a constraint on ${{attr.kernel.arch}} choose other nodes"
-    )]
+    #[error("it is for {found}, but this node needs {wanted}: build it for that platform, or add a constraint on ${{attr.kernel.arch}}")]
     Platform { wanted: Platform, found: String },
     #[error("its manifest names {manifest} layers and its configuration {config}")]
     Layers { manifest: usize, config: usize },

@@ -73,7 +73,7 @@ impl<R: BufRead> Read for Frames<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match std::mem::replace(self, Frames::Broken) {
-                Frames::Broken => return Err(io::Error::other("the stream broke before")),
+                Frames::Broken => return Err(io::Error::other("the stream already failed")),
                 Frames::Between(mut inner) => {
                     if inner.fill_buf()?.is_empty() {
                         *self = Frames::Between(inner);

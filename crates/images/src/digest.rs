@@ -11,7 +11,7 @@ pub struct Digest([u8; 32]);
 
 /// A text that is no digest that floe can compute.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no digest that floe knows: it must be sha256: and 64 hexadecimal digits in lower case")]
+#[error("{0:?} is not a supported digest: it must be sha256: and 64 lower-case hexadecimal digits")]
 pub struct BadDigest(String);
 
 impl Digest {

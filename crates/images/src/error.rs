@@ -41,7 +41,7 @@ pub enum ImageError {
         why: String,
     },
     /// The registry answered something else than what was asked for.
-    #[error("registry {place} has no proper answer for image {image}: {why}")]
+    #[error("registry {place} returned an invalid response for image {image}: {why}")]
     Answer {
         /// The image.
         image: String,
@@ -52,7 +52,8 @@ pub enum ImageError {
     },
     /// What came is not what was promised.
     #[error(
-        "{what} of image {image} has the digest {found}, but {wanted} was promised: it was changed on the way or in its registry; push it again"
+        "{what} of image {image} has the digest {found}, but {wanted} was expected: it was modified in transit or in the registry; push it \
+         again"
     )]
     Digest {
         /// The image.
@@ -83,7 +84,7 @@ pub enum ImageError {
         why: String,
     },
     /// The node's folder or file.
-    #[error("image {image}: {path} is not in a folder that images may be taken from: name one in client.images.sources")]
+    #[error("image {image}: {path} is not in an allowed image directory: add one to client.images.sources")]
     Folder {
         /// The image.
         image: String,
@@ -100,7 +101,7 @@ pub enum ImageError {
         source: io::Error,
     },
     /// It took too long.
-    #[error("image {image} did not come within {} s: raise image_pull_timeout; what came is kept, so the next try goes on", after.as_secs())]
+    #[error("pulling image {image} timed out after {} s: raise image_pull_timeout; the next attempt resumes the download", after.as_secs())]
     Timeout {
         /// The image.
         image: String,
@@ -108,7 +109,7 @@ pub enum ImageError {
         after: Duration,
     },
     /// Nobody wants it any more.
-    #[error("the pull of image {image} was given up")]
+    #[error("the pull of image {image} was cancelled")]
     Cancelled {
         /// The image.
         image: String,
@@ -156,13 +157,13 @@ pub(crate) enum LayerError {
     Odd(String),
     #[error("it has more than {MAX_ENTRIES} entries")]
     Entries,
-    #[error("the image has more than {MAX_UNPACKED_BYTES} bytes when it is unpacked: is it a bomb?")]
+    #[error("the unpacked image has more than {MAX_UNPACKED_BYTES} bytes: possible decompression bomb")]
     Bomb,
     #[error("it is damaged: {0}")]
     Damaged(io::Error),
-    #[error("nobody wants it any more")]
+    #[error("it was cancelled")]
     Cancelled,
-    #[error("{found} came instead of {wanted}")]
+    #[error("received {found} instead of {wanted}")]
     Digest { found: Digest, wanted: Digest },
     #[error("{what}: {source}")]
     Io {

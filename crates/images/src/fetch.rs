@@ -24,7 +24,7 @@ pub(crate) async fn fetch(store: &Store, repository: &Repository, blob: &Blob, c
             Ok(()) => {}
             Err(error) if tries == LAYER_TRIES || error.is_fatal() => return Err(error),
             Err(error) => {
-                tracing::debug!(%error, digest = %blob.digest, "a layer is gone on with");
+                tracing::debug!(%error, digest = %blob.digest, "resuming a layer download");
                 // What makes progress may go on for long.
                 tries = if partial.bytes() > before { 1 } else { tries + 1 };
             }

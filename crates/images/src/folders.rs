@@ -32,10 +32,10 @@ const COMPLETE: &str = "complete";
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
     /// It ended before it was complete.
-    #[error("it was cut off")]
+    #[error("it was truncated")]
     CutOff,
     /// It has more than there is room for.
-    #[error("it has more than the {0} bytes that it may have")]
+    #[error("it exceeds the limit of {0} bytes")]
     TooLarge(u64),
     /// Something is wrong with it, or with the disk.
     #[error("{0}")]

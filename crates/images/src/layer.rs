@@ -32,15 +32,15 @@ pub(crate) enum Meaning {
 /// A path that no honest tool writes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadPath {
-    #[error("the path {0:?} leaves the image by '..'")]
+    #[error("the path {0:?} escapes the image through '..'")]
     Climbs(String),
-    #[error("a path of {0} bytes, and at most {MAX_PATH_BYTES} are possible")]
+    #[error("a path of {0} bytes, and at most {MAX_PATH_BYTES} are allowed")]
     Long(usize),
-    #[error("a name of {0} bytes, and at most {MAX_NAME_BYTES} are possible")]
+    #[error("a name of {0} bytes, and at most {MAX_NAME_BYTES} are allowed")]
     LongName(usize),
-    #[error("the path {0:?} holds a NUL")]
+    #[error("the path {0:?} contains a NUL")]
     Nul(String),
-    #[error("the path {0:?} takes away nothing")]
+    #[error("the whiteout {0:?} has no target")]
     Bare(String),
 }
 

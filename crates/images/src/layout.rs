@@ -24,7 +24,7 @@ pub(crate) fn open(image: &str, path: &Path) -> Result<File, ImageError> {
     };
     let file = OpenOptions::new().read(true).custom_flags(rustix::fs::OFlags::NONBLOCK.bits().cast_signed()).open(path).map_err(failed)?;
     let is_file = file.metadata().map_err(failed)?.is_file();
-    if is_file { Ok(file) } else { Err(ImageError::Unusable { image: image.to_owned(), why: format!("{} is no file", path.display()) }) }
+    if is_file { Ok(file) } else { Err(ImageError::Unusable { image: image.to_owned(), why: format!("{} is not a file", path.display()) }) }
 }
 
 fn small(image: &str, path: &Path, max_bytes: usize) -> Result<Vec<u8>, ImageError> {
@@ -61,7 +61,9 @@ pub(crate) fn read(image: &str, folder: &Path, tag: Option<&str>, platform: &Pla
         // Several images without a name may be one for several platforms.
         Err(names) if tag.is_none() && names.iter().all(String::is_empty) => match manifest::read(&index, platform).map_err(bad)? {
             Document::Elsewhere(found) => found,
-            Document::Image(_) => return Err(ImageError::Unusable { image: image.to_owned(), why: "index.json is no index".to_owned() }),
+            Document::Image(_) => {
+                return Err(ImageError::Unusable { image: image.to_owned(), why: "index.json is not an image index".to_owned() });
+            }
         },
         Err(names) => {
             let names = names.iter().filter(|n| !n.is_empty()).map(String::as_str).collect::<Vec<_>>().join(", ");
@@ -78,5 +80,5 @@ pub(crate) fn read(image: &str, folder: &Path, tag: Option<&str>, platform: &Pla
             }
         }
     }
-    Err(ImageError::Unusable { image: image.to_owned(), why: format!("more than {MAX_INDEXES} indexes lead to each other") })
+    Err(ImageError::Unusable { image: image.to_owned(), why: format!("more than {MAX_INDEXES} nested image indexes") })
 }

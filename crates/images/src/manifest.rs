@@ -87,19 +87,20 @@ pub(crate) enum Document {
 pub(crate) enum BadManifest {
     #[error("its manifest cannot be read: {0}")]
     Unreadable(String),
-    #[error("it is in a format of before 2016 (schema 1): push it again with a newer tool")]
+    #[error("it uses an obsolete manifest format (schema 1): push it again with a newer tool")]
     Schema1,
     #[error("its manifest is an index and an image at once")]
     Ambiguous,
     #[error(
-        "it is there for {found}, but this node needs {wanted}: build it for that, or let a constraint on ${{attr.kernel.arch}} choose other nodes"
+        "it is available for {found}, but this node needs {wanted}: build it for that platform, or add a constraint on \
+         ${{attr.kernel.arch}}"
     )]
     NoPlatform { wanted: Platform, found: String },
-    #[error("it has {0} layers, and at most {MAX_LAYERS} are possible: build it with fewer steps")]
+    #[error("it has {0} layers, and at most {MAX_LAYERS} are allowed: build it with fewer steps")]
     Layers(usize),
-    #[error("its layer {0} is no layer of a container image but {1:?}")]
+    #[error("its layer {0} has media type {1:?}, which is not a container image layer")]
     LayerType(usize, String),
-    #[error("its layer {0} has {1} bytes, and at most {MAX_LAYER_BYTES} are possible")]
+    #[error("its layer {0} has {1} bytes, and at most {MAX_LAYER_BYTES} are allowed")]
     LayerSize(usize, u64),
     #[error("{0}")]
     Digest(#[from] crate::digest::BadDigest),
@@ -285,7 +286,7 @@ mod tests {
         assert_eq!(chosen(json!([entry(1, "linux", "arm64", ""), entry(2, "wasip1", "wasm", "")])), elsewhere(2));
         let none = chosen(json!([entry(1, "windows", "amd64", ""), entry(2, "linux", "arm", "v7"), entry(3, "unknown", "unknown", "")]))
             .unwrap_err();
-        assert!(none.contains("there for windows/amd64, linux/arm/v7, but this node needs linux/amd64"), "{none}");
+        assert!(none.contains("available for windows/amd64, linux/arm/v7, but this node needs linux/amd64"), "{none}");
         assert!(chosen(json!([entry(1, "linux", "amd64", "v3")])).unwrap_err().contains("linux/amd64/v3"));
         assert!(chosen(json!([])).unwrap_err().contains("no platform"));
     }
@@ -309,9 +310,7 @@ mod tests {
         assert_eq!(manifest.layers.iter().map(|(_, p)| *p).collect::<Vec<_>>(), [Packing::Gzip, Packing::Zstd, Packing::Plain]);
         assert!(image_of(json!([layer(GZIP, MAX_LAYER_BYTES + 1)])).unwrap_err().contains("layer 1 has"));
         assert!(image_of(json!([layer("application/json", 1)])).unwrap_err().contains("\"application/json\""));
-        assert!(
-            image_of(json!([{ "mediaType": GZIP, "digest": "sha512:00", "size": 1 }])).unwrap_err().contains("no digest that floe knows")
-        );
+        assert!(image_of(json!([{ "mediaType": GZIP, "digest": "sha512:00", "size": 1 }])).unwrap_err().contains("not a supported digest"));
         assert!(image_of(json!(vec![layer(GZIP, 1); MAX_LAYERS])).is_ok());
         assert!(image_of(json!(vec![layer(GZIP, 1); MAX_LAYERS + 1])).unwrap_err().contains("128 layers"));
     }

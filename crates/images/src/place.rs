@@ -164,7 +164,7 @@ impl Place {
                 continue;
             }
             let next = at.join(&part);
-            let wrong = |e: Errno| failed("look at", &next, e);
+            let wrong = |e: Errno| failed("inspect", &next, e);
             let link = match look(self.root.as_fd(), &next).map_err(wrong)? {
                 Seen::Folder(_) => None,
                 Seen::Link(target) => Some(target),
@@ -188,7 +188,7 @@ impl Place {
                     None
                 }
                 Seen::Other => {
-                    return Err(LayerError::Odd(format!("{} lies below {}, which is no folder", path.display(), next.display())));
+                    return Err(LayerError::Odd(format!("{} lies below {}, which is not a directory", path.display(), next.display())));
                 }
             };
             match link {
@@ -213,9 +213,9 @@ impl Place {
 
     fn make_folder(&self, at: &Path, attributes: Attributes) -> Result<(), LayerError> {
         let (folder, name) = self.parent(at)?;
-        mkdirat(&folder, name, Mode::from_raw_mode(0o700)).map_err(|e| failed("make folder", at, e))?;
+        mkdirat(&folder, name, Mode::from_raw_mode(0o700)).map_err(|e| failed("create directory", at, e))?;
         let fd = open(folder.as_fd(), Path::new(name), OFlags::RDONLY | OFlags::DIRECTORY).map_err(|e| failed("open", at, e))?;
-        apply(&fd, attributes).map_err(|e| failed("give away", at, e))
+        apply(&fd, attributes).map_err(|e| failed("set the owner and mode of", at, e))
     }
 
     fn parent<'a>(&self, at: &'a Path) -> Result<(OwnedFd, &'a OsStr), LayerError> {
@@ -228,7 +228,7 @@ impl Place {
     /// Makes room for an entry: whatever this layer had there before is gone. Tells whether it had taken away what is below.
     pub(crate) fn make_room(&mut self, folder: &Folder, name: &OsStr) -> Result<bool, LayerError> {
         let at = folder.at.join(name);
-        match look(self.root.as_fd(), &at).map_err(|e| failed("look at", &at, e))? {
+        match look(self.root.as_fd(), &at).map_err(|e| failed("inspect", &at, e))? {
             Seen::Nothing => Ok(false),
             seen => {
                 self.last = None;
@@ -250,9 +250,9 @@ impl Place {
     /// A folder as an entry of its own.
     pub(crate) fn put_folder(&mut self, folder: &Folder, name: &OsStr, attributes: Attributes) -> Result<(), LayerError> {
         let at = folder.at.join(name);
-        if let Seen::Folder(_) = look(self.root.as_fd(), &at).map_err(|e| failed("look at", &at, e))? {
+        if let Seen::Folder(_) = look(self.root.as_fd(), &at).map_err(|e| failed("inspect", &at, e))? {
             let fd = open(self.root.as_fd(), &at, OFlags::RDONLY | OFlags::DIRECTORY).map_err(|e| failed("open", &at, e))?;
-            return apply(&fd, attributes).map_err(|e| failed("give away", &at, e));
+            return apply(&fd, attributes).map_err(|e| failed("set the owner and mode of", &at, e));
         }
         let was_gone = self.make_room(folder, name)?;
         self.make_folder(&at, attributes)?;
@@ -263,7 +263,7 @@ impl Place {
     pub(crate) fn put_root(&self, attributes: Attributes) -> Result<(), LayerError> {
         let fd =
             open(self.root.as_fd(), Path::new(""), OFlags::RDONLY | OFlags::DIRECTORY).map_err(|e| failed("open", Path::new("/"), e))?;
-        apply(&fd, attributes).map_err(|e| failed("give away", Path::new("/"), e))
+        apply(&fd, attributes).map_err(|e| failed("set the owner and mode of", Path::new("/"), e))
     }
 
     /// Hides what lower layers have at a path. What this layer has there stays: a layer takes away from others only.
@@ -271,7 +271,7 @@ impl Place {
         let folder = self.folder(path.parent().unwrap_or(Path::new("")))?;
         let Some(name) = path.file_name() else { return Ok(()) };
         let at = folder.at.join(name);
-        match look(self.root.as_fd(), &at).map_err(|e| failed("look at", &at, e))? {
+        match look(self.root.as_fd(), &at).map_err(|e| failed("inspect", &at, e))? {
             Seen::Folder(_) => self.mark_opaque(&at),
             Seen::Nothing => {
                 mknodat(&folder.fd, name, FileType::CharacterDevice, Mode::empty(), makedev(0, 0)).map_err(|e| failed("hide", &at, e))
@@ -310,9 +310,9 @@ impl Place {
         let folder = self.folder(path.parent().unwrap_or(Path::new("")))?;
         let name = path.file_name().ok_or_else(|| LayerError::Odd("a hard link leads to the root".to_owned()))?;
         let at = folder.at.join(name);
-        match look(self.root.as_fd(), &at).map_err(|e| failed("look at", &at, e))? {
+        match look(self.root.as_fd(), &at).map_err(|e| failed("inspect", &at, e))? {
             Seen::Link(_) | Seen::Other => Ok((folder, name.to_owned())),
-            _ => Err(LayerError::Odd(format!("a hard link leads to {}, which is no file of the same layer", path.display()))),
+            _ => Err(LayerError::Odd(format!("a hard link points to {}, which is not a file in the same layer", path.display()))),
         }
     }
 
@@ -343,7 +343,7 @@ fn apply(fd: &OwnedFd, Attributes { uid, gid, mode }: Attributes) -> Result<(), 
 /// Gives away something that cannot be opened: a link or a pipe.
 pub(crate) fn give_away(folder: &Folder, name: &OsStr, Attributes { uid, gid, .. }: Attributes) -> Result<(), LayerError> {
     chownat(&folder.fd, name, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)), AtFlags::SYMLINK_NOFOLLOW)
-        .map_err(|e| failed("give away", &folder.at.join(name), e))
+        .map_err(|e| failed("set the owner and mode of", &folder.at.join(name), e))
 }
 
 /// An error about something in the layer.

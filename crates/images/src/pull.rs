@@ -134,7 +134,7 @@ impl Images {
             match pulled {
                 // A task that runs already must be able to start again while its registry is away.
                 Err(error) if known.is_some() && !pull.force && !error.is_fatal() => {
-                    warning = Some(format!("{error}; the image that is on this node is used"));
+                    warning = Some(format!("{error}; using the cached image"));
                 }
                 outcome => outcome?,
             }
@@ -220,7 +220,7 @@ impl Inner {
                 self.check_folder(&text, file)?;
                 let about = layout::open(&text, file)?
                     .metadata()
-                    .map_err(|source| ImageError::Io { what: format!("look at {}", file.display()), source })?;
+                    .map_err(|source| ImageError::Io { what: format!("inspect {}", file.display()), source })?;
                 text.push_str(&format!("\0{}\0{}\0{}", about.mtime(), about.mtime_nsec(), about.size()));
                 false
             }

@@ -58,7 +58,7 @@ pub enum Version {
 
 /// A text that names no image.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} names no image: {why}")]
+#[error("{text:?} is not a valid image reference: {why}")]
 pub struct BadReference {
     text: String,
     why: &'static str,
@@ -81,7 +81,7 @@ impl FromStr for Source {
                 _ => (rest, None),
             };
             if tag.is_some_and(|tag| !is_tag(tag)) {
-                return Err(bad(text, "after the last ':' stands a tag of letters, digits, '_', '.' and '-'"));
+                return Err(bad(text, "the last ':' must be followed by a tag of letters, digits, '_', '.' and '-'"));
             }
             return Ok(Source::Layout { folder: absolute(text, folder)?, tag: tag.map(str::to_owned) });
         }
@@ -103,7 +103,8 @@ impl FromStr for Reference {
     fn from_str(text: &str) -> Result<Self, BadReference> {
         let (name, digest) = match text.split_once('@') {
             Some((name, digest)) => {
-                let digest = digest.parse().map_err(|_| bad(text, "after '@' stands sha256: and 64 hexadecimal digits in lower case"))?;
+                let digest =
+                    digest.parse().map_err(|_| bad(text, "'@' must be followed by sha256: and 64 lower-case hexadecimal digits"))?;
                 (name, Some(digest))
             }
             None => (text, None),
@@ -113,14 +114,14 @@ impl FromStr for Reference {
             _ => (name, None),
         };
         if tag.is_some_and(|tag| !is_tag(tag)) {
-            return Err(bad(text, "a tag has at most 128 letters, digits, '_', '.' and '-', and begins with none of the last two"));
+            return Err(bad(text, "a tag has at most 128 letters, digits, '_', '.' and '-', and must not start with '.' or '-'"));
         }
         let (registry, path) = match name.split_once('/') {
             Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
             _ => (DEFAULT_REGISTRY, name),
         };
         if !is_host(registry) {
-            return Err(bad(text, "before the first '/' stands the registry, as host or host:port"));
+            return Err(bad(text, "the registry before the first '/' must be host or host:port"));
         }
         let registry = if registry == "index.docker.io" { DEFAULT_REGISTRY } else { registry };
         let official = registry == DEFAULT_REGISTRY && !path.contains('/');

@@ -91,12 +91,12 @@ impl Repository {
 
     /// A layer ended too early.
     pub(crate) fn cut_short(&self, blob: &Blob) -> ImageError {
-        self.unreachable(format!("layer {} ended before its {} bytes had come", blob.digest, blob.size))
+        self.unreachable(format!("layer {} ended before all {} bytes were received", blob.digest, blob.size))
     }
 
     /// A layer does not end.
     pub(crate) fn too_long(&self, blob: &Blob) -> ImageError {
-        self.improper(format!("layer {} has more than the {} bytes that its manifest says", blob.digest, blob.size))
+        self.improper(format!("layer {} has more than the {} bytes that its manifest declares", blob.digest, blob.size))
     }
 
     /// The manifest or index of the image, and its digest.
@@ -140,7 +140,7 @@ impl Repository {
     pub(crate) async fn piece(&self, pieces: &mut Pieces) -> Result<Option<Bytes>, ImageError> {
         loop {
             let frame = tokio::time::timeout(IDLE_DEADLINE, pieces.body.frame()).await;
-            let frame = frame.map_err(|_| self.unreachable(format!("nothing came for {} s", IDLE_DEADLINE.as_secs())))?;
+            let frame = frame.map_err(|_| self.unreachable(format!("no data received for {} s", IDLE_DEADLINE.as_secs())))?;
             match frame {
                 None => return Ok(None),
                 Some(Err(error)) => return Err(self.unreachable(format!("the connection broke: {}", causes(&error)))),
@@ -174,7 +174,7 @@ impl Repository {
             let answer = self.ask(&question).await?;
             match self.body(answer, max_bytes).await {
                 // Its beginning came, so it is worth another try.
-                Err(ImageError::Unreachable { why, .. }) => tracing::debug!(image = %self.reference, %why, "the registry is asked again"),
+                Err(ImageError::Unreachable { why, .. }) => tracing::debug!(image = %self.reference, %why, "retrying the registry request"),
                 outcome => return outcome,
             }
         }
@@ -187,7 +187,7 @@ impl Repository {
             Ok(Ok(body)) => Ok(body.to_bytes()),
             Ok(Err(e)) if e.is::<http_body_util::LengthLimitError>() => Err(self.improper(format!("it is larger than {max_bytes} bytes"))),
             Ok(Err(e)) => Err(self.unreachable(format!("the connection broke: {e}"))),
-            Err(_) => Err(self.unreachable(format!("its answer took longer than {} s", IDLE_DEADLINE.as_secs()))),
+            Err(_) => Err(self.unreachable(format!("its response took longer than {} s", IDLE_DEADLINE.as_secs()))),
         }
     }
 
@@ -207,7 +207,7 @@ impl Repository {
                 }
                 Ok(answer) if is_busy(answer.status()) => {
                     pause = pause.max(asked_pause(&answer));
-                    self.improper(format!("it answers with status {}", answer.status()))
+                    self.improper(format!("it returned status {}", answer.status()))
                 }
                 Ok(answer) => return Err(self.refusal(answer).await),
                 Err(error) if error.is_fatal() => return Err(error),
@@ -217,7 +217,7 @@ impl Repository {
                 return Err(error);
             }
             tries += 1;
-            tracing::debug!(image = %self.reference, error = %error, "the registry is asked again");
+            tracing::debug!(image = %self.reference, error = %error, "retrying the registry request");
             tokio::time::sleep(pause.min(LONGEST_PAUSE)).await;
             pause *= 2;
         }
@@ -229,7 +229,7 @@ impl Repository {
             StatusCode::NOT_FOUND => ImageError::Missing { image, place },
             StatusCode::UNAUTHORIZED if self.endpoint.credentials.is_none() => ImageError::Missing { image, place },
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ImageError::Denied { image, place, status: status.as_u16() },
-            _ => self.improper(format!("it answers with status {status}")),
+            _ => self.improper(format!("it returned status {status}")),
         }
     }
 
@@ -238,7 +238,7 @@ impl Repository {
         let mut address = format!("{}/v2/{}/{}", self.endpoint.base, self.reference.repository, question.path);
         let mut authorization = self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         for _ in 0..=MAX_REDIRECTS {
-            let uri: Uri = address.parse().map_err(|_| self.improper(format!("it sends on to {address:?}, which is no address")))?;
+            let uri: Uri = address.parse().map_err(|_| self.improper(format!("it redirects to {address:?}, which is not a valid URL")))?;
             let mut request =
                 Request::get(uri).header(USER_AGENT, concat!("floe/", env!("CARGO_PKG_VERSION"))).header(ACCEPT_HEADER, question.accept);
             if question.from > 0 {
@@ -258,7 +258,7 @@ impl Repository {
             }
             address = next;
         }
-        Err(self.improper(format!("it sends on more than {MAX_REDIRECTS} times")))
+        Err(self.improper(format!("it redirects more than {MAX_REDIRECTS} times")))
     }
 
     /// Where a redirect leads: never from an encrypted place to one that is not.
@@ -266,7 +266,7 @@ impl Repository {
         let address = if to.starts_with('/') && !to.starts_with("//") { format!("{}{to}", origin(from)) } else { to.to_owned() };
         match self.is_allowed(&address) {
             true => Ok(address),
-            false => Err(self.improper(format!("it sends on to {to:?}, which is not encrypted, or no address"))),
+            false => Err(self.improper(format!("it redirects to {to:?}, which is not encrypted or not a valid URL"))),
         }
     }
 
@@ -286,7 +286,7 @@ impl Repository {
         let request = request.body(Full::new(Bytes::new())).map_err(|e| self.improper(e.to_string()))?;
         match tokio::time::timeout(ANSWER_DEADLINE, self.client.request(request)).await {
             Ok(answer) => answer.map_err(|e| self.unreachable(causes(&e))),
-            Err(_) => Err(self.unreachable(format!("no answer within {} s", ANSWER_DEADLINE.as_secs()))),
+            Err(_) => Err(self.unreachable(format!("no response within {} s", ANSWER_DEADLINE.as_secs()))),
         }
     }
 
@@ -300,7 +300,7 @@ impl Repository {
                 Some(credentials) => basic(credentials),
                 None => return Err(ImageError::Missing { image: self.reference.to_string(), place: self.place().to_owned() }),
             },
-            None => return Err(self.improper("it wants credentials, but does not say which".to_owned())),
+            None => return Err(self.improper("it requires credentials but sent no usable authentication challenge".to_owned())),
         };
         *self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(authorization);
         Ok(())
@@ -316,7 +316,7 @@ impl Repository {
             access_token: String,
         }
         if !self.is_allowed(realm) {
-            return Err(self.improper(format!("its tokens come from {realm:?}, which is not encrypted, or no address")));
+            return Err(self.improper(format!("its token endpoint {realm:?} is not encrypted or not a valid URL")));
         }
         let scope = format!("repository:{}:pull", self.reference.repository);
         let service = service.map(|s| format!("service={}&", escaped(s))).unwrap_or_default();
@@ -328,15 +328,15 @@ impl Repository {
         let answer = self.send(request).await?;
         match answer.status() {
             status if status.is_success() => {}
-            status if is_busy(status) => return Err(self.improper(format!("the service for tokens answers with status {status}"))),
+            status if is_busy(status) => return Err(self.improper(format!("the token service returned status {status}"))),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return Err(self.refusal(answer).await),
-            status => return Err(self.improper(format!("the service for tokens answers with status {status}"))),
+            status => return Err(self.improper(format!("the token service returned status {status}"))),
         }
         let content = self.body(answer, MAX_TOKEN_BYTES).await?;
         let answer: Answer = serde_json::from_slice(&content).map_err(|e| self.improper(format!("its token cannot be read: {e}")))?;
         let token = if answer.token.is_empty() { answer.access_token } else { answer.token };
         let plain = !token.is_empty() && token.bytes().all(|b| b.is_ascii_graphic());
-        if plain { Ok(token) } else { Err(self.improper("its token is none".to_owned())) }
+        if plain { Ok(token) } else { Err(self.improper("its token is invalid".to_owned())) }
     }
 }
 

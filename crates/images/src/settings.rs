@@ -77,7 +77,7 @@ impl Settings {
     pub fn check(&self) -> Result<(), String> {
         for (name, registry) in &self.registries {
             if !is_host(name) {
-                return Err(format!("registry {name:?}: name it as images do, host or host:port"));
+                return Err(format!("registry {name:?}: use host or host:port, as in image references"));
             }
             let bad = |m: &&String| !m.split_once("://").is_some_and(|(scheme, host)| matches!(scheme, "https" | "http") && is_host(host));
             if let Some(mirror) = registry.mirrors.iter().find(bad) {
@@ -87,7 +87,7 @@ impl Settings {
             if let Some(mirror) = registry.mirrors.iter().find(plain) {
                 let host = mirror.trim_start_matches("http://");
                 return Err(format!(
-                    "registry {name:?}: mirror {mirror:?} is not encrypted: use https, or say registry {host:?} {{ insecure = true }}"
+                    "registry {name:?}: mirror {mirror:?} is not encrypted: use https, or set registry {host:?} {{ insecure = true }}"
                 ));
             }
         }

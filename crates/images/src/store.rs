@@ -244,7 +244,7 @@ impl Store {
         if let Some(record) = known.records.get_mut(&entry.key) {
             record.used_at_ms = now_ms();
             if let Err(error) = self.save(&entry.key, record) {
-                tracing::warn!(%error, "when an image was used last was not written down");
+                tracing::warn!(%error, "failed to record an image's last use");
             }
         }
     }
@@ -342,7 +342,7 @@ fn read_all<T: DeserializeOwned>(folder: &Path) -> Result<BTreeMap<String, T>, I
         let value = fs::read(entry.path()).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         match value {
             Some(value) => drop(found.insert(key.to_owned(), value)),
-            None => tracing::warn!(file = %entry.path().display(), "a note about an image cannot be read and is left out"),
+            None => tracing::warn!(file = %entry.path().display(), "skipping an unreadable image record"),
         }
     }
     Ok(found)

@@ -123,7 +123,7 @@ fn extension<R: Read>(entry: &mut Entry<'_, R>) -> Result<Vec<u8>, LayerError> {
     let size = entry.header().entry_size().map_err(LayerError::Damaged)?;
     if size > MAX_EXTENSION_BYTES {
         return Err(LayerError::Odd(format!(
-            "an entry has {size} bytes of names and attributes, and at most {MAX_EXTENSION_BYTES} are possible"
+            "an entry has {size} bytes of names and attributes, and at most {MAX_EXTENSION_BYTES} are allowed"
         )));
     }
     let mut content = Vec::new();
@@ -149,7 +149,7 @@ fn attributes(content: &[u8], said: &mut Said) -> Result<(), LayerError> {
             b"linkpath" => said.link = Some(value.to_vec()),
             b"uid" => said.uid = number(),
             b"gid" => said.gid = number(),
-            b"size" => said.size = Some(number().ok_or_else(|| LayerError::Odd("an entry's size is no number".to_owned()))?),
+            b"size" => said.size = Some(number().ok_or_else(|| LayerError::Odd("an entry's size is not a number".to_owned()))?),
             b"mtime" => said.mtime = std::str::from_utf8(value).ok().and_then(|t| t.split('.').next()?.parse().ok()),
             key if key.starts_with(b"GNU.sparse.") => return Err(LayerError::Odd("not supported yet: sparse files".to_owned())),
             // Extended attributes would have no effect in a task, and some of them would on the node.

@@ -128,7 +128,7 @@ impl Work<'_> {
         match layer::meaning(&item.path)? {
             Meaning::Nothing => Ok(()),
             Meaning::Root if item.kind.is_dir() => self.place.put_root(attributes(&item)),
-            Meaning::Root => Err(LayerError::Odd("the root is no folder".to_owned())),
+            Meaning::Root => Err(LayerError::Odd("the root is not a directory".to_owned())),
             Meaning::Whiteout(path) => self.place.hide(&path),
             Meaning::Opaque(path) => self.place.hide_all(&path),
             Meaning::Entry(path) => self.put(&path, item),
@@ -159,7 +159,7 @@ impl Work<'_> {
             EntryType::Symlink => {
                 self.place.make_room(&folder, name)?;
                 if item.link.is_empty() || item.link.len() > crate::limits::MAX_PATH_BYTES || item.link.contains(&0) {
-                    return Err(LayerError::Odd(format!("the link {} leads nowhere that could be", path.display())));
+                    return Err(LayerError::Odd(format!("the link {} has an invalid target", path.display())));
                 }
                 rustix::fs::symlinkat(OsStr::from_bytes(&item.link), &folder.fd, name).map_err(|e| failed("make link", path, e))?;
                 give_away(&folder, name, attributes)
@@ -205,7 +205,7 @@ impl Work<'_> {
         if written != item.size {
             return Err(LayerError::Damaged(std::io::ErrorKind::UnexpectedEof.into()));
         }
-        let wrong = |e| failed("give away", &at, e);
+        let wrong = |e| failed("set the owner and mode of", &at, e);
         let (uid, gid) = (rustix::fs::Uid::from_raw(owner.uid), rustix::fs::Gid::from_raw(owner.gid));
         rustix::fs::fchown(&file, Some(uid), Some(gid)).map_err(wrong)?;
         rustix::fs::fchmod(&file, Mode::from_raw_mode(owner.mode)).map_err(wrong)?;

@@ -211,14 +211,14 @@ fn links_lead_nowhere_else() {
     }
     assert!(Ground::refusal(Layer::new().file("../victim", "changed")).contains(".."));
     assert!(Ground::refusal(Layer::new().link(EntryType::Link, "x", "../victim")).contains(".."));
-    assert!(Ground::refusal(Layer::new().link(EntryType::Link, "x", "absent")).contains("no file of the same layer"));
+    assert!(Ground::refusal(Layer::new().link(EntryType::Link, "x", "absent")).contains("not a file in the same layer"));
     assert!(
         Ground::refusal(Layer::new().link(EntryType::Symlink, "a", "b").link(EntryType::Symlink, "b", "a").file("a/x", ""))
             .contains("links")
     );
-    assert!(Ground::refusal(Layer::new().file("a", "").file("a/b", "")).contains("no folder"));
+    assert!(Ground::refusal(Layer::new().file("a", "").file("a/b", "")).contains("not a directory"));
     let own = Layer::new().link(EntryType::Symlink, "self", "..").link(EntryType::Link, "x", "self/victim");
-    assert!(Ground::refusal(own).contains("no file of the same layer"));
+    assert!(Ground::refusal(own).contains("not a file in the same layer"));
     // An absolute path begins at the image's root.
     let mut ground = Ground::new();
     ground.put(Layer::new().file("/etc/passwd", "root")).unwrap();
@@ -254,7 +254,7 @@ fn bombs_and_damage_are_told() {
     assert_eq!(unpack(&layer(), digest, needed), Ok(needed));
     assert!(unpack(&layer(), digest, needed - 1).unwrap_err().contains("bomb"));
     assert!(unpack(&layer(), digest, ENTRY_BYTES + 9).unwrap_err().contains("bomb"));
-    assert!(unpack(&layer(), Digest::of(b""), 1 << 20).unwrap_err().contains("came instead of"));
+    assert!(unpack(&layer(), Digest::of(b""), 1 << 20).unwrap_err().contains("instead of"));
     // Its content must be there; what fills its last block, and what says that it ends, need not.
     assert!(unpack(&layer()[..521], Digest::of(&layer()[..521]), 1 << 20).unwrap_err().contains("damaged"));
     assert!(unpack(&layer()[..522], Digest::of(&layer()[..522]), 1 << 20).is_ok());

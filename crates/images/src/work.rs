@@ -79,7 +79,7 @@ impl Work {
         let mut last = None;
         for endpoint in self.inner.settings.endpoints(&reference.registry, credentials) {
             if let Some(error) = last.replace(ImageError::Cancelled { image: self.name.clone() }) {
-                tracing::warn!(image = %self.name, %error, "a mirror does not have the image; the next is asked");
+                tracing::warn!(image = %self.name, %error, "a mirror does not have the image; trying the next source");
             }
             let repository = Arc::new(Repository::open(self.inner.settings.clone(), endpoint, reference.clone())?);
             match self.pull_repository(&repository).await {
@@ -102,8 +102,7 @@ impl Work {
                 Document::Elsewhere(blob) => content = repository.manifest_of(&blob).await?,
             }
         }
-        let indexes =
-            || ImageError::Unusable { image: self.name.clone(), why: format!("more than {MAX_INDEXES} indexes lead to each other") };
+        let indexes = || ImageError::Unusable { image: self.name.clone(), why: format!("more than {MAX_INDEXES} nested image indexes") };
         let manifest = manifest.ok_or_else(indexes)?;
         let config = repository.config(&manifest.config).await?;
         let (config, ids) = self.config_of(&config, &manifest)?;

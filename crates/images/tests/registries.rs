@@ -243,7 +243,7 @@ async fn redirects_lead_to_no_place_in_the_clear() {
     for to in ["http://192.0.2.1/x", "ftp://x/y", "http://127.0.0.1@192.0.2.1/x", "//192.0.2.1/x"] {
         registry.rule(move |_, _| Some(Answer::status(302).header("location", to)));
         let refused = Node::new(Settings::default()).refusal(&registry.name("web:v1")).await.to_string();
-        assert!(refused.contains("sends on to"), "{to}: {refused}");
+        assert!(refused.contains("redirects to"), "{to}: {refused}");
     }
     registry.rule(|request, _| Some(Answer::status(302).header("location", request.path.clone())));
     assert!(Node::new(Settings::default()).refusal(&registry.name("web:v1")).await.to_string().contains("more than 5 times"));

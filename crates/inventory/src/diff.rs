@@ -108,7 +108,7 @@ fn of_server(server: &Server, note: &mut impl FnMut(&str, &str, &str)) {
         note("vote", "voter", "does not vote yet");
     }
     if !server.is_healthy {
-        note("status", "healthy", "does not answer, or lags behind");
+        note("status", "healthy", "does not respond, or lags behind");
     }
 }
 

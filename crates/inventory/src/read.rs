@@ -123,7 +123,7 @@ fn checked(found: Value) -> Result<Checked, ReadError> {
         errors: Vec<String>,
         warnings: Vec<String>,
     }
-    let unread = |e: serde_json::Error| ReadError::Wrong(format!("the rules let something through that cannot be used: {e}"));
+    let unread = |e: serde_json::Error| ReadError::Wrong(format!("the inventory passed validation but cannot be decoded: {e}"));
     let Found { errors, warnings } = Found::deserialize(&found).map_err(unread)?;
     let declared = if errors.is_empty() { Some(Declared::deserialize(found).map_err(unread)?) } else { None };
     Ok(Checked { errors, warnings, declared })

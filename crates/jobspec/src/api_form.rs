@@ -24,7 +24,7 @@ pub(crate) fn decode(whole: &Data, job: &Data, faults: &mut Faults) -> Option<Jo
         && let Node::Map(entries) = &whole.node
     {
         for entry in entries.iter().filter(|e| &*e.key != "Job") {
-            faults.add(&entry.key_at, format!("unknown key {}: beside Job nothing may stand in a job file", entry.key));
+            faults.add(&entry.key_at, format!("unknown key {}: Job must be the only top-level key", entry.key));
         }
     }
     let decoded = faults.take(decode_job(job))?;

@@ -147,7 +147,7 @@ impl Converter<'_> {
             return free(&block.body);
         }
         for inner in &block.body.blocks {
-            let message = format!("{} holds name = value, not blocks like {}", attr.name, inner.kind);
+            let message = format!("{} accepts name = value, not blocks like {}", attr.name, inner.kind);
             self.faults.add(&inner.kind_at, message);
         }
         let mut map = Output::new();
@@ -180,7 +180,7 @@ impl Converter<'_> {
                 continue;
             }
             if child.shape == Shape::One && !list.is_empty() {
-                self.faults.add(&block.kind_at, format!("only one {} block may stand here: merge it into the first", child.name));
+                self.faults.add(&block.kind_at, format!("only one {} block is allowed here: merge it into the first", child.name));
                 continue;
             }
             let object = self.labelled_body(child.schema, &block.body, child.label, label);
@@ -237,7 +237,7 @@ fn suggestion(schema: &Schema, name: &str) -> String {
         None => {
             let mut names = names;
             names.sort_unstable();
-            format!(": here may stand {}", names.join(", "))
+            format!(": expected one of {}", names.join(", "))
         }
     }
 }
@@ -305,7 +305,7 @@ fn duration(value: &Value) -> Result<Json, String> {
     match value {
         Value::Number(Number::Int(0)) => Ok(Json::from(0)),
         Value::Text(text) => Nanos::parse(text).map(|nanos| Json::from(nanos.0)).map_err(|e| e.to_string()),
-        Value::Number(n) => Err(format!("expected a duration, found the number {n}: say the unit, for example \"{n}s\"")),
+        Value::Number(n) => Err(format!("expected a duration, found the number {n}: add a unit, for example \"{n}s\"")),
         _ => Err(wrong("a duration like \"30s\"", value)),
     }
 }

@@ -270,6 +270,6 @@ fn rule(data: &Data) -> Fallible<Rule<'_>> {
 fn parse_type(text: &str, at: &At) -> Fallible<Type> {
     let At::Text(span) = at else { return Err(Fault::new(at, "a type must be text")) };
     let inner = text.strip_prefix("${").and_then(|t| t.strip_suffix('}')).unwrap_or(text);
-    let expression = crate::hcl::parse_expression(inner, span.source).map_err(|_| Fault::new(at, "this is no type"))?;
+    let expression = crate::hcl::parse_expression(inner, span.source).map_err(|_| Fault::new(at, "invalid type"))?;
     types::parse(&expression, Unit { source: span.source, text: inner, fixed: Some(*span) })
 }

@@ -9,7 +9,7 @@ pub enum FilesError {
     #[error("no such file")]
     NotFound,
     /// A folder is there.
-    #[error("it is a folder")]
+    #[error("it is a directory")]
     IsFolder,
     /// The file has more bytes than were asked for.
     #[error("it has more than {0} bytes")]
@@ -84,7 +84,7 @@ impl Files for MemoryFiles {
     }
     fn list(&self, max: usize) -> Result<Vec<String>, FilesError> {
         if self.0.len() > max {
-            return Err(FilesError::Other(format!("the folder has more than {max} files")));
+            return Err(FilesError::Other(format!("the directory has more than {max} files")));
         }
         Ok(self.0.keys().cloned().collect())
     }

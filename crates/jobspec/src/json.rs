@@ -62,7 +62,7 @@ impl Parser<'_> {
             Some(b'f') => self.word("false", Node::Bool(false))?,
             Some(b'n') => self.word("null", Node::Null)?,
             Some(_) => return Err(self.fault(start, 1, "expected a JSON value: { [ \" a number, true, false or null")),
-            None => return Err(self.fault(start, 1, "the JSON ends too early")),
+            None => return Err(self.fault(start, 1, "unexpected end of JSON")),
         };
         Ok(Data { at: self.place(start, self.at), node })
     }
@@ -87,7 +87,7 @@ impl Parser<'_> {
                 self.at += 1;
                 self.space();
                 if self.byte() == Some(close) {
-                    return Err(self.fault(self.at, 1, "JSON has no comma after the last element: remove it"));
+                    return Err(self.fault(self.at, 1, "JSON does not allow a trailing comma: remove it"));
                 }
                 Ok(true)
             }
@@ -96,7 +96,7 @@ impl Parser<'_> {
                 Ok(false)
             }
             Some(_) => Err(self.fault(self.at, 1, format!("expected , or {}", char::from(close)))),
-            None => Err(self.fault(self.at, 1, format!("the JSON ends too early: {} is missing", char::from(close)))),
+            None => Err(self.fault(self.at, 1, format!("unexpected end of JSON: {} is missing", char::from(close)))),
         }
     }
 
@@ -156,7 +156,7 @@ impl Parser<'_> {
 
     fn word(&mut self, word: &str, node: Node) -> Fallible<Node> {
         if !self.rest().starts_with(word) {
-            return Err(self.fault(self.at, 1, format!("expected {word}; text stands in double quotes")));
+            return Err(self.fault(self.at, 1, format!("expected {word}; strings need double quotes")));
         }
         self.at += word.len();
         Ok(node)
@@ -173,7 +173,7 @@ impl Parser<'_> {
                 self.at += len;
                 Ok(Node::Number(number))
             }
-            None => Err(self.fault(start, len.max(1), "this is no JSON number, or it is too large")),
+            None => Err(self.fault(start, len.max(1), "this JSON number is invalid or too large")),
         }
     }
 
@@ -185,7 +185,7 @@ impl Parser<'_> {
             match bytes.get(end) {
                 Some(b'"') => break,
                 Some(b'\\') => end += 2,
-                Some(b'\n') | None => return Err(self.fault(start, 1, "this text has no closing \" on its line")),
+                Some(b'\n') | None => return Err(self.fault(start, 1, "this string has no closing \" on its line")),
                 Some(_) => end += 1,
             }
         }
@@ -195,7 +195,7 @@ impl Parser<'_> {
                 self.at = end + 1;
                 Ok(text)
             }
-            Err(_) => Err(self.fault(start, raw.len().max(1), "this text has an escape or a character that JSON does not allow")),
+            Err(_) => Err(self.fault(start, raw.len().max(1), "this string has an escape or a character that JSON does not allow")),
         }
     }
 }
@@ -212,14 +212,14 @@ mod tests {
 
     #[test]
     fn errors_say_what_was_expected() {
-        assert!(fault("{\"a\": 1,}").contains("no comma after the last"));
+        assert!(fault("{\"a\": 1,}").contains("does not allow a trailing comma"));
         assert!(fault("{\"a\" 1}").contains("expected :"));
         assert!(fault("{a: 1}").contains("double quotes"));
         assert!(fault("{\"a\": 1, \"a\": 2}").contains("set twice"));
         assert!(fault("[1 2]").contains("expected , or ]"));
         assert!(fault("[1").contains("] is missing"));
-        assert!(fault("").contains("ends too early"));
-        assert!(fault("[01]").contains("no JSON number"));
+        assert!(fault("").contains("unexpected end of JSON"));
+        assert!(fault("[01]").contains("JSON number is invalid"));
         assert!(fault("\"a\nb\"").contains("no closing"));
         assert!(fault("nul").contains("expected null"));
         assert!(fault("{} x").contains("end of the file"));

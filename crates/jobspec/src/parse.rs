@@ -143,7 +143,7 @@ impl<'i> Run<'i, '_> {
 
     fn api_form(&mut self, whole: &Data, job: &Data) -> Outcome {
         if !self.input.variables.flags.is_empty() {
-            self.faults.add(&At::File(0), "a job in the API's form has no variables: remove -var");
+            self.faults.add(&At::File(0), "a job in API JSON format has no variables: remove -var");
         }
         Outcome { job: api_form::decode(whole, job, &mut self.faults), variables: BTreeMap::new() }
     }

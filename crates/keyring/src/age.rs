@@ -29,7 +29,7 @@ impl AgeKek {
     /// Reads recipients, and the identities of the file; what is wrong comes with what it is about.
     pub(crate) fn open(recipients: &[String], identity_file: Option<&Path>) -> Result<Self, String> {
         if recipients.len() > MAX_KEYS {
-            return Err(format!("recipients has {} entries: at most {MAX_KEYS} are possible", recipients.len()));
+            return Err(format!("recipients has {} entries: at most {MAX_KEYS} are allowed", recipients.len()));
         }
         // Not the text of what is secret, or may be.
         let parse = |(number, text): (usize, &String)| match text.parse::<Recipient>() {
@@ -67,7 +67,7 @@ impl AgeKek {
         };
         let of = |identity: &&Identity| kek.strip_prefix(KIND) == Some(identity.recipient().to_string().as_str());
         let identity =
-            self.identities.iter().find(of).ok_or_else(|| format!("identity_file {} holds no identity for it", file.display()))?;
+            self.identities.iter().find(of).ok_or_else(|| format!("identity_file {} contains no identity for it", file.display()))?;
         let opened = format::decrypt(identity, wrap).map_err(|why| why.to_string())?;
         payload::read(id, &opened).map_err(|why| why.to_string())
     }

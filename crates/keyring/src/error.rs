@@ -7,10 +7,10 @@ use std::fmt;
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
     /// The kernel has none.
-    #[error("draw random numbers for a key")]
+    #[error("generate random numbers for a key")]
     Random(#[from] getrandom::Error),
     /// More than a message may have.
-    #[error("at most {} bytes are sealed at once", crate::root::MAX_PLAIN_BYTES)]
+    #[error("at most {} bytes can be encrypted at once", crate::root::MAX_PLAIN_BYTES)]
     TooLarge,
 }
 
@@ -18,7 +18,7 @@ pub enum SealError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// It is not for this key.
-    #[error("sealed with root key {sealed}, which is not {key}")]
+    #[error("encrypted with root key {sealed}, not {key}")]
     OtherKey {
         /// The key that it names.
         sealed: KeyId,
@@ -26,7 +26,7 @@ pub enum OpenError {
         key: KeyId,
     },
     /// It was not sealed with this key for this, or it was changed since.
-    #[error("not sealed with root key {0} for this, or changed since")]
+    #[error("not encrypted with root key {0} for this purpose, or modified since")]
     Refused(KeyId),
 }
 
@@ -105,9 +105,13 @@ impl fmt::Display for UnwrapFailure {
 fn describe(key: &KeyId, tried: &[UnwrapFailure]) -> String {
     if tried.is_empty() {
         return format!(
-            "root key {key} has no wrap at all: it was redacted or never kept; restore a snapshot that has it, or remove the key with what it sealed"
+            "root key {key} has no wrapped copy: it was redacted or never stored; restore a snapshot that has it, or remove the key and \
+             the data it encrypted"
         );
     }
     let tried: Vec<String> = tried.iter().map(ToString::to_string).collect();
-    format!("no key-encryption key of this agent opens root key {key}; configure one of these with a keyring block ({})", tried.join("; "))
+    format!(
+        "no key-encryption key of this agent decrypts root key {key}; configure one of these with a keyring block ({})",
+        tried.join("; ")
+    )
 }

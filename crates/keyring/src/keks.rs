@@ -40,7 +40,7 @@ impl Keks {
     /// When one cannot be read, is not a key, can be read by others, is in `data_dir`, or is there twice.
     pub fn open(configs: Vec<KekConfig>, data_dir: Option<&Path>) -> Result<Self, KekError> {
         if configs.len() > MAX_KEKS {
-            return Err(unusable("keyring", format!("{} key-encryption keys: at most {MAX_KEKS} are possible", configs.len())));
+            return Err(unusable("keyring", format!("{} key-encryption keys: at most {MAX_KEKS} are allowed", configs.len())));
         }
         let keks = configs.iter().map(|config| Kek::open(config, data_dir)).collect::<Result<Vec<_>, _>>()?;
         let mut seen: BTreeMap<String, &str> = BTreeMap::new();
@@ -60,7 +60,7 @@ impl Keks {
     /// When the kernel gives no random numbers.
     pub fn throwaway() -> Result<Self, KekError> {
         let what = "the key of this process";
-        let drawn = symmetric::draw_key_file().map_err(|error| unusable(what, format!("draw random numbers: {error}")))?;
+        let drawn = symmetric::draw_key_file().map_err(|error| unusable(what, format!("generate random numbers: {error}")))?;
         let kek = SymmetricKek::parse(drawn.as_bytes()).map_err(|error| unusable(what, error.to_string()))?;
         Ok(Self { keks: vec![Kek { what: what.to_owned(), active: true, kind: Kind::Symmetric(kek) }] })
     }
@@ -132,7 +132,7 @@ impl Kek {
         let done = |kek: &str, bytes| Wrapped { kek: kek.to_owned(), bytes };
         match &self.kind {
             Kind::Symmetric(kek) => {
-                let bytes = kek.wrap(id, payload).map_err(|why| failed(kek.id(), format!("draw random numbers: {why}"), false))?;
+                let bytes = kek.wrap(id, payload).map_err(|why| failed(kek.id(), format!("generate random numbers: {why}"), false))?;
                 Ok(vec![done(kek.id(), bytes)])
             }
             Kind::Age(kek) => {
@@ -176,10 +176,10 @@ impl Kind {
                 identity_file.as_deref().map_or(Ok(()), away)?;
                 let kek = AgeKek::open(recipients, identity_file.as_deref())?;
                 if kek.recipients().is_empty() && config.active {
-                    return Err("recipients is missing: name the public keys (age1...) to wrap for, or set active = false".to_owned());
+                    return Err("recipients is missing: list the public keys (age1...) to encrypt to, or set active = false".to_owned());
                 }
                 if !kek.has_identities() && !config.active {
-                    return Err("identity_file is missing: with active = false, there is nothing else that it could do".to_owned());
+                    return Err("identity_file is missing: with active = false, the block is only used to decrypt".to_owned());
                 }
                 Ok(Self::Age(kek))
             }
@@ -199,7 +199,7 @@ fn symmetric(path: &Path, readers: Readers) -> Result<Kind, String> {
 fn credential(name: &str, directory: Option<&Path>) -> Result<std::path::PathBuf, String> {
     let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-@".contains(c)) && !matches!(name, "." | "..");
     if !is_name {
-        return Err("name is no name of a credential: take letters, digits, ., _, - and @".to_owned());
+        return Err("name is not a valid credential name: use letters, digits, ., _, - and @".to_owned());
     }
     let unit = format!(
         "LoadCredentialEncrypted={name}:/etc/credstore.encrypted/{name} (made by systemd-creds encrypt), or LoadCredential={name}:PATH"

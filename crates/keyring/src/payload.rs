@@ -14,9 +14,9 @@ pub(crate) const PAYLOAD_BYTES: usize = MARK.len() + ID_BYTES + KEY_BYTES;
 /// What was opened is not what was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PayloadError {
-    #[error("it holds something else than a root key")]
+    #[error("it does not contain a root key")]
     Form,
-    #[error("it holds another root key: wraps were exchanged")]
+    #[error("it contains another root key: wrapped keys were swapped")]
     OtherKey,
 }
 

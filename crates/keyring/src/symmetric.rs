@@ -26,7 +26,7 @@ pub(crate) const MAX_FILE_BYTES: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyFileError {
     /// Wrong size, or other characters.
-    #[error("is not a key: it must be 32 random bytes, as they are, in hex or in base64; make one with floe server keyring-key")]
+    #[error("is not a key: it must be 32 random bytes, raw, in hex or in base64; generate one with floe server keyring-key")]
     NotAKey,
     /// All bytes are the same, as read from /dev/zero.
     #[error("is not random: all of its bytes are the same; make a key with floe server keyring-key")]
@@ -36,9 +36,9 @@ pub enum KeyFileError {
 /// Why a wrap was not opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UnwrapError {
-    #[error("the wrap has a form that this version does not know: is it of a newer one?")]
+    #[error("the wrapped key has an unknown format: was it written by a newer version?")]
     Form,
-    #[error("the wrap was changed, or is of another root key")]
+    #[error("the wrapped key was modified, or belongs to another root key")]
     Refused,
     #[error(transparent)]
     Payload(#[from] PayloadError),

@@ -96,21 +96,21 @@ impl TransitKek {
         let answer = self.call("encrypt", body).await?;
         let wrap = self.read::<Encrypted>(&answer)?.ciphertext;
         if wrap.len() > MAX_WRAP_BYTES || !wrap.starts_with("vault:v") {
-            return Err(self.fatal("it answered with something else than a ciphertext (vault:v...): is this the address of a Vault?"));
+            return Err(self.fatal("it did not return a ciphertext (vault:v...): is this the address of a Vault?"));
         }
         let opened = self.unwrap(id, wrap.as_bytes()).await?;
         let same = payload::of(&opened).is_some_and(|opened| opened.as_slice() == payload);
-        if same { Ok(wrap.into_bytes()) } else { Err(self.fatal("it gave back another key than it was given")) }
+        if same { Ok(wrap.into_bytes()) } else { Err(self.fatal("it returned a different key than it was given")) }
     }
 
     /// The root key `id` from its wrap.
     pub(crate) async fn unwrap(&self, id: &KeyId, wrap: &[u8]) -> Result<RootKey, TransitError> {
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b":+/=_-".contains(byte);
         let wrap = std::str::from_utf8(wrap).ok().filter(|w| w.len() <= MAX_WRAP_BYTES && w.bytes().all(|b| is_plain(&b)));
-        let wrap = wrap.ok_or_else(|| self.fatal("the wrap is no ciphertext of a transit engine"))?;
+        let wrap = wrap.ok_or_else(|| self.fatal("the wrapped key is not a transit ciphertext"))?;
         let answer = self.call("decrypt", json("ciphertext", wrap)).await?;
         let plain = BASE64.decode(self.read::<Decrypted>(&answer)?.plaintext.as_bytes()).map(Zeroizing::new);
-        let plain = plain.map_err(|_| self.fatal("it answered with something else than base64"))?;
+        let plain = plain.map_err(|_| self.fatal("it returned invalid base64"))?;
         payload::read(id, &plain).map_err(|why| self.fatal(&why.to_string()))
     }
 
@@ -128,7 +128,7 @@ impl TransitKek {
             if !again || attempt == ATTEMPTS {
                 return Err(error);
             }
-            tracing::debug!(kek = self.id, attempt, why = error.why, "call the transit engine again");
+            tracing::debug!(kek = self.id, attempt, why = error.why, "retrying the transit request");
             tokio::time::sleep(pause).await;
             (pause, attempt) = (pause * 2, attempt + 1);
         }
@@ -153,16 +153,17 @@ impl TransitKek {
         let advice = match status {
             300..=399 => {
                 let place = answer.location.as_deref().map(|l| answer.clean(l)).unwrap_or_else(|| "nowhere".to_owned());
-                return (self.fatal(&format!("it redirects to {place}: give the address that answers itself")), false);
+                return (self.fatal(&format!("it redirects to {place}: configure the final address")), false);
             }
             403 => format!(
-                " (its token_file must hold a live token whose policy has \"update\" on {mount}/encrypt/{key} and {mount}/decrypt/{key})"
+                " (its token_file must contain a valid token whose policy has \"update\" on {mount}/encrypt/{key} and \
+                 {mount}/decrypt/{key})"
             ),
             404 => format!(" (is a transit engine mounted at {mount}, in this namespace, with a key {key}?)"),
             503 => " (a sealed Vault must be unsealed)".to_owned(),
             _ => String::new(),
         };
-        let why = format!("it answered {status}{said}{advice}");
+        let why = format!("it returned {status}{said}{advice}");
         match status {
             429 | 412 | 500..=599 => (self.transient(&why), true),
             400 => (self.fatal(&why), false),
@@ -173,7 +174,7 @@ impl TransitKek {
     fn read<'a, T: Deserialize<'a>>(&self, body: &'a [u8]) -> Result<T, TransitError> {
         let read = serde_json::from_slice::<Data<T>>(body);
         // Not the reader's words: they may quote what was read.
-        read.map(|read| read.data).map_err(|_| self.fatal("its answer is not what a transit engine says: is this the address of a Vault?"))
+        read.map(|read| read.data).map_err(|_| self.fatal("not a transit engine response: is this the address of a Vault?"))
     }
 
     fn transient(&self, why: &str) -> TransitError {
@@ -204,7 +205,7 @@ fn checked(config: &Transit) -> Result<Transit, String> {
         let text = text.trim_matches('/').to_owned();
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c) || (slashes && c == '/');
         let is_name = text.chars().all(is_plain) && text.split('/').all(|part| !matches!(part, "" | "." | ".."));
-        if is_name { Ok(text) } else { Err(format!("{option} {text:?} is no name: take letters, digits, ., _ and -")) }
+        if is_name { Ok(text) } else { Err(format!("{option} {text:?} is invalid: use letters, digits, ., _ and -")) }
     };
     let namespace = config.namespace.as_deref().map(|text| name("namespace", text, true)).transpose()?;
     Ok(Transit {

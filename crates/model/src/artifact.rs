@@ -82,10 +82,10 @@ impl Getter {
 /// When it is none, or none that floe fetches yet.
 pub fn parse(source: &str, options: &StringMap) -> Result<Source, BadSource> {
     if source.len() > MAX_SOURCE_BYTES {
-        return Err(wrong(format!("the source has {} bytes, and at most {MAX_SOURCE_BYTES} are possible", source.len())));
+        return Err(wrong(format!("the source has {} bytes, and at most {MAX_SOURCE_BYTES} are allowed", source.len())));
     }
     if source.chars().any(|c| c.is_control() || c == ' ') {
-        return Err(wrong("the source holds a space or a control character; write %20 for a space"));
+        return Err(wrong("the source contains a space or a control character; write %20 for a space"));
     }
     let (getter, address) = getter(source)?;
     let (place, query) = address.split_once('?').unwrap_or((&address, ""));
@@ -129,7 +129,7 @@ fn encoded(text: &str) -> String {
 fn unknown(getter: Getter, name: &str) -> BadSource {
     let remedy = match (getter, name) {
         (Getter::Git, "checksum") => "a repository has none; name the commit as ref",
-        (Getter::S3, "aws_profile") => "give the keys themselves",
+        (Getter::S3, "aws_profile") => "set the access keys directly",
         _ => "remove it",
     };
     not_yet(format!("option {}", quoted(name)), remedy)
@@ -169,7 +169,7 @@ fn getter(source: &str) -> Result<(Getter, String), BadSource> {
             Some(object) => Ok((Getter::Http, format!("{GCS_OBJECTS}{object}"))),
             None => Err(wrong(format!("a source of Google Cloud Storage is written gcs::{GCS_API}BUCKET/OBJECT"))),
         },
-        (Some("hg"), _) | (None, Some("hg")) => Err(not_yet("source hg::", "offer the files by https, s3 or git")),
+        (Some("hg"), _) | (None, Some("hg")) => Err(not_yet("source hg::", "serve the files over https, s3 or git")),
         _ if source.is_empty() => Err(wrong("source is missing; write for example \"https://example.org/app.tar.gz\"")),
         _ => Err(wrong(format!(
             "source {} has no known scheme; write https://, s3::https://, git::https://, git::ssh:// or file://",
@@ -200,7 +200,7 @@ impl Source {
         self.packing()?;
         self.checksum()?;
         if self.folder.split('/').any(|part| part == "..") {
-            return Err(wrong(format!("{} leads out of what is fetched; remove the ..", quoted(&self.folder))));
+            return Err(wrong(format!("{} escapes the downloaded directory; remove the ..", quoted(&self.folder))));
         }
         if self.options.get("filename").is_some_and(|name| !is_file_name(name)) {
             return Err(wrong("option filename must be the name of a file, without a path"));
@@ -233,7 +233,7 @@ impl Source {
             None | Some("" | "true" | "1") => Ok(Packing::of(place)),
             Some("false" | "0") => Ok(Packing::File),
             Some(kind) => match Packing::of(&format!(".{kind}")) {
-                Packing::File => Err(wrong(format!("option archive {} must be false, or such as tar.gz or zip", quoted(kind)))),
+                Packing::File => Err(wrong(format!("option archive {} must be false, or a format such as tar.gz or zip", quoted(kind)))),
                 packing => Ok(packing),
             },
         }
@@ -356,7 +356,7 @@ impl Checksum {
     pub fn parse(text: &str) -> Result<Checksum, BadSource> {
         if let Some(address) = text.strip_prefix("file:") {
             let is_http = address.starts_with("http://") || address.starts_with("https://");
-            let bad = || wrong("option checksum: what follows file: must be the address of a list by http or https");
+            let bad = || wrong("option checksum: file: must be followed by the http or https URL of a checksum list");
             return if is_http { Ok(Checksum::Listed(address.to_owned())) } else { Err(bad()) };
         }
         let (name, digest) = text.split_once(':').map_or((None, text), |(name, digest)| (Some(name), digest));

@@ -22,7 +22,7 @@ pub struct BadOwner(String);
 
 /// A declared job that says itself whose it is.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it sets meta {OWNER_KEY:?} itself: take that out, floe writes down whose a job is")]
+#[error("it sets meta {OWNER_KEY:?}: remove that key, floe uses it to record the job's owner")]
 pub struct Marked;
 
 /// Who declares jobs.
@@ -151,7 +151,7 @@ fn submit(owner: &Owner, job: &Present) -> Step {
     let id = job.id.clone();
     match &job.owner {
         Some(name) if name == owner.name() => Step::Submit { id, index: job.index },
-        Some(name) => Step::Refuse { id, why: format!("it is declared by {name:?}: take it out there first, or declare another id here") },
+        Some(name) => Step::Refuse { id, why: format!("it is declared by {name:?}: remove it there first, or use another ID here") },
         None => Step::Refuse {
             id,
             why: format!(

@@ -120,26 +120,23 @@ impl HostVolume {
     /// The first thing that is wrong with it, and what to do.
     pub fn check(&self, wish: Wish) -> Result<(), String> {
         if self.namespace != *DEFAULT_NAMESPACE {
-            return Err(format!("{PREFIX}namespace {:?}: there is one, \"default\"; remove it", self.namespace.as_str()));
+            return Err(format!("{PREFIX}namespace {:?}: only the namespace \"default\" exists; remove it", self.namespace.as_str()));
         }
         if self.name.is_empty() || self.name.len() > MAX_NAME_BYTES || self.name.chars().any(char::is_control) {
-            return Err(format!("name {:?}: take a name of 1 to {MAX_NAME_BYTES} bytes, without control characters", self.name));
+            return Err(format!("name {:?}: use a name of 1 to {MAX_NAME_BYTES} bytes, without control characters", self.name));
         }
         if self.capabilities.iter().any(|c| c.attachment_mode == AttachmentMode::BlockDevice) {
-            return Err(format!("{PREFIX}attachment_mode \"block-device\": tasks see volumes as folders; use \"file-system\""));
+            return Err(format!("{PREFIX}attachment_mode \"block-device\": tasks see volumes as directories; use \"file-system\""));
         }
         if self.capabilities.len() > AccessMode::ALL.len() {
-            return Err("capability: there are more than there are access modes; write each one once".to_owned());
+            return Err("capability: there are more blocks than access modes; list each mode once".to_owned());
         }
         if self.min_bytes < 0 || self.max_bytes < 0 || self.capacity_bytes < 0 || (self.max_bytes > 0 && self.max_bytes < self.min_bytes) {
-            return Err(format!(
-                "capacity_min {} and capacity_max {} leave no size: give the smaller one first",
-                self.min_bytes, self.max_bytes
-            ));
+            return Err(format!("capacity_min {} exceeds capacity_max {}: swap or correct them", self.min_bytes, self.max_bytes));
         }
         let bytes = self.parameters.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
         if bytes > MAX_PARAMETER_BYTES {
-            return Err(format!("parameters: they have {bytes} bytes, and at most {MAX_PARAMETER_BYTES} are possible"));
+            return Err(format!("parameters: they have {bytes} bytes, and at most {MAX_PARAMETER_BYTES} are allowed"));
         }
         self.check_constraints()?;
         match wish {
@@ -150,7 +147,7 @@ impl HostVolume {
 
     fn check_constraints(&self) -> Result<(), String> {
         if self.constraints.len() > MAX_CONSTRAINTS {
-            return Err(format!("constraint: there are {}, and at most {MAX_CONSTRAINTS} are possible", self.constraints.len()));
+            return Err(format!("constraint: there are {}, and at most {MAX_CONSTRAINTS} are allowed", self.constraints.len()));
         }
         node_constraints(&self.constraints).into_iter().next().map_or(Ok(()), Err)
     }
@@ -158,32 +155,30 @@ impl HostVolume {
     fn check_creation(&self) -> Result<(), String> {
         if !is_plugin_name(&self.plugin_id) {
             return Err(format!(
-                "plugin_id {:?} is no name of a plugin: it is a file name of letters, digits, \".\", \"-\" and \"_\"",
+                "plugin_id {:?} is not a valid plugin name: use a file name of letters, digits, \".\", \"-\" and \"_\"",
                 self.plugin_id
             ));
         }
         if self.capacity_bytes != 0 {
-            return Err("capacity: the plugin says how large the volume is; ask for a size by capacity_min and capacity_max".to_owned());
+            return Err("capacity: the plugin reports the volume's size; request one with capacity_min and capacity_max".to_owned());
         }
         if !self.host_path.is_empty() {
-            return Err("host_path: a volume that is made gets its folder from its plugin; remove it, or register the volume".to_owned());
+            return Err("host_path: the plugin chooses the directory of a created volume; remove it, or register the volume".to_owned());
         }
         Ok(())
     }
 
     fn check_registration(&self) -> Result<(), String> {
         if !self.plugin_id.is_empty() {
-            return Err(format!(
-                "{PREFIX}plugin_id of a volume that is registered: nobody made it, and nobody removes it; remove plugin_id"
-            ));
+            return Err(format!("{PREFIX}plugin_id of a registered volume: no plugin creates or deletes it; remove plugin_id"));
         }
         if self.node_id.is_empty() {
-            return Err("node_id is missing: name the node that has the folder".to_owned());
+            return Err("node_id is missing: name the node that has the directory".to_owned());
         }
         let is_plain = self.host_path.split('/').skip(1).all(|part| !matches!(part, "" | "." | ".."));
         if !self.host_path.starts_with('/') || !is_plain || self.host_path.len() > MAX_PATH_BYTES || self.host_path.contains('\0') {
             return Err(format!(
-                "host_path {:?}: name the folder by its absolute path, without \"..\" and with single slashes",
+                "host_path {:?}: name the directory by its absolute path, without \"..\" and with single slashes",
                 self.host_path
             ));
         }
@@ -283,14 +278,14 @@ mod tests {
         assert!(create(|v| v.name.clear()).contains("1 to 128 bytes"));
         assert!(create(|v| v.name = "x".repeat(129)).contains("1 to 128 bytes"));
         assert!(create(|v| v.namespace = "team".into()).starts_with("not supported yet: namespace"));
-        assert!(create(|v| v.plugin_id = "../sh".to_owned()).contains("no name of a plugin"));
+        assert!(create(|v| v.plugin_id = "../sh".to_owned()).contains("not a valid plugin name"));
         assert!(create(|v| v.host_path = "/srv".to_owned()).contains("register the volume"));
-        assert!(create(|v| (v.min_bytes, v.max_bytes) = (2, 1)).contains("leave no size"));
+        assert!(create(|v| (v.min_bytes, v.max_bytes) = (2, 1)).contains("exceeds capacity_max"));
         assert!(create(|v| _ = v.parameters.insert("a".to_owned(), "x".repeat(MAX_PARAMETER_BYTES))).contains("at most 32768"));
         let block = Capability { attachment_mode: AttachmentMode::BlockDevice, ..Capability::default() };
         assert!(refused(Wish::Create, |v| v.capabilities.push(block)).starts_with("not supported yet: attachment_mode"));
         let constraint = |operand: &str| Constraint { operand: operand.to_owned(), ..Constraint::default() };
-        assert!(refused(Wish::Create, |v| v.constraints.push(constraint("distinct_hosts"))).contains("for the groups of jobs"));
+        assert!(refused(Wish::Create, |v| v.constraints.push(constraint("distinct_hosts"))).contains("only applies to task groups"));
         assert!(refused(Wish::Create, |v| v.constraints.push(constraint("~"))).contains("unknown"));
         assert!(refused(Wish::Create, |v| v.constraints = vec![constraint("=="); MAX_CONSTRAINTS + 1]).contains("at most 64"));
         let register = |edit: fn(&mut HostVolume)| {

@@ -182,9 +182,9 @@ impl Policy {
         }
         block.end()?;
         match checks.len() {
-            0 => Err("check is missing: say what to look at, and what follows".to_owned()),
+            0 => Err("check is missing: add one with a query and a strategy".to_owned()),
             1..=MAX_CHECKS => Ok(Some(Policy { cooldown, interval, needs_all_checks, checks })),
-            more => Err(format!("there are {more} checks, and at most {MAX_CHECKS} are possible")),
+            more => Err(format!("there are {more} checks, and at most {MAX_CHECKS} are allowed")),
         }
     }
 }
@@ -198,14 +198,14 @@ fn check(name: String, mut block: Block, interval: Nanos) -> Result<Check, Strin
     let looks = window.0 / interval.0;
     if looks > MAX_LOOKS {
         return Err(format!(
-            "query_window {window} holds {looks} looks, and at most {MAX_LOOKS} are possible: take a longer evaluation_interval"
+            "query_window {window} spans {looks} samples, and at most {MAX_LOOKS} are allowed: use a longer evaluation_interval"
         ));
     }
     let (source, text) = (block.text("source")?.unwrap_or_default(), block.text("query")?.unwrap_or_default());
     let mut strategies = block.labelled("strategy")?.into_iter();
     let (kind, fields) = strategies.next().ok_or("strategy is missing: write strategy \"target-value\" { target = ... }")?;
     if strategies.next().is_some() {
-        return Err("there are several strategies: a check has one; make another check of the other".to_owned());
+        return Err("there are several strategies: use a separate check for each".to_owned());
     }
     block.end()?;
     let strategy = strategy(&kind, fields, looks).map_err(|why| format!("strategy {}: {why}", quoted(&kind)))?;
@@ -214,7 +214,7 @@ fn check(name: String, mut block: Block, interval: Nanos) -> Result<Check, Strin
 
 fn query(source: &str, text: String) -> Result<Query, String> {
     if text.len() > MAX_QUERY_BYTES {
-        return Err(format!("query has {} bytes, and at most {MAX_QUERY_BYTES} are possible", text.len()));
+        return Err(format!("query has {} bytes, and at most {MAX_QUERY_BYTES} are allowed", text.len()));
     }
     match source {
         "" | "nomad-apm" => {
@@ -225,9 +225,9 @@ fn query(source: &str, text: String) -> Result<Query, String> {
                 format!("query {}: write one of {how}, then _, then one of {what}, as in \"avg_cpu-allocated\"", quoted(&text))
             })
         }
-        "prometheus" if text.trim().is_empty() => Err("query is missing: write what to ask Prometheus".to_owned()),
+        "prometheus" if text.trim().is_empty() => Err("query is missing: set a Prometheus query".to_owned()),
         "prometheus" => Ok(Query::Prometheus(text)),
-        other => Err(format!("{PREFIX}source {}; \"nomad-apm\" (what allocations use) and \"prometheus\" are", quoted(other))),
+        other => Err(format!("{PREFIX}source {}; use \"nomad-apm\" (allocation resource usage) or \"prometheus\"", quoted(other))),
     }
 }
 
@@ -235,17 +235,17 @@ fn query(source: &str, text: String) -> Result<Query, String> {
 fn strategy(kind: &str, mut block: Block, looks: i64) -> Result<Strategy, String> {
     let strategy = match kind {
         "target-value" => {
-            let target = block.number("target")?.ok_or("target is missing: write the value that is wanted")?;
+            let target = block.number("target")?.ok_or("target is missing: set the desired metric value")?;
             let threshold = block.number("threshold")?.unwrap_or(THRESHOLD);
             if target <= 0.0 || threshold < 0.0 {
-                return Err("target must be above 0, and threshold not below".to_owned());
+                return Err("target must be above 0, and threshold must not be negative".to_owned());
             }
             Strategy::TargetValue { target, threshold }
         }
         "threshold" => threshold(&mut block, looks)?,
-        "fixed-value" => Strategy::FixedValue(block.count("value")?.ok_or("value is missing: write how many there are to be")?),
+        "fixed-value" => Strategy::FixedValue(block.count("value")?.ok_or("value is missing: set the desired count")?),
         "pass-through" => Strategy::PassThrough,
-        _ => return Err(format!("{PREFIX}it; \"target-value\", \"threshold\", \"fixed-value\" and \"pass-through\" are")),
+        _ => return Err(format!("{PREFIX}this strategy; use \"target-value\", \"threshold\", \"fixed-value\" or \"pass-through\"")),
     };
     block.end()?;
     Ok(strategy)
@@ -267,7 +267,7 @@ fn threshold(block: &mut Block, looks: i64) -> Result<Strategy, String> {
     };
     let trigger = block.whole("within_bounds_trigger")?.unwrap_or_else(|| TRIGGER.min(looks));
     if !(1..=looks).contains(&trigger) {
-        return Err(format!("within_bounds_trigger must be from 1 to {looks}: so often does the check look within its query_window"));
+        return Err(format!("within_bounds_trigger must be from 1 to {looks}, the number of samples in query_window"));
     }
     Ok(Strategy::Threshold { lower, upper, step, trigger: usize::try_from(trigger).unwrap_or(1) })
 }
@@ -286,7 +286,7 @@ impl Block {
             let Value::Object(map) = map else { return Err("expected a block".to_owned()) };
             for (key, value) in map {
                 if fields.contains_key(&key) {
-                    return Err(format!("{} is there twice: merge or rename one", quoted(&key)));
+                    return Err(format!("{} is defined twice: merge or rename one", quoted(&key)));
                 }
                 fields.insert(key, value);
             }
@@ -313,7 +313,7 @@ impl Block {
     fn span(&mut self, name: &str, default: Nanos, least: Nanos) -> Result<Nanos, String> {
         let Some(text) = self.text(name)? else { return Ok(default.max(least)) };
         let span = Nanos::parse(&text).map_err(|why| format!("{name}: {why}"))?;
-        if (least..=MAX_SPAN).contains(&span) { Ok(span) } else { Err(format!("{name} {span}: take {least} to {MAX_SPAN}")) }
+        if (least..=MAX_SPAN).contains(&span) { Ok(span) } else { Err(format!("{name} {span}: use {least} to {MAX_SPAN}")) }
     }
 
     fn number(&mut self, name: &str) -> Result<Option<f64>, String> {
@@ -419,7 +419,7 @@ mod tests {
         let strategy = |kind, fields| with_strategy(kind, fields).unwrap_err();
         assert_eq!(
             strategy("target-value", json!({})),
-            "check \"a\" -> strategy \"target-value\": target is missing: write the value that is wanted"
+            "check \"a\" -> strategy \"target-value\": target is missing: set the desired metric value"
         );
         for (kind, fields, why) in [
             ("target-value", json!({"target": 0}), "must be above 0"),
@@ -447,9 +447,9 @@ mod tests {
             (json!({"query": "avg_", "strategy": fixed}), "write one of avg"),
             (json!({"source": "prometheus", "strategy": fixed}), "query is missing"),
             (json!({"source": "datadog", "query": "x", "strategy": fixed}), "not supported yet: source \"datadog\""),
-            (json!({"query": "avg_cpu", "query_window": "1s", "strategy": fixed}), "query_window 1s: take 10s to"),
+            (json!({"query": "avg_cpu", "query_window": "1s", "strategy": fixed}), "query_window 1s: use 10s to"),
             (json!({"query": "avg_cpu", "query_window": "24h", "strategy": fixed}), "at most 1000"),
-            (json!([{"query": "avg_cpu"}, {"query": "avg_cpu"}]), "\"query\" is there twice"),
+            (json!([{"query": "avg_cpu"}, {"query": "avg_cpu"}]), "\"query\" is defined twice"),
             (json!(3), "expected a block"),
         ] {
             let said = one(fields);
@@ -458,7 +458,7 @@ mod tests {
         for (policy, why) in [
             (json!({"cooldown": "1m"}), "check is missing"),
             (json!({"cooldown": 60}), "cooldown: expected text"),
-            (json!({"evaluation_interval": "10ms"}), "take 1s to 24h"),
+            (json!({"evaluation_interval": "10ms"}), "use 1s to 24h"),
             (json!({"on_check_error": "x"}), "write \"fail\" or \"ignore\""),
             (
                 json!({"target": [{"aws-asg": [{}]}], "check": {"a": {"query": "avg_cpu", "strategy": fixed}}}),

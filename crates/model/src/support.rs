@@ -71,8 +71,8 @@ pub fn unsupported(job: &Job) -> Vec<String> {
         vault_namespace,
     } = job;
     let r = &mut report;
-    r.refuse_if(region != DEFAULT_REGION, "region", "there is one region, \"global\"; remove it");
-    r.refuse_if(*namespace != *DEFAULT_NAMESPACE, "namespace", "there is one namespace, \"default\"; remove it");
+    r.refuse_if(region != DEFAULT_REGION, "region", "only the region \"global\" exists; remove it");
+    r.refuse_if(*namespace != *DEFAULT_NAMESPACE, "namespace", "only the namespace \"default\" exists; remove it");
     r.refuse_if(multiregion.is_some(), "multiregion", "register the job in each cluster");
     r.refuse_if(periodic.is_some(), "periodic", "register the job from a timer");
     r.refuse_if(parameterized_job.is_some(), "parameterized", "register a job for each run");

@@ -224,7 +224,7 @@ pub fn possible_capabilities(host_users: bool) -> Vec<&'static str> {
 pub fn refused_capability(name: &str, host_users: bool) -> Option<String> {
     let (plain, possible) = (capability(name), possible_capabilities(host_users));
     let is_known = plain == "ALL" || possible.contains(&plain.as_str()) || HARMLESS_CAPABILITIES.contains(&plain.as_str());
-    let why = || format!("{plain:?} would have no effect in a task, or too much; possible are {}", possible.join(", "));
+    let why = || format!("{plain:?} is ineffective or unsafe in a task; allowed: {}", possible.join(", "));
     (!is_known).then(why)
 }
 

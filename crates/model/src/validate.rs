@@ -99,7 +99,7 @@ pub(crate) fn node_constraints(list: &[Constraint]) -> Vec<String> {
     let mut report = Report::default();
     constraint::constraints(&mut report, list);
     for c in list.iter().filter(|c| c.operand.starts_with("distinct_")) {
-        report.line(format!("constraint {:?} is for the groups of jobs; remove it", c.operand));
+        report.line(format!("constraint {:?} only applies to task groups; remove it", c.operand));
     }
     report.into_lines()
 }

@@ -61,7 +61,7 @@ pub enum VariableError {
     #[error("the path {0:?} has characters that are not allowed: a path consists of letters, digits and - _ ~ /")]
     Characters(String),
     /// A slash too many.
-    #[error("the path {0:?} has an empty part: it neither begins nor ends with a slash, and has no two in a row")]
+    #[error("the path {0:?} has an empty segment: remove leading, trailing and repeated slashes")]
     EmptyPart(String),
     /// A path that belongs to the cluster.
     #[error(

@@ -105,10 +105,10 @@ pub struct Link {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// The id cannot name a file.
-    #[error("attachment id `{0}` is not usable: take 1 to {MAX_ID} letters, digits, `-`, `_` or `.`, no leading `.`")]
+    #[error("attachment id `{0}` is not usable: use 1 to {MAX_ID} letters, digits, `-`, `_` or `.`, no leading `.`")]
     Id(String),
     /// Too many ports.
-    #[error("attachment `{id}` publishes {count} ports, at most {MAX_PORTS} are possible")]
+    #[error("attachment `{id}` publishes {count} ports, at most {MAX_PORTS} are allowed")]
     TooManyPorts {
         /// The attachment.
         id: String,

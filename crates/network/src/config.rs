@@ -56,16 +56,16 @@ impl Default for NetworkConfig {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The bridge's name cannot be the name of an interface.
-    #[error("bridge name `{0}` is not usable: take 1 to {MAX_INTERFACE_NAME} letters, digits, `-`, `_` or `.`")]
+    #[error("bridge name `{0}` is not usable: use 1 to {MAX_INTERFACE_NAME} letters, digits, `-`, `_` or `.`")]
     Bridge(String),
     /// The table's name is not usable.
-    #[error("table name `{0}` is not usable: take 1 to {MAX_TABLE_NAME} letters, digits, `-` or `_`")]
+    #[error("table name `{0}` is not usable: use 1 to {MAX_TABLE_NAME} letters, digits, `-` or `_`")]
     Table(String),
     /// The directory of the namespaces is relative or the root.
     #[error("namespace directory `{0}` is not usable: give an absolute path below the root")]
     NetnsDir(PathBuf),
     /// The MTU is out of bounds.
-    #[error("mtu {0} is not usable: take {min} to {max} bytes", min = MTU.start(), max = MTU.end())]
+    #[error("mtu {0} is not usable: use {min} to {max} bytes", min = MTU.start(), max = MTU.end())]
     Mtu(u32),
     /// The subnet is not written as an IPv4 network.
     #[error("subnet `{0}` is not an IPv4 network such as 172.26.64.0/20")]

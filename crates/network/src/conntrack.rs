@@ -84,7 +84,7 @@ pub(crate) fn delete_connection(connection: &Connection) -> Request {
         let nested = if *kind == TUPLE_ORIGINAL { NLA_F_NESTED } else { 0 };
         DefaultNla::new(kind | nested, value.clone())
     });
-    let operation = format!("forget a connection to {}", connection.destination);
+    let operation = format!("delete a conntrack entry for {}", connection.destination);
     request(operation, DELETE, attributes.collect(), 0)
 }
 

@@ -34,7 +34,7 @@ pub enum KernelError {
         source: io::Error,
     },
     /// The kernel did not answer.
-    #[error("cannot {operation}: no answer from the kernel within {deadline:?}")]
+    #[error("cannot {operation}: no response from the kernel within {deadline:?}")]
     Deadline {
         /// What was tried, with its object.
         operation: String,
@@ -42,13 +42,13 @@ pub enum KernelError {
         deadline: Duration,
     },
     /// The kernel's answer makes no sense to us.
-    #[error("cannot {operation}: the kernel's answer is malformed")]
+    #[error("cannot {operation}: the kernel's response is malformed")]
     Malformed {
         /// What was tried, with its object.
         operation: String,
     },
     /// More than one transaction may hold.
-    #[error("cannot {operation}: the transaction has {bytes} bytes, at most {limit} are possible")]
+    #[error("cannot {operation}: the transaction has {bytes} bytes, at most {limit} are allowed")]
     TooLarge {
         /// What was tried, with its object.
         operation: String,
@@ -85,7 +85,7 @@ pub enum Unavailable {
     #[error("the network is closed")]
     Closed,
     /// It is stuck behind something else; what was asked for is undone should it still happen.
-    #[error("the network did not answer within {0:?}")]
+    #[error("the network did not respond within {0:?}")]
     Deadline(Duration),
 }
 

@@ -135,8 +135,8 @@ impl Worker {
             return;
         }
         match self.kernel.forget(stale) {
-            Ok(count) => tracing::debug!(count, "connections forgotten"),
-            Err(error) => tracing::warn!(%error, "stale connections end by time only"),
+            Ok(count) => tracing::debug!(count, "conntrack entries deleted"),
+            Err(error) => tracing::warn!(%error, "stale conntrack entries will remain until they time out"),
         }
     }
 

@@ -83,9 +83,9 @@ impl Owner {
 
     fn answer_attach(&mut self, attached: Result<Attachment, AttachError>, reply: oneshot::Sender<Result<Attachment, AttachError>>) {
         if let Err(Ok(attachment)) = reply.send(attached) {
-            tracing::info!(id = attachment.id, "nobody waits for this attachment any more: undone");
+            tracing::info!(id = attachment.id, "rolled back an abandoned attachment");
             if let Err(error) = self.detach(&attachment.id) {
-                tracing::warn!(%error, "an attachment nobody waits for could not be undone");
+                tracing::warn!(%error, "failed to roll back an abandoned attachment");
             }
         }
     }
@@ -202,7 +202,7 @@ impl Owner {
     /// Removes what is left of an attachment that failed half-way; its port maps were not added.
     fn undo(&mut self, attachment: &Attachment) {
         if let Err(error) = netns::remove(&attachment.netns) {
-            tracing::warn!(%error, id = attachment.id, "half an attachment could not be removed");
+            tracing::warn!(%error, id = attachment.id, "failed to remove a partial attachment");
         }
         if let Some(link) = &attachment.link {
             self.retire(link);
@@ -271,7 +271,7 @@ impl Owner {
             outcomes.push(host::set_sysctl("ip_forward", &before).map(drop));
         }
         if let Err(error) = std::fs::remove_dir(&self.config.netns_dir) {
-            tracing::debug!(%error, "the directory of the namespaces stays");
+            tracing::debug!(%error, "failed to remove the network namespace directory");
         }
         Ok(outcomes.into_iter().collect::<Result<(), KernelError>>()?)
     }

@@ -15,20 +15,21 @@ use std::{fmt, sync::Arc, time::Duration};
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
     /// The certificate is not that of an authority.
-    #[error("the authority's certificate cannot be used: {0}; restore the server's files from another server or a backup")]
+    #[error("the CA certificate cannot be used: {0}; restore the server's files from another server or a backup")]
     Malformed(&'static str),
     /// The key is no key.
-    #[error("the authority's key cannot be used")]
+    #[error("the CA key cannot be used")]
     Key(#[source] KeyError),
     /// Certificate and key are of two authorities.
-    #[error("the authority's key is not that of its certificate: restore both files from the same server or backup")]
+    #[error("the CA key does not match its certificate: restore both files from the same server or backup")]
     OtherKey,
     /// The life asked for is shorter than a second.
-    #[error("a certificate must live for at least a second, and {0} is asked for")]
+    #[error("a certificate must be valid for at least a second, but {0} was requested")]
     Lifetime(Nanos),
     /// The authority does not count now, so nothing that it signed would.
     #[error(
-        "the cluster's authority counts from {not_before} to {not_after}, and this machine's clock says {now}: set the clock if it is wrong, else renew the authority"
+        "the cluster CA is valid from {not_before} to {not_after}, but this machine's clock reads {now}: correct the clock if it is wrong, \
+         otherwise rotate the CA"
     )]
     Time {
         /// Its first moment.

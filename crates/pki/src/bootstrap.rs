@@ -37,7 +37,7 @@ pub enum SecretError {
     #[error("this is not a bootstrap secret: one begins with {PREFIX}; make one with floe server bootstrap-secret")]
     NotASecret,
     /// It was not copied whole.
-    #[error("this bootstrap secret was copied wrongly: copy it again, whole ({BODY_CHARS} characters belong behind {PREFIX})")]
+    #[error("this bootstrap secret was copied incorrectly: copy it again in full (expected {BODY_CHARS} characters after {PREFIX})")]
     Damaged,
 }
 
@@ -45,10 +45,10 @@ pub enum SecretError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// It was not sealed for this with our secret.
-    #[error("it was not sealed with this server's bootstrap secret: do all founding servers have the same one?")]
+    #[error("it was not authenticated with this server's bootstrap secret: do all initial servers have the same one?")]
     OtherSecret,
     /// No message of ours is so large.
-    #[error("it is larger than {MAX_SEALED_BYTES} bytes: is the other one of a newer version?")]
+    #[error("it is larger than {MAX_SEALED_BYTES} bytes: is the peer running a newer version?")]
     TooLarge,
 }
 

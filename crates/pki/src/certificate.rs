@@ -45,9 +45,9 @@ pub(crate) fn cluster_uri(cluster: ClusterId) -> String {
 pub(crate) fn read_leaf(der: &[u8]) -> Result<Leaf, Flaw> {
     let certificate = read(der)?;
     let (cluster, role, written_id) = read_agent_uri(only_uri(&certificate)?).ok_or("its alternative name is not that of a floe agent")?;
-    let usage = certificate.extended_key_usage().ok().flatten().ok_or("it does not say what its key may be used for")?;
+    let usage = certificate.extended_key_usage().ok().flatten().ok_or("it does not specify a key usage")?;
     if !(usage.value.server_auth && usage.value.client_auth) {
-        return Err("its key may not be used at both ends of a connection");
+        return Err("its key usage does not allow both client and server authentication");
     }
     Ok(Leaf {
         name: parse::only_name(certificate.subject())?,
@@ -64,7 +64,7 @@ pub(crate) fn read_root(der: &[u8]) -> Result<Root, Flaw> {
     let certificate = read(der)?;
     let cluster = only_uri(&certificate)?.strip_prefix("floe://").and_then(|text| text.parse().ok());
     if !certificate.is_ca() {
-        return Err("it is not that of an authority");
+        return Err("it is not a CA certificate");
     }
     Ok(Root {
         cluster: cluster.ok_or("its alternative name is not that of a floe cluster")?,
@@ -79,7 +79,7 @@ fn read(der: &[u8]) -> Result<X509Certificate<'_>, Flaw> {
     }
     let (rest, certificate) = X509Certificate::from_der(der).map_err(|_| "it is not X.509")?;
     if !rest.is_empty() {
-        return Err("something stands behind its end");
+        return Err("it has trailing data");
     }
     parse::ed25519_key(certificate.public_key().raw).ok_or("its key is not Ed25519")?;
     Ok(certificate)

@@ -44,8 +44,9 @@ impl fmt::Display for Lag {
         let by = if seconds < 7_200 { format!("{} minutes", seconds / 60) } else { format!("{} hours", seconds / 3_600) };
         write!(
             f,
-            "this machine's clock is at least {by} behind: it says {}, and the certificate of {} was issued at {issued}, so it is refused; set the clock, \
-             and keep it right with chrony or systemd-timesyncd (or set that of the server that issued the certificate, if this one is right)",
+            "this machine's clock is at least {by} behind: it reads {}, and the certificate of {} was issued at {issued}, so it is \
+             refused; set the clock, and synchronize it with chrony or systemd-timesyncd (or, if this clock is correct, set the issuing \
+             server's clock)",
             self.now, self.name
         )
     }

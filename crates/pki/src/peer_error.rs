@@ -48,7 +48,8 @@ pub enum PeerError {
     },
     /// Its time has not begun.
     #[error(
-        "the certificate of {name} begins at {not_before}, and this machine's clock says {now}: set the clock here, or that of the server that issued it"
+        "the certificate of {name} is not valid before {not_before}, and this machine's clock reads {now}: set the clock here or on the \
+         issuing server"
     )]
     NotYetValid {
         /// Whose.
@@ -60,7 +61,8 @@ pub enum PeerError {
     },
     /// The authority's own time is over, or has not begun.
     #[error(
-        "the cluster's authority counts from {not_before} to {not_after}, and this machine's clock says {now}: set the clock if it is wrong, else renew the authority"
+        "the cluster CA is valid from {not_before} to {not_after}, but this machine's clock reads {now}: correct the clock if it is wrong, \
+         otherwise rotate the CA"
     )]
     AuthorityTime {
         /// Its first moment.
@@ -101,7 +103,7 @@ pub enum PeerError {
         needs: Role,
     },
     /// Another agent than the one that was to be reached.
-    #[error("agent {has} ({name}) answers at the address of agent {needs}: the address has gone over to another machine, correct it")]
+    #[error("agent {has} ({name}) responds at the address of agent {needs}: the address now belongs to another machine, correct it")]
     OtherAgent {
         /// What the one that answers is called.
         name: Name,
@@ -112,7 +114,8 @@ pub enum PeerError {
     },
     /// Not the authority of the join token.
     #[error(
-        "the server's authority has the fingerprint {presented}, and the join token is for {pinned}: correct the address, or draw a token there (a token ends when its cluster's authority is replaced)"
+        "the server's CA has the fingerprint {presented}, but the join token is for {pinned}: correct the address, or create a token there \
+         (a CA rotation invalidates join tokens)"
     )]
     OtherAuthority {
         /// What the token names.

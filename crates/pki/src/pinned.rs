@@ -40,7 +40,7 @@ impl Verifier {
     fn check(&self, chain: &[CertificateDer<'_>], now: Timestamp) -> Result<(), PeerError> {
         let Some(fingerprint) = self.0 else { return Ok(()) };
         let authority = fingerprint.end_of(chain)?.clone().into_owned();
-        let trust = Trust::new(vec![authority]).map_err(|_| PeerError::Malformed("its chain does not end in an authority"))?;
+        let trust = Trust::new(vec![authority]).map_err(|_| PeerError::Malformed("its chain does not end in a CA"))?;
         trust.verify_role(chain, Role::Server, now).map(|_| ())
     }
 }

@@ -39,7 +39,7 @@ impl Request {
         let malformed = RequestError::Malformed;
         let Ok((rest, request)) = X509CertificationRequest::from_der(der) else { return Err(malformed("it is not PKCS#10")) };
         if !rest.is_empty() {
-            return Err(malformed("something stands behind its end"));
+            return Err(malformed("it has trailing data"));
         }
         let info = &request.certification_request_info;
         let spki = info.subject_pki.raw;

@@ -104,7 +104,7 @@ pub(crate) fn verify_signature(
 
 /// The answer to a handshake of TLS 1.2, which no configuration offers.
 pub(crate) fn refuse_tls12() -> Result<HandshakeSignatureValid, Error> {
-    Err(Error::General("floe speaks TLS 1.3 only".to_owned()))
+    Err(Error::General("floe supports TLS 1.3 only".to_owned()))
 }
 
 /// The signature schemes that are offered.

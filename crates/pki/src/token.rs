@@ -28,16 +28,16 @@ const CHECKSUM_DOMAIN: &[u8] = b"floe join token checksum 1\0";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// It begins with something else.
-    #[error("this is not a join token: one begins with {PREFIX}{VERSION}-; draw one on a server of the cluster")]
+    #[error("this is not a join token: it must start with {PREFIX}{VERSION}-; create one on a server of the cluster")]
     NotAToken,
     /// It is of a version that we do not know.
     #[error("this join token is of version {0:?}, and this floe knows version {VERSION}: install the version of floe that the servers run")]
     OtherVersion(String),
     /// Characters are missing, or there are too many.
-    #[error("this join token has {0} characters behind its prefix, and {BODY_CHARS} belong there: copy it again, whole")]
+    #[error("this join token has {0} characters after its prefix, expected {BODY_CHARS}: copy it again in full")]
     Length(usize),
     /// A character that no token has.
-    #[error("this join token has a character at position {0} that no token has: copy it again")]
+    #[error("this join token has an invalid character at position {0}: copy it again")]
     Character(usize),
     /// The checksum says that a character is wrong.
     #[error("this join token was copied wrongly, its checksum does not match: copy it again")]

@@ -11,16 +11,16 @@ use rustls::pki_types::{TrustAnchor, UnixTime};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TrustError {
     /// There is none.
-    #[error("no authority is given: an agent needs the certificate of its cluster's authority")]
+    #[error("no CA is given: an agent needs the certificate of its cluster's CA")]
     Empty,
     /// There are too many.
-    #[error("{0} authorities are given, and at most {MAX_AUTHORITIES} are allowed: remove those that are no longer used")]
+    #[error("{0} CAs are given, and at most {MAX_AUTHORITIES} are allowed: remove those that are no longer used")]
     TooMany(usize),
     /// One is not an authority's certificate as floe makes it.
     #[error("the authority's certificate cannot be used: {0}; restore the file, or join the cluster again")]
     Malformed(&'static str),
     /// They are of several clusters.
-    #[error("the authorities are of two clusters, {0} and {1}: keep those of one")]
+    #[error("the CAs are of two clusters, {0} and {1}: keep those of one")]
     TwoClusters(ClusterId, ClusterId),
 }
 
@@ -82,7 +82,7 @@ impl Trust {
         }
         let anchor = |der| webpki::anchor_from_trusted_cert(der).map(|anchor| anchor.to_owned());
         let anchors = certificates.iter().map(anchor).collect::<Result<_, _>>();
-        let anchors = anchors.map_err(|_| TrustError::Malformed("it cannot stand at the end of a chain"))?;
+        let anchors = anchors.map_err(|_| TrustError::Malformed("it cannot be used as a trust anchor"))?;
         Ok(Self { cluster, certificates, roots, anchors })
     }
 

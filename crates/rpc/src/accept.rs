@@ -116,7 +116,7 @@ async fn user(mut stream: TcpStream, tls: Option<&ChooseTls>, in_the_clear: bool
     }
     stream.write_all(SPEAK_TLS).await?;
     stream.shutdown().await?;
-    Err(io::Error::other("a user of another machine spoke in the clear"))
+    Err(io::Error::other("a remote caller sent plaintext HTTP to the HTTPS port"))
 }
 
 impl AsyncRead for Stream {

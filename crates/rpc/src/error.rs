@@ -25,7 +25,7 @@ pub enum CallError {
         unsent: bool,
     },
     /// No answer in time. The call may have been carried out.
-    #[error("call {address}: no answer in {after:?}")]
+    #[error("call {address}: no response in {after:?}")]
     Timeout {
         /// Where to.
         address: String,

@@ -213,7 +213,7 @@ impl Pipe {
             Ok(Err(_over)) => return None,
             Err(_) => return Some(Err(late(true))),
         }
-        let broken = |_| CallError::Broken { address: address.to_owned(), reason: "before there was an answer".to_owned(), unsent: false };
+        let broken = |_| CallError::Broken { address: address.to_owned(), reason: "before a response arrived".to_owned(), unsent: false };
         Some(timeout_at(end, answer).await.map_err(|_| late(false)).and_then(|answer| answer.map_err(broken)))
     }
 }

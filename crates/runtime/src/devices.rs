@@ -112,15 +112,15 @@ impl DeviceEdits {
             let (path, host) = (&node.path, &node.host_path);
             let below_dev = is_plain(path) && path.starts_with("/dev") && path != Path::new("/dev");
             if !below_dev || node.is_taken() {
-                return Some(format!("node {} must be below /dev, and not where every container has something else", path.display()));
+                return Some(format!("node {} must be below /dev and must not conflict with a standard container path", path.display()));
             }
             if EVERYWHERE.iter().any(|p| path == Path::new(p)) && (path != host || node.numbers.is_some()) {
-                return Some(format!("node {} is in every container, and cannot be another one", path.display()));
+                return Some(format!("node {} is a standard container device and cannot be replaced", path.display()));
             }
             let ids = [node.uid, node.gid].into_iter().flatten();
             ids.into_iter()
                 .any(|id| id >= ID_RANGE_SIZE)
-                .then(|| format!("node {} has an owner beyond the container's ids", path.display()))
+                .then(|| format!("node {} has an owner outside the container's ID range", path.display()))
         };
         let of_mount = |mount: &DeviceMount| {
             let to = &mount.destination;
@@ -135,7 +135,7 @@ impl DeviceEdits {
             })
         };
         let nodes = self.nodes.iter().find_map(of_node);
-        let group = || self.groups.iter().find(|g| **g >= ID_RANGE_SIZE).map(|g| format!("group {g} is beyond the container's ids"));
+        let group = || self.groups.iter().find(|g| **g >= ID_RANGE_SIZE).map(|g| format!("group {g} is outside the container's ID range"));
         let hook = |hook: &Hook| (!hook.path.is_absolute()).then(|| format!("hook {} must be absolute", hook.path.display()));
         nodes.or_else(|| self.mounts.iter().find_map(of_mount)).or_else(group).or_else(|| self.hooks.iter().find_map(hook))
     }

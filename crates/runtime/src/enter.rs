@@ -143,7 +143,7 @@ fn check(request: &EnterRequest) -> Result<(), EnterError> {
     let problem = match request.command.first() {
         None => "a command is needed".to_owned(),
         Some(first) if first.is_empty() => "the command is empty".to_owned(),
-        _ if request.command.iter().any(|word| word.contains('\0')) => "the command holds a NUL byte".to_owned(),
+        _ if request.command.iter().any(|word| word.contains('\0')) => "the command contains a NUL byte".to_owned(),
         _ if bytes > MAX_ENTER_COMMAND_BYTES => {
             format!("the command has {bytes} bytes with its arguments, and {MAX_ENTER_COMMAND_BYTES} are allowed: pass data by its input")
         }

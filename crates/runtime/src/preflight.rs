@@ -55,7 +55,7 @@ fn no_overlay() -> Option<Problem> {
         set_propagation(Path::new("/"), MsFlags::MS_PRIVATE)?;
         mount_new("tmpfs", at, MsFlags::empty(), "mode=0700,size=64k")?;
         for name in ["lower", "upper", "work", "all"] {
-            fs::create_dir(at.join(name)).doing(|| "create a folder in a new tmpfs")?;
+            fs::create_dir(at.join(name)).doing(|| "create a directory in a new tmpfs")?;
         }
         let options = format!("lowerdir={path}/lower,upperdir={path}/upper,workdir={path}/work");
         mount_new("overlay", &at.join("all"), MsFlags::empty(), &options)
@@ -111,7 +111,7 @@ fn cgroups() -> Option<Problem> {
 fn no_user_namespaces(limit: &str) -> Option<Problem> {
     match limit.trim().parse::<u64>() {
         Ok(limit) if limit > 0 => None,
-        Ok(_) => problem("user namespaces are switched off", "set sysctl user.max_user_namespaces=65536"),
+        Ok(_) => problem("user namespaces are disabled", "set sysctl user.max_user_namespaces=65536"),
         Err(_) => problem("the kernel has no user namespaces", "boot a kernel with CONFIG_USER_NS"),
     }
 }

@@ -10,7 +10,7 @@ use std::{fs, ops::Range};
 /// # Errors
 /// When the kernel refuses.
 pub fn page_out_program() -> Result<(), SystemError> {
-    let what = || "give back the pages of the program";
+    let what = || "release the program's memory pages";
     let (maps, program) = (fs::read_to_string("/proc/self/maps").doing(what)?, fs::read_link("/proc/self/exe").doing(what)?);
     for pages in read_only(&maps, &program.to_string_lossy()) {
         // SAFETY: this advice changes the content of no page.

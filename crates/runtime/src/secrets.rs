@@ -66,7 +66,7 @@ pub fn mount_secrets(folder: &Path, bytes: u64) -> Result<bool, SystemError> {
     if is_mounted(folder)? {
         return Ok(false);
     }
-    let what = || format!("mount a file system in memory at {}", folder.display());
+    let what = || format!("mount a tmpfs at {}", folder.display());
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     let options = format!("mode=0700,size={bytes},nr_inodes={MAX_INODES}");
     let try_mount = |options: &str| mount(Some("floe-secrets"), folder, Some("tmpfs"), flags, Some(options));
@@ -94,7 +94,7 @@ pub fn unmount_secrets(folder: &Path) -> Result<(), SystemError> {
 
 /// Whether something of its own is mounted at a folder.
 fn is_mounted(folder: &Path) -> Result<bool, SystemError> {
-    let device = |path: &Path| fs::symlink_metadata(path).map(|m| m.dev()).doing(|| format!("look at {}", path.display()));
+    let device = |path: &Path| fs::symlink_metadata(path).map(|m| m.dev()).doing(|| format!("inspect {}", path.display()));
     Ok(device(folder)? != device(folder.parent().unwrap_or(folder))?)
 }
 

@@ -21,7 +21,7 @@ pub fn connect(path: &Path, within: Duration) -> io::Result<UnixStream> {
     setsockopt(&socket, sockopt::SendTimeout, &timeout)?;
     match connect_to(socket.as_raw_fd(), &UnixAddr::new(path)?) {
         Ok(()) => Ok(UnixStream::from(socket)),
-        Err(nix::Error::EAGAIN) => Err(io::Error::new(io::ErrorKind::TimedOut, "nobody took the connection in time")),
+        Err(nix::Error::EAGAIN) => Err(io::Error::new(io::ErrorKind::TimedOut, "the connection was not accepted in time")),
         Err(error) => Err(error.into()),
     }
 }

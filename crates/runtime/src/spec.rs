@@ -418,7 +418,7 @@ impl TaskSpec {
             Driver::External => self.validate_external(),
         }?;
         if self.external.is_some() != (self.driver == Driver::External) {
-            return Err(self.invalid("external", "belongs to the driver external, and to no other"));
+            return Err(self.invalid("external", "is only for the external driver"));
         }
         self.validate_image()
     }
@@ -427,13 +427,13 @@ impl TaskSpec {
         let image = match (&self.image, self.driver) {
             (Some(image), Driver::Image) => image,
             (None, Driver::Exec | Driver::RawExec | Driver::External) => return Ok(()),
-            _ => return Err(self.invalid("image", "must be there for the image driver, and for no other")),
+            _ => return Err(self.invalid("image", "is required for the image driver and not allowed for others")),
         };
         if !self.store_paths.is_empty() {
             return Err(self.invalid("store_paths", "are for the exec driver: an image brings its programs itself"));
         }
         if image.layers.len() > MAX_IMAGE_LAYERS {
-            return Err(self.invalid("image.layers", format!("are {}, and at most {MAX_IMAGE_LAYERS} are possible", image.layers.len())));
+            return Err(self.invalid("image.layers", format!("are {}, and at most {MAX_IMAGE_LAYERS} are allowed", image.layers.len())));
         }
         if let Some(path) = image.layers.iter().chain([&image.scratch]).find(|path| !is_plain_absolute(path)) {
             return Err(self.invalid("image", format!("{} must be an absolute path without '..'", path.display())));
@@ -450,7 +450,9 @@ impl TaskSpec {
         }
         let of_node = |name: &&String| !name.starts_with("net.") && self.host_namespaces.ipc;
         if let Some(name) = image.sysctls.keys().find(of_node) {
-            return Err(self.invalid("sysctl", format!("{name:?} would change the node's own: the task is in the node's IPC namespace")));
+            return Err(
+                self.invalid("sysctl", format!("{name:?} would change the host's setting: the task is in the node's IPC namespace"))
+            );
         }
         match image.sysctls.iter().find(|(name, value)| !is_sysctl(name) || has_nul(value)) {
             Some((name, _)) => Err(self.invalid(
@@ -489,13 +491,13 @@ impl TaskSpec {
             return Err(self.invalid("hostname", format!("must be 1 to {MAX_HOSTNAME_BYTES} of letters, digits, '.' and '-'")));
         }
         if self.hostname.is_some() && self.host_namespaces.uts {
-            return Err(self.invalid("hostname", "cannot be given to a task that has the node's"));
+            return Err(self.invalid("hostname", "cannot be set for a task that shares the host's"));
         }
         if (self.command.is_empty() && self.driver != Driver::External)
             || has_nul(&self.command)
             || self.args.iter().any(|arg| has_nul(arg))
         {
-            return Err(self.invalid("command", "must not be empty, and neither it nor its arguments may hold a NUL byte"));
+            return Err(self.invalid("command", "must not be empty, and neither it nor its arguments may contain a NUL byte"));
         }
         match self.env.iter().find(|(key, value)| key.is_empty() || key.contains('=') || has_nul(key) || has_nul(value)) {
             Some((key, _)) => {
@@ -541,7 +543,7 @@ impl TaskSpec {
             self.validate_destination("host_view", &entry.container)?;
         }
         if self.store_paths.len() > MAX_STORE_PATHS {
-            return Err(self.invalid("store_paths", format!("are {}, and at most {MAX_STORE_PATHS} are possible", self.store_paths.len())));
+            return Err(self.invalid("store_paths", format!("are {}, and at most {MAX_STORE_PATHS} are allowed", self.store_paths.len())));
         }
         for path in &self.store_paths {
             self.validate_destination("store_paths", path)?;
@@ -602,7 +604,7 @@ impl TaskSpec {
             ("host_namespaces", !self.host_namespaces.is_none()),
         ];
         let given = refused.into_iter().find(|(_, set)| *set);
-        given.map_or(Ok(()), |(field, _)| Err(self.invalid(field, "is nothing that external drivers are told: put it into config")))
+        given.map_or(Ok(()), |(field, _)| Err(self.invalid(field, "is not passed to external drivers: set it in config")))
     }
 
     fn validate_raw_exec(&self) -> Result<(), SpecError> {
@@ -759,7 +761,7 @@ mod tests {
         let mut at = spec(Driver::Exec);
         at.store_paths = paths(MAX_STORE_PATHS);
         at.validate().unwrap();
-        assert!(refused(|spec| spec.store_paths = paths(MAX_STORE_PATHS + 1)).contains("at most 3000 are possible"));
+        assert!(refused(|spec| spec.store_paths = paths(MAX_STORE_PATHS + 1)).contains("at most 3000 are allowed"));
         assert!(refused(|spec| spec.store_paths = vec!["/nix/../etc".into()]).contains("store_paths"));
         let mut raw = spec(Driver::RawExec);
         raw.store_paths = paths(1);

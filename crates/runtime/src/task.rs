@@ -56,7 +56,7 @@ pub enum SpawnError {
         log: String,
     },
     /// The task did not start in time.
-    #[error("task {id:?} did not start within {seconds} s: look for a volume or network file system that does not answer", seconds = START_TIMEOUT.as_secs())]
+    #[error("task {id:?} did not start within {seconds} s: look for a volume or network file system that does not respond", seconds = START_TIMEOUT.as_secs())]
     TimedOut {
         /// The task.
         id: String,
@@ -188,7 +188,7 @@ pub enum SignalError {
         signal: Signal,
     },
     /// It would stop the task's stand-in, and not the task.
-    #[error("{0} cannot be handed on to the task's driver: use a signal that a process can catch")]
+    #[error("{0} cannot be forwarded to the task's driver: use a signal that a process can catch")]
     NotForDrivers(Signal),
     /// The machine refused.
     #[error(transparent)]

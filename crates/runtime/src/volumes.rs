@@ -32,13 +32,13 @@ pub struct Volume {
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
     /// Nothing is there.
-    #[error("{0} is not there: make the folder, or mount what it is to hold")]
+    #[error("{0} does not exist: create the directory, or mount its file system")]
     Missing(PathBuf),
     /// It is something else.
-    #[error("{0} is no folder")]
+    #[error("{0} is not a directory")]
     NoFolder(PathBuf),
     /// It goes through a link.
-    #[error("{path} goes through a symbolic link: name the folder that it leads to{}", leads_to(.target.as_deref()))]
+    #[error("{path} goes through a symbolic link: use the resolved directory{}", leads_to(.target.as_deref()))]
     Link {
         /// The path.
         path: PathBuf,
@@ -88,15 +88,15 @@ mod tests {
         open_volume(&at("real/data")).unwrap();
         let why = |name: &str| open_volume(&at(name)).unwrap_err().to_string();
         let leads = format!(
-            "{} goes through a symbolic link: name the folder that it leads to, {}",
+            "{} goes through a symbolic link: use the resolved directory, {}",
             at("link/data").display(),
             at("real/data").display()
         );
         assert_eq!(why("link/data"), leads);
-        assert!(why("link").ends_with(&format!("leads to, {}", at("real").display())), "a link at the end is one, too");
-        assert!(why("dangling").ends_with("name the folder that it leads to"), "{}", why("dangling"));
-        assert!(why("missing").contains("is not there: make the folder"));
-        assert!(why("file").ends_with("file is no folder"));
-        assert!(why("file/x").ends_with("file/x is no folder"));
+        assert!(why("link").ends_with(&format!("resolved directory, {}", at("real").display())), "a link at the end is one, too");
+        assert!(why("dangling").ends_with("use the resolved directory"), "{}", why("dangling"));
+        assert!(why("missing").contains("does not exist: create the directory"));
+        assert!(why("file").ends_with("file is not a directory"));
+        assert!(why("file/x").ends_with("file/x is not a directory"));
     }
 }

@@ -30,7 +30,7 @@ impl Store {
             if tries >= tuning.tries || !reason.is_passing() {
                 return Err(self.failed(call.action, call.key, reason));
             }
-            tracing::debug!(action = call.action, bucket = %self.config.bucket, %reason, tries, "a call to the store is tried again");
+            tracing::debug!(action = call.action, bucket = %self.config.bucket, %reason, tries, "retrying an object store request");
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(MAX_BACKOFF);
             tries += 1;
@@ -80,12 +80,12 @@ impl Store {
         let region = answer.header("x-amz-bucket-region");
         match (code, answer.status) {
             (_, 301 | 307) | ("AuthorizationHeaderMalformed", _) if !region.is_empty() => {
-                format!("; the bucket is in region {region}: mend s3_region")
+                format!("; the bucket is in region {region}: fix s3_region")
             }
-            (_, 301 | 307) => "; the bucket is elsewhere: mend s3_endpoint or s3_region".to_owned(),
-            ("AuthorizationHeaderMalformed", _) => "; mend s3_region".to_owned(),
-            ("NoSuchBucket", _) => "; make the bucket, or mend s3_bucket".to_owned(),
-            ("InvalidAccessKeyId" | "SignatureDoesNotMatch", _) => "; look at the files of the keys".to_owned(),
+            (_, 301 | 307) => "; the bucket is elsewhere: fix s3_endpoint or s3_region".to_owned(),
+            ("AuthorizationHeaderMalformed", _) => "; fix s3_region".to_owned(),
+            ("NoSuchBucket", _) => "; create the bucket, or fix s3_bucket".to_owned(),
+            ("InvalidAccessKeyId" | "SignatureDoesNotMatch", _) => "; check the credential files".to_owned(),
             (_, 401 | 403) => "; let the key list, read, write and delete in this bucket".to_owned(),
             _ => String::new(),
         }

@@ -71,18 +71,16 @@ pub enum ConfigError {
     #[error("{0:?} is not an endpoint: write https://HOST or https://HOST:PORT")]
     Endpoint(String),
     /// Anybody on the way could read what is stored.
-    #[error(
-        "{0:?} is without TLS, so anybody on the way could read what is stored: write https:// (ca_cert names an authority of your own)"
-    )]
+    #[error("{0:?} is without TLS, so data would be sent in plaintext: use https:// (set ca_cert for a private CA)")]
     Plain(String),
     /// Not a name that a bucket can have.
-    #[error("{0:?} is not a name of a bucket: 3 to 63 lower-case letters, digits, - and .")]
+    #[error("{0:?} is not a valid bucket name: use 3 to 63 lower-case letters, digits, - and .")]
     Bucket(String),
     /// Not a name that a region can have.
-    #[error("{0:?} is not a name of a region: letters, digits and -, such as eu-central-1")]
+    #[error("{0:?} is not a valid region name: use letters, digits and -, such as eu-central-1")]
     Region(String),
     /// Not what keys can begin with.
-    #[error("{0:?} cannot begin keys: take at most 512 letters, digits, -, _, . and /, and no / at the beginning")]
+    #[error("{0:?} is not a valid key prefix: use at most 512 letters, digits, -, _, . and /, with no leading /")]
     KeyPrefix(String),
 }
 

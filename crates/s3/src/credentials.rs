@@ -84,13 +84,13 @@ fn read_file(path: &Path) -> Result<Text, S3Error> {
     let failed = |source: io::Error| S3Error::File { what: "keys", path: path.to_owned(), source };
     let file = fs::File::open(path).map_err(failed)?;
     if file.metadata().map_err(failed)?.mode() & 0o007 != 0 {
-        return Err(wrong(path, "everybody can read it: chmod 0600 it, and make new keys if somebody may have read it"));
+        return Err(wrong(path, "it is world-readable: chmod 0600 it, and rotate the keys if they may have been exposed"));
     }
     // Large enough from the start: a buffer that grows leaves copies behind.
     let mut bytes = Zeroizing::new(Vec::with_capacity(MAX_FILE_BYTES + 1));
     file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(failed)?;
     if bytes.len() > MAX_FILE_BYTES {
-        return Err(wrong(path, "it is larger than 64 KiB, which no file of keys is"));
+        return Err(wrong(path, "it is larger than 64 KiB, too large for a credentials file"));
     }
     let text = std::str::from_utf8(&bytes).map_err(|_| wrong(path, "it is not text"))?;
     Ok(Zeroizing::new(text.to_owned()))

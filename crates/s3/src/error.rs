@@ -50,7 +50,7 @@ impl S3Error {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
     /// The store answered that it will not.
-    #[error("the store answered {status} {code}{}{advice}", if message.is_empty() { String::new() } else { format!(": {message}") })]
+    #[error("the store returned {status} {code}{}{advice}", if message.is_empty() { String::new() } else { format!(": {message}") })]
     Refused {
         /// The status of the answer.
         status: u16,
@@ -62,22 +62,22 @@ pub enum Reason {
         advice: String,
     },
     /// No answer came, or only a part.
-    #[error("no whole answer came: {0}")]
+    #[error("no complete response: {0}")]
     Connection(String),
     /// It took too long.
-    #[error("no answer within {} s", .0.as_secs())]
+    #[error("no response within {} s", .0.as_secs())]
     Deadline(Duration),
     /// The answer is larger than any that is right, or cannot be read.
-    #[error("the store's answer cannot be read: {0}")]
+    #[error("the store's response cannot be read: {0}")]
     Answer(String),
     /// The store has something else than it was given.
-    #[error("the store has something else than it was given: {0}")]
+    #[error("the stored object differs from the upload: {0}")]
     Different(String),
     /// The request cannot be written or signed.
     #[error("the request cannot be made: {0}")]
     Request(String),
     /// There are more keys than are read.
-    #[error("more than {0} keys begin so: give the snapshots a bucket or an s3_key_prefix of their own")]
+    #[error("more than {0} keys have this prefix: use a dedicated bucket or s3_key_prefix for snapshots")]
     TooMany(usize),
 }
 

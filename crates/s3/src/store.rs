@@ -143,7 +143,7 @@ impl Store {
     }
 
     pub(crate) async fn facts(&self, key: &str) -> Result<Facts, S3Error> {
-        let answer: Answer = self.call(&Call::new("look at", Method::HEAD, key)).await?;
+        let answer: Answer = self.call(&Call::new("inspect", Method::HEAD, key)).await?;
         let text = |name: &str| answer.header(name).to_owned();
         Ok(Facts { bytes: text("content-length"), meta_bytes: text(META_BYTES), meta_sha256: text(META_SHA256) })
     }

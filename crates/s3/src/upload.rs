@@ -24,14 +24,17 @@ impl Store {
     /// Puts an object there in parts.
     pub(crate) async fn put_in_parts(&self, key: &str, bytes: &Bytes, meta: Vec<(&'static str, String)>) -> Result<(), S3Error> {
         let whole = meta.iter().find(|(name, _)| *name == META_SHA256).map(|(_, digest)| digest.clone()).unwrap_or_default();
-        let begin = Call { headers: meta, ..Call::new("begin to put", Method::POST, key).with("uploads", "") };
-        let id = xml::upload_id(&self.call(&begin).await?.body).map_err(|reason| self.failed("begin to put", key, reason))?;
+        let begin = Call { headers: meta, ..Call::new("start the upload of", Method::POST, key).with("uploads", "") };
+        let id = xml::upload_id(&self.call(&begin).await?.body).map_err(|reason| self.failed("start the upload of", key, reason))?;
         let done = match self.send_parts(key, &id, bytes).await {
             Ok(tags) => self.complete(key, &id, &tags, &whole).await,
             Err(error) => Err(error),
         };
         if done.is_err() {
-            self.abort(key, &id).await.unwrap_or_else(|error| tracing::warn!(%error, "an upload was not taken back; its parts may cost"));
+            self.abort(key, &id).await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "failed to abort an upload; its parts may incur \
+                storage costs")
+            });
         }
         done
     }
@@ -57,7 +60,7 @@ impl Store {
     /// object is there.
     async fn complete(&self, key: &str, id: &str, tags: &[String], whole: &str) -> Result<(), S3Error> {
         let body = Bytes::from(xml::complete(tags));
-        let call = Call::new("finish to put", Method::POST, key).with("uploadId", id);
+        let call = Call::new("complete the upload of", Method::POST, key).with("uploadId", id);
         let call = Call { sha256: sha256(body.clone()).await, body, ..call };
         match self.call(&call).await {
             Ok(_) => Ok(()),
@@ -70,7 +73,7 @@ impl Store {
     }
 
     async fn abort(&self, key: &str, id: &str) -> Result<(), S3Error> {
-        match self.call(&Call::new("take back the upload of", Method::DELETE, key).with("uploadId", id)).await {
+        match self.call(&Call::new("abort the upload of", Method::DELETE, key).with("uploadId", id)).await {
             Err(error) if !error.is_missing() => Err(error),
             _ => Ok(()),
         }

@@ -76,7 +76,7 @@ pub(crate) fn uploads(body: &[u8]) -> Result<Page<(String, String)>, Reason> {
 fn next<T>(root: Node<'_, '_>, marker: Option<T>) -> Result<Option<T>, Reason> {
     match child(root, "IsTruncated") == "true" {
         false => Ok(None),
-        true => marker.map(Some).ok_or_else(|| wrong("it goes on and does not say where")),
+        true => marker.map(Some).ok_or_else(|| wrong("it is truncated but has no continuation token")),
     }
 }
 
@@ -122,7 +122,10 @@ mod tests {
         let why = |body: &[u8]| objects(body).unwrap_err().to_string();
         assert!(why(b"<html>").contains("cannot be read"));
         assert!(why(b"<html/>").contains("ListBucketResult should be"));
-        assert!(why(b"<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>").contains("does not say where"));
+        assert!(
+            why(b"<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>")
+                .contains("is truncated but has no continuation token")
+        );
         assert!(why(b"<ListBucketResult><Contents><Key>a</Key></Contents></ListBucketResult>").contains("no size"));
         assert!(why(b"<!DOCTYPE a [<!ENTITY x \"y\">]><ListBucketResult/>").contains("cannot be read"), "no DTDs");
         assert!(upload_id(b"<InitiateMultipartUploadResult/>").is_err());

@@ -142,7 +142,7 @@ async fn an_object_that_the_store_has_by_half_is_removed() {
         let world = world();
         world.fake.fail(operation, Fault::Truncate);
         let why = world.put_fails(length).await;
-        assert!(why.contains("something else than it was given"), "{why}");
+        assert!(why.contains("stored object differs from the upload"), "{why}");
         assert_eq!(world.fake.keys(), Vec::<String>::new(), "{operation}");
         // It could not be removed: whoever looks next does it.
         world.fake.fail(operation, Fault::Truncate);
@@ -199,7 +199,7 @@ async fn keys_are_never_shown() {
     // The store says the secret in its refusal, as no store should.
     let world = world_with(|config| config.region = "elsewhere".to_owned());
     let why = world.put_fails(10).await;
-    assert!(why.contains("InvalidAccessKeyId") && why.contains("look at the files of the keys"), "{why}");
+    assert!(why.contains("InvalidAccessKeyId") && why.contains("check the credential files"), "{why}");
     let world = world_with(|config| {
         let CredentialFiles::One(path) = &config.credentials else { panic!() };
         fs::write(path, format!("aws_access_key_id = {KEY_ID}\naws_secret_access_key = is not\n").replace("is not", "secret")).unwrap();
@@ -220,7 +220,7 @@ async fn answers_are_bounded_in_time() {
         config.tuning.deadline = Duration::from_secs(1);
         config.tuning.tries = 1;
     });
-    assert!(world.put_fails(10).await.contains("no answer within 1 s"));
+    assert!(world.put_fails(10).await.contains("no response within 1 s"));
 }
 
 #[tokio::test]
@@ -233,12 +233,12 @@ async fn only_the_named_authority_is_trusted() {
     let ca = folder.path().join("none.pem");
     fs::write(&ca, "no certificate").unwrap();
     let none = Store::open(Config { ca_cert: Some(ca), ..config(&fake, folder.path()) }).unwrap_err();
-    assert!(none.to_string().contains("holds no certificate"), "{none}");
+    assert!(none.to_string().contains("contains no certificate"), "{none}");
     // The system does not know the authority, whichever it knows.
     match Store::open(Config { ca_cert: None, ..config(&fake, folder.path()) }) {
         Ok(system) => {
             let why = system.list("").await.unwrap_err().to_string();
-            assert!(why.contains("invalid peer certificate") && why.contains("no whole answer came"), "{why}");
+            assert!(why.contains("invalid peer certificate") && why.contains("no complete response"), "{why}");
         }
         // A machine without any says so, rather than trust anybody.
         Err(error) => assert!(error.to_string().contains("the system's certificates"), "{error}"),

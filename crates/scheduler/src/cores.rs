@@ -35,7 +35,7 @@ impl<'a> Cores<'a> {
     /// Why the node could not give them, if nobody held any; `None` when it could.
     pub(crate) fn obstacle(&self, node: &Node) -> Option<String> {
         if self.is_too_early {
-            return Some("not supported yet: cores, before every server runs a version that has them".to_owned());
+            return Some("not supported yet: cores, until all servers are upgraded".to_owned());
         }
         match self.total {
             n if n <= node.node_resources.cpu.reservable_cpu_cores.len() => None,

@@ -66,7 +66,7 @@ impl<'a> Asks<'a> {
     /// Why the node could not give the devices, if nobody held any; `None` when it could.
     pub(crate) fn obstacle(&self, node: &Node) -> Option<String> {
         if self.is_too_early {
-            return Some("not supported yet: devices, before every server runs a version that has them".to_owned());
+            return Some("not supported yet: devices, until all servers are upgraded".to_owned());
         }
         self.asks.iter().find_map(|ask| ask.obstacle(node))
     }

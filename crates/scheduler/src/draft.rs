@@ -159,7 +159,7 @@ pub(crate) fn give_up(eval: &Evaluation, wanted: &Plan, seed: (u64, u64), attemp
     blocked.queued_allocations.clone_from(&queued);
     let failed = Evaluation {
         status: EvalStatus::Failed,
-        status_description: format!("gave up after {attempts} plans that met a changed cluster"),
+        status_description: format!("gave up after {attempts} plan conflicts"),
         blocked_eval: blocked.id.clone(),
         queued_allocations: queued,
         ..eval.clone()

@@ -24,7 +24,7 @@ pub fn explain(metric: &AllocationMetric, group: &str) -> Vec<String> {
     lines.extend(per_key(&metric.dimension_exhausted, |what, n| format!("* {}", dimension(what, n))));
     lines.extend(metric.quota_exhausted.iter().map(|quota| format!("* Quota limit hit: {quota:?}")));
     if metric.coalesced_failures > 0 {
-        lines.push(format!("* {} more of the group found no node either", metric.coalesced_failures));
+        lines.push(format!("* {} more in the group could not be placed either", metric.coalesced_failures));
     }
     lines
 }
@@ -84,7 +84,7 @@ mod tests {
             "* Class \"big\" exhausted on 2 nodes",
             "* Dimension \"memory\" exhausted on 3 nodes",
             "* Ports: 80 (http) in use on 1 node",
-            "* 2 more of the group found no node either",
+            "* 2 more in the group could not be placed either",
         ];
         assert_eq!(explain(&metric, "web"), expected);
     }

@@ -37,7 +37,8 @@ pub(crate) fn assign(network: &NetworkResource, node: &Node, usage: &Usage, chan
     let mut chosen: Vec<(u16, &str)> = Vec::new();
     for port in &network.reserved_ports {
         let ip = ip_of(port, node);
-        let number = u16::try_from(port.value).map_err(|_| PortConflict(format!("ports: {} ({}) is no port", port.value, port.label)))?;
+        let number =
+            u16::try_from(port.value).map_err(|_| PortConflict(format!("ports: {} ({}) is not a valid port", port.value, port.label)))?;
         if is_taken(usage, &chosen, number, ip) {
             return Err(PortConflict(format!("ports: {number} ({}) in use", port.label)));
         }
@@ -129,7 +130,7 @@ mod tests {
         let conflict = assign(&wanted, &node(1, 2), &holding(&[80]), &mut chance()).unwrap_err();
         assert_eq!(conflict.0, "ports: 80 (http) in use");
         let odd = network(&[port("x", 70_000, 0)], &[]);
-        assert_eq!(assign(&odd, &node(1, 2), &Usage::default(), &mut chance()).unwrap_err().0, "ports: 70000 (x) is no port");
+        assert_eq!(assign(&odd, &node(1, 2), &Usage::default(), &mut chance()).unwrap_err().0, "ports: 70000 (x) is not a valid port");
         let twice = network(&[port("a", 80, 0), port("b", 80, 0)], &[]);
         assert_eq!(assign(&twice, &node(1, 2), &Usage::default(), &mut chance()).unwrap_err().0, "ports: 80 (b) in use");
     }

@@ -28,14 +28,14 @@ pub fn node_for(view: &State, volume: &HostVolume) -> Result<NodeId, String> {
         Some((_, id)) => Ok(id.clone()),
         None if !volume.node_id.is_empty() && reasons.is_empty() => Err(format!("node {:?} not found", volume.node_id)),
         None if reasons.is_empty() => Err("there is no node".to_owned()),
-        None => Err(format!("no node can have the volume: {}", why())),
+        None => Err(format!("no node is feasible for the volume: {}", why())),
     }
 }
 
 fn obstacle(view: &State, volume: &HostVolume, node: &Node) -> Option<String> {
     let wanted_pool = volume.node_pool.as_str();
     if !node.is_schedulable() {
-        return Some("takes no new work".to_owned());
+        return Some("is ineligible".to_owned());
     }
     if !wanted_pool.is_empty() && wanted_pool != ALL_NODE_POOL && wanted_pool != pool_of(node) {
         return Some(format!("is not in node pool {wanted_pool:?}"));
@@ -84,12 +84,12 @@ mod tests {
         let named = |id: &str| node_for(&state, &HostVolume { node_id: id.into(), ..volume.clone() });
         assert_eq!(node_for(&state, &volume).unwrap(), "d");
         assert_eq!(named("a").unwrap(), "a");
-        assert_eq!(named("c").unwrap_err(), "no node can have the volume: has another volume \"data\" (1)");
+        assert_eq!(named("c").unwrap_err(), "no node is feasible for the volume: has another volume \"data\" (1)");
         assert_eq!(named("x").unwrap_err(), "node \"x\" not found");
         assert_eq!(node_for(&state, &HostVolume { node_pool: "default".to_owned(), ..volume.clone() }).unwrap(), "b");
         let constraint = Constraint { l_target: "${node.unique.id}".to_owned(), r_target: "a".to_owned(), operand: "=".to_owned() };
         assert_eq!(node_for(&state, &HostVolume { constraints: vec![constraint], ..volume.clone() }).unwrap(), "a");
         let zfs = node_for(&state, &HostVolume { plugin_id: "zfs".to_owned(), ..volume }).unwrap_err();
-        assert_eq!(zfs, "no node can have the volume: has no plugin \"zfs\" (4)");
+        assert_eq!(zfs, "no node is feasible for the volume: has no plugin \"zfs\" (4)");
     }
 }

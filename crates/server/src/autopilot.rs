@@ -63,8 +63,8 @@ async fn carry_out(consensus: &Consensus, action: Action<String>) {
         Action::Remove(id) => consensus.remove(id.into()).await,
     };
     match (done, action) {
-        (Ok(()), Action::Promote(id)) => tracing::info!(server = id, "a server has caught up and votes from now on"),
+        (Ok(()), Action::Promote(id)) => tracing::info!(server = id, "promoted a server to voter"),
         (Ok(()), Action::Remove(id)) => tracing::info!(server = id, "a dead server was removed from the cluster"),
-        (Err(error), action) => tracing::warn!(?action, %error, "autopilot could not change the membership; it tries again"),
+        (Err(error), action) => tracing::warn!(?action, %error, "autopilot failed to change the Raft membership; retrying"),
     }
 }

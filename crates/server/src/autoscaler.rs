@@ -118,8 +118,8 @@ async fn carry_out(server: &Server, due: &Due, verdict: Verdict) {
     };
     let (job, group) = (due.job.id.clone(), due.group.clone());
     match count {
-        Some(count) => tracing::info!(%job, group, count, why = message, "a group is scaled"),
-        None => tracing::warn!(%job, group, why = message, "a group cannot be scaled as its policy says"),
+        Some(count) => tracing::info!(%job, group, count, why = message, "scaled a group"),
+        None => tracing::warn!(%job, group, why = message, "failed to apply a group's scaling policy"),
     }
     let wish = ScaleJob {
         key: due.job.key(),
@@ -131,7 +131,7 @@ async fn carry_out(server: &Server, due: &Due, verdict: Verdict) {
         enforce_index: Some(due.job.job_modify_index),
     };
     if let Err(error) = server.propose(Command::ScaleJob(Box::new(wish))).await {
-        tracing::warn!(%job, group, %error, "the count of a group was not changed");
+        tracing::warn!(%job, group, %error, "failed to change a group's count");
     }
 }
 
@@ -164,11 +164,12 @@ impl Sources {
         let runs = |a: &&Arc<Allocation>| a.task_group == due.group && a.client_status == AllocClientStatus::Running && !a.is_terminal();
         let allocs: Vec<_> = view.allocs_of_job(&key).filter(runs).cloned().collect();
         if allocs.is_empty() {
-            return (Vec::new(), Some("nothing of the group runs that could be measured".to_owned()));
+            return (Vec::new(), Some("the group has no running allocations to measure".to_owned()));
         }
         let ask = |alloc: Arc<Allocation>| async move {
-            let node = view.node(&alloc.node_id).ok_or_else(|| format!("node {} is not known any more", alloc.node_id))?;
-            let usage = timeout(DEADLINE, self.usage_of(node, &alloc)).await.unwrap_or_else(|_| Err("no answer in time".to_owned()));
+            let node = view.node(&alloc.node_id).ok_or_else(|| format!("node {} no longer exists", alloc.node_id))?;
+            let usage =
+                timeout(DEADLINE, self.usage_of(node, &alloc)).await.unwrap_or_else(|_| Err("no response before the timeout".to_owned()));
             let usage = usage.map_err(|why| format!("allocation {} on node {}: {why}", alloc.id.short(), node.name))?;
             Ok(Used::new(&alloc, &usage))
         };
@@ -193,7 +194,7 @@ impl Sources {
     }
 
     async fn ask_prometheus(&self, query: &str) -> Result<f64, String> {
-        let none = "no Prometheus is configured: name it in the servers' configuration (autoscaler { prometheus { address = ... } })";
+        let none = "no Prometheus is configured: add it to the server configuration (autoscaler { prometheus { address = ... } })";
         let service = self.prometheus.as_ref().ok_or(none)?.as_ref().map_err(Clone::clone)?;
         let path = format!("/api/v1/query?query={}", utf8_percent_encode(query, NON_ALPHANUMERIC));
         let answer =
@@ -202,26 +203,26 @@ impl Sources {
         let why = |why: &str| format!("Prometheus at {}: {}", service.origin(), answer.clean(why));
         match said.get("status").and_then(Value::as_str) {
             Some("success") => single_value(&said).map_err(|e| why(&e)),
-            Some(_) => Err(why(said.get("error").and_then(Value::as_str).unwrap_or("it refuses the query, and does not say why"))),
-            None => Err(why(&format!("its answer is not what a Prometheus says (status {}): is this its address?", answer.status))),
+            Some(_) => Err(why(said.get("error").and_then(Value::as_str).unwrap_or("it rejected the query without a reason"))),
+            None => Err(why(&format!("not a Prometheus response (status {}): check the address", answer.status))),
         }
     }
 }
 
 /// The one value of an answer to an instant query: a scalar, or a vector of one.
 fn single_value(said: &Value) -> Result<f64, String> {
-    let result = said.pointer("/data/result").and_then(Value::as_array).ok_or("its answer has no result")?;
+    let result = said.pointer("/data/result").and_then(Value::as_array).ok_or("its response has no result")?;
     let sample = match said.pointer("/data/resultType").and_then(Value::as_str) {
         Some("scalar") => Some(result),
-        Some("vector") if result.is_empty() => return Err("the query finds nothing".to_owned()),
+        Some("vector") if result.is_empty() => return Err("the query returned no data".to_owned()),
         Some("vector") if result.len() > 1 => {
-            return Err(format!("the query finds {} series, and one value is wanted: use sum(), avg() or max()", result.len()));
+            return Err(format!("the query returned {} series, expected one: use sum(), avg() or max()", result.len()));
         }
         Some("vector") => result.first().and_then(|series| series.get("value")?.as_array()),
-        _ => return Err("the query must have one value: an instant vector or a scalar".to_owned()),
+        _ => return Err("the query must return one value: an instant vector or a scalar".to_owned()),
     };
     let value = sample.and_then(|sample| sample.get(1)?.as_str()?.parse::<f64>().ok());
-    value.filter(|value| value.is_finite()).ok_or_else(|| "the value is no number".to_owned())
+    value.filter(|value| value.is_finite()).ok_or_else(|| "the value is not a number".to_owned())
 }
 
 /// What an allocation uses, and what it asked for.
@@ -281,10 +282,10 @@ mod tests {
         let series = json!({"metric": {}, "value": [1.5, "7"]});
         assert_eq!(answer("vector", json!([series])), Ok(7.0));
         for (kind, result, why) in [
-            ("vector", json!([]), "finds nothing"),
-            ("vector", json!([series, series]), "finds 2 series"),
-            ("matrix", json!([]), "must have one value"),
-            ("scalar", json!([1.5, "NaN"]), "no number"),
+            ("vector", json!([]), "returned no data"),
+            ("vector", json!([series, series]), "returned 2 series"),
+            ("matrix", json!([]), "must return one value"),
+            ("scalar", json!([1.5, "NaN"]), "not a number"),
             ("scalar", json!(null), "no result"),
         ] {
             let said = answer(kind, result).unwrap_err();

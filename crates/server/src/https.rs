@@ -32,7 +32,7 @@ pub fn by_authority(server: &Server, known: Option<IpAddr>) -> ChooseTls {
             None => [Some(here), known.filter(|ip| *ip != here)].into_iter().flatten().map(|ip| ip.to_string()).collect(),
         };
         let authority = server.door().and_then(|door| door.signer(&server.view()).ok());
-        let authority = authority.ok_or_else(|| io::Error::other("this server has no authority that could sign"))?;
+        let authority = authority.ok_or_else(|| io::Error::other("this server has no signing CA"))?;
         let (by, now) = (authority.fingerprint(), server.now());
         let mut made = made.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((of, at, config)) = made.get(&names)

@@ -71,7 +71,7 @@ impl Peers {
                     _ => Verdict::Failed,
                 };
                 let answer = read_body(response.into_body(), CALL_BYTES, deadline).await;
-                (verdict, answer.map_err(|e| fail(format!("read the answer of {}: {e}", to.address.rpc), Delivery::Unknown))?)
+                (verdict, answer.map_err(|e| fail(format!("read the response of {}: {e}", to.address.rpc), Delivery::Unknown))?)
             }
         };
         let delivery = match verdict {
@@ -142,7 +142,7 @@ pub async fn announce(
         });
         // Servers that begin a cluster together are of different ones for a moment. And the same words every half a second would hide the rest of the log.
         if let Some((why, _)) = refused.as_ref().filter(|(why, since)| *why != said && since.elapsed() >= REFUSED_FOR) {
-            tracing::warn!("this server and another one do not come together: {why}");
+            tracing::warn!("cannot join another server: {why}");
             said.clone_from(why);
         }
         let own = consensus.id();
@@ -220,7 +220,7 @@ async fn tell(consensus: &Consensus, peers: &Peers, target: &str, here: &HereIsS
         Err(NotTold::Refused(why)) => Told::Refused(why),
         Err(NotTold::Gone(why)) => Told::Gone(why),
         Err(NotTold::Unreached(why)) => {
-            tracing::debug!(server = target, why, "a server was not told where this one is");
+            tracing::debug!(server = target, why, "failed to announce this server's address to a peer");
             Told::NotYet
         }
     }

@@ -34,7 +34,7 @@ impl Reloads {
     /// # Errors
     /// In words, when the agent refuses what stands there, or does not answer.
     pub async fn ask(&self) -> Result<AgentReloaded, String> {
-        const NOBODY: &str = "this agent does not read its configuration again: it stops, or it was started without one";
+        const NOBODY: &str = "this agent cannot reload its configuration: it is stopping, or was started without one";
         let requests = self.0.as_ref().ok_or(NOBODY)?;
         let (answer, answered) = oneshot::channel();
         requests.send(ReloadRequest(answer)).await.map_err(|_| NOBODY)?;

@@ -27,7 +27,7 @@ pub(crate) struct Reports {
 impl Reports {
     /// Writes a report; returns the index at which it stands.
     pub(crate) async fn write(&self, report: Report) -> Result<u64, ReportError> {
-        let stopping = || ReportError("this server is stopping; ask another one".to_owned());
+        let stopping = || ReportError("this server is stopping; try another server".to_owned());
         let (reply, answer) = oneshot::channel();
         self.queue.send((report, reply)).await.map_err(|_| stopping())?;
         answer.await.map_err(|_| stopping())?

@@ -27,7 +27,7 @@ async fn advance(consensus: &Consensus) {
         return;
     }
     match consensus.propose(Command::AdvanceRotation { round: known.round }).await {
-        Ok(_) => tracing::info!(step = ?known.rotation.as_ref().map(|r| r.step), "a step of the change of the authority is over"),
-        Err(error) => tracing::warn!(%error, "the change of the authority does not go on; it is tried again"),
+        Ok(_) => tracing::info!(step = ?known.rotation.as_ref().map(|r| r.step), "completed a CA rotation step"),
+        Err(error) => tracing::warn!(%error, "failed to advance CA rotation; retrying"),
     }
 }

@@ -38,7 +38,7 @@ pub struct ListenError {
 fn hint(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::AddrInUse => {
-            "; another process has it (a second agent?): stop that one, or choose other ports in the configuration"
+            "; another process is using it (a second agent?): stop that one, or choose other ports in the configuration"
         }
         std::io::ErrorKind::AddrNotAvailable => "; this machine does not have that address",
         std::io::ErrorKind::PermissionDenied => "; ports below 1024 need root",
@@ -97,7 +97,7 @@ impl Serving {
         self.stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(STOP_TIMEOUT, self.tasks.wait()).await.is_err() {
-            tracing::debug!("requests were cut off: they took too long after the stop");
+            tracing::debug!("aborted requests that outlasted the shutdown timeout");
         }
     }
 }
@@ -119,7 +119,7 @@ pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving 
                 Ok((stream, address)) => (stream, Peer(address)),
                 Err(error) => {
                     // Out of file descriptors, most likely: others will end.
-                    tracing::warn!(%error, "a connection was not accepted");
+                    tracing::warn!(%error, "failed to accept a connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
                 }
@@ -167,7 +167,7 @@ async fn connection(stream: Stream, (caller, peer): (Caller, Peer), router: Rout
     tokio::select! {
         result = connection.as_mut() => {
             if let Err(error) = result {
-                tracing::debug!(%error, "a connection ended badly");
+                tracing::debug!(%error, "connection closed with an error");
             }
             return;
         }

@@ -31,7 +31,7 @@ pub(crate) async fn run(consensus: Consensus, leader: LeaderHandle, stop: Cancel
             Ok(End::Answered) => leader.ack(&delivery).await,
             Ok(End::TryAgain) => leader.nack(&delivery).await,
             Err(error) => {
-                tracing::warn!(eval = %delivery.eval.id, %error, "the plan was not written");
+                tracing::warn!(eval = %delivery.eval.id, %error, "failed to commit the plan");
                 leader.nack(&delivery).await;
             }
         }
@@ -51,11 +51,11 @@ async fn work(consensus: &Consensus, leader: &LeaderHandle, delivery: &Delivery,
         match proposed.outcome {
             Outcome::Plan { rejected } if rejected.is_empty() => return Ok(End::Answered),
             Outcome::Plan { rejected } => {
-                tracing::debug!(eval = %eval.id, nodes = rejected.len(), "part of the plan did not fit any more");
+                tracing::debug!(eval = %eval.id, nodes = rejected.len(), "part of the plan no longer fits");
                 based_on = proposed.index;
             }
             other => {
-                tracing::error!(eval = %eval.id, ?other, "a plan came to something that no plan comes to");
+                tracing::error!(eval = %eval.id, ?other, "unexpected plan outcome");
                 return Ok(End::TryAgain);
             }
         }

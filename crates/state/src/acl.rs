@@ -64,11 +64,11 @@ pub enum AclRefusal {
     #[error("ACL token not found")]
     TokenNotFound,
     /// A token that would allow less than was meant.
-    #[error("there is no policy {0:?}: write it first (floe acl policy apply)")]
+    #[error("there is no policy {0:?}: create it first (floe acl policy apply)")]
     NoSuchPolicy(String),
     /// Somebody was first.
     #[error(
-        "ACL bootstrap already done: there is a management token. Root on a server makes others (floe acl token create -type management)"
+        "ACL bootstrap already done: a management token exists. Root on a server can create more (floe acl token create -type management)"
     )]
     Bootstrapped,
     /// More than servers hold.

@@ -417,7 +417,7 @@ pub enum Refusal {
     #[error("job {0:?} not found")]
     JobNotFound(JobKey),
     /// The id belongs to another write.
-    #[error("the idempotency token {0:?} was used for another request: draw a new one for each request")]
+    #[error("the idempotency token {0:?} was used for another request: generate a new one for each request")]
     RequestIdReused(String),
     /// The node does not exist.
     #[error("node {0:?} not found")]
@@ -426,7 +426,7 @@ pub enum Refusal {
     #[error("allocation {0:?} not found")]
     AllocNotFound(AllocId),
     /// The deployment does not exist or is over.
-    #[error("deployment {0:?} not found or already over")]
+    #[error("deployment {0:?} not found or already finished")]
     DeploymentNotFound(DeploymentId),
     /// Somebody else changed the job in between. (The prefix is what clients match.)
     #[error("Enforcing job modify index {wanted}: {}", if *.found == 0 { "job does not exist".to_owned() } else { format!("job exists with conflicting job modify index: {found}") })]
@@ -437,7 +437,7 @@ pub enum Refusal {
         found: u64,
     },
     /// A command of a newer version than the cluster runs.
-    #[error("cluster version {wanted} is lower than the present version {present}")]
+    #[error("cluster version {wanted} is lower than the current version {present}")]
     VersionGoesBack {
         /// The version asked for.
         wanted: u32,
@@ -445,19 +445,19 @@ pub enum Refusal {
         present: u32,
     },
     /// Deregistering a node that still runs.
-    #[error("node {0:?} is not down; only nodes that are down can be forgotten")]
+    #[error("node {0:?} is not down; only down nodes can be purged")]
     NodeNotDown(NodeId),
     /// More join tokens than anybody needs.
-    #[error("{MAX_JOIN_TOKENS} join tokens wait already: let some expire first")]
+    #[error("{MAX_JOIN_TOKENS} join tokens are already outstanding: wait for some to expire")]
     TooManyJoinTokens,
     /// A token that this cluster did not make, or that expired long ago.
-    #[error("this cluster does not know the join token: make a new one on a server (floe server token)")]
+    #[error("unknown join token: create a new one on a server (floe server token)")]
     JoinTokenUnknown,
     /// A token past its time.
-    #[error("the join token has expired: make a new one on a server (floe server token)")]
+    #[error("the join token has expired: create a new one on a server (floe server token)")]
     JoinTokenExpired,
     /// A token that let another machine in.
-    #[error("the join token was used already, by {0}: make a new one on a server (floe server token)")]
+    #[error("the join token was already used by {0}: create a new one on a server (floe server token)")]
     JoinTokenUsed(String),
     /// A machine that was removed for good.
     #[error(
@@ -466,36 +466,34 @@ pub enum Refusal {
     )]
     AgentRefused(String),
     /// More removed machines than anybody has.
-    #[error("{MAX_REFUSED_AGENTS} removed machines are remembered already, and there is no room for more")]
+    #[error("the revocation list is full ({MAX_REFUSED_AGENTS} machines)")]
     TooManyRefusedAgents,
     /// A server that did not begin the cluster.
-    #[error(
-        "{0} is none of the servers that began this cluster: let it join with a token (floe server token -server, given as join_token_file)"
-    )]
+    #[error("{0} is not one of this cluster's initial servers: join it with a token (floe server token -server, set as join_token_file)")]
     NotFounder(String),
     /// A server that came too late.
     #[error(
-        "the servers that began this cluster could join it by their bootstrap secret for {FOUNDING_TIME}, and that is over: let this one join with a \
-         token (floe server token -server, given as join_token_file)"
+        "the bootstrap secret expired {FOUNDING_TIME} after the cluster was bootstrapped: join this server with a token (floe server token \
+         -server, set as join_token_file)"
     )]
     FoundingOver,
     /// More servers than can begin a cluster.
-    #[error("{0} servers cannot begin a cluster together: at most {MAX_FOUNDERS} can")]
+    #[error("{0} servers cannot bootstrap a cluster together: the limit is {MAX_FOUNDERS}")]
     TooManyFounders(usize),
     /// A backup that is not restored.
     #[error(transparent)]
     Restore(#[from] RestoreRefusal),
     /// One at a time.
-    #[error("the authority is being replaced already: floe operator ca status says how far that has come")]
+    #[error("a CA rotation is already in progress: floe operator ca status shows its progress")]
     RotationUnderWay,
     /// The server that asks has an authority that was replaced.
-    #[error("this server's authority is not the cluster's present one: wait until it has caught up, and try again")]
+    #[error("this server's CA is not the cluster's current CA: wait until it has caught up, and try again")]
     OtherAuthority,
     /// There is none, or it has gone on.
-    #[error("no such step of a change of the authority is under way (any more): floe operator ca status says how far it has come")]
+    #[error("this CA rotation step is not in progress: floe operator ca status shows the current step")]
     NoSuchRotation,
     /// Agents have certificates of the next authority.
-    #[error("the next authority signs already, so this cannot be cancelled: let it come to its end, and replace the authority again")]
+    #[error("the new CA is already signing, so the rotation cannot be cancelled: let it finish, then rotate again")]
     RotationTooFar,
     /// What is not done to the root keys.
     #[error(transparent)]
@@ -516,7 +514,7 @@ pub enum Refusal {
     #[error(transparent)]
     Scaling(#[from] ScalingRefusal),
     /// A token for the other role.
-    #[error("the join token is for a {given}, but this machine joins as a {wanted}: make one with -{wanted}")]
+    #[error("the join token is for a {given}, but this machine joins as a {wanted}: create one with -{wanted}")]
     JoinTokenRole {
         /// What the machine joins as.
         wanted: JoinRole,

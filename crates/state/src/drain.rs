@@ -66,7 +66,7 @@ impl DrainChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum DrainRefusal {
     /// New work would undo what the drain does.
-    #[error("node {0:?} is draining, and takes no work meanwhile: end that first (floe node drain -disable)")]
+    #[error("node {0:?} is draining and cannot be made eligible: stop the drain first (floe node drain -disable)")]
     Draining(NodeId),
 }
 

@@ -86,10 +86,10 @@ pub enum HostVolumeRefusal {
         id: VolumeId,
     },
     /// A volume is where it is.
-    #[error("volume {0:?} keeps its name, its node and its plugin: make a new one for other ones")]
+    #[error("the name, node and plugin of volume {0:?} cannot be changed: create a new volume")]
     Fixed(VolumeId),
     /// Somebody has it.
-    #[error("volume {id:?} is used by {users}: stop what uses it first")]
+    #[error("volume {id:?} is used by {users}: stop those allocations first")]
     InUse {
         /// The volume.
         id: VolumeId,
@@ -97,7 +97,7 @@ pub enum HostVolumeRefusal {
         users: String,
     },
     /// It may still be given out.
-    #[error("volume {0:?} was made again meanwhile: delete it once more")]
+    #[error("volume {0:?} was recreated concurrently: delete it again")]
     NotClosed(VolumeId),
     /// More than servers look at.
     #[error("there are {MAX_HOST_VOLUMES} host volumes already: delete some first")]

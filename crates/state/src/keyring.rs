@@ -176,24 +176,22 @@ impl KeyringChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum KeyringRefusal {
     /// No such key.
-    #[error("root key {0} not found: floe operator root keyring list shows those that are there")]
+    #[error("root key {0} not found: floe operator root keyring list shows all keys")]
     NotFound(KeyId),
     /// Another one was first.
-    #[error("another root key became active meanwhile: look at floe operator root keyring list, and rotate again if it is still to be")]
+    #[error("another root key was activated concurrently: check floe operator root keyring list, and rotate again if needed")]
     OtherActive,
     /// More than anybody needs.
     #[error("there are {MAX_ROOT_KEYS} root keys already: remove some that are inactive (floe operator root keyring remove)")]
     TooMany,
     /// It could never be opened again.
-    #[error("the root key is wrapped by no key-encryption key, so nobody could open it")]
+    #[error("the root key is not wrapped by any key-encryption key, so it could never be decrypted")]
     NoWrap,
     /// More key-encryption keys than a key takes, or larger ones.
-    #[error(
-        "a root key takes {MAX_WRAPS} wraps of at most {MAX_WRAP_BYTES} bytes each, and this would be more: configure fewer keyring blocks"
-    )]
+    #[error("a root key is limited to {MAX_WRAPS} wrapped copies of at most {MAX_WRAP_BYTES} bytes each: configure fewer keyring blocks")]
     WrapsTooLarge,
     /// It changed meanwhile.
-    #[error("root key {0} was changed meanwhile; it is looked at again")]
+    #[error("root key {0} was modified concurrently; retrying")]
     Changed(KeyId),
     /// It seals.
     #[error("root key {0} is active: rotate first (floe operator root keyring rotate), then remove it")]
@@ -203,8 +201,8 @@ pub enum KeyringRefusal {
     NotPrepublished(KeyId),
     /// It would be missed.
     #[error(
-        "{uses} things are sealed with root key {id}, and nobody could open them without it: seal them anew first (floe operator root keyring rotate \
-         -full), or remove it all the same with -force"
+        "{uses} items are encrypted with root key {id} and would become unreadable: re-encrypt them first (floe operator root keyring \
+         rotate -full), or remove it anyway with -force"
     )]
     InUse {
         /// Which key.
@@ -213,10 +211,10 @@ pub enum KeyringRefusal {
         uses: usize,
     },
     /// Sealed with a key that does not seal any more.
-    #[error("what was sealed with root key {0} is not kept: another one is active; it is sealed anew")]
+    #[error("data encrypted with root key {0} was not stored: another key is active; it will be re-encrypted")]
     NotActive(KeyId),
     /// None of the cluster's authorities, or too large for one.
-    #[error("the authority is none of the cluster's present ones; nothing was kept")]
+    #[error("the CA is not one of the cluster's current CAs; nothing was stored")]
     OtherAuthority,
 }
 

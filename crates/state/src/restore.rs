@@ -131,7 +131,7 @@ pub enum RestoreRefusal {
     )]
     Superseded,
     /// A piece is missing or overlaps another.
-    #[error("restore the snapshot: a piece for byte {at} came after {staged} bytes; nothing was changed, start it again")]
+    #[error("restore the snapshot: a chunk for offset {at} arrived after {staged} bytes; nothing was changed, start it again")]
     OutOfOrder {
         /// Where it begins.
         at: u64,
@@ -147,7 +147,7 @@ pub enum RestoreRefusal {
         limit: u64,
     },
     /// The end is missing.
-    #[error("restore the snapshot: {staged} bytes of {total} came; nothing was changed, start it again")]
+    #[error("restore the snapshot: received only {staged} of {total} bytes; nothing was changed, start it again")]
     Incomplete {
         /// How many came.
         staged: u64,
@@ -159,8 +159,8 @@ pub enum RestoreRefusal {
     Unreadable(String),
     /// It is of another cluster, and this one has something to lose.
     #[error(
-        "restore the snapshot: it is of cluster {snapshot}, but this is cluster {cluster}, which has jobs of its own that would be gone; nothing was \
-         changed. If you mean to replace them, restore with -force"
+        "restore the snapshot: it is from cluster {snapshot}, but this is cluster {cluster}, whose jobs would be lost; nothing was \
+         changed. To replace them, restore with -force"
     )]
     Foreign {
         /// Where it comes from.

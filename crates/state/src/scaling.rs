@@ -64,7 +64,7 @@ pub enum ScalingRefusal {
         max: i64,
     },
     /// The deployment counts what it has to bring.
-    #[error("job scaling blocked due to active deployment: wait until it is over (floe job status {0})")]
+    #[error("job scaling blocked due to active deployment: wait until it finishes (floe job status {0})")]
     Deployment(String),
 }
 

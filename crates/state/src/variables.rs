@@ -71,21 +71,22 @@ pub enum VariableRefusal {
         found: u64,
     },
     /// Nobody could open it.
-    #[error("root key {0}, with which the variable was sealed, is not there any more: try again")]
+    #[error("root key {0}, which encrypted the variable, no longer exists: try again")]
     NoSuchKey(KeyId),
     /// Larger than a variable can be.
-    #[error("the variable takes {0} bytes sealed, and at most {MAX_SEALED_BYTES} are allowed")]
+    #[error("the encrypted variable has {0} bytes, and at most {MAX_SEALED_BYTES} are allowed")]
     Large(usize),
     /// More than servers hold.
     #[error(
-        "there is no room for more variables: there may be {MAX_VARIABLES}, of {MAX_ALL_SEALED_BYTES} bytes together; purge some (floe var purge)"
+        "variable storage is full: the limits are {MAX_VARIABLES} variables and {MAX_ALL_SEALED_BYTES} bytes in total; purge some (floe \
+         var purge)"
     )]
     NoRoom,
 }
 
 fn conflict(wanted: u64, found: u64) -> String {
     match (wanted, found) {
-        (0, found) => format!("the variable exists already, with modify index {found}"),
+        (0, found) => format!("the variable already exists, with modify index {found}"),
         (wanted, 0) => format!("the variable does not exist, and modify index {wanted} was expected"),
         (wanted, found) => format!("the variable was changed: its modify index is {found}, and {wanted} was expected"),
     }

@@ -19,7 +19,7 @@ const LOCK_FILE_BYTES: u64 = 4096;
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
     /// Another agent runs on it.
-    #[error("data folder {path} is in use by process {pid} ({command}); stop it, or give this agent another folder with -data-dir")]
+    #[error("data directory {path} is in use by process {pid} ({command}); stop it, or give this agent another directory with -data-dir")]
     InUse {
         /// The folder.
         path: PathBuf,
@@ -29,7 +29,7 @@ pub enum FolderError {
         command: String,
     },
     /// It cannot be made or locked.
-    #[error("prepare data folder {path}; check that it exists and that this user may write there")]
+    #[error("prepare data directory {path}; check that it exists and that this user may write there")]
     Io {
         /// The folder or file.
         path: PathBuf,

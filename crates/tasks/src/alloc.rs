@@ -361,8 +361,8 @@ impl AllocMachine {
             Input::Prepared if self.phase == Phase::Preparing => {
                 self.phase = Phase::Running;
                 for (name, task) in &mut self.tasks {
-                    let waits = self.order.waits_for(name).map(|what| format!("; waits for {what}")).unwrap_or_default();
-                    task.note(events::setup(now, &format!("Folders and network are ready{waits}")));
+                    let waits = self.order.waits_for(name).map(|what| format!("; waiting for {what}")).unwrap_or_default();
+                    task.note(events::setup(now, &format!("Directories and network are ready{waits}")));
                 }
             }
             Input::Prepared => {}
@@ -503,9 +503,9 @@ impl AllocMachine {
             .tasks
             .iter()
             .find(|(_, task)| !task.is_running() && !task.is_dead())
-            .map(|(name, _)| format!("task {name:?} does not run"));
+            .map(|(name, _)| format!("task {name:?} is not running"));
         let checks = if self.ignores_checks() { None } else { self.checks.failing() };
-        let why = waits.or(checks).unwrap_or_else(|| "not all was well for min_healthy_time on end".to_owned());
+        let why = waits.or(checks).unwrap_or_else(|| "it did not stay healthy for min_healthy_time".to_owned());
         let words = format!("Not healthy by the healthy_deadline: {why}");
         self.tasks.values_mut().filter(|task| !task.is_dead()).for_each(|task| task.note(events::unhealthy(now, &words)));
     }

@@ -116,7 +116,7 @@ impl Checks {
         let name = format!("check {:?} of service {:?}", watched.check.check.name, watched.check.service.name);
         Some(match &watched.last {
             Some(last) => format!("{name} fails: {}", last.output),
-            None => format!("{name} was not answered yet"),
+            None => format!("{name} has no result yet"),
         })
     }
 

@@ -34,7 +34,7 @@ pub fn downloading_artifacts(now: Timestamp) -> TaskEvent {
 
 /// What the allocation runs is on its node.
 pub fn fetched(now: Timestamp) -> TaskEvent {
-    base(event::FETCHED, now, "What the allocation runs is on the node".to_owned())
+    base(event::FETCHED, now, "The allocation's images and packages are on the node".to_owned())
 }
 
 /// It could not be downloaded, or not be put in its place.
@@ -170,7 +170,7 @@ pub fn waiting_for_shutdown_delay(now: Timestamp, delay: Nanos, why: &str) -> Ta
 
 /// The task is asked to stop without its delay.
 pub fn skipping_shutdown_delay(now: Timestamp) -> TaskEvent {
-    base(event::SKIPPING_SHUTDOWN_DELAY, now, "Skipping shutdown_delay, as was asked for".to_owned())
+    base(event::SKIPPING_SHUTDOWN_DELAY, now, "Skipping shutdown_delay as requested".to_owned())
 }
 
 /// The allocation ran for as long as it may; the task fails.
@@ -186,7 +186,8 @@ pub fn cut_off(now: Timestamp, after: Nanos) -> TaskEvent {
 
 /// The allocation takes more of the disk than its group asked for; the task fails. `used_mb` is absent when it cannot be measured.
 pub fn disk_exceeded(now: Timestamp, used_mb: Option<u64>, size_mb: u64) -> TaskEvent {
-    let used = used_mb.map_or_else(|| "nests folders too deep to be measured".to_owned(), |used| format!("uses {used} MiB of the disk"));
+    let used =
+        used_mb.map_or_else(|| "nests directories too deep to be measured".to_owned(), |used| format!("uses {used} MiB of the disk"));
     let words = format!("The allocation {used}, and its ephemeral_disk has {size_mb} MiB: raise its size, or let the tasks write less");
     TaskEvent { fails_task: true, ..base(event::DISK_EXCEEDED, now, words) }
 }

@@ -289,7 +289,7 @@ impl TaskMachine {
     }
 
     fn restart_as_asked(&mut self, now: Timestamp) -> Vec<TaskStep> {
-        self.state.push_event(events::restarting(now, Nanos::ZERO, "as was asked for"));
+        self.state.push_event(events::restarting(now, Nanos::ZERO, "as requested"));
         self.state.state = TaskPhase::Pending;
         self.state.restarts += 1;
         self.state.last_restart = now;

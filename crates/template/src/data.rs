@@ -219,7 +219,7 @@ fn to_json(value: &Value) -> Result<serde_json::Value, FuncError> {
         Value::Number(n) => {
             let whole = n.as_i64().map(Json::from).or_else(|| n.as_u64().map(Json::from));
             let found = whole.or_else(|| n.as_f64().and_then(serde_json::Number::from_f64).map(Json::Number));
-            found.map_or_else(|| failed("toJSON: a number that JSON does not have"), Ok)?
+            found.map_or_else(|| failed("toJSON: the number cannot be represented in JSON"), Ok)?
         }
         Value::Function(_) => return failed("toJSON: a function"),
     })

@@ -129,7 +129,8 @@ fn words(error: &ExecError, session: &lookup::Session) -> String {
     let message = error.as_structured().map_or_else(String::new, |s| s.message.clone());
     let field =
         message.strip_prefix("no field `").and_then(|rest| rest.split_once('`')).map(|(name, _)| format!("there is no {name:?} in it"));
-    let what = session.said.clone().or(field).unwrap_or_else(|| "it failed; what failed is not shown, for it may hold a secret".to_owned());
+    let what =
+        session.said.clone().or(field).unwrap_or_else(|| "it failed; details are hidden because they may contain a secret".to_owned());
     match error.as_structured() {
         Some(s) => format!("line {}, column {}: {what}", s.context.line, s.context.col),
         None => what,
@@ -152,7 +153,7 @@ pub fn parse_env_file(text: &str) -> Result<Vec<(String, String)>, String> {
         let (key, value) = line.split_once('=').ok_or_else(|| format!("line {}: expected KEY=VALUE", number + 1))?;
         let (key, value) = (key.trim(), value.trim());
         if key.is_empty() || key.contains(char::is_whitespace) {
-            return Err(format!("line {}: what stands before the = is not the name of a variable", number + 1));
+            return Err(format!("line {}: the text before the = is not a valid variable name", number + 1));
         }
         // Quotes that were put around anything, without escapes.
         let bare = || ['"', '\''].iter().find_map(|q| value.strip_prefix(*q)?.strip_suffix(*q)).unwrap_or(value).to_owned();

@@ -151,7 +151,7 @@ pub(crate) fn stores() -> BTreeMap<Store, Vec<String>> {
 fn readable(name: &str, args: &[Value], index: usize) -> Result<String, FuncError> {
     let path = text(name, args, index)?;
     if path.contains('@') {
-        return refused(format!("{name}: not supported yet: another namespace or region, in {path:?}; leave out the @ and what follows"));
+        return refused(format!("{name}: not supported yet: another namespace or region, in {path:?}; remove the @ and what follows"));
     }
     let path = path.trim_matches('/').to_owned();
     let own = SESSION.with(|s| s.borrow().values.paths.clone());

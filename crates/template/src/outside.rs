@@ -23,7 +23,7 @@ fn readable(name: &str, args: &[Value], store: Store) -> Result<String, FuncErro
         return failed(format!("{name}: the path is empty"));
     }
     if path.len() > MAX_STORE_PATH_BYTES {
-        return refused(format!("{name}: the path has {} bytes, and at most {MAX_STORE_PATH_BYTES} are possible", path.len()));
+        return refused(format!("{name}: the path has {} bytes, and at most {MAX_STORE_PATH_BYTES} are allowed", path.len()));
     }
     let marks: &[char] = match store {
         Store::Vault => &['?'],
@@ -31,11 +31,11 @@ fn readable(name: &str, args: &[Value], store: Store) -> Result<String, FuncErro
     };
     if path.contains(marks) {
         return refused(format!(
-            "{name}: not supported yet: versions, datacenters and the like in {path:?}; leave out the ? or @ and what follows"
+            "{name}: not supported yet: versions, datacenters and the like in {path:?}; remove the ? or @ and what follows"
         ));
     }
     if path.split('/').any(|part| matches!(part, "" | "." | "..")) || path.contains(char::is_control) {
-        return refused_as_far_as_known(format!("{name}: {path:?} is no path"));
+        return refused_as_far_as_known(format!("{name}: {path:?} is not a valid path"));
     }
     match stores().get(&store) {
         None => refused(format!("{name}: this node does not read {store}: the configuration of its agent has no {} block", store.block())),
@@ -53,7 +53,7 @@ fn refusal(path: &str, store: Store, folders: &[String]) -> String {
     let may =
         if folders.is_empty() { "nothing there".to_owned() } else { format!("{} and what is below: put it there", folders.join(", ")) };
     format!(
-        "the job may not read {path:?} of {store}; on this node it may read {may}, or let the operator add a folder to {}.paths",
+        "the job may not read {path:?} of {store}; on this node it may read {may}, or ask the operator to add a path to {}.paths",
         store.block()
     )
 }
@@ -61,7 +61,7 @@ fn refusal(path: &str, store: Store, folders: &[String]) -> String {
 /// `secret PATH`: what Vault has there, below `.Data`. The rendering waits for a secret that is not there.
 pub(crate) fn secret(args: &[Value]) -> Answer {
     if args.len() > 1 {
-        return refused("secret: not supported yet: more than a path, with which it would write".to_owned());
+        return refused("secret: not supported yet: arguments after the path (writing secrets)".to_owned());
     }
     exactly("secret", args, 1)?;
     let dependency = Dependency::Secret(readable("secret", args, Store::Vault)?);

@@ -68,7 +68,7 @@ fn default(args: &[Value]) -> Answer {
 fn ternary(args: &[Value]) -> Answer {
     match args {
         [yes, no, Value::Bool(condition)] => Ok(if *condition { yes } else { no }.clone()),
-        _ => failed("sprig_ternary: it takes two values, and what is true or false"),
+        _ => failed("sprig_ternary: it takes two values and a boolean"),
     }
 }
 
@@ -122,7 +122,7 @@ fn dict(args: &[Value]) -> Answer {
 fn built(name: &str, value: Value) -> Answer {
     match weight(&value, DEEPEST) {
         Some(bytes) => bounded(name, bytes).map(|()| value),
-        None => failed(format!("{name}: more than {DEEPEST} lists and maps would be in each other")),
+        None => failed(format!("{name}: lists and maps would nest more than {DEEPEST} levels deep")),
     }
 }
 

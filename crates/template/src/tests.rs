@@ -377,7 +377,7 @@ fn bounds_hold() {
     let joined = "{{ join (printf \"%01000000d\" 0) (split \",\" \"a,b,c,d,e\") }}";
     assert!(run(joined).unwrap_err().to_string().contains("join: the result would have"));
     let deep = run("{{ $l := 1 }}{{ range 64 }}{{ $l = sprig_list $l }}{{ end }}{{ $l = sprig_dict \"a\" $l }}").unwrap_err().to_string();
-    assert!(deep.contains("more than 64 lists and maps"), "{deep}");
+    assert!(deep.contains("more than 64 levels deep"), "{deep}");
     let large = run("{{ $l := 1 }}{{ range 60 }}{{ $l = sprig_list $l $l }}{{ end }}").unwrap_err().to_string();
     assert!(large.contains("sprig_list: the result would have"), "{large}");
     assert!(run("{{ parseJSON (printf \"%s\" (replaceAll \"x\" \"[\" (printf \"%0200d\" 0 | replaceAll \"0\" \"x\"))) }}").is_err());
@@ -490,7 +490,10 @@ fn keys_of_consul_are_read_alone_and_by_folder() {
 fn only_the_folders_of_the_job_are_open_to_it() {
     for path in ["kv/data/webb", "kv/data", "kv/data/web/../x", "kv/data/web//x", "kv/data/web/.", "kv/data/other/x", "kv/data/Web"] {
         let said = from_stores(&format!("{{{{ secret \"{path}\" }}}}"), vec![secret(path, "{}")]).unwrap_err().to_string();
-        assert!(said.contains("is no path") || said.contains("kv/data/web, kv/data/shared") && said.contains("vault.paths"), "{said}");
+        assert!(
+            said.contains("is not a valid path") || said.contains("kv/data/web, kv/data/shared") && said.contains("vault.paths"),
+            "{said}"
+        );
     }
     assert!(from_stores("{{ ls \"ap\" }}", vec![]).unwrap_err().to_string().contains("consul.paths"));
     assert!(failure("{{ key \"app/size\" }}", vec![]).contains("has no consul block"));

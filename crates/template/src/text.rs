@@ -152,7 +152,7 @@ pub(crate) fn join(args: &[Value]) -> Answer {
 fn decode(name: &str, engine: &GeneralPurpose, args: &[Value]) -> Answer {
     exactly(name, args, 1)?;
     let bytes = engine.decode(text(name, args, 0)?).or_else(|_| failed(format!("{name}: the text is not base64 of this kind")))?;
-    String::from_utf8(bytes).map_or_else(|_| failed(format!("{name}: what the text stands for is not UTF-8")), |s| Ok(Value::from(s)))
+    String::from_utf8(bytes).map_or_else(|_| failed(format!("{name}: the decoded text is not UTF-8")), |s| Ok(Value::from(s)))
 }
 
 pub(crate) fn base64_decode(args: &[Value]) -> Answer {

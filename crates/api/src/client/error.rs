@@ -27,7 +27,7 @@ pub enum ApiError {
         message: String,
     },
     /// The answer makes no sense.
-    #[error("read the answer of {path}: {cause}")]
+    #[error("read the response of {path}: {cause}")]
     BadAnswer {
         /// What was asked for.
         path: String,

@@ -54,12 +54,12 @@ impl ApiClient {
         let response = request.send().await.map_err(|source| self.unreachable(source))?;
         let bad = |cause: &str| ApiError::BadAnswer { path: path.clone(), cause: cause.to_owned() };
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Err(if response.status().is_success() { bad("no websocket") } else { super::refusal(response, &path).await });
+            return Err(if response.status().is_success() { bad("not a websocket") } else { super::refusal(response, &path).await });
         }
         let accepted =
             response.headers().get(header::SEC_WEBSOCKET_ACCEPT).is_some_and(|accept| *accept == *derive_accept_key(key.as_bytes()));
         if !accepted {
-            return Err(bad("no websocket of this request"));
+            return Err(bad("the websocket handshake does not match the request"));
         }
         let upgraded = response.upgrade().await.map_err(|source| self.unreachable(source))?;
         // A line of text with base64 in it is longer than what it carries.

@@ -62,7 +62,7 @@ impl<'v> Evaluation<'_, 'v> {
                 Box::new(items.iter().enumerate().map(|(i, v)| [Found::Index(i), Found::Value(v)]))
             }
             (Found::Value(Value::Object(map)), _) => Box::new(map.iter().map(|(k, v)| [Found::Key(k), Found::Value(v)])),
-            (other, _) => return Err(self.misfit(over, other, "any and all want a list or an object")),
+            (other, _) => return Err(self.misfit(over, other, "any and all require a list or an object")),
         };
         for frame in frames {
             self.spend(1, over)?;
@@ -91,12 +91,12 @@ impl<'v> Evaluation<'_, 'v> {
             (Test::IsEmpty, found) => Err(self.misfit(selector, found, "it is never empty")),
             (Test::Matches(pattern), Found::Value(Value::String(s))) => self.matches(selector, pattern, s),
             (Test::Matches(pattern), Found::Key(s)) => self.matches(selector, pattern, s),
-            (Test::Matches(_), found) => Err(self.misfit(selector, found, "matches wants a text")),
+            (Test::Matches(_), found) => Err(self.misfit(selector, found, "matches requires a string")),
         }
     }
 
     fn equals(&self, selector: &Selector, found: Found<'v>, literal: &Literal) -> Result<bool, Problem> {
-        let wrong = |kind: &str| Problem::new(literal.at, format!("{} is {kind}, and {:?} is none", self.written(selector), literal.text));
+        let wrong = |kind: &str| Problem::new(literal.at, format!("{} is {kind}, but {:?} is not", self.written(selector), literal.text));
         match found {
             Found::Value(Value::Bool(b)) => Ok(parse_bool(&literal.text).ok_or_else(|| wrong("a boolean"))? == *b),
             Found::Value(Value::Number(n)) => same_number(n, &literal.text).ok_or_else(|| wrong("a number")),
@@ -114,7 +114,7 @@ impl<'v> Evaluation<'_, 'v> {
             Found::Key(s) => Ok(s.contains(&literal.text)),
             Found::Value(Value::Array(items)) => {
                 if items.iter().any(|i| i.is_object() || i.is_array()) {
-                    return Err(self.misfit(selector, found, "its elements have parts: use any with a name for them"));
+                    return Err(self.misfit(selector, found, "its elements are not scalars: use any with a name for them"));
                 }
                 Ok(items.iter().any(|item| match item {
                     Value::String(s) => *s == literal.text,
@@ -123,7 +123,7 @@ impl<'v> Evaluation<'_, 'v> {
                     _ => false,
                 }))
             }
-            found => Err(self.misfit(selector, found, "contains and in want a list, an object or a text")),
+            found => Err(self.misfit(selector, found, "contains and in require a list, an object or a string")),
         }
     }
 
@@ -155,7 +155,7 @@ impl<'v> Evaluation<'_, 'v> {
         *self.left = spent.ok_or_else(|| {
             Problem::new(
                 selector.span.0,
-                format!("the evaluation takes more than {MAX_STEPS} steps; ask for less with prefix or namespace"),
+                format!("the evaluation takes more than {MAX_STEPS} steps; narrow the list with prefix or namespace"),
             )
         })?;
         Ok(())

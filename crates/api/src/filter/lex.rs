@@ -26,7 +26,7 @@ impl Token {
             Kind::Sign(order @ ("<" | "<=" | ">" | ">=")) => return Problem::new(self.span.0, format!("not supported: operator {order}")),
             Kind::Sign(sign) => format!("{sign:?}"),
             Kind::Word(word) => format!("{word:?}"),
-            Kind::Text(_) => "a quoted text".to_owned(),
+            Kind::Text(_) => "a quoted string".to_owned(),
             Kind::End => "the end".to_owned(),
         };
         Problem::new(self.span.0, format!("expected {wanted}, found {found}"))
@@ -73,7 +73,7 @@ fn token(rest: &str, at: usize) -> Result<(Kind, usize), Problem> {
     }
     match rest.chars().next() {
         Some('`') => {
-            let raw = rest.get(1..).and_then(|r| r.split_once('`')).ok_or_else(|| Problem::new(at, "a quoted text has no end"))?.0;
+            let raw = rest.get(1..).and_then(|r| r.split_once('`')).ok_or_else(|| Problem::new(at, "unterminated string"))?.0;
             Ok((Kind::Text(raw.to_owned()), raw.len() + 2))
         }
         Some('"') => quoted(rest, at),
@@ -100,5 +100,5 @@ fn quoted(rest: &str, at: usize) -> Result<(Kind, usize), Problem> {
             c => c,
         });
     }
-    Err(Problem::new(at, "a quoted text has no end"))
+    Err(Problem::new(at, "unterminated string"))
 }

@@ -224,7 +224,7 @@ impl Parser<'_> {
         }
         let written = self.text.get(from..to).unwrap_or_default();
         if !path.first().is_some_and(|name| is_name(name)) || written.ends_with('.') || written.contains("..") {
-            return Err(Problem::new(from, format!("{written:?} is no field; a field is like Name, Meta.key or Meta[\"key\"]")));
+            return Err(Problem::new(from, format!("{written:?} is not a field; use a selector such as Name, Meta.key or Meta[\"key\"]")));
         }
         self.resolved(path, (from, to), true)
     }

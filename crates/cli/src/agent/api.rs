@@ -69,7 +69,7 @@ fn of_files(certificate: PathBuf, key: PathBuf) -> anyhow::Result<ChooseTls> {
             known.0 = now;
             match floe_https::serve(&certificate, &key) {
                 Ok(read) => known.1 = Arc::new(read),
-                Err(error) => tracing::warn!(error, "the certificate for HTTPS cannot be read; the one before is shown"),
+                Err(error) => tracing::warn!(error, "failed to read the HTTPS certificate; still serving the previous one"),
             }
         }
         Ok(known.1.clone())

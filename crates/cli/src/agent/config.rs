@@ -142,7 +142,8 @@ impl AgentConfig {
         let client = args.dev || args.client || file.client.enabled == Some(true);
         if !server && !client {
             bail!(
-                "the agent has nothing to do: give -dev, or enable a part in a configuration file (server {{ enabled = true }}, client {{ enabled = true }})"
+                "neither server nor client is enabled: use -dev, or enable one in a configuration file (server {{ enabled = true }}, \
+                 client {{ enabled = true }})"
             );
         }
         bootstrap::check(&file.server)?;
@@ -150,13 +151,11 @@ impl AgentConfig {
         check::autopilot(&file.autopilot, &timings(&file.server))?;
         snapshot::check(&file.snapshot, server)?;
         if !server && file.client.servers.is_empty() {
-            bail!("client.servers is missing: name the RPC address (host:port) of one or more servers");
+            bail!("client.servers is missing: set the RPC address (host:port) of one or more servers");
         }
         let data_dir = args.data_dir.clone().or_else(|| Some(PathBuf::from(&file.data_dir)).filter(|d| !d.as_os_str().is_empty()));
         if data_dir.is_none() && !args.dev {
-            bail!(
-                "data_dir is missing: give the folder that is to hold the agent's state (-data-dir, or data_dir in a configuration file)"
-            );
+            bail!("data_dir is missing: set the directory for the agent's state (-data-dir, or data_dir in a configuration file)");
         }
         let bind = machine.address("bind address", &text(&args.bind, &file.bind_addr, "127.0.0.1"))?;
         // Others may know this agent by a name, and by another port.
@@ -169,22 +168,21 @@ impl AgentConfig {
         let tls = file.tls.rpc.unwrap_or(!args.dev);
         if !tls && !bind.is_loopback() {
             bail!(
-                "bind address {bind} without TLS: anybody who can reach the port would be trusted; use 127.0.0.1, or leave out tls.rpc = false"
+                "bind address {bind} without TLS: any caller that can reach the port would be trusted; use 127.0.0.1, or remove tls.rpc = \
+                 false"
             );
         }
         if !tls && file.server.bootstrap_expect.is_some_and(|expect| expect > 1) {
-            bail!("server.bootstrap_expect of more than 1 needs TLS: leave out tls.rpc = false (and -dev), or begin with one server");
+            bail!("server.bootstrap_expect of more than 1 needs TLS: remove tls.rpc = false (and -dev), or start with one server");
         }
         let acl = file.acl.enabled.unwrap_or(tls);
         if acl && !tls {
-            bail!(
-                "acl.enabled needs TLS between agents, for whoever reached the RPC port would need no token: leave out tls.rpc = false (and -dev)"
-            );
+            bail!("acl.enabled needs TLS between agents, or callers could bypass ACLs on the RPC port: remove tls.rpc = false (and -dev)");
         }
         let api = api::configured(&file, machine, (acl, server))?;
         let advertise_rpc = Some(file.advertise.rpc.clone()).filter(|a| !a.is_empty());
         if bind.is_unspecified() && advertise_rpc.is_none() {
-            bail!("bind address {bind} does not say where others reach this agent: set advertise.rpc, or bind to one address");
+            bail!("bind address {bind} cannot be advertised to other agents: set advertise.rpc, or bind to one address");
         }
         let retry_join = [&args.retry_join, &file.server.retry_join, &file.server.server_join.retry_join].into_iter().flatten();
         let retry_join: Vec<String> = retry_join.map(|address| with_port(address)).collect();

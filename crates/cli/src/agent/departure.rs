@@ -81,7 +81,7 @@ impl Departure {
         }
         tokio::select! {
             () = self.move_work(terms, |status| supervisor.departing(status, SILENCE * 2)) => {}
-            () = hurry.next() => tracing::warn!("the machine goes down, and nobody waits for its work to move"),
+            () = hurry.next() => tracing::warn!("the machine is shutting down; not waiting for its allocations to migrate"),
         }
     }
 
@@ -93,7 +93,10 @@ impl Departure {
         while terms.wait_for(Option::is_some).await.is_ok() {
             let Err(error) = self.hold_up(&mut terms, &show).await else { continue };
             if !std::mem::replace(&mut is_told, true) {
-                tracing::info!(error = format!("{error:#}"), "logind does not hold up shutdowns: work moves while other units stop");
+                tracing::info!(
+                    error = format!("{error:#}"),
+                    "no logind shutdown inhibitor: allocations will migrate while other units stop"
+                );
             }
             tokio::time::sleep(ASK_LOGIND_AGAIN).await;
         }
@@ -118,8 +121,8 @@ impl Departure {
 
     async fn move_work(&self, terms: &DrainSpec, show: impl Fn(&str)) {
         match self.drain(terms, show).await {
-            Ok(words) => tracing::info!("the machine goes down: {words}"),
-            Err(error) => tracing::warn!(error = format!("{error:#}"), "the machine goes down, and its work was not moved"),
+            Ok(words) => tracing::info!("the machine is shutting down: {words}"),
+            Err(error) => tracing::warn!(error = format!("{error:#}"), "the machine is shutting down; failed to drain the node"),
         }
     }
 
@@ -132,7 +135,7 @@ impl Departure {
         if !node.drain && !is_drained {
             let note = Note { drain: format!("{}-{}", floe_runtime::boot_id()?, node.modify_index), was_eligible };
             files::write_whole(&self.note, &serde_json::to_vec(&note)?, true)?;
-            let meta = [("message", "the machine goes down"), (MARK, &note.drain)];
+            let meta = [("message", "the machine is shutting down"), (MARK, &note.drain)];
             let request = NodeDrainRequest {
                 drain_spec: Some(terms.clone()),
                 meta: meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
@@ -148,13 +151,13 @@ impl Departure {
         let end = Instant::now() + terms.deadline.to_std() + LAST_TASKS;
         while Instant::now() < end {
             match self.patiently(|| self.look()).await? {
-                Left { moving: 0, staying: 0 } => return Ok("its work has moved".to_owned()),
-                Left { moving: 0, staying } => return Ok(format!("{staying} of its allocations have no other place, and end with it")),
-                Left { moving, .. } => show(&format!("the machine goes down: {moving} allocations are to move first")),
+                Left { moving: 0, staying: 0 } => return Ok("its allocations have migrated".to_owned()),
+                Left { moving: 0, staying } => return Ok(format!("{staying} of its allocations cannot be placed elsewhere and will stop")),
+                Left { moving, .. } => show(&format!("the machine is shutting down: {moving} allocations must migrate first")),
             }
             tokio::time::sleep(LOOK_AGAIN).await;
         }
-        bail!("it took longer than {} and {} s", terms.deadline, LAST_TASKS.as_secs())
+        bail!("timed out after {} plus {} s", terms.deadline, LAST_TASKS.as_secs())
     }
 
     async fn look(&self) -> anyhow::Result<Left> {
@@ -172,7 +175,7 @@ impl Departure {
     /// Takes work again after a shutdown that moved it. For a node that the servers know again; asks until one answers.
     async fn end(&self) {
         while let Err(error) = self.take_back().await {
-            tracing::warn!(error = format!("{error:#}"), "this node drained when its machine went down, and does not take work again yet");
+            tracing::warn!(error = format!("{error:#}"), "this node was drained at shutdown and is not eligible again yet");
             tokio::time::sleep(TRY_AGAIN).await;
         }
     }
@@ -190,7 +193,7 @@ impl Departure {
         let node = self.api.node(self.node.as_str()).await?;
         if is_of(&note, node.last_drain.as_ref()) {
             self.put(&NodeDrainRequest { mark_eligible: note.was_eligible, ..NodeDrainRequest::default() }).await?;
-            tracing::info!("this node takes work again: its machine is back");
+            tracing::info!("this node is eligible again after its machine restarted");
         }
         match fs::remove_file(&self.note) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).with_context(|| format!("remove {}", self.note.display())),
@@ -211,7 +214,7 @@ impl Departure {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(_)) if Instant::now() + LOOK_AGAIN < end => tokio::time::sleep(LOOK_AGAIN).await,
                 Ok(Err(error)) => return Err(error.into()),
-                Err(_) => bail!("no server answers"),
+                Err(_) => bail!("no server is reachable"),
             }
         }
     }
@@ -256,11 +259,11 @@ async fn machine_goes_down() -> bool {
     match tokio::time::timeout(ANSWER, ask.output()).await {
         Ok(Ok(output)) => output.stdout.trim_ascii() == b"stopping",
         Ok(Err(error)) => {
-            tracing::warn!(%error, "systemctl does not say whether the machine goes down: its work stays");
+            tracing::warn!(%error, "systemctl did not report whether the machine is shutting down; not draining");
             false
         }
         Err(_) => {
-            tracing::warn!("systemd does not say whether the machine goes down: its work stays");
+            tracing::warn!("systemd did not report whether the machine is shutting down; not draining");
             false
         }
     }

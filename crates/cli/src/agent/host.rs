@@ -21,7 +21,7 @@ pub(crate) struct BridgeLock {
 impl BridgeLock {
     /// Takes the right to `bridge` in the network that this process lives in.
     pub(crate) fn take(bridge: &str) -> anyhow::Result<Self> {
-        let network = std::fs::metadata("/proc/self/ns/net").context("look at this process's network namespace")?.ino();
+        let network = std::fs::metadata("/proc/self/ns/net").context("inspect this process's network namespace")?.ino();
         let dir = Path::new(LOCKS);
         DirBuilder::new().recursive(true).mode(0o711).create(dir).with_context(|| format!("make {LOCKS}"))?;
         let path = dir.join(format!("{network}.{bridge}"));

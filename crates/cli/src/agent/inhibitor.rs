@@ -26,7 +26,7 @@ pub(super) enum Shutdown {
 impl Logind {
     /// Listens on the system's bus from now on.
     pub(super) async fn connect() -> anyhow::Result<Self> {
-        let bus = Connection::system().await.context("connect to the system's bus")?;
+        let bus = Connection::system().await.context("connect to the system bus")?;
         let rule = MatchRule::builder().msg_type(Type::Signal).sender(NAME).interface(MANAGER).member("PrepareForShutdown").build()?;
         let announcements = MessageStream::for_match_rule(rule, &bus, None).await.context("listen to logind")?;
         Ok(Self { bus, announcements })
@@ -34,15 +34,16 @@ impl Logind {
 
     /// Shutdowns wait until what this returns is dropped.
     pub(super) async fn inhibit(&self) -> anyhow::Result<OwnedFd> {
-        let terms = ("shutdown", "floe", "Work moves to other nodes first", "delay");
-        let answer = self.bus.call_method(Some(NAME), PATH, Some(MANAGER), "Inhibit", &terms).await.context("ask logind for a lock")?;
+        let terms = ("shutdown", "floe", "Migrating allocations to other nodes", "delay");
+        let answer =
+            self.bus.call_method(Some(NAME), PATH, Some(MANAGER), "Inhibit", &terms).await.context("acquire a logind inhibitor lock")?;
         Ok(answer.body().deserialize()?)
     }
 
     /// Waits until logind says so.
     pub(super) async fn wait_for(&mut self, wanted: Shutdown) -> anyhow::Result<()> {
         loop {
-            let signal = self.announcements.try_next().await?.context("the system's bus has ended")?;
+            let signal = self.announcements.try_next().await?.context("the system bus connection closed")?;
             // The bus looks at the sender only of what goes to all. Anybody may send one to this connection alone.
             if signal.header().destination().is_none() && signal.body().deserialize::<bool>()? == (wanted == Shutdown::Announced) {
                 return Ok(());

@@ -17,7 +17,7 @@ impl LogLevel {
     /// Goes by `level` from now on, which [`check_level`] took.
     pub(super) fn set(&self, level: &str) {
         if let Err(error) = filter(level).and_then(|filter| self.0.reload(filter).context("change the filter")) {
-            tracing::error!(error = format!("{error:#}"), "the log level stays as it was");
+            tracing::error!(error = format!("{error:#}"), "failed to change the log level");
         }
     }
 }
@@ -25,7 +25,7 @@ impl LogLevel {
 /// Refuses a level that is none.
 pub(super) fn check_level(level: &str) -> anyhow::Result<()> {
     if !LEVELS.contains(&level.to_ascii_lowercase().as_str()) {
-        bail!("log level {level:?} is none of {}", LEVELS.join(", "));
+        bail!("log level {level:?} is not one of {}", LEVELS.join(", "));
     }
     Ok(())
 }

@@ -52,7 +52,7 @@ impl Supervisor {
         let address = match address {
             Ok(address) => address,
             Err(error) => {
-                tracing::warn!(%error, "NOTIFY_SOCKET {socket:?} is no socket's address: systemd hears nothing");
+                tracing::warn!(%error, "NOTIFY_SOCKET {socket:?} is not a socket address; systemd will not be notified");
                 return Self(None);
             }
         };
@@ -88,7 +88,7 @@ impl Supervisor {
     /// The agent ends, and not by accident.
     pub(crate) fn stopping(&self) {
         if let Some(inner) = &self.0 {
-            inner.say("STOPPING=1\nSTATUS=stopping; tasks run on");
+            inner.say("STOPPING=1\nSTATUS=stopping; tasks keep running");
         }
     }
 
@@ -119,7 +119,7 @@ impl Supervisor {
 impl Inner {
     fn say(&self, message: &str) {
         if let Err(error) = self.send(message) {
-            tracing::warn!(%error, message = message.lines().next(), "systemd was not told");
+            tracing::warn!(%error, message = message.lines().next(), "failed to notify systemd");
         }
     }
 
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(heard(&socket), "READY=1\nSTATUS=waits for STOPPING=1");
         assert_eq!(heard(&socket), "STATUS=runs");
         assert_eq!(heard(&socket), "STOPPING=1\nEXTEND_TIMEOUT_USEC=2000000\nSTATUS=one is left");
-        assert_eq!(heard(&socket), "STOPPING=1\nSTATUS=stopping; tasks run on");
+        assert_eq!(heard(&socket), "STOPPING=1\nSTATUS=stopping; tasks keep running");
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub(super) fn token(port: u16) -> String {
     let path = floe_api::operator_token_file(port);
     let token = Uuid::new_v4().to_string();
     if let Err(error) = write(&path, &token) {
-        tracing::warn!(error = format!("{error:#}"), "root on this machine needs a token, too: this agent's own could not be written");
+        tracing::warn!(error = format!("{error:#}"), "failed to write the agent's local token; root on this machine needs an ACL token");
     }
     token
 }
@@ -25,7 +25,10 @@ pub(super) fn token(port: u16) -> String {
 pub(super) fn forget(port: u16) {
     let path = floe_api::operator_token_file(port);
     match fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => tracing::debug!(%error, path = %path.display(), "an old token stays"),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            tracing::debug!(%error, path = %path.display(), "failed to remove the old \
+            local token")
+        }
         _ => {}
     }
 }

@@ -42,7 +42,7 @@ impl Requests {
     /// Listens to SIGHUP from now on, unless an agent that `args` started has no configuration file: it ends with its terminal. A signal that comes
     /// while the agent starts is heard afterwards.
     pub(super) fn listen(args: &AgentArgs, asked: mpsc::Receiver<ReloadRequest>) -> anyhow::Result<Self> {
-        let hangup = (!args.config.is_empty()).then(|| signal(SignalKind::hangup())).transpose().context("listen to SIGHUP")?;
+        let hangup = (!args.config.is_empty()).then(|| signal(SignalKind::hangup())).transpose().context("install the SIGHUP handler")?;
         Ok(Self { hangup, asked })
     }
 
@@ -80,13 +80,13 @@ impl<'a> Reloader<'a> {
         let result = self.reload(agent).await.map_err(|error| format!("{error:#}"));
         match &result {
             Ok(reloaded) => tracing::info!("{}", words(reloaded)),
-            Err(error) => tracing::error!(error, "the configuration is refused; the agent goes on with the one it had"),
+            Err(error) => tracing::error!(error, "the configuration is rejected; the agent keeps its previous configuration"),
         }
         // systemd goes on when it hears this, so it hears it before whoever asked does.
         around.supervisor.reloaded(&match &result {
             Ok(reloaded) if reloaded.need_restart.is_empty() => agent.status(),
             Ok(reloaded) => format!("{}; {}", agent.status(), words(reloaded)),
-            Err(error) => format!("{}; its new configuration is refused: {error}", agent.status()),
+            Err(error) => format!("{}; its new configuration is rejected: {error}", agent.status()),
         });
         if let Some(request) = request {
             request.answer(result);
@@ -109,8 +109,8 @@ impl<'a> Reloader<'a> {
 /// What came of it, in words.
 pub(crate) fn words(reloaded: &AgentReloaded) -> String {
     let changed = match reloaded.changed.as_slice() {
-        [] => "the configuration was read again".to_owned(),
-        options => format!("the configuration was read again: {} changed", options.join(", ")),
+        [] => "configuration reloaded".to_owned(),
+        options => format!("configuration reloaded: {} changed", options.join(", ")),
     };
     match reloaded.need_restart.as_slice() {
         [] => changed,
@@ -123,11 +123,11 @@ pub(super) fn while_waiting(args: &AgentArgs, around: &Around, request: Option<R
     let result = AgentConfig::load(args).map(|_| AgentReloaded::default()).map_err(|error| format!("{error:#}"));
     match &result {
         Ok(_) => {
-            tracing::info!("begins anew with the configuration as it is now");
+            tracing::info!("restarting with the current configuration");
             around.supervisor.reloading();
             around.anew.cancel();
         }
-        Err(error) => tracing::error!(error, "the configuration is refused; the agent goes on waiting with the one it had"),
+        Err(error) => tracing::error!(error, "the configuration is rejected; the agent keeps waiting with its previous configuration"),
     }
     if let Some(request) = request {
         request.answer(result);
@@ -138,7 +138,7 @@ pub(super) fn while_waiting(args: &AgentArgs, around: &Around, request: Option<R
 pub(super) fn begin_anew() -> anyhow::Error {
     let mut args = std::env::args_os();
     let error = Command::new("/proc/self/exe").arg0(args.next().unwrap_or_else(|| "floe".into())).args(args).exec();
-    anyhow::Error::new(error).context("begin anew")
+    anyhow::Error::new(error).context("restart the agent")
 }
 
 /// The options of a configuration, those that a flag or the machine may decide as it came out.
@@ -215,7 +215,7 @@ mod tests {
             let owned = |list: &[&str]| list.iter().map(ToString::to_string).collect();
             words(&AgentReloaded { changed: owned(changed), need_restart: owned(need_restart) })
         };
-        assert_eq!(of(&[], &[]), "the configuration was read again");
-        assert_eq!(of(&["a", "b"], &["c"]), "the configuration was read again: a, b changed; a restart is needed for c");
+        assert_eq!(of(&[], &[]), "configuration reloaded");
+        assert_eq!(of(&["a", "b"], &["c"]), "configuration reloaded: a, b changed; a restart is needed for c");
     }
 }

@@ -155,7 +155,7 @@ impl Agent {
         if config.server {
             let keks = config.open_keks(&self.folder)?.map(Arc::new);
             if let Some(keks) = &keks {
-                tracing::info!(keks = keks.ids().join(", "), "has keys that wrap root keys");
+                tracing::info!(keks = keks.ids().join(", "), "loaded key-encryption keys");
             }
             let consensus = open_consensus(common, &peers).await?;
             let secret = || config.bootstrap_secret.clone();
@@ -250,7 +250,7 @@ impl Agent {
             // What ends with the process has a key that does, unless it was given one.
             if self.temporary.is_none() || !config.keks.is_empty() {
                 let (config, folder) = (config.clone(), self.folder.clone());
-                let keks = tokio::task::spawn_blocking(move || config.open_keks(&folder)).await.context("open the keys of keyring")??;
+                let keks = tokio::task::spawn_blocking(move || config.open_keks(&folder)).await.context("load the keyring")??;
                 server.use_keks(keks.map(Arc::new));
             }
             server.keep_snapshots(config.snapshots());
@@ -340,7 +340,7 @@ async fn shed_start(client: Client) {
     client.wait_registered().await;
     tokio::time::sleep(SETTLED_AFTER).await;
     if let Ok(Err(error)) = tokio::task::spawn_blocking(floe_runtime::page_out_program).await {
-        tracing::debug!(error = floe_runtime::chain(&error), "what the start needed stays in memory");
+        tracing::debug!(error = floe_runtime::chain(&error), "failed to release startup memory");
     }
 }
 
@@ -369,7 +369,7 @@ impl Interrupts {
     }
 
     fn to(kinds: &[SignalKind]) -> anyhow::Result<Self> {
-        kinds.iter().map(|kind| signal(*kind).context("listen to signals")).collect::<anyhow::Result<_>>().map(Self)
+        kinds.iter().map(|kind| signal(*kind).context("install signal handlers")).collect::<anyhow::Result<_>>().map(Self)
     }
 
     /// Waits for the next one.
@@ -426,7 +426,7 @@ async fn note_membership(consensus: Consensus, identity: Arc<Identity>) {
     loop {
         if consensus.members().iter().any(|m| m.id == *consensus.id()) {
             if let Err(error) = identity.file.note_membership() {
-                tracing::error!(error = format!("{error:#}"), "the membership was not noted");
+                tracing::error!(error = format!("{error:#}"), "failed to record cluster membership");
             }
             return;
         }
@@ -439,8 +439,8 @@ async fn note_membership(consensus: Consensus, identity: Arc<Identity>) {
 fn data_folder(config: &AgentConfig) -> anyhow::Result<(PathBuf, Option<Temporary>)> {
     match &config.data_dir {
         Some(path) => {
-            crate::files::make_private_folder(path).with_context(|| format!("make data folder {}", path.display()))?;
-            Ok((path.canonicalize().with_context(|| format!("data folder {}", path.display()))?, None))
+            crate::files::make_private_folder(path).with_context(|| format!("create data directory {}", path.display()))?;
+            Ok((path.canonicalize().with_context(|| format!("data directory {}", path.display()))?, None))
         }
         None => {
             let temporary = Temporary::take(config.temporary_name)?;

@@ -22,7 +22,7 @@ impl Temporary {
     pub(crate) fn take(name: &str) -> anyhow::Result<Self> {
         let path = path(name);
         clear(&path)?;
-        crate::files::make_private_folder(&path).with_context(|| format!("make data folder {}", path.display()))?;
+        crate::files::make_private_folder(&path).with_context(|| format!("create data directory {}", path.display()))?;
         Ok(Self { path })
     }
 
@@ -33,7 +33,7 @@ impl Temporary {
     /// Removes it. To be called when nothing of the agent runs any more.
     pub(crate) fn remove(&self) {
         if let Err(error) = std::fs::remove_dir_all(&self.path) {
-            tracing::warn!(%error, folder = %self.path.display(), "the data folder was not removed");
+            tracing::warn!(%error, folder = %self.path.display(), "failed to remove the data directory");
         }
     }
 }
@@ -54,7 +54,7 @@ fn clear(path: &Path) -> anyhow::Result<()> {
     let lock = DataFolder::open(path)?;
     let ended = floe_client::end_leftovers(path).map_err(|e| anyhow::anyhow!("clear {}: {e}", path.display()))?;
     if ended > 0 {
-        crate::output::warning(&format!("ended {ended} task{} of an earlier agent that was killed", if ended == 1 { "" } else { "s" }));
+        crate::output::warning(&format!("stopped {ended} task{} of an earlier agent that was killed", if ended == 1 { "" } else { "s" }));
     }
     std::fs::remove_dir_all(path).with_context(|| format!("remove {}", path.display()))?;
     drop(lock);

@@ -60,7 +60,7 @@ impl<'a> Meanwhile<'a> {
     /// The agent waits for what only others can do, as `status` says: whoever waits for this agent to be ready must not wait for them.
     pub(super) fn wait_for(&self, status: &str) -> anyhow::Result<()> {
         if self.api.get().is_none() {
-            let (say, said) = watch::channel(format!("this machine is in no cluster yet: {status}"));
+            let (say, said) = watch::channel(format!("this machine has not joined a cluster yet: {status}"));
             let http = self.http.share().context("share the HTTP port")?;
             let serving = serve(http, http::waiting_router(said, self.around.reloads.clone()), Acceptor::for_users(None, false));
             let _ = self.api.set((say, serving));

@@ -73,7 +73,7 @@ fn read(file: &Path) -> anyhow::Result<String> {
     } else {
         read_bounded(file, MAX_RULES_BYTES).with_context(|| format!("read the policy {}", file.display()))?
     };
-    String::from_utf8(bytes).map_err(|_| anyhow!("the policy {} is no text (UTF-8)", file.display()))
+    String::from_utf8(bytes).map_err(|_| anyhow!("the policy {} is not valid UTF-8", file.display()))
 }
 
 async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()> {
@@ -123,7 +123,7 @@ fn end_of(token: &AclToken) -> String {
 fn show_new(token: &AclToken, json: bool) -> anyhow::Result<()> {
     show(token, json)?;
     if !json {
-        output::note("\nThe Secret ID is shown only now. Commands take it as FLOE_TOKEN, -token, or in a file as -token-file.");
+        output::note("\nThe Secret ID is shown only once. Pass it with FLOE_TOKEN, -token, or in a file with -token-file.");
     }
     Ok(())
 }
@@ -132,7 +132,7 @@ fn show(token: &AclToken, json: bool) -> anyhow::Result<()> {
     if json {
         return output::json(token);
     }
-    let policies = if token.kind == TokenKind::Management { "all rights".to_owned() } else { token.policies.join(", ") };
+    let policies = if token.kind == TokenKind::Management { "all permissions".to_owned() } else { token.policies.join(", ") };
     let mut rows = vec![("Accessor ID", token.accessor_id.clone())];
     rows.extend(Some(("Secret ID", token.secret_id.clone())).filter(|(_, secret)| !secret.is_empty()));
     rows.extend([("Name", token.name.clone()), ("Type", token.kind.to_string()), ("Policies", policies)]);

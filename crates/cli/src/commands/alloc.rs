@@ -216,7 +216,7 @@ async fn of_job(client: &ApiClient, prefix: &str) -> anyhow::Result<AllocationLi
 async fn only_task(client: &ApiClient, alloc: &AllocationListStub) -> anyhow::Result<String> {
     let full = client.allocation(alloc.id.as_str()).await?;
     let group =
-        full.job.as_deref().and_then(|j| j.group(&full.task_group)).context("the allocation's job is not known any more; name the task")?;
+        full.job.as_deref().and_then(|j| j.group(&full.task_group)).context("the allocation's job no longer exists; specify the task")?;
     let names: Vec<&str> = group.tasks.iter().map(|t| t.name.as_str()).collect();
     match names.as_slice() {
         [one] => Ok((*one).to_owned()),
@@ -229,7 +229,7 @@ pub(super) async fn stop(client: &ApiClient, args: &AllocStopArgs) -> anyhow::Re
     let response = client.stop_allocation(alloc.id.as_str(), args.no_shutdown_delay).await?;
     let mut progress = Progress::new();
     progress.done(&format!(
-        "allocation {} is told to stop (evaluation {})",
+        "allocation {} is stopping (evaluation {})",
         output::id(alloc.id.as_str(), args.verbose),
         output::id(response.eval_id.as_str(), args.verbose)
     ));
@@ -247,7 +247,7 @@ pub(super) async fn restart(client: &ApiClient, args: &AllocRestartArgs) -> anyh
     let request = floe_api::types::AllocRestartRequest { task_name: task.cloned().unwrap_or_default(), all_tasks };
     client.restart_tasks(alloc.id.as_str(), request).await?;
     let whom = if all_tasks { "All tasks".to_owned() } else { whom(task) };
-    output::line(format!("{whom} of allocation {}: told to start anew", output::id(alloc.id.as_str(), false)));
+    output::line(format!("{whom} of allocation {}: restart requested", output::id(alloc.id.as_str(), false)));
     Ok(ExitCode::SUCCESS)
 }
 

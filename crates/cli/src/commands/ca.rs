@@ -18,12 +18,12 @@ pub(super) async fn status(client: &ApiClient, json: bool) -> anyhow::Result<Exi
     output::line(columns(&rows));
     let doing = match reply.step.as_str() {
         "" => return Ok(ExitCode::SUCCESS),
-        "trust" => "step 1 of 2: all agents come to trust both authorities",
-        _ => "step 2 of 2: all agents get certificates of the new authority; join tokens of the old one count no more",
+        "trust" => "step 1 of 2: distributing both CAs to all agents",
+        _ => "step 2 of 2: issuing certificates from the new CA; join tokens of the old CA are no longer valid",
     };
-    output::line(format!("\nReplacement since {}, {doing}", reply.begun));
+    output::line(format!("\nRotation in progress since {}, {doing}", reply.begun));
     if reply.pending.is_empty() {
-        output::line("Waiting for nobody");
+        output::line("Not waiting for any agent");
         return Ok(ExitCode::SUCCESS);
     }
     let mut rows = vec![["Waiting for", "ID", "Role"].map(output::bold).to_vec()];
@@ -44,9 +44,9 @@ pub(super) async fn rotate(client: &ApiClient, force: bool, cancel: bool) -> any
     let query: Vec<(&str, String)> = query.map(|(name, given)| (name, given.to_string())).collect();
     let _: serde_json::Value = client.put("/v1/operator/ca/rotate", &query, &()).await?.value;
     output::line(match (force, cancel) {
-        (true, _) => "Went on to the next step; agents that were waited for must join anew",
-        (_, true) => "The replacement is given up; the present authority stays",
-        _ => "The authority is being replaced; floe operator ca status shows how far that has come",
+        (true, _) => "Advanced to the next step; agents that were still pending must rejoin",
+        (_, true) => "CA rotation cancelled; the current CA stays active",
+        _ => "CA rotation started; floe operator ca status shows its progress",
     });
     Ok(ExitCode::SUCCESS)
 }

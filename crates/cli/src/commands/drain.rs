@@ -34,7 +34,7 @@ pub(super) async fn eligibility(client: &ApiClient, args: &NodeEligibilityArgs) 
     let wanted = if args.enable { SchedulingEligibility::Eligible } else { SchedulingEligibility::Ineligible };
     let body = NodeEligibilityRequest { node_id: node.id.clone(), eligibility: wanted.to_string() };
     let _: NodeUpdateResponse = client.put(&format!("/v1/node/{}/eligibility", node.id), &[], &body).await?.value;
-    output::line(format!("Node {} ({}) is {wanted} for new work", node.name, node.id));
+    output::line(format!("Node {} ({}) is {wanted} for scheduling", node.name, node.id));
     Ok(ExitCode::SUCCESS)
 }
 
@@ -50,7 +50,9 @@ pub(super) async fn drain(client: &ApiClient, args: &NodeDrainArgs) -> anyhow::R
     let deadline = match (args.force, args.no_deadline) {
         (true, _) => Nanos(-1),
         (_, true) => Nanos::ZERO,
-        _ if args.deadline <= Nanos::ZERO => bail!("a deadline is above zero: -force stops all work at once, -no-deadline stops none"),
+        _ if args.deadline <= Nanos::ZERO => {
+            bail!("the deadline must be above zero: -force stops all allocations immediately, -no-deadline never forces them to stop")
+        }
         _ => args.deadline,
     };
     let spec = DrainSpec { deadline, ignore_system_jobs: args.ignore_system };
@@ -62,18 +64,18 @@ pub(super) async fn drain(client: &ApiClient, args: &NodeDrainArgs) -> anyhow::R
     };
     let _: NodeUpdateResponse = client.put(&format!("/v1/node/{}/drain", node.id), &[], &body).await?.value;
     if args.disable {
-        let work = if args.keep_ineligible { "takes no new work yet" } else { "takes new work again" };
-        output::line(format!("Node {} ({}) drains no more, keeps what it still has, and {work}", node.name, node.id));
+        let work = if args.keep_ineligible { "is still ineligible" } else { "is eligible again" };
+        output::line(format!("Node {} ({}) stopped draining, keeps its remaining allocations, and {work}", node.name, node.id));
         return Ok(ExitCode::SUCCESS);
     }
-    output::line(format!("Node {} ({}) drains", node.name, node.id));
+    output::line(format!("Node {} ({}) is draining", node.name, node.id));
     if args.detach { Ok(ExitCode::SUCCESS) } else { watch(client, &node.id).await }
 }
 
 fn meta(args: &NodeDrainArgs) -> anyhow::Result<StringMap> {
     let mut meta = StringMap::new();
     for pair in &args.meta {
-        let Some((key, value)) = pair.split_once('=').filter(|(key, _)| !key.is_empty()) else { bail!("-meta {pair:?} is no KEY=VALUE") };
+        let Some((key, value)) = pair.split_once('=').filter(|(key, _)| !key.is_empty()) else { bail!("-meta {pair:?} is not KEY=VALUE") };
         meta.insert(key.to_owned(), value.to_owned());
     }
     meta.extend(args.message.iter().map(|message| (MESSAGE.to_owned(), message.clone())));
@@ -90,9 +92,9 @@ async fn watch(client: &ApiClient, id: &NodeId) -> anyhow::Result<ExitCode> {
         for alloc in client.node_allocations(id.as_str()).await? {
             let leaves = alloc.desired_transition.migrate == Some(true);
             if leaves && alloc.client_status.is_terminal() && told.insert(alloc.id.clone()) {
-                output::line(format!("{} ({}) has left", alloc.name, output::id(alloc.id.as_str(), false)));
+                output::line(format!("{} ({}) has left the node", alloc.name, output::id(alloc.id.as_str(), false)));
             } else if leaves && !alloc.is_terminal() && waits.insert(alloc.id.clone()) {
-                output::line(format!("{} ({}) is to go elsewhere", alloc.name, output::id(alloc.id.as_str(), false)));
+                output::line(format!("{} ({}) is marked for migration", alloc.name, output::id(alloc.id.as_str(), false)));
             }
         }
         if !node.drain {

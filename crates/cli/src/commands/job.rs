@@ -62,7 +62,7 @@ async fn submit(client: ApiClient, source: source::Source, args: &JobRunArgs) ->
 /// Says what to do when somebody changed the job after its index was read.
 fn changed_since(error: ApiError) -> anyhow::Error {
     if error.to_string().starts_with(CHANGED) {
-        anyhow::anyhow!("{error}; floe job plan shows what running this file would change now, and the index to run it by")
+        anyhow::anyhow!("{error}; floe job plan shows the current diff and the index to use")
     } else {
         error.into()
     }
@@ -279,19 +279,19 @@ pub(super) async fn stop(client: &ApiClient, args: &JobStopArgs) -> anyhow::Resu
     let query = [("purge", args.purge.to_string()), ("no_shutdown_delay", args.no_shutdown_delay.to_string())];
     let response = client.stop_job(&id, &query).await?;
     let mut progress = Progress::new();
-    progress.done(&format!("job {id:?} is told to stop (evaluation {})", output::id(response.eval_id.as_str(), args.verbose)));
+    progress.done(&format!("job {id:?} is stopping (evaluation {})", output::id(response.eval_id.as_str(), args.verbose)));
     if args.detach || response.eval_id.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
     monitor::until_stopped(client, &id, &mut progress).await?;
-    progress.done(&format!("nothing of job {id:?} runs any more"));
+    progress.done(&format!("all allocations of job {id:?} have stopped"));
     Ok(ExitCode::SUCCESS)
 }
 
 /// Asks whether the job that a beginning stands for is the one that is meant.
 fn confirmed(id: &str) -> anyhow::Result<bool> {
     if !output::is_terminal() {
-        bail!("only the beginning of job id {id:?} was given; give the whole id, or -yes");
+        bail!("only a prefix of job ID {id:?} was given; use the full ID, or -yes");
     }
     output::raw(format!("Stop job {id:?}? [y/N] ").as_bytes());
     let mut answer = String::new();

@@ -126,7 +126,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::Man { folder } => {
-            clap_mangen::generate_to(Cli::command(), &folder).with_context(|| format!("write pages into {}", folder.display()))?;
+            clap_mangen::generate_to(Cli::command(), &folder).with_context(|| format!("write man pages to {}", folder.display()))?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Version => {
@@ -139,7 +139,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 /// `floe system gc`.
 async fn collect_garbage(client: &ApiClient) -> anyhow::Result<ExitCode> {
     client.collect_garbage().await?;
-    crate::output::line("The servers have forgotten what is over; nodes remove the folders of its allocations");
+    crate::output::line("Garbage collection complete; nodes will remove the directories of collected allocations");
     Ok(ExitCode::SUCCESS)
 }
 

@@ -55,7 +55,7 @@ impl<'a> Monitor<'a> {
             }
         }
         if !eval.blocked_eval.is_empty() {
-            self.progress.say(&format!("  evaluation {} waits for capacity", self.id(eval.blocked_eval.as_str())));
+            self.progress.say(&format!("  evaluation {} is waiting for capacity", self.id(eval.blocked_eval.as_str())));
         }
         let ran = self.allocations(&eval).await?;
         Ok(if came == Came::Up { ran } else { came })
@@ -64,7 +64,7 @@ impl<'a> Monitor<'a> {
     async fn evaluation(&mut self, id: &str) -> anyhow::Result<Evaluation> {
         let mut index = 0;
         loop {
-            self.progress.waiting(format!("evaluation {} is looked at", self.id(id)));
+            self.progress.waiting(format!("evaluation {} is being processed", self.id(id)));
             let answer = self.client.evaluation(id, index, LOOK).await?;
             if answer.value.is_terminal() || answer.value.status == EvalStatus::Blocked {
                 return Ok(answer.value);
@@ -105,7 +105,7 @@ impl<'a> Monitor<'a> {
             });
         }
         if deployment.is_some() {
-            self.progress.waiting("waits until everything is healthy");
+            self.progress.waiting("waiting for allocations to become healthy");
             return None;
         }
         let wanted: Vec<_> = allocs.iter().filter(|a| a.desired_status == AllocDesiredStatus::Run).collect();
@@ -113,7 +113,7 @@ impl<'a> Monitor<'a> {
             self.progress.failed(&format!("allocation {} failed: {}", self.id(failed.id.as_str()), failed.client_description));
             return Some(Came::Short);
         }
-        self.progress.waiting("waits until everything runs");
+        self.progress.waiting("waiting for allocations to start");
         wanted.iter().all(|a| a.client_status != AllocClientStatus::Pending).then_some(Came::Up)
     }
 
@@ -134,7 +134,7 @@ impl<'a> Monitor<'a> {
                     // The root file system is made together with the process, so both are said at once.
                     event::STARTED => (true, format!("started: task {task:?} of {id}, in its own root file system")),
                     event::TERMINATED if happened.exit_code == 0 && happened.signal == 0 => {
-                        (true, format!("ended: task {task:?} of {id}, with success"))
+                        (true, format!("ended: task {task:?} of {id}, successfully"))
                     }
                     event::DRIVER | event::DOWNLOADING_ARTIFACTS | event::FETCHED => {
                         (true, format!("{} (task {task:?} of {id})", happened.display_message))
@@ -166,7 +166,7 @@ pub(super) async fn until_stopped(client: &ApiClient, job: &str, progress: &mut 
         if running.is_empty() {
             return Ok(());
         }
-        progress.waiting(format!("waits for {} to end", running.join(", ")));
+        progress.waiting(format!("waiting for {} to stop", running.join(", ")));
         index = answer.index;
     }
 }

@@ -99,7 +99,7 @@ pub(super) async fn revoke(client: &ApiClient, node: &str) -> anyhow::Result<Exi
         Err(error) => return Err(error),
     };
     let _: serde_json::Value = client.put(&format!("/v1/operator/node/{id}/revoke"), &[], &()).await?.value;
-    output::line(format!("Node {id} is refused from now on"));
+    output::line(format!("Node {id} is revoked"));
     output::note(
         "its tasks run on there until the machine is restarted; to use it again, remove its data folder then, and let it join with a token",
     );
@@ -108,7 +108,7 @@ pub(super) async fn revoke(client: &ApiClient, node: &str) -> anyhow::Result<Exi
 
 pub(super) async fn own_id(client: &ApiClient) -> anyhow::Result<String> {
     let about = client.agent_self().await?;
-    about.stats.get("client").and_then(|c| c.get("node_id")).cloned().context("the agent that was asked runs no client")
+    about.stats.get("client").and_then(|c| c.get("node_id")).cloned().context("the queried agent is not a client")
 }
 
 async fn list(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitCode> {

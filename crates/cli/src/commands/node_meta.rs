@@ -20,7 +20,7 @@ pub(super) async fn run(client: &ApiClient, command: &NodeMetaCommand) -> anyhow
         NodeMetaCommand::Apply { node_id, unset, pairs } => {
             let mut meta = std::collections::BTreeMap::new();
             for pair in pairs {
-                let Some((key, value)) = pair.split_once('=') else { bail!("{pair:?} is no KEY=VALUE; -unset takes keys back") };
+                let Some((key, value)) = pair.split_once('=') else { bail!("{pair:?} is not KEY=VALUE; use -unset to remove keys") };
                 meta.insert(key.to_owned(), Some(value.to_owned()));
             }
             meta.extend(unset.iter().map(|key| (key.clone(), None)));
@@ -50,9 +50,9 @@ fn show(meta: &NodeMetadata) {
     let mut rows = vec![["Key", "Value", "From"].map(output::bold).to_vec()];
     let from = |key: &String| if meta.dynamic.contains_key(key) { "floe node meta" } else { "the configuration" };
     rows.extend(meta.meta.iter().map(|(key, value)| vec![key.clone(), value.clone(), from(key).to_owned()]));
-    output::line(if meta.meta.is_empty() { "Nothing is said of this node".to_owned() } else { columns(&rows) });
+    output::line(if meta.meta.is_empty() { "This node has no metadata".to_owned() } else { columns(&rows) });
     let hidden: Vec<&str> = meta.dynamic.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key.as_str()).collect();
     if !hidden.is_empty() {
-        output::line(format!("Taken back, though the configuration says them: {}", hidden.join(", ")));
+        output::line(format!("Unset, overriding the configuration: {}", hidden.join(", ")));
     }
 }

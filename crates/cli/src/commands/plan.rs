@@ -54,22 +54,22 @@ fn show(response: &JobPlanResponse, args: &JobPlanArgs) {
     if let Some(found) = &response.diff {
         output::line(diff::job(found, args.verbose));
     }
-    output::line(output::bold("Dry run of the scheduler"));
+    output::line(output::bold("Scheduler dry run"));
     for (group, desired) in response.annotations.iter().flat_map(|a| &a.desired_tg_updates) {
         output::line(format!("  Task Group {group:?}: {}", words(desired)));
     }
     for (group, metric) in &response.failed_tg_allocs {
-        output::line(format!("  Task Group {group:?}: no node for {} of them:", metric.coalesced_failures + 1));
+        output::line(format!("  Task Group {group:?}: failed to place {} allocation(s):", metric.coalesced_failures + 1));
         for line in floe_scheduler::explain(metric, group) {
             output::line(format!("    {line}"));
         }
     }
     if response.failed_tg_allocs.is_empty() {
-        output::line("  There is room for all of it.");
+        output::line("  All allocations can be placed.");
     }
     let (index, file) = (response.job_modify_index, args.file.file.display());
     output::line(format!("\n{} {index}", output::bold("Job Modify Index:")));
-    output::line("To run this and nothing else (it is refused when somebody changes the job first):");
+    output::line("To submit exactly this plan (rejected if the job changes in the meantime):");
     let variables = &args.file.variables;
     let same = if variables.vars.is_empty() && variables.var_file.is_empty() { "" } else { "  # with the same variables" };
     output::line(format!("\n  floe job run -check-index {index} {file}{same}"));

@@ -147,7 +147,7 @@ fn read(path: &Path, owner: &Owner, tally: &mut Tally) -> anyhow::Result<Folder>
 }
 
 fn job_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let what = || format!("read the folder {}", folder.display());
+    let what = || format!("read the directory {}", folder.display());
     let mut files = Vec::new();
     for entry in std::fs::read_dir(folder).with_context(what)? {
         let path = entry.with_context(what)?.path();
@@ -156,7 +156,7 @@ fn job_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
             files.push(path);
         }
         if files.len() > MAX_FILES {
-            bail!("{} holds more than {MAX_FILES} job files: divide it, each part with an owner of its own", folder.display());
+            bail!("{} contains more than {MAX_FILES} job files: split it into directories with separate owners", folder.display());
         }
     }
     files.sort();
@@ -228,7 +228,9 @@ impl Run<'_> {
             let why = match self.try_step(&step).await {
                 Ok((came, more)) => return tally.say(came, &what, &more),
                 Err(Undone::Changed(_)) if tries < TRIES => match self.steps().await {
-                    Ok(all) => all.into_iter().find(|s| *s.id() == id).map(|next| step = next).ok_or("somebody else stopped it".to_owned()),
+                    Ok(all) => {
+                        all.into_iter().find(|s| *s.id() == id).map(|next| step = next).ok_or("it was stopped externally".to_owned())
+                    }
                     Err(error) => Err(error.to_string()),
                 },
                 Err(Undone::Changed(why) | Undone::Failed(why)) => Err(why),
@@ -246,18 +248,18 @@ impl Run<'_> {
             Step::Prune { id, index } => self.prune(id, *index).await.map(|came| (came, String::new())),
             Step::Refuse { why, .. } => Ok((Came::Refused, why.clone())),
             Step::Keep { .. } if !self.folder.is_complete => {
-                Ok((Came::Kept, "it is declared no longer, unless by a file that could not be read".to_owned()))
+                Ok((Came::Kept, "it is no longer declared, unless by a file that could not be read".to_owned()))
             }
-            Step::Keep { .. } => Ok((Came::Kept, "it is declared no longer; -prune stops it".to_owned())),
+            Step::Keep { .. } => Ok((Came::Kept, "it is no longer declared; -prune stops it".to_owned())),
         }
     }
 
     /// Registers a job if the cluster's differs.
     async fn submit(&self, id: &JobId, index: u64) -> Result<Came, Undone> {
-        let Some((_, source)) = self.folder.jobs.get(id) else { return Err(Undone::Failed("its file is gone".to_owned())) };
+        let Some((_, source)) = self.folder.jobs.get(id) else { return Err(Undone::Failed("its file was removed".to_owned())) };
         let planned = self.client.plan_job(source.job.clone(), true).await?;
         if planned.job_modify_index != index {
-            return Err(Undone::Changed(format!("somebody else changes it all the time (index {})", planned.job_modify_index)));
+            return Err(Undone::Changed(format!("it keeps being modified concurrently (index {})", planned.job_modify_index)));
         }
         planned.warnings.lines().for_each(|w| output::warning(&format!("{id}: {w}")));
         if index != 0 && !plan::differs(&planned) {
@@ -276,7 +278,7 @@ impl Run<'_> {
     async fn prune(&self, id: &JobId, index: u64) -> Result<Came, Undone> {
         let mut job = self.client.job(id.as_str()).await?;
         if job.job_modify_index != index {
-            return Err(Undone::Changed("somebody else changes it all the time".to_owned()));
+            return Err(Undone::Changed("it keeps being modified concurrently".to_owned()));
         }
         job.stop = true;
         if !self.args.dry_run {

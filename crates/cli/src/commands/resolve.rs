@@ -35,7 +35,7 @@ pub(super) async fn volume(client: &ApiClient, named: &str) -> anyhow::Result<St
     let called: Vec<String> = all.iter().filter(|v| v.name == named).map(|v| v.id.to_string()).collect();
     match called.as_slice() {
         [id] if all.iter().all(|v| v.id != *named) => Ok(id.clone()),
-        [_, _, ..] => bail!("{named:?} is the name of {} volumes; give the id:\n  {}", called.len(), listed(called)),
+        [_, _, ..] => bail!("{named:?} is the name of {} volumes; use the ID:\n  {}", called.len(), listed(called)),
         _ => one("volume", named, all.iter().filter(|v| v.id.as_str().starts_with(named)).map(|v| v.id.to_string()).collect()),
     }
 }
@@ -51,7 +51,7 @@ fn one_node(named: &str, all: &[NodeListStub]) -> anyhow::Result<String> {
         [node] => Ok(node.id.to_string()),
         many => {
             let nodes = many.iter().map(|n| format!("{} ({})", n.id, n.status)).collect();
-            bail!("{named:?} is the name of {} nodes; give the id:\n  {}", many.len(), listed(nodes))
+            bail!("{named:?} is the name of {} nodes; use the ID:\n  {}", many.len(), listed(nodes))
         }
     }
 }
@@ -64,7 +64,7 @@ pub(super) fn one(what: &str, prefix: &str, ids: Vec<String>) -> anyhow::Result<
     match ids.as_slice() {
         [] => bail!("no {what} with id {prefix:?} found"),
         [id] => Ok(id.clone()),
-        many => bail!("{prefix:?} is the beginning of {} {what}s; give more of the id:\n  {}", many.len(), listed(many.to_vec())),
+        many => bail!("prefix {prefix:?} matches {} {what}s; use a longer ID prefix:\n  {}", many.len(), listed(many.to_vec())),
     }
 }
 
@@ -96,7 +96,7 @@ mod tests {
         let twins = one_node("twin", &all).unwrap_err().to_string();
         assert!(twins.contains("the name of 2 nodes") && twins.contains("db01") && twins.contains("db02"), "{twins}");
         let begins = one_node("db0", &all).unwrap_err().to_string();
-        assert!(begins.contains("the beginning of 2 nodes") && begins.contains("db01") && begins.contains("db02"), "{begins}");
+        assert!(begins.contains("matches 2 nodes") && begins.contains("db01") && begins.contains("db02"), "{begins}");
         assert_eq!(one_node("x", &all).unwrap_err().to_string(), "no node with id \"x\" found");
         let many: Vec<NodeListStub> = (0..NAMED + 2).map(|n| node(&format!("a{n}"), "n")).collect();
         assert!(one_node("a", &many).unwrap_err().to_string().ends_with("and 2 more"));
@@ -107,7 +107,7 @@ mod tests {
         let ids = || vec!["web".to_owned(), "web-2".to_owned(), "db".to_owned()];
         assert_eq!(one("job", "d", vec!["db".to_owned()]).unwrap(), "db");
         assert_eq!(one("job", "web", ids()).unwrap(), "web", "exactly that one");
-        assert!(one("job", "we", ids()).unwrap_err().to_string().contains("give more of the id"));
+        assert!(one("job", "we", ids()).unwrap_err().to_string().contains("use a longer ID prefix"));
         assert_eq!(one("job", "x", vec![]).unwrap_err().to_string(), "no job with id \"x\" found");
     }
 }

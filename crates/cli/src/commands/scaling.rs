@@ -26,7 +26,7 @@ pub(super) async fn scale(client: &ApiClient, args: &JobScaleArgs) -> anyhow::Re
         [count, ..] => (only_group(client, &id).await?, count),
         [] => bail!("COUNT is missing"),
     };
-    let count: u32 = count.parse().with_context(|| format!("COUNT {count:?}: write how many allocations there are to be"))?;
+    let count: u32 = count.parse().with_context(|| format!("COUNT {count:?}: expected a number of allocations"))?;
     let request = JobScaleRequest {
         count: Some(i64::from(count)),
         target: StringMap::from([(TARGET_GROUP.to_owned(), group.clone())]),
@@ -36,7 +36,7 @@ pub(super) async fn scale(client: &ApiClient, args: &JobScaleArgs) -> anyhow::Re
     };
     let response = client.scale_job(&id, &request).await?;
     let (eval, mut progress) = (response.eval_id.to_string(), Progress::new());
-    progress.done(&format!("group {group:?} of job {id:?} is to have {count} (job modify index {})", response.job_modify_index));
+    progress.done(&format!("group {group:?} of job {id:?} scaled to {count} (job modify index {})", response.job_modify_index));
     if args.detach || eval.is_empty() {
         progress.say(&format!("evaluation id: {eval}"));
         return Ok(ExitCode::SUCCESS);

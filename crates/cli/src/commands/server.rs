@@ -49,7 +49,7 @@ pub(super) async fn token(client: &ApiClient, args: &ServerTokenArgs) -> anyhow:
     output::line(&token.token);
     let setting = if args.server { "server.retry_join" } else { "client.servers" };
     output::note(&format!(
-        "lets one {role} join within {}; give it there as join_token_file, and name a server ({}) in {setting}",
+        "lets one {role} join within {}; set it as join_token_file on that machine, and list a server ({}) in {setting}",
         args.ttl,
         token.servers.join(", ")
     ));
@@ -60,18 +60,18 @@ pub(super) async fn token(client: &ApiClient, args: &ServerTokenArgs) -> anyhow:
 pub(super) fn bootstrap_secret() -> ExitCode {
     output::line(BootstrapSecret::draw().text().as_str());
     output::note(
-        "give it to all servers that are to begin a cluster together, as server.bootstrap_secret_file (a file of mode 0600), with the number of them as \
-         server.bootstrap_expect and their addresses as server.retry_join",
+        "set it as server.bootstrap_secret_file (mode 0600) on all initial servers, with their number in server.bootstrap_expect and their \
+         addresses in server.retry_join",
     );
     ExitCode::SUCCESS
 }
 
 /// Made here, for no server may have it but by the file.
 pub(super) fn keyring_key(out: Option<&Path>) -> anyhow::Result<ExitCode> {
-    let key = floe_keyring::draw_key_file().context("draw random numbers")?;
+    let key = floe_keyring::draw_key_file().context("generate random numbers")?;
     match out {
         Some(path) if path.exists() => {
-            bail!("{} is there already: what its key wrapped would be lost with it; name another file", path.display())
+            bail!("{} already exists: overwriting it would lose everything its key encrypts; choose another file", path.display())
         }
         Some(path) => {
             let line = Zeroizing::new(format!("{}\n", key.as_str()));
@@ -80,8 +80,8 @@ pub(super) fn keyring_key(out: Option<&Path>) -> anyhow::Result<ExitCode> {
         None => output::line(key.as_str()),
     }
     output::note(
-        "give it to all servers, outside of data_dir, as keyring \"file\" { path = ... } (a file of mode 0600) or as a credential of systemd; keep a \
-         copy where no backup of the cluster is: without it, what the cluster keeps secret is lost",
+        "install it on all servers, outside data_dir, as keyring \"file\" { path = ... } (mode 0600) or as a systemd credential; keep a \
+         copy separate from cluster backups: without it, the cluster's secrets cannot be decrypted",
     );
     Ok(ExitCode::SUCCESS)
 }
@@ -103,7 +103,7 @@ mod tests {
         keyring_key(Some(&path)).unwrap();
         let made = ids();
         let again = keyring_key(Some(&path)).unwrap_err().to_string();
-        assert!(again.contains("is there already") && ids() == made, "{again}");
+        assert!(again.contains("already exists") && ids() == made, "{again}");
         std::fs::remove_file(&path).unwrap();
         keyring_key(Some(&path)).unwrap();
         assert_ne!(ids(), made);

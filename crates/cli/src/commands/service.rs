@@ -30,10 +30,10 @@ pub(super) async fn info(client: &ApiClient, args: &ServiceInfoArgs) -> anyhow::
         return Ok(ExitCode::SUCCESS);
     }
     if instances.is_empty() && args.filter.is_some() {
-        bail!("no instance of service {name:?} passes the filter");
+        bail!("no instance of service {name:?} matches the filter");
     }
     if instances.is_empty() {
-        bail!("no service {name:?} found; floe service list shows what there is");
+        bail!("no service {name:?} found; floe service list shows all services");
     }
     let mut rows = vec![["Job ID", "Address", "Tags", "Node ID", "Alloc ID"].map(output::bold).to_vec()];
     for i in &instances {

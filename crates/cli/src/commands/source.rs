@@ -33,7 +33,7 @@ pub(super) fn read(args: &JobFileArgs) -> anyhow::Result<Source> {
     let mut input =
         ParseInput { source: &text, name: &name, format, files: &NoFiles, variables: variables.clone(), limits: Limits::default() };
     if name != "-" {
-        folder = Folder::of(&args.file).with_context(|| format!("folder of {name}"))?;
+        folder = Folder::of(&args.file).with_context(|| format!("directory of {name}"))?;
         input.files = &folder;
     }
     let parsed = floe_jobspec::parse(&input).map_err(|e| anyhow!("{e}"))?;

@@ -56,7 +56,7 @@ fn free_or_any(port: u16) -> u16 {
 
 async fn up(args: &UpArgs, config: AgentConfig, source: source::Source, job: &Job) -> anyhow::Result<ExitCode> {
     let mut progress = Progress::new();
-    progress.waiting("starts the agent");
+    progress.waiting("starting the agent");
     let mut interrupts = Interrupts::listen()?;
     let agent = Agent::start(&config, &Around::default()).await?;
     let result = tokio::select! {
@@ -65,7 +65,7 @@ async fn up(args: &UpArgs, config: AgentConfig, source: source::Source, job: &Jo
         reason = agent.failure() => Err(anyhow::anyhow!("the agent had to stop: {reason}")),
     };
     progress.say("");
-    progress.waiting("stops the job and takes everything away");
+    progress.waiting("stopping the job and cleaning up");
     agent.stop(Ending::Everything).await;
     progress.done("stopped; nothing is left behind");
     result
@@ -73,7 +73,7 @@ async fn up(args: &UpArgs, config: AgentConfig, source: source::Source, job: &Jo
 
 /// Submits the job, says how it comes up, and waits.
 async fn serve_job(args: &UpArgs, agent: &Agent, source: source::Source, job: &Job, progress: &mut Progress) -> anyhow::Result<ExitCode> {
-    progress.waiting("waits until the node is registered");
+    progress.waiting("waiting for the node to register");
     agent.wait_ready().await;
     let address = format!("http://{}", agent.http);
     progress.done(&format!("agent ready: server and client at {address}, data in {}", agent.folder().display()));
@@ -84,11 +84,11 @@ async fn serve_job(args: &UpArgs, agent: &Agent, source: source::Source, job: &J
     let id = job.id.to_string();
     progress.done(&format!("job {id:?} submitted"));
     if response.eval_id.is_empty() {
-        bail!("job {id:?} makes no allocations by itself");
+        bail!("job {id:?} creates no allocations by itself");
     }
     let came = Monitor::new(&client, &id, false, progress).follow(response.eval_id.as_str()).await?;
     if came == Came::Short {
-        progress.say(&format!("  look closer with: floe job status -address={address} {id}"));
+        progress.say(&format!("  for details: floe job status -address={address} {id}"));
     }
     addresses(&client, &id, progress).await?;
     if args.once {
@@ -97,7 +97,7 @@ async fn serve_job(args: &UpArgs, agent: &Agent, source: source::Source, job: &J
         }
         return Ok(if came == Came::Up { ExitCode::SUCCESS } else { ExitCode::from(2) });
     }
-    progress.say(&output::dim("Press Ctrl-C to stop it and take everything away."));
+    progress.say(&output::dim("Press Ctrl-C to stop it and clean up."));
     std::future::pending().await
 }
 

@@ -18,7 +18,7 @@ pub(super) async fn of_alloc(client: &ApiClient, alloc: &Allocation) -> anyhow::
 
 fn tasks(alloc: &Allocation, usage: &AllocResourceUsage) -> String {
     if usage.tasks.is_empty() {
-        return "No task runs".to_owned();
+        return "No running tasks".to_owned();
     }
     let mut rows = vec![["Task", "CPU", "Memory", "Highest", "Swap", "Throttled", "Processes"].map(output::bold).to_vec()];
     for (task, used) in &usage.tasks {
@@ -156,6 +156,6 @@ mod tests {
         let usage = AllocResourceUsage { tasks: [("t".to_owned(), used)].into(), ..AllocResourceUsage::default() };
         let text = tasks(&Allocation::default(), &usage);
         assert!(text.contains("250/0 MHz (12.5 %)") && text.contains("3.0 MiB/0 MiB"), "{text}");
-        assert_eq!(tasks(&Allocation::default(), &AllocResourceUsage::default()), "No task runs");
+        assert_eq!(tasks(&Allocation::default(), &AllocResourceUsage::default()), "No running tasks");
     }
 }

@@ -46,15 +46,15 @@ fn wish(args: &VarPutArgs) -> anyhow::Result<Variable> {
         None => Variable::default(),
     };
     for word in words {
-        let (key, value) = word.split_once('=').ok_or_else(|| anyhow!("{word:?} is no item: write KEY=VALUE, or KEY=@FILE"))?;
+        let (key, value) = word.split_once('=').ok_or_else(|| anyhow!("{word:?} is not a valid item: use KEY=VALUE, or KEY=@FILE"))?;
         wish.items.insert(key.to_owned(), value_of(key, value)?);
     }
     match path {
         Some(path) if !wish.path.is_empty() && wish.path != path => {
-            bail!("the specification is for {:?}, and {path:?} was asked for", wish.path);
+            bail!("the specification is for {:?}, but the path argument is {path:?}", wish.path);
         }
         Some(path) => wish.path = path,
-        None if wish.path.is_empty() => bail!("the specification names no Path: give it, as in floe var put PATH @FILE"),
+        None if wish.path.is_empty() => bail!("the specification has no Path: pass one, as in floe var put PATH @FILE"),
         None => {}
     }
     if wish.items.is_empty() {
@@ -70,10 +70,10 @@ fn specification(word: &str) -> anyhow::Result<Variable> {
     };
     let what = if word == "-" { "the specification on standard input" } else { word };
     let decoded = wire::from_slice::<Variable>(&bytes).map_err(|error| {
-        anyhow!("{what} is no variable in JSON, such as {{\"Items\": {{\"KEY\": \"VALUE\"}}}}: {error}; not supported yet: HCL")
+        anyhow!("{what} is not a JSON variable such as {{\"Items\": {{\"KEY\": \"VALUE\"}}}}: {error}; not supported yet: HCL")
     })?;
     if let Some(unknown) = decoded.unknown.first() {
-        bail!("{what} has a key that nobody knows: {unknown}");
+        bail!("{what} has an unknown key: {unknown}");
     }
     Ok(decoded.value)
 }
@@ -90,7 +90,7 @@ fn standard_input() -> anyhow::Result<Vec<u8>> {
 fn value_of(key: &str, word: &str) -> anyhow::Result<String> {
     if let Some(file) = word.strip_prefix('@') {
         let bytes = read_bounded(Path::new(file), MAX_SPEC_BYTES).with_context(|| format!("read the value of {key:?} from {file}"))?;
-        return String::from_utf8(bytes).map_err(|_| anyhow!("{file} is no text (UTF-8): encode it, as with base64, to make it a value"));
+        return String::from_utf8(bytes).map_err(|_| anyhow!("{file} is not valid UTF-8: encode it first, for example with base64"));
     }
     Ok(if word.starts_with("\\@") { word.replacen('\\', "", 1) } else { word.to_owned() })
 }
@@ -126,7 +126,7 @@ fn table(found: &[VariableMetadata]) -> Vec<Vec<String>> {
 
 async fn purge(client: &ApiClient, path: &str, check_index: Option<u64>) -> anyhow::Result<ExitCode> {
     client.delete_variable(path, check_index).await.map_err(in_words)?;
-    output::line(format!("Purged variable {path:?}, if it was there"));
+    output::line(format!("Purged variable {path:?}, if it existed"));
     Ok(ExitCode::SUCCESS)
 }
 
@@ -134,9 +134,9 @@ async fn purge(client: &ApiClient, path: &str, check_index: Option<u64>) -> anyh
 fn in_words(error: ApiError) -> anyhow::Error {
     let ApiError::Refused { status: CONFLICT, message, .. } = &error else { return error.into() };
     match serde_json::from_str::<Variable>(message) {
-        Ok(found) if found.modify_index == 0 => anyhow!("the variable {:?} does not exist, so its index is not what was given", found.path),
+        Ok(found) if found.modify_index == 0 => anyhow!("the variable {:?} does not exist, so the given index does not match", found.path),
         Ok(found) => anyhow!(
-            "the variable {:?} has another index than was given: {}. Look at it (floe var get {0}), and give that one as -check-index",
+            "the variable {:?} has a different modify index: {}. Review it (floe var get {0}) and pass that index as -check-index",
             found.path,
             found.modify_index
         ),
@@ -209,11 +209,11 @@ mod tests {
         assert!(refused(&["other", &format!("@{spec}")]).contains("is for \"from/spec\""));
         assert!(refused(&[&format!("@{}", file("bad", "items { a = 1 }"))]).contains("not supported yet: HCL"));
         assert!(refused(&[&format!("@{}", file("odd", r#"{"Itemz": {}}"#))]).contains("Itemz"));
-        assert!(refused(&[&format!("@{}", file("none", r#"{"Items": {"a": "b"}}"#))]).contains("names no Path"));
+        assert!(refused(&[&format!("@{}", file("none", r#"{"Items": {"a": "b"}}"#))]).contains("has no Path"));
         std::fs::write(folder.path().join("binary"), [0xff]).unwrap();
-        assert!(refused(&["p", &format!("a=@{}/binary", folder.path().display())]).contains("is no text"));
+        assert!(refused(&["p", &format!("a=@{}/binary", folder.path().display())]).contains("is not valid UTF-8"));
         assert!(refused(&["p", "a=@/nowhere"]).contains("/nowhere"));
-        assert!(refused(&["p", "word"]).contains("is no item"));
+        assert!(refused(&["p", "word"]).contains("is not a valid item"));
         assert!(refused(&["p"]).contains("nothing to write"));
     }
 }

@@ -29,7 +29,7 @@ pub(super) async fn show(client: &ApiClient, args: &JobVersionsArgs) -> anyhow::
 fn only(found: &mut JobVersionsResponse, version: u64) -> anyhow::Result<()> {
     let at = found.versions.iter().position(|job| job.version == version).with_context(|| {
         let kept: Vec<String> = found.versions.iter().map(|job| job.version.to_string()).collect();
-        format!("version {version} is not kept; there are {}", kept.join(", "))
+        format!("version {version} not found; available versions: {}", kept.join(", "))
     })?;
     found.versions = found.versions.drain(at..=at).collect();
     found.diffs = found.diffs.drain(..).skip(at).take(1).collect();
@@ -70,6 +70,6 @@ mod tests {
         let mut oldest = kept(&[7, 5, 4]);
         only(&mut oldest, 4).unwrap();
         assert_eq!((oldest.versions[0].version, oldest.diffs.len()), (4, 0));
-        assert_eq!(only(&mut kept(&[7, 5]), 6).unwrap_err().to_string(), "version 6 is not kept; there are 7, 5");
+        assert_eq!(only(&mut kept(&[7, 5]), 6).unwrap_err().to_string(), "version 6 not found; available versions: 7, 5");
     }
 }

@@ -125,16 +125,16 @@ fn what_cannot_be_fetched_is_told_and_nothing_is_written_elsewhere() {
         let plain = |id: &str, path: &str| artifact(batch(id, "true"), json!({ "GetterSource": url(&server, path) }));
         let out = json!({ "GetterSource": url(&server, "fits"), "RelativeDest": "/local/${NOMAD_META_place}" });
         let cases = [
-            (plain("missing", "none"), "/none: the server answered 404"),
+            (plain("missing", "none"), "/none: the server returned 404"),
             (plain("checksum", "fits?checksum=md5:00000000000000000000000000000000"), "and not 0000"),
-            (plain("up", "up.tar"), "leads out of it"),
-            (plain("out", "out.tar"), "the link out leads to \"/\""),
+            (plain("up", "up.tar"), "escapes the archive"),
+            (plain("out", "out.tar"), "the link out points to \"/\""),
             (plain("large", "large"), "more than 100000 bytes"),
             (plain("bomb", "bomb.tar.gz"), "more than 1000000 bytes, which is the node's client.artifact.decompression_size_limit"),
             (plain("slow", "slow"), "longer than 2 s"),
             (
                 artifact(batch("elsewhere", "true"), out).task(|t| t["Meta"] = json!({ "place": "../../../x" })),
-                "not below the task's folder",
+                "not below the task's directory",
             ),
             (artifact(batch("file", "true"), json!({ "GetterSource": "file:///etc/passwd" })), "client.artifact.file_folders"),
         ];
@@ -208,7 +208,7 @@ fn an_update_interrupts_nothing_before_its_artifacts_are_there() {
                 all.as_array()?.iter().find(new).map(id)
             })
         };
-        let mistyped = told(&job("tow"), "the server answered 404");
+        let mistyped = told(&job("tow"), "the server returned 404");
         assert!(agent.try_task_pid(&old, "t").is_some());
         let new = told(&job("two"), "\"Started\"");
         assert_eq!(agent.api().wait_output(&new, "t", "two"), "two");

@@ -73,8 +73,8 @@ fn a_machine_that_lost_everything_gets_its_cluster_back() {
         let file = save_under_load(world, &agent);
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
         let said = inspect(world, &file);
-        snapshot(world, &agent, &["save", name(&file)]).fails(1, &["exists already", "-overwrite"]);
-        assert!(world.floe(&["operator", "snapshot", "verify", name(&file)]).ok().contains("is whole"));
+        snapshot(world, &agent, &["save", name(&file)]).fails(1, &["already exists", "-overwrite"]);
+        assert!(world.floe(&["operator", "snapshot", "verify", name(&file)]).ok().contains("is intact"));
         let shown = world.floe(&["operator", "snapshot", "inspect", name(&file)]).ok();
         assert!(shown.contains(text(&said["ClusterID"])) && shown.contains("job_versions"), "{shown}");
         let redacted = world.dir().join("redacted.snap");
@@ -115,7 +115,7 @@ fn a_running_cluster_goes_back_to_what_it_was() {
         servers[0].api().run(&web("web"));
         servers[0].api().run(&web("kept"));
         let file = world.dir().join("backup.snap");
-        snapshot(world, &client, &["save", name(&file)]).fails(1, &["from its servers"]);
+        snapshot(world, &client, &["save", name(&file)]).fails(1, &["must go through a server"]);
         snapshot(world, &servers[2], &["save", name(&file)]).ok();
         let said = inspect(world, &file);
         let kept = id(&servers[0].api().get("/v1/job/kept/allocations")[0]);
@@ -221,7 +221,7 @@ fn a_snapshot_that_cannot_be_kept_is_told() {
         let agent = world.agent("a").server_only().set(|c| c["snapshot"] = json!({ "interval": "1s", "local_storage": { "path": file } }));
         let agent = agent.start();
         eventually("it fails again and again", || metric(&agent, "floe_snapshot_failures_total").filter(|n| *n >= 2.0));
-        assert!(agent.log().contains("no snapshot was kept"), "{}", agent.log());
+        assert!(agent.log().contains("failed to save a snapshot"), "{}", agent.log());
         assert_eq!(metric(&agent, "floe_snapshot_made_total"), Some(0.0));
         assert_eq!(metric(&agent, "floe_snapshot_age_seconds"), None);
         // As soon as it can be done it is.

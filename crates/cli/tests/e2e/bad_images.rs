@@ -29,11 +29,11 @@ fn what_cannot_be_pulled_is_told() {
         let top = floe_images::Digest::of(&changed.layers[1].packed);
         registry.put(&format!("/v2/changed/blobs/{top}"), vec![0; changed.layers[1].packed.len()]);
         let changed = failure(&agent, &job("changed", &registry.name("changed:v1")));
-        assert!(changed.contains("but") && changed.contains("was promised"), "{changed}");
+        assert!(changed.contains("but") && changed.contains("modified in transit"), "{changed}");
         registry.rule(|_, _| Some(Answer::status(503)));
         let busy = failure(&agent, &job("busy", &registry.name("other:v2")));
         assert!(busy.contains("status 503"), "{busy}");
-        assert!(failure(&agent, &job("name", "No/Such")).contains("names no image"));
+        assert!(failure(&agent, &job("name", "No/Such")).contains("is not a valid image"));
         let command = failure(&agent, &job("port", "x").task(|t| t["Config"]["ports"] = json!(["http"])));
         assert!(command.contains("no port \"http\""), "{command}");
     });
@@ -77,7 +77,7 @@ fn a_bomb_is_refused_by_what_it_claims_and_leaves_nothing() {
         let registry = Registry::start();
         registry.push("bomb", "v1", &Image::new(vec![Layer::plain(archive.stdout)]));
         let why = failure(&agent, &job("bomb", &registry.name("bomb:v1")));
-        assert!(why.contains("was refused: the image has more than 68719476736 bytes when it is unpacked: is it a bomb?"), "{why}");
+        assert!(why.contains("was refused: the unpacked image has more than 68719476736 bytes: possible decompression bomb"), "{why}");
         assert!(kept(&agent).is_empty(), "{:?}", kept(&agent));
         assert_untouched(&agent, &neighbour);
     });

@@ -108,7 +108,7 @@ fn hostile_job_files_are_bounded() {
         let names = validate(world, "out.hcl", "job \"x\" { name = file(\"../../../../etc/passwd\") }").fails(1, &["out.hcl"]);
         assert!(!names.contains("root:"), "{names}");
         world.floe(&["job", "validate", "/dev/zero"]).fails(1, &["/dev/zero"]);
-        world.floe(&["job", "validate", world.dir().to_str().unwrap()]).fails(1, &["folder"]);
+        world.floe(&["job", "validate", world.dir().to_str().unwrap()]).fails(1, &["directory"]);
         assert!(began.elapsed().as_secs() < 60, "it took {:?}", began.elapsed());
     });
 }
@@ -131,7 +131,7 @@ fn a_bad_configuration_is_refused_before_anything_starts() {
         agent("d3.hcl", &format!("{data}server {{\n enabled = true\n retry_join = [\"192.0.2.9\"]\n}}"))
             .fails(1, &["no token", "floe server token"]);
         agent("e.hcl", &format!("{data}client {{ enabled = true }}")).fails(1, &["servers"]);
-        agent("f.hcl", &data).fails(1, &["nothing to do"]);
+        agent("f.hcl", &data).fails(1, &["neither server nor client is enabled"]);
         agent("g.hcl", &format!("{data}server {{ enabled = \"perhaps\" }}")).fails(1, &["enabled"]);
         agent("h.json", "{").fails(1, &["h.json"]);
         agent(
@@ -140,7 +140,7 @@ fn a_bad_configuration_is_refused_before_anything_starts() {
         )
         .fails(1, &["10.0.0.0/40"]);
         world.floe(&["agent", "-config", "/nonexistent"]).fails(1, &["/nonexistent"]);
-        world.floe(&["agent"]).fails(1, &["nothing to do"]);
+        world.floe(&["agent"]).fails(1, &["neither server nor client is enabled"]);
     });
 }
 
@@ -152,12 +152,12 @@ fn a_second_agent_on_the_same_folder_or_ports_is_refused() {
         let same_folder = world.agent("n2").set(|c| c["data_dir"] = json!(first.data())).build();
         run(same_folder.command_for_reading()).fails(1, &["in use by process", first.data().to_str().unwrap(), "-data-dir"]);
         let same_ports = world.agent("n3").set(|c| c["ports"] = json!({ "http": first.http().port(), "rpc": 0 })).build();
-        run(same_ports.command_for_reading()).fails(1, &["127.0.0.1:4646", "another process has it"]);
+        run(same_ports.command_for_reading()).fails(1, &["127.0.0.1:4646", "another process is using it"]);
         let same_bridge = world.agent("n4").set(|c| c["client"]["bridge_network_name"] = json!(first.bridge())).build();
         run(same_bridge.command_for_reading()).fails(1, &["belongs to another floe agent", first.bridge()]);
         let same_subnet = world.agent("n5").set(|c| c["client"]["bridge_network_subnet"] = json!("172.26.64.0/20")).start();
         // Its node says why it cannot connect allocations; the first one is not touched.
-        world.expect_errors(&["allocations cannot be connected to a bridge"]);
+        world.expect_errors(&["bridge networking is unavailable"]);
         assert!(same_subnet.log().contains("172.26.64.0/20"), "{}", same_subnet.log());
         first.api().run_one(&crate::job::web("web"));
     });

@@ -57,7 +57,7 @@ fn wait_one_cluster(servers: &[Arc<Agent>]) {
             (voters == names && members.len() == names.len()).then_some(())
         });
     }
-    let begun: usize = servers.iter().map(|s| s.log().matches("this server makes a new cluster").count()).sum();
+    let begun: usize = servers.iter().map(|s| s.log().matches("bootstrapping a new cluster").count()).sum();
     // It is said after it is on disk, so who is killed in between never says it.
     assert!(begun <= 1, "two clusters were made");
 }
@@ -79,10 +79,10 @@ fn three_servers_begin_one_cluster_in_whatever_order_they_start() {
             let servers = founders(world, 3);
             for n in order {
                 servers[n].launch();
-                wait_log(&servers[n], "waiting to begin a cluster of 3 servers");
+                wait_log(&servers[n], "waiting to bootstrap a cluster of 3 servers");
                 if n != order[2] {
                     // Long enough to be at it when the next one comes.
-                    wait_log(&servers[n], "does not answer");
+                    wait_log(&servers[n], "does not respond");
                 }
             }
             wait_one_cluster(&servers);
@@ -135,7 +135,13 @@ fn five_servers_begin_one_cluster_in_whatever_order_they_start() {
 
 #[test]
 fn a_server_that_is_killed_on_the_way_is_in_the_cluster_all_the_same() {
-    for moment in ["waiting to begin", "is to begin the cluster", "makes a new cluster", "this server leads", "joining the cluster"] {
+    for moment in [
+        "waiting to bootstrap",
+        "will bootstrap the cluster",
+        "bootstrapping a new cluster",
+        "cluster leadership acquired",
+        "joining the cluster",
+    ] {
         world(|world| {
             let servers = founders(world, 3);
             servers.iter().for_each(|s| s.launch());
@@ -171,9 +177,9 @@ fn what_keeps_servers_from_beginning_is_said() {
         servers[0].launch();
         wait_log(&servers[0], "waiting for 2 more servers");
         let api = format!("http://{}", servers[0].http());
-        let said = format!("{} does not answer: Connection refused", servers[1].rpc());
+        let said = format!("{} does not respond: Connection refused", servers[1].rpc());
         wait_log(&servers[0], &said);
-        world.floe(&["server", "members", "-address", &api]).fails(1, &["in no cluster yet", &said]);
+        world.floe(&["server", "members", "-address", &api]).fails(1, &["has not joined a cluster yet", &said]);
         assert_eq!(Request::get("/healthz").send(servers[0].http()).unwrap().status(), 503);
         let other = secret(world, "other");
         let good = world.dir().join("secret");
@@ -183,9 +189,9 @@ fn what_keeps_servers_from_beginning_is_said() {
         expecting(&servers[2], 5);
         servers[1].launch();
         servers[2].launch();
-        wait_log(&servers[0], "was not understood: it was not sealed with this server's bootstrap secret");
-        wait_log(&servers[0], &format!("{} has bootstrap_expect = 5, and this server 3", servers[2].rpc()));
-        wait_log(&servers[2], &format!("{} has bootstrap_expect = 3, and this server 5", servers[0].rpc()));
+        wait_log(&servers[0], "it was not authenticated with this server's bootstrap secret");
+        wait_log(&servers[0], &format!("{} has bootstrap_expect = 5, but this server has 3", servers[2].rpc()));
+        wait_log(&servers[2], &format!("{} has bootstrap_expect = 3, but this server has 5", servers[0].rpc()));
         for server in [&servers[1], &servers[2]] {
             assert!(server.terminate().success(), "a server that waits ends when it is asked to");
         }
@@ -226,12 +232,12 @@ fn the_secret_lets_in_only_those_who_began_the_cluster() {
                 "retry_join": [servers[0].rpc(), servers[1].rpc()],
             });
         });
-        run(late.build().command_for_reading()).fails(1, &["none of the servers that began this cluster", "floe server token -server"]);
+        run(late.build().command_for_reading()).fails(1, &["not one of this cluster's initial servers", "floe server token -server"]);
         // A founder with an empty disk is another server; and one without the secret cannot even ask.
         servers[2].kill();
         fs::remove_dir_all(servers[2].data()).unwrap();
-        run(servers[2].command_for_reading()).fails(1, &["none of the servers that began this cluster"]);
+        run(servers[2].command_for_reading()).fails(1, &["not one of this cluster's initial servers"]);
         fs::remove_file(world.dir().join("secret")).unwrap();
-        run(servers[2].command_for_reading()).fails(1, &["there is no secret", "floe server bootstrap-secret"]);
+        run(servers[2].command_for_reading()).fails(1, &["there is no bootstrap secret", "floe server bootstrap-secret"]);
     });
 }

@@ -130,7 +130,7 @@ fn a_leader_that_stops_makes_way_first() {
         for _ in 0..2 {
             let first = leader(&servers, &servers[0]).clone();
             assert!(first.terminate().success());
-            assert!(!first.log().contains("could not hand over"), "{}", first.log());
+            assert!(!first.log().contains("failed to transfer leadership"), "{}", first.log());
             let other = servers.iter().find(|server| server.name() != first.name()).unwrap();
             written(other, &format!("without-{}", first.name()));
             first.start();
@@ -146,7 +146,7 @@ fn a_token_lets_one_machine_in() {
         let second = quick(world.agent("s2")).joins(&first).start();
         wait_voters(&first, &["s1", "s2"]);
         let thief = quick(world.agent("thief")).joins(&first).set(|c| c["join_token_file"] = json!(world.dir().join("s2.token"))).build();
-        let out = run(thief.command_for_reading()).fails(1, &["does not let this machine in", "used already", "floe server token"]);
+        let out = run(thief.command_for_reading()).fails(1, &["rejected the join request", "already used", "floe server token"]);
         assert!(!out.contains("panicked"));
         let as_client = world.agent("c").client_of(&first).set(|c| {
             c["client"]["enabled"] = json!(false);
@@ -219,7 +219,7 @@ fn without_a_majority_writes_name_who_is_missing_and_work_goes_on() {
             let body = json!({ "Job": service("lost", "true").copies(0).json() }).to_string();
             let response = Request::new("PUT", "/v1/jobs").body(body).send(servers[0].http()).ok()?;
             let text = response.text();
-            (response.status() != 200 && !text.contains("may still be carried out")).then_some(text)
+            (response.status() != 200 && !text.contains("may still be applied")).then_some(text)
         });
         for name in ["s2", "s3", &servers[1].rpc(), &servers[2].rpc()] {
             assert!(refused.contains(name), "{name} is not in: {refused}");
@@ -230,7 +230,7 @@ fn without_a_majority_writes_name_who_is_missing_and_work_goes_on() {
         let silent_ms: u64 = stale.header("x-nomad-lastcontact").unwrap().parse().unwrap();
         assert!(silent_ms > 0, "it says how old it may be");
         let api = format!("http://{}", servers[0].http());
-        world.floe(&["job", "status", "-address", &api]).fails(1, &["do not answer"]);
+        world.floe(&["job", "status", "-address", &api]).fails(1, &["do not respond"]);
         assert!(world.floe(&["job", "status", "-stale", "-address", &api]).ok().contains("web"));
         let alive = world.floe(&["server", "members", "-address", &api]).ok();
         assert!(alive.lines().any(|l| l.starts_with("s1") && l.contains("alive")) && alive.matches("failed").count() == 2, "{alive}");
@@ -281,14 +281,15 @@ fn nobody_is_removed_whom_a_majority_needs_and_what_is_in_doubt_is_said_to_be() 
         });
         // Asked at the leader, and at the one that is to go.
         for asked in [&first, others[1]] {
-            floe(asked, &["operator", "raft", "remove-peer", "-peer-id", &id(others[1])]).fails(1, &["of the 2 voters then only 1 answer"]);
+            floe(asked, &["operator", "raft", "remove-peer", "-peer-id", &id(others[1])])
+                .fails(1, &["1 of the resulting 2 voters are reachable"]);
         }
         written(&first, "still");
         others[1].signal(Signal::SIGSTOP);
         let file = "job \"doubt\" {\n group \"g\" {\n count = 0\n task \"t\" {\n driver = \"exec\"\n config { command = \"/bin/true\" }\n }\n }\n}";
         let file = world.file("doubt.hcl", file);
         let run = || floe(&first, &["job", "run", "-detach", file.to_str().unwrap()]);
-        run().fails(1, &["may still be carried out"]);
+        run().fails(1, &["may still be applied"]);
         others[1].signal(Signal::SIGCONT);
         eventually("they take writes again", || run().code.filter(|code| *code == 0));
     });
@@ -303,20 +304,20 @@ fn a_server_that_was_removed_is_taken_in_again_under_its_id() {
         let old = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == "s3").unwrap();
         let (id, address) = (text(&old["ID"]), servers[2].rpc());
         let add = |id: &str, address: &str| operator(&["add-peer", "-peer-id", id, "-peer-address", address]);
-        add(id, &address).fails(1, &["is a member already"]);
+        add(id, &address).fails(1, &["is already a member"]);
         add("11111111-1111-8111-8111-111111111111", &address).fails(1, &["was removed from this cluster", "floe server token -server"]);
         let out = operator(&["remove-peer", "-peer-id", id]);
         assert!(out.stderr.contains("2 voters: the cluster tolerates no failure"), "{out:#?}");
         eventually("it knows", || servers[2].log().contains("take it in again as it is").then_some(()));
         written(&servers[0], "meanwhile");
-        add(id, "nowhere").fails(1, &["is no RPC address"]);
+        add(id, "nowhere").fails(1, &["is not an RPC address"]);
         for round in 0..2 {
             // Once while it runs, and once while it is off and comes back elsewhere.
             if round == 1 {
                 operator(&["remove-peer", "-peer-id", id]).ok();
                 servers[2].terminate();
             }
-            assert!(add(id, &address).ok().contains("Took the server in again"));
+            assert!(add(id, &address).ok().contains("Re-added the server"));
             if round == 1 {
                 servers[2].reconfigure(|c| c["ports"]["rpc"] = json!(7003));
                 servers[2].start();

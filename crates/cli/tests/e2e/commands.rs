@@ -33,7 +33,7 @@ fn a_job_from_its_file_to_its_end() {
         let inspected = world.floe(&["job", "inspect", "hello"]).json();
         assert_eq!(inspected["Job"]["TaskGroups"][0]["Networks"][0]["ReservedPorts"][0]["Value"], 8080);
         let stopped = world.floe(&["job", "stop", "hello"]).ok();
-        assert!(stopped.contains("nothing of job \"hello\" runs any more"), "{stopped}");
+        assert!(stopped.contains("all allocations of job \"hello\" have stopped"), "{stopped}");
         assert!(world.floe(&["job", "status"]).ok().contains("dead (stopped)"));
         world.floe(&["job", "stop", "-purge", "hello"]).ok();
         assert!(world.floe(&["job", "status"]).ok().contains("No running jobs"));
@@ -127,7 +127,7 @@ fn a_stopped_allocation_is_replaced() {
         let job = web("web");
         let first = agent.api().run_one(&job);
         let said = world.floe(&["alloc", "stop", &first[..8]]).ok();
-        assert!(said.contains("is told to stop"), "{said}");
+        assert!(said.contains("is stopping"), "{said}");
         agent.api().wait_status(&first, "complete");
         let second = agent.api().wait("a second one runs", &job.path("/allocations"), |allocs| {
             allocs.as_array()?.iter().find(|a| a["DesiredStatus"] == "run" && a["ClientStatus"] == "running").map(id)

@@ -63,7 +63,7 @@ fn a_container_that_publishes_a_port_is_behind_the_bridge() {
         assert_eq!(Request::new("GET", "/hello").send(([127, 0, 0, 1], 8080).into()).unwrap().text(), "hello from app\n");
         let on_host = job.group(|g| g["Networks"][0]["Mode"] = json!("host"));
         let refused = agent.api().send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": on_host.json() }).to_string())).text();
-        assert!(refused.contains("a port leads to no other"), "{refused}");
+        assert!(refused.contains("ports cannot be mapped"), "{refused}");
     });
 }
 

@@ -232,7 +232,7 @@ fn completions_and_the_manual_are_written() {
             let page = std::fs::read_to_string(folder.join(page)).unwrap();
             assert!(page.contains(".TH floe") && page.contains(says), "{page}");
         }
-        world.floe(&["man", "/nowhere"]).fails(1, &["write pages into /nowhere"]);
+        world.floe(&["man", "/nowhere"]).fails(1, &["write man pages to /nowhere"]);
         assert!(world.floe(&["--help"]).ok().contains("agent"));
         assert!(world.floe(&["version"]).ok().starts_with("floe v"));
     });

@@ -114,7 +114,7 @@ fn each_task_gets_devices_of_its_own_and_the_last_one_waits() {
 fn devices_come_and_go_while_the_agent_runs_and_tasks_keep_theirs() {
     world(|world| {
         let (agent, folder) = agent_with(world, &[("broken.json", "{".to_owned())]);
-        assert!(text(&node(&agent)["Attributes"]["unique.devices.problems"]).contains("broken.json is no specification of devices"));
+        assert!(text(&node(&agent)["Attributes"]["unique.devices.problems"]).contains("broken.json is not a CDI specification"));
         let job = asking(service("waits", &format!("{LOOK}; exec sleep 10000")), &json!({ "Name": "gpu" }));
         let eval = agent.api().evaluate(&job);
         assert_eq!(eval["FailedTGAllocs"]["g"]["ConstraintFiltered"]["missing device \"gpu\""], 1, "{eval:#}");
@@ -162,7 +162,7 @@ fn the_vendors_library_tells_models_health_and_figures() {
         assert_eq!(well["Attributes"]["memory"], json!({ "Int": 81920, "Unit": "MiB" }));
         assert_eq!(well["Attributes"]["driver_version"]["String"], "580.95.05");
         assert_eq!(lost["Instances"][0]["Healthy"], false);
-        assert!(text(&lost["Instances"][0]["HealthDescription"]).starts_with("its driver says: "), "{lost:#}");
+        assert!(text(&lost["Instances"][0]["HealthDescription"]).starts_with("its driver reports: "), "{lost:#}");
 
         let job = asking(service("train", "ls /dev | grep nvidia; exec sleep 10000"), &json!({ "Name": "nvidia/gpu/NVIDIA Stand-in" }));
         let alloc = agent.api().run_one(&job);

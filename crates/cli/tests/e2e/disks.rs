@@ -78,7 +78,7 @@ fn a_sticky_disk_goes_to_whoever_takes_the_place() {
         let second = agent.api().run_one(&version("2", true));
         assert_eq!(agent.api().wait_output(&second, "t", "wrote"), "1\nown1\nwrote\n");
         let full = agent.api().alloc(&second);
-        let told = format!("Took over alloc/data, t/local of allocation {first}");
+        let told = format!("Inherited alloc/data, t/local of allocation {first}");
         let all = full["TaskStates"]["t"]["Events"].as_array().unwrap();
         assert!(all.iter().any(|e| e["Type"] == "Task Setup" && e["DisplayMessage"] == told), "{full:#}");
         assert_eq!(full["PreviousAllocation"], first.as_str());
@@ -131,7 +131,7 @@ fn data_follows_to_another_node_when_what_wrote_it_has_ended() {
         // The last line was written while the successor waited.
         assert_eq!(right.api().wait_output(&second, "t", "wrote"), "left\nlast\nown\n/etc/passwd\n65534\nwrote\n");
         let full = server.api().alloc(&second);
-        assert!(setups(&full).contains(&format!("Took over alloc/data, t/local of allocation {first} from another node")), "{full:#}");
+        assert!(setups(&full).contains(&format!("Inherited alloc/data, t/local of allocation {first} from another node")), "{full:#}");
         let folder = |agent: &Agent, alloc: &str| agent.data().join("alloc").join(alloc);
         assert!(!folder(&right, &second).join(".incoming").exists() && folder(&left, &first).join("alloc/data/lines").exists());
 
@@ -141,8 +141,8 @@ fn data_follows_to_another_node_when_what_wrote_it_has_ended() {
         let full = server.api().alloc(&third);
         let told = setups(&full);
         assert!(
-            told.contains(&format!("what allocation {second} kept was not brought here: "))
-                && told.contains("it has more than the 10485760 bytes"),
+            told.contains(&format!("failed to migrate the data of allocation {second}: "))
+                && told.contains("it exceeds the limit of 10485760 bytes"),
             "{told}"
         );
         assert!(!folder(&left, &third).join(".incoming").exists());
@@ -167,7 +167,10 @@ fn data_of_a_node_that_is_gone_is_missed_and_nobody_waits_for_it() {
         });
         assert_eq!(other.api().wait_output(&second, "t", "wrote"), "wrote\n");
         let full = server.api().alloc(&second);
-        assert!(setups(&full).contains("was not brought here: ") && setups(&full).contains("cannot reach node"), "{full:#}");
+        assert!(
+            setups(&full).contains("failed to migrate the data of allocation") && setups(&full).contains("cannot reach node"),
+            "{full:#}"
+        );
         has.start();
         server.api().wait_status(&second, "running");
         server.api().stop_all_jobs();
@@ -212,7 +215,7 @@ fn data_waits_for_an_agent_that_starts_again() {
         let second = text(&server.api().wait_status(&first, "complete")["NextAllocation"]).to_owned();
         left.kill();
         right.start();
-        eventually("it has asked in vain", || right.log().contains("it is asked for again").then_some(()));
+        eventually("it has asked in vain", || right.log().contains("previous allocation's data; retrying").then_some(()));
         left.start();
         server.api().wait_status(&second, "running");
         assert!(right.api().wait_output(&second, "t", "wrote").starts_with("left\nlast\n"));

@@ -87,7 +87,7 @@ fn a_node_that_is_alone_keeps_its_work_until_the_time_is_up() {
         });
         for (path, body, words) in [
             ("drain", json!({ "DrainSpec": { "Deadline": 1 }, "MarkEligible": true }), "MarkEligible"),
-            ("drain", json!({ "NodeID": "another" }), "the path names node"),
+            ("drain", json!({ "NodeID": "another" }), "in the path does not match"),
             ("eligibility", json!({ "Eligibility": "maybe" }), "\"eligible\" or \"ineligible\""),
         ] {
             let node = text(&api.get("/v1/nodes")[0]["ID"]).to_owned();

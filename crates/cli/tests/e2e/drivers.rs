@@ -106,7 +106,7 @@ fn a_task_of_an_external_driver_outlives_agent_and_driver() {
         let address = format!("http://{}", agent.http());
         world
             .floe(&["alloc", "exec", "-address", &address, &alloc, "true"])
-            .fails(1, &["not supported yet: commands in tasks of driver \"plain\""]);
+            .fails(1, &["not supported yet: exec in tasks of the external driver \"plain\""]);
 
         agent.kill();
         agent.start();
@@ -174,9 +174,9 @@ fn a_node_offers_a_driver_only_while_it_answers_and_is_trusted() {
         is("Healthy");
         assert_eq!(agent.api().get(&node)["Attributes"]["driver.plain.version"], "1.0");
         fs::set_permissions(driver.socket(), fs::Permissions::from_mode(0o777)).unwrap();
-        is("others than root can command it");
+        is("non-root users can control it");
         driver.kill();
-        is("does not answer");
+        is("does not respond");
         let job = plain(service("s", ""), STAYS);
         let eval = agent.api().evaluate(&job);
         assert!(eval["FailedTGAllocs"].to_string().contains("missing drivers"), "{eval:#}");

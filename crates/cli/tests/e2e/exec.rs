@@ -68,8 +68,8 @@ fn a_command_runs_in_a_task_through_any_server() {
             let path = format!("/v1/client/allocation/{alloc}/exec");
             for (query, status, words) in [
                 ("", 400, "must provide a command"),
-                ("?command=ls", 400, "no JSON list of words"),
-                ("?command=%5B%22ls%22%5D", 400, "by websocket"),
+                ("?command=ls", 400, "not a JSON list of strings"),
+                ("?command=%5B%22ls%22%5D", 400, "requires a websocket"),
             ] {
                 let refused = agent.api().send(Request::get(&format!("{path}{query}")));
                 assert!(refused.status() == status && refused.text().contains(words), "{query}: {}", refused.text());
@@ -82,7 +82,7 @@ fn a_command_runs_in_a_task_through_any_server() {
         // Who and what, but not with which arguments: they may be secrets.
         exec(world, &server, &[&alloc, "echo", "a-secret-word"]).ok();
         let log = owner.log();
-        assert!(log.contains("a command is run in a task") && log.contains("command=echo") && log.contains("by way of a server"), "{log}");
+        assert!(log.contains("exec session started") && log.contains("command=echo") && log.contains("via a server"), "{log}");
         assert!(!log.contains("a-secret-word"));
         server.api().put(&format!("/v1/allocation/{alloc}/stop"), &json!({}));
         server.api().wait_status(&alloc, "complete");
@@ -104,7 +104,7 @@ fn a_job_offers_commands_by_name() {
         assert_eq!(action(&["-group", "g", "-task", "t", "-alloc", &alloc, "fail"]).code, Some(1));
         let listed = action(&[]).ok();
         assert!(listed.contains("show") && listed.contains("fail"), "{listed}");
-        action(&["-task", "other", "show"]).fails(1, &["no task of job \"s\" that runs has an action \"show\""]);
+        action(&["-task", "other", "show"]).fails(1, &["no running task of job \"s\" has an action \"show\""]);
         assert_eq!(server.api().get("/v1/job/s/actions")[0], json!({ "Name": "show", "TaskName": "t", "TaskGroupName": "g" }));
     });
 }

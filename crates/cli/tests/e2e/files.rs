@@ -51,9 +51,9 @@ fn files_are_read_through_any_server_and_never_beyond_the_allocation() {
             for (path, words) in [
                 ("t/secrets/key", "prohibited"),
                 ("t/local/secret", "prohibited"),
-                ("t/local/out", "leads out of the allocation's folder"),
-                ("t/local/pipe", "no regular file"),
-                ("../../etc/passwd", "stay below it"),
+                ("t/local/out", "escapes the allocation directory"),
+                ("t/local/pipe", "not a regular file"),
+                ("../../etc/passwd", "must stay inside the allocation directory"),
                 ("t/local/nothing", "no such file"),
             ] {
                 floe(world, agent, &["alloc", "fs", &alloc_id, path]).fails(1, &[words]);
@@ -64,7 +64,7 @@ fn files_are_read_through_any_server_and_never_beyond_the_allocation() {
         // A machine that runs tasks is no way into those of another one.
         let refused = other.api().send(Request::get(&format!("/v1/client/fs/ls/{alloc_id}?path=/")));
         assert_eq!(refused.status(), 403, "{}", refused.text());
-        assert!(refused.text().contains("ask the agent of one of them"), "{}", refused.text());
+        assert!(refused.text().contains("use a server agent"), "{}", refused.text());
         let by_way_of = other.api().with_token_of(&server.api());
         assert_eq!(by_way_of.wait_output(&alloc_id, "t", "ready"), "ready\n", "output is read from everywhere");
     });

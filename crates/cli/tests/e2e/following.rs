@@ -108,7 +108,7 @@ fn a_task_waits_for_its_variable_and_is_restarted_when_that_changes() {
         let state =
             agent.api().wait_alloc(&alloc, "runs again", |a| a["TaskStates"]["t"]["Restarts"] == 2 && a["ClientStatus"] == "running");
         let why = event(&state, "t", "Restart Signaled");
-        assert!(text(&why["DisplayMessage"]).contains("has changed: secrets/env"), "{why:#}");
+        assert!(text(&why["DisplayMessage"]).contains("templates changed: secrets/env"), "{why:#}");
         // Neither the events nor the log has what a variable holds.
         assert!(!state.to_string().contains("second") && !agent.log().contains("second"));
     });
@@ -134,7 +134,11 @@ fn a_change_goes_through_a_group_one_by_one_and_stops_at_the_first_that_fails() 
         for other in &others {
             assert_eq!(other["TaskStates"]["t"]["Restarts"], 0, "{other:#}");
             let said = messages(other, "Template").concat();
-            assert!(said.contains("Waiting for its turn") && said.contains("1 of its group restart or are not well"), "{said}");
+            assert!(
+                said.contains("Waiting for its turn")
+                    && said.contains("1 other allocations in the group are applying a change or unavailable"),
+                "{said}"
+            );
         }
         put(&agent, "nomad/jobs/s", "two");
         let mut times: Vec<(u64, u64)> = Vec::new();
@@ -162,7 +166,12 @@ fn one_that_is_not_well_holds_up_the_others_though_the_agent_dies() {
         let job = following(service("s", &script), &reads("nomad/jobs/s"), "local/conf", |t| t["ChangeMode"] = json!("restart"));
         let allocs: Vec<String> = agent.api().run(&job.copies(3).restarts(1, 300_000)).iter().map(id).collect();
         put(&agent, "nomad/jobs/s", "bad");
-        let waits = |a: &Value| messages(a, "Template").iter().filter(|m| m.contains("1 of its group restart or are not well")).count();
+        let waits = |a: &Value| {
+            messages(a, "Template")
+                .iter()
+                .filter(|m| m.contains("1 other allocations in the group are applying a change or unavailable"))
+                .count()
+        };
         let all = || allocs.iter().map(|id| agent.api().alloc(id)).collect::<Vec<_>>();
         let others = eventually("two wait for the one that failed", || {
             let others: Vec<String> = all().iter().filter(|a| waits(a) == 1).map(id).collect();
@@ -200,8 +209,9 @@ fn a_signal_tells_of_a_change_and_what_is_gone_leaves_the_last_good_file() {
         purge(&agent, "nomad/jobs/s");
         wait_file(&agent, &alloc, "exists", "no");
         purge(&agent, "nomad/jobs");
-        let kept =
-            |a: &Value| messages(a, "Template").iter().filter(|m| m.contains("it does not exist; the files keep what they say")).count();
+        let kept = |a: &Value| {
+            messages(a, "Template").iter().filter(|m| m.contains("it does not exist; the rendered files are unchanged")).count()
+        };
         agent.api().wait_alloc(&alloc, "was told", |a| kept(a) > 0);
         wait_file(&agent, &alloc, "conf", "two");
         // It comes back as it was, and then in another way.
@@ -230,7 +240,7 @@ fn a_change_runs_a_script_in_the_task() {
         agent.api().wait_output(&alloc, "t", "begin:one");
         put(&agent, "nomad/jobs/s", "two");
         let after = agent.api().wait_alloc(&alloc, "ran it", |a| !messages(a, "Task hook message").is_empty());
-        assert_eq!(messages(&after, "Task hook message"), ["change_script \"/bin/sh\" ended well"]);
+        assert_eq!(messages(&after, "Task hook message"), ["change_script \"/bin/sh\" succeeded"]);
         let seen = fs::read_to_string(local(&agent, &alloc, "seen")).unwrap();
         assert!(seen.starts_with("t:two:") && seen.lines().count() == 1, "{seen}");
         put(&agent, "nomad/jobs/s", "bad");
@@ -277,7 +287,7 @@ fn a_script_that_takes_too_long_is_ended_and_may_fail_the_task() {
         put(&agent, "nomad/jobs/s", "two");
         let after = agent.api().wait_alloc(&alloc, "failed", |a| a["ClientStatus"] == "failed");
         let why = messages(&after, "Task hook failed").concat();
-        assert!(why.contains("took longer than its timeout of 200ms, and was ended"), "{why}");
+        assert!(why.contains("took longer than its timeout of 200ms and was killed"), "{why}");
     });
 }
 
@@ -410,12 +420,12 @@ fn without_servers_a_task_keeps_its_files_and_goes_on_following_later() {
         let alloc = server.api().run_one(&job);
         let pid = node.task_pid(&alloc, "t");
         server.kill();
-        eventually("the agent says so", || node.log().contains("the files keep what they say").then_some(()));
+        eventually("the agent says so", || node.log().contains("the rendered files are unchanged").then_some(()));
         assert_eq!((node.task_pid(&alloc, "t"), fs::read_to_string(local(&node, &alloc, "conf")).unwrap().as_str()), (pid, "one"));
         server.start();
         put(&server, "nomad/jobs/s", "two");
         server.api().wait_output(&alloc, "t", "begin:two");
-        assert_eq!(node.log().matches("the files keep what they say").count(), 1, "once");
+        assert_eq!(node.log().matches("the rendered files are unchanged").count(), 1, "once");
     });
 }
 

@@ -90,7 +90,7 @@ fn from_one_to_five_and_back_to_one_nothing_is_lost() {
             load.wait_taken("alone");
             grow(world, &mut servers, &load, Some("2 voters: the cluster tolerates no failure"));
             grow(world, &mut servers, &load, None);
-            grow(world, &mut servers, &load, Some("4 voters: the cluster tolerates no more failures than with one server less"));
+            grow(world, &mut servers, &load, Some("4 voters: the cluster tolerates no more failures than with one server fewer"));
             grow(world, &mut servers, &load, None);
             // Under load a server may count as unhealthy for a moment.
             eventually("two of five may fail", || {

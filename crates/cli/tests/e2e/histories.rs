@@ -201,7 +201,7 @@ fn send(api: Api, request: &Request, done: &Output) -> End {
         200 | 204 => End::Answer(done.clone()),
         409 => End::Answer(RegisterOutput::Swapped(false)),
         _ if text.contains("Enforcing job modify index") => End::Answer(RegisterOutput::Swapped(false)),
-        _ if text.contains("no server leads at present") => End::Refused,
+        _ if text.contains("no cluster leader") => End::Refused,
         status => {
             assert!(status >= 500, "{status}: {text}");
             End::Unknown

@@ -53,7 +53,7 @@ fn a_volume_is_made_kept_over_agents_and_removed_when_nobody_has_it() {
         for words in [volume.as_str(), "single-node-writer", "ready", "keeps"] {
             assert!(status.contains(words), "{words}: {status}");
         }
-        world.floe(&["volume", "delete", "data"]).fails(1, &["is used by allocation", "keeps.g[0]", "stop what uses it first"]);
+        world.floe(&["volume", "delete", "data"]).fails(1, &["is used by allocation", "keeps.g[0]", "stop those allocations first"]);
 
         // The next agent offers it again, and its task has it still.
         agent.kill();
@@ -72,7 +72,7 @@ fn a_volume_is_made_kept_over_agents_and_removed_when_nobody_has_it() {
         });
         assert!(!path.exists());
         assert_eq!(volumes(world), json!([]));
-        assert!(world.floe(&["volume", "status"]).ok().starts_with("No host volumes were made or registered"));
+        assert!(world.floe(&["volume", "status"]).ok().starts_with("No dynamic host volumes found"));
     });
 }
 
@@ -101,14 +101,14 @@ fn programs_of_the_operator_make_volumes_and_those_that_fail_are_heard() {
         plugin(&plugins, "full", &format!("{version}echo 'the pool is full' >&2; exit 28"));
         plugin(&plugins, "chatty", &format!("{version}yes"));
         plugin(&plugins, "wrong", &format!("{version}echo '{{\"path\": \"{}\"}}'", world.dir().join("n1.data").display()));
-        world.expect_errors(&["a plugin for host volumes"]);
+        world.expect_errors(&["a host volume plugin"]);
         let agent = world.agent("n1").set(|c| c["client"]["host_volume_plugin_dir"] = json!(plugins)).start();
 
         let spec = |plugin: &str| specification(world, &format!("plugin_id = \"{plugin}\"\ncapacity_min = \"1MiB\""));
         let refused = |plugin: &str, words: &[&str]| drop(world.floe(&["volume", "create", &spec(plugin)]).fails(1, words));
         refused("full", &["plugin \"full\" failed to create: the pool is full"]);
-        refused("chatty", &["it answered more than 65536 bytes"]);
-        refused("wrong", &["has to do with the agent's own folder"]);
+        refused("chatty", &["it returned more than 65536 bytes"]);
+        refused("wrong", &["overlaps the agent's data directory"]);
         refused("none", &["has no plugin \"none\""]);
         assert_eq!(volumes(world), json!([]), "what was not made is not there");
 
@@ -168,7 +168,7 @@ fn a_folder_is_registered_where_the_operator_put_it_and_stays_when_it_is_forgott
         };
         let elsewhere = world.floe(&["volume", "register", &spec(Path::new("/etc"))]);
         elsewhere.fails(1, &["/etc cannot be registered", "client.host_volumes_dir"]);
-        world.floe(&["volume", "register", &spec(&shared.join("none"))]).fails(1, &["is not there: make the folder"]);
+        world.floe(&["volume", "register", &spec(&shared.join("none"))]).fails(1, &["does not exist: create the directory"]);
         let volume = world.floe(&["volume", "register", "-json", &spec(&own)]).json();
         assert_eq!((volume["State"].as_str(), volume["CapacityBytes"].as_u64()), (Some("ready"), Some(5 << 30)));
         let reads = agent.api().run_one(&asking(batch("reads", "touch /data/x && echo done"), &json!({})));

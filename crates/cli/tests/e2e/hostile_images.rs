@@ -27,7 +27,7 @@ const ATTRIBUTES: u8 = b'x';
 /// What is tried; the layer and the configuration that try it; what the task does then; and what it prints, or is told where the image is refused.
 /// `HOST` is a folder of the node that everybody may write, with a file "secret".
 const CLASSES: &[(&str, &[Entry], &str, &str, &str)] = &[
-    ("a path goes up", &[(FILE, "../../../../../..HOST/secret", "changed")], "{}", "", "leaves the image by '..'"),
+    ("a path goes up", &[(FILE, "../../../../../..HOST/secret", "changed")], "{}", "", "escapes the image through '..'"),
     ("a path begins at the node's root", &[(FILE, "HOST/secret", "changed")], "{}", "cat HOST/secret", "changed"),
     ("a file goes through a link", &[(LINK, "out", "HOST"), (FILE, "out/secret", "changed")], "{}", "cat /out/secret", "changed"),
     (
@@ -37,15 +37,15 @@ const CLASSES: &[(&str, &[Entry], &str, &str, &str)] = &[
         "cat HOST/secret",
         "changed",
     ),
-    ("a file of the node gets another name", &[(SAME_FILE, "x", "HOST/secret")], "{}", "", "no file of the same layer"),
+    ("a file of the node gets another name", &[(SAME_FILE, "x", "HOST/secret")], "{}", "", "not a file in the same layer"),
     (
         "a file of the node gets another name through a link",
         &[(LINK, "out", "../../../../../..HOST"), (SAME_FILE, "x", "out/secret")],
         "{}",
         "",
-        "no file of the same layer",
+        "not a file in the same layer",
     ),
-    ("a layer takes away the folder above", &[(FILE, "a/.wh...", "")], "{}", "", "takes away nothing"),
+    ("a layer takes away the folder above", &[(FILE, "a/.wh...", "")], "{}", "", "has no target"),
     ("the node's disk is a file", &[(BLOCK_DEVICE, "disk", "")], "{}", "[ -e /disk ] || echo contained", "contained"),
     ("a program runs as its owner", &[(FILE, "su", "")], "{}", "busybox stat -c %a /su", "755"),
     (
@@ -55,9 +55,9 @@ const CLASSES: &[(&str, &[Entry], &str, &str, &str)] = &[
         "[ -e /shown/busybox ] || echo contained",
         "contained",
     ),
-    ("/proc is elsewhere", &[(LINK, "proc", "HOST")], "{}", "", "/proc is no directory"),
-    ("/sys is elsewhere", &[(LINK, "sys", "HOST")], "{}", "", "/sys is no directory"),
-    ("/dev is elsewhere", &[(LINK, "dev", "HOST")], "{}", "", "/dev is no directory"),
+    ("/proc is elsewhere", &[(LINK, "proc", "HOST")], "{}", "", "/proc is not a directory"),
+    ("/sys is elsewhere", &[(LINK, "sys", "HOST")], "{}", "", "/sys is not a directory"),
+    ("/dev is elsewhere", &[(LINK, "dev", "HOST")], "{}", "", "/dev is not a directory"),
     (
         "files that are written for the task are elsewhere",
         &[(LINK, "etc/hosts", "HOST/secret"), (LINK, "etc/resolv.conf", "HOST/secret"), (LINK, "etc/hostname", "HOST/secret")],

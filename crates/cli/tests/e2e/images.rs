@@ -284,7 +284,7 @@ fn an_update_interrupts_nothing_before_its_image_is_there() {
         agent.api().wait_status(&mistyped, "complete");
         assert!(serves());
         gate.open();
-        let new = told(&job("v2"), "is on the node");
+        let new = told(&job("v2"), "are on the node");
         agent.api().wait_status(&old, "complete");
         assert_eq!(agent.api().wait_output(&new, "t", "hello"), "hello from v2\n");
         assert!(!serves());
@@ -477,6 +477,6 @@ fn containers_of_one_image_that_end_at_once_do_not_meet_at_its_record() {
         agent.api().run(&job);
         agent.api().stop(&job);
         eventually("nobody uses it", || fs::read_dir(agent.data().join("client/images/users")).unwrap().next().is_none().then_some(()));
-        assert!(!agent.log().contains("was not written down"));
+        assert!(!agent.log().contains("failed to record an image's last use"));
     });
 }

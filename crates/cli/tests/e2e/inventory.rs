@@ -40,11 +40,11 @@ fn the_inventories_that_come_along_are_checked_without_nix_and_without_an_agent(
             assert!(found.iter().all(|i| i["Usable"] == true && i["Errors"] == json!([]) && !i["Hosts"].as_array().unwrap().is_empty()));
         }
         let out = alone(world, &["check", "templates/default"]);
-        assert!(out.stderr.contains("flake.nix: left out: it has neither cluster nor hosts"), "{out:#?}");
+        assert!(out.stderr.contains("flake.nix: skipped: it has neither cluster nor hosts"), "{out:#?}");
         assert!(out.ok().contains("3 servers, 1 may fail; 3 clients"));
         // A folder has several, and a cluster one.
         for command in ["diff", "plan"] {
-            alone(world, &[command, "hosts"]).fails(1, &["holds 4 inventories", "hosts/places.nix, hosts/single.nix, hosts/trio.nix"]);
+            alone(world, &[command, "hosts"]).fails(1, &["contains 4 inventories", "hosts/places.nix, hosts/single.nix, hosts/trio.nix"]);
         }
     });
 }
@@ -97,7 +97,7 @@ fn what_only_nix_can_evaluate_is_left_to_nix() {
     world(|world| {
         let file = world.file("hosts.nix", "{ pkgs, ... }: { cluster.name = pkgs.name; hosts = { }; }");
         let path = file.to_str().unwrap();
-        alone(world, &["check", path]).fails(1, &["asks for \"pkgs\"", "there is no nix here", "https://nixos.org/download", "plain data"]);
+        alone(world, &["check", path]).fails(1, &["asks for \"pkgs\"", "nix is not installed", "https://nixos.org/download", "plain data"]);
         // In place of nix: who says what it was asked, and gives what it was told to.
         let stand_in = |script: &str| {
             let nix =
@@ -131,7 +131,7 @@ fn what_only_nix_can_evaluate_is_left_to_nix() {
 fn without_a_cluster_the_plan_is_that_of_a_first_start_and_says_so() {
     world(|world| {
         let out = alone(world, &["plan", "hosts/trio.nix"]);
-        assert!(out.stderr.contains("no agent answers at http://127.0.0.1:4646: this is the plan of a FIRST start"), "{out:#?}");
+        assert!(out.stderr.contains("no agent is reachable at http://127.0.0.1:4646: this plan is for a NEW cluster"), "{out:#?}");
         let fresh = alone(world, &["plan", "-fresh", "hosts/trio.nix"]);
         assert_eq!((out.code, &out.stdout, fresh.stderr.as_str()), (Some(0), &fresh.stdout, ""));
         alone(world, &["diff", "hosts/trio.nix"])
@@ -249,7 +249,7 @@ fn a_cluster_is_brought_to_what_is_declared_step_by_step() {
         let server = |name: &str| quick(world.agent(name).server_only());
         let first = Machine::begin(server("one"), hosts[0]);
         first.wait_diff(world, one, &[]);
-        assert!(first.floe(world, &["cluster", "diff", one]).ok().contains("is what"));
+        assert!(first.floe(world, &["cluster", "diff", one]).ok().contains("matches"));
         assert_eq!(first.steps(world, one), [] as [Value; 0]);
         assert!(first.floe(world, &["cluster", "plan", one]).ok().contains("there is nothing to do"));
 
@@ -332,5 +332,5 @@ fn shown_in_the_guide(out: &Outcome) {
     let block = guide.split("    $ floe cluster diff hosts.nix\n").nth(1).expect("the guide shows a comparison");
     let shown: Vec<&str> = block.lines().take_while(|l| l.starts_with("    ")).collect();
     assert_eq!(plain(&shown.join("\n")), plain(&out.stdout));
-    assert!(out.stderr.contains("3 differences between") && out.stderr.contains("floe cluster plan says how to get there"), "{out:#?}");
+    assert!(out.stderr.contains("3 differences between") && out.stderr.contains("floe cluster plan shows the steps to apply"), "{out:#?}");
 }

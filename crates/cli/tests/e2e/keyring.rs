@@ -75,7 +75,7 @@ fn keys_are_rotated_prepublished_and_removed() {
         let shown = keyring(world, &servers[1], &["rotate", "-verbose"]).ok();
         assert!(shown.contains("active") && shown.contains("file:") | shown.contains("key:"), "{shown}");
         eventually("the first one is inactive", || (state_of(&servers[2], &first)? == "inactive").then_some(()));
-        keyring(world, &servers[2], &["remove", &first]).fails(1, &["sealed with root key", "-full"]);
+        keyring(world, &servers[2], &["remove", &first]).fails(1, &["encrypted with root key", "-full"]);
         keyring(world, &servers[2], &["rotate", "-full"]).ok();
         let third = id(&settled(&servers[0]));
         assert_eq!(state_of(&servers[0], &first).as_deref(), Some("inactive"), "all is sealed anew");
@@ -99,7 +99,7 @@ fn keys_are_rotated_prepublished_and_removed() {
         settled(&servers[0]);
         let all = keyring(world, &servers[0], &["list"]).ok();
         assert!(all.contains("Key") && all.contains("Publish Time") && all.matches("inactive").count() == 2, "{all}");
-        assert!(servers.iter().all(|server| !server.log().contains("cannot be opened")));
+        assert!(servers.iter().all(|server| !server.log().contains("failed to decrypt")));
     });
 }
 
@@ -140,10 +140,13 @@ fn a_server_that_cannot_open_a_key_says_so_and_goes_on() {
         assert!(!said.status.success() && String::from_utf8_lossy(&said.stderr).contains("nowhere"), "{said:?}");
         other.reconfigure(|c| drop(c.as_object_mut().unwrap().remove("keyring")));
         other.start();
-        eventually("it says so", || other.log().contains("a root key cannot be opened here").then_some(()));
+        eventually("it says so", || other.log().contains("failed to decrypt a root key").then_some(()));
         assert!(other.log().contains("it needs one for any of these key-encryption keys"));
         let health = other.api().get("/v1/agent/health");
-        assert!(health["server"]["ok"] == true && text(&health["server"]["message"]).contains("cannot be opened here"), "{health}");
+        assert!(
+            health["server"]["ok"] == true && text(&health["server"]["message"]).contains("cannot be decrypted on this server"),
+            "{health}"
+        );
         let metrics = other.api().send(Request::get("/v1/metrics?format=prometheus")).text();
         assert!(metrics.contains("floe_root_keys_closed 1"), "{metrics}");
         keyring(world, other, &["rotate"]).fails(1, &["no key-encryption key", "keyring \"file\""]);
@@ -188,7 +191,7 @@ fn keys_work_after_everything_was_wiped_and_restored() {
         world.floe(&["var", "put", "app/db", "password=hunter2", "-address", &address]).ok();
         world.floe(&["operator", "snapshot", "save", name, "-address", &address]).ok();
         let shown = world.floe(&["operator", "snapshot", "inspect", name]).ok();
-        assert!(shown.contains(&old) && shown.contains("the authority's key"), "{shown}");
+        assert!(shown.contains(&old) && shown.contains("the CA key"), "{shown}");
         assert!(agent.terminate().success());
         fs::remove_dir_all(agent.data()).unwrap();
         agent.start();
@@ -203,7 +206,7 @@ fn keys_work_after_everything_was_wiped_and_restored() {
         assert_eq!(id(&active_of(&agent)), own, "the cluster's own key stays active");
         let read = || world.floe(&["var", "get", "-item", "password", "app/db", "-address", &address]).ok();
         assert_eq!(read(), "hunter2\n", "what it sealed is read");
-        keyring(world, &agent, &["remove", &old]).fails(1, &["1 things are sealed with root key"]);
+        keyring(world, &agent, &["remove", &old]).fails(1, &["1 items are encrypted with root key"]);
         keyring(world, &agent, &["rotate", "-full"]).ok();
         eventually("all is sealed anew", || {
             let keys = keys(&agent)?;
@@ -244,7 +247,7 @@ fn a_cluster_begins_again_on_another_machine_and_its_clients_never_notice() {
             world.floe(&[&["operator", "recover", "-from-snapshot", name, "-config", config], more].concat())
         };
         new.reconfigure(|c| c["keyring"] = json!({ "file": { "path": other_kek } }));
-        recover(&["-confirm"]).fails(1, &["no key-encryption key of this agent opens root key"]);
+        recover(&["-confirm"]).fails(1, &["no key-encryption key of this agent decrypts root key"]);
         new.reconfigure(|c| drop(c.as_object_mut().unwrap().remove("keyring")));
         recover(&["-confirm"]).fails(1, &["no keyring block"]);
         new.reconfigure(|c| c["keyring"] = json!({ "file": { "path": file } }));

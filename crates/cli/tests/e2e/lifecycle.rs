@@ -88,7 +88,7 @@ fn each_hook_has_its_moment_and_health_waits_for_all() {
             assert_eq!((&state(&full, task)["State"], &state(&full, task)["Failed"]), (&json!("dead"), &json!(false)), "{task}");
         }
         assert_eq!(state(&full, "bye")["State"], "pending");
-        assert!(text(&event(&full, "t", "Task Setup")["DisplayMessage"]).contains("waits for the prestart tasks"));
+        assert!(text(&event(&full, "t", "Task Setup")["DisplayMessage"]).contains("waiting for the prestart tasks"));
         agent.api().stop(&job);
         let full = agent.api().wait_status(&alloc, "complete");
         assert_order(&order(&agent, &alloc), &["t down", "proxy down", "bye ran"]);
@@ -350,7 +350,7 @@ fn tasks_are_started_anew_and_signalled_from_any_agent() {
         floe(&client, &["alloc", "signal", "-s", "SIGHUP", &alloc, "none"]).fails(1, &["its tasks are: t, other"]);
 
         // Its policy allows no restart, and does not count this one.
-        assert!(floe(&server, &["alloc", "restart", &alloc[..8], "t"]).ok().contains("told to start anew"));
+        assert!(floe(&server, &["alloc", "restart", &alloc[..8], "t"]).ok().contains("restart requested"));
         let second = eventually("another process runs", || client.try_task_pid(&alloc, "t").filter(|pid| *pid != first));
         let seen = server
             .api()
@@ -369,6 +369,6 @@ fn tasks_are_started_anew_and_signalled_from_any_agent() {
         eventually("it is over", || (server.api().get(&format!("/v1/allocation/{alloc}"))["ClientStatus"] == "complete").then_some(()));
         floe(&server, &["alloc", "restart", &alloc]).fails(1, &["nothing was done"]);
         // A machine that runs tasks is not where secrets are read.
-        floe(&client, &["var", "list"]).fails(1, &["from its servers"]);
+        floe(&client, &["var", "list"]).fails(1, &["must go through a server"]);
     });
 }

@@ -181,7 +181,7 @@ fn what_rotation_takes_from_an_absent_sink_is_counted_and_shown() {
         agent.api().wait_status(&alloc, "complete");
         let lost = eventually("losses are counted", || figure(&agent, "lost_bytes", "central").filter(|lost| *lost > 1e6));
         let told = floe(world, &agent, &["node", "status", "-self", "-stats", "-short"]).ok();
-        assert!(told.contains("Log Forwarders") && told.contains("it answered 503") && told.contains("MiB"), "{told}");
+        assert!(told.contains("Log Forwarders") && told.contains("it returned 503") && told.contains("MiB"), "{told}");
         loki.is_away(false);
         eventually("the last line arrives", || loki.lines().iter().any(|(_, line)| line == "last").then_some(()));
         let (notes, lines): (Vec<_>, Vec<_>) = loki.lines().into_iter().partition(|(_, line)| line.starts_with("[floe: "));

@@ -173,9 +173,9 @@ fn what_is_said_of_a_node_counts_for_jobs_and_outlives_its_agent() {
             json!({ "Meta": { "extra": "1", "rack": "r2" }, "Dynamic": { "extra": "1", "rack": "r2" }, "Static": { "rack": "r1" } })
         );
         let said = meta(&["apply", "-node-id", "c1", "-unset", "rack,extra"]).ok();
-        assert!(said.contains("Nothing is said of this node") && said.contains("though the configuration says them: rack"), "{said}");
-        meta(&["apply", "-node-id", "c1", "rack"]).fails(1, &["is no KEY=VALUE"]);
-        meta(&["apply", "-node-id", "c1", "a b=c"]).fails(1, &["cannot be a key"]);
+        assert!(said.contains("This node has no metadata") && said.contains("overriding the configuration: rack"), "{said}");
+        meta(&["apply", "-node-id", "c1", "rack"]).fails(1, &["is not KEY=VALUE"]);
+        meta(&["apply", "-node-id", "c1", "a b=c"]).fails(1, &["is not a valid node metadata key"]);
         assert_eq!(floe(world, &client, &["node", "meta", "read", "-json"]).json()["Static"], json!({ "rack": "r1" }));
     });
 }

@@ -131,7 +131,7 @@ fn a_secret_is_waited_for_and_followed_and_outlives_its_vault() {
         stores.is_away(true);
         let away =
             agent.api().wait_alloc(&alloc, "says that its Vault is away", |a| messages(a, "Template").concat().contains("Vault is sealed"));
-        assert!(messages(&away, "Template").concat().contains("the files keep what they say"), "{away:#}");
+        assert!(messages(&away, "Template").concat().contains("the rendered files are unchanged"), "{away:#}");
         assert_eq!((&away["ClientStatus"], restarts(&agent, &alloc)), (&json!("running"), json!(1)), "nothing is restarted for that");
         stores.secret("default/s", "hunter-three");
         stores.is_away(false);

@@ -193,7 +193,7 @@ fn a_package_comes_from_a_cache_and_stays_as_long_as_its_task() {
         let missing = self::job("named", &[&nix.greet.replace("greet", "other")], "greet", &[]);
         agent.api().submit(&missing);
         agent.api().wait("it is told", &missing.path("/allocations"), |all| {
-            all.to_string().contains("is neither on this node nor in a cache").then_some(())
+            all.to_string().contains("is neither on this node nor in any of its binary caches").then_some(())
         });
         assert!(agent.api().alloc(&alloc)["ClientStatus"] == "running" && agent.try_task_pid(&alloc, "t").is_some());
         let address = format!("http://{}", agent.http());
@@ -211,13 +211,13 @@ fn what_cannot_be_fetched_is_told() {
         let agent = world.agent("n1").env(&nix.env("")).start();
         let of = |id: &str, package: &str| failure(&agent, &job(id, &[package], "greet", &[]));
         let unsigned = of("unsigned", &nix.greet);
-        assert!(unsigned.contains(&format!("{} is signed by no key that this node trusts", nix.greet)), "{unsigned}");
+        assert!(unsigned.contains(&format!("{} is not signed by a key that this node trusts", nix.greet)), "{unsigned}");
         let missing = of("missing", &nix.greet.replace("greet", "other"));
-        assert!(missing.contains("-other-1.0 is neither on this node nor in a cache that its nix asks"), "{missing}");
+        assert!(missing.contains("-other-1.0 is neither on this node nor in any of its binary caches"), "{missing}");
         let inside = of("inside", &format!("{}/bin", nix.greet));
-        assert!(inside.contains("is no path of this node's store: name one as in /srv/store/"), "{inside}");
+        assert!(inside.contains("is not a store path on this node: use a top-level path such as /srv/store/"), "{inside}");
         let nothing = failure(&agent, &job("nothing", &[], "greet", &[]));
-        assert!(nothing.contains("nothing names a package"), "{nothing}");
+        assert!(nothing.contains("no package is specified"), "{nothing}");
         // Without nix the node does not offer the driver, and says what to do.
         let other = world.start_agent("n2");
         let eval = other.api().evaluate(&job("nowhere", &[&nix.greet], "greet", &[]));
@@ -288,7 +288,7 @@ fn a_package_comes_from_another_node() {
         let expression = format!("({}) builtins.currentSystem", PACKAGES.replace("hello from nix", "built here"));
         let built = nix.run("nix-store", &["--realise", &nix.run("nix-instantiate", &["-E", &expression])]);
         let refused = failure(&first, &on_second("built", &built));
-        assert!(refused.contains("is signed by no key that this node trusts"), "{refused}");
+        assert!(refused.contains("is not signed by a key that this node trusts"), "{refused}");
         second.terminate();
         second.reconfigure(|c| c["client"]["nix"] = json!({ "trust_nodes": true }));
         second.start();

@@ -27,7 +27,7 @@ fn a_plan_shows_the_change_that_a_run_makes() {
         // A job that is not there yet: all of it is new, and still is after the plan.
         let outcome = world.floe(&["plan", &file]);
         assert_eq!(outcome.code, Some(1), "{outcome:#?}");
-        for words in ["+ Job: \"s\"", "+ Task Group: \"g\" (1 create)", "+ Task: \"t\" (forces create)", "There is room for all of it"] {
+        for words in ["+ Job: \"s\"", "+ Task Group: \"g\" (1 create)", "+ Task: \"t\" (forces create)", "All allocations can be placed"] {
             assert!(outcome.stdout.contains(words), "{words:?} is not in\n{}", outcome.stdout);
         }
         assert!(outcome.stdout.contains("floe job run -check-index 0 "), "{}", outcome.stdout);
@@ -97,7 +97,7 @@ fn what_cannot_be_planned_is_no_change() {
         let big = file_of(world, &service("big", "true").task(|t| t["Resources"] = json!({ "CPU": 20, "MemoryMB": 100_000_000 })));
         let outcome = plan(&big);
         assert_eq!(outcome.code, Some(1), "{outcome:#?}");
-        assert!(outcome.stdout.contains("no node for 1 of them") && outcome.stdout.contains("memory"), "{}", outcome.stdout);
+        assert!(outcome.stdout.contains("failed to place 1 allocation(s)") && outcome.stdout.contains("memory"), "{}", outcome.stdout);
         assert_eq!(agent.api().get("/v1/jobs"), json!([]));
         agent.terminate();
         plan(&big).fails(255, &["cannot reach the agent"]);
@@ -119,6 +119,6 @@ fn versions_say_what_each_changed() {
         assert!(!world.floe(&["job", "versions", "s"]).ok().contains("=>"));
         let one = world.floe(&["job", "history", "-p", "-version", "1", "s"]).ok();
         assert!(one.contains("10000") && !one.contains("30000"), "{one}");
-        world.floe(&["job", "versions", "-version", "9", "s"]).fails(1, &["version 9 is not kept; there are 2, 1, 0"]);
+        world.floe(&["job", "versions", "-version", "9", "s"]).fails(1, &["version 9 not found; available versions: 2, 1, 0"]);
     });
 }

@@ -112,14 +112,14 @@ fn what_others_have_is_left_alone_and_one_failure_stops_nobody_else() {
         let text = outcome.stdout;
         for words in [
             "failed     3-broken.hcl: ",
-            "failed     5-marked.json: it sets meta \"floe.declared-by\" itself",
+            "failed     5-marked.json: it sets meta \"floe.declared-by\"",
             "refused    by-hand (1-by-hand.json): it was not declared but run by hand",
             "refused    yours (2-yours.json): it is declared by \"you\"",
             "not supported yet",
             "refused    twice (6-twice.json, 7-twice.json): several files declare it",
             "created    good (8-good.json)",
             // Its file may be the broken one.
-            "kept       mine: it is declared no longer, unless by a file that could not be read",
+            "kept       mine: it is no longer declared, unless by a file that could not be read",
             "1 created, 1 kept, 4 refused, 3 failed",
         ] {
             assert!(text.contains(words), "{words:?} is not in\n{text}");
@@ -129,7 +129,7 @@ fn what_others_have_is_left_alone_and_one_failure_stops_nobody_else() {
 
         // An empty folder prunes what is the owner's, and nothing else.
         fs::remove_dir_all(world.dir().join("jobs")).unwrap();
-        reconcile(world, &["-prune"]).fails(1, &["read the folder"]);
+        reconcile(world, &["-prune"]).fails(1, &["read the directory"]);
         fs::create_dir(world.dir().join("jobs")).unwrap();
         assert_eq!(said(&reconcile(world, &["-prune"]).ok()).1, "2 pruned");
         assert_eq!(index("also-yours"), before[2]);

@@ -71,13 +71,13 @@ fn what_is_invalid_changes_nothing() {
             c["keyring"] = json!({});
             c["log_level"] = json!("loud");
         });
-        reload(world, &agent).fails(1, &["log level \"loud\" is none of"]);
+        reload(world, &agent).fails(1, &["log level \"loud\" is not one of"]);
         fs::write(agent.config(), "{").unwrap();
         agent.signal(Signal::SIGHUP);
-        eventually("it says so", || agent.log().contains("the agent goes on with the one it had").then_some(()));
+        eventually("it says so", || agent.log().contains("the agent keeps its previous configuration").then_some(()));
         assert_eq!(agent.api().get("/v1/agent/self")["config"]["LogLevel"], "info");
         fs::write(agent.config(), good).unwrap();
         assert_eq!(reload(world, &agent).json(), json!({ "Changed": [], "NeedRestart": [] }));
-        world.expect_errors(&["the configuration is refused"]);
+        world.expect_errors(&["the configuration is rejected"]);
     });
 }

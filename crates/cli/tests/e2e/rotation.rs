@@ -82,7 +82,7 @@ fn the_authority_is_replaced_while_everything_runs_on() {
         let (written, failed) = thread::scope(|scope| {
             let load = scope.spawn(|| write_until(&stop, &addresses));
             rotate(world, &servers[1], &[]).ok();
-            rotate(world, &servers[2], &[]).fails(1, &["is being replaced already"]);
+            rotate(world, &servers[2], &[]).fails(1, &["rotation is already in progress"]);
             wait_replaced(&servers[0], &old);
             // Each is asked to go on with the new one alone.
             for agent in servers.iter().chain(&clients) {
@@ -120,9 +120,7 @@ fn the_authority_is_replaced_while_everything_runs_on() {
         fs::remove_dir_all(away.data()).unwrap();
         world.file("c3.token", unused);
         away.launch();
-        eventually("the old token is refused", || {
-            away.log().contains("a token ends when its cluster's authority is replaced").then_some(())
-        });
+        eventually("the old token is refused", || away.log().contains("a CA rotation invalidates join tokens").then_some(()));
         assert!(away.terminate().success());
         let fresh = servers[0].api().put("/v1/operator/join-token", &json!({ "Role": "client" }));
         world.file("c3.token", text(&fresh["Token"]));
@@ -157,7 +155,7 @@ fn who_is_waited_for_is_named_and_can_be_left_behind() {
         let servers = three_with(world, patient);
         let client = world.agent("c1").client_of(&servers[0]).start();
         let (api, old) = (format!("http://{}", servers[0].http()), present(&servers[0]));
-        rotate(world, &servers[0], &["-force"]).fails(1, &["no change of the authority is under way"]);
+        rotate(world, &servers[0], &["-force"]).fails(1, &["no CA rotation is in progress"]);
         client.signal(Signal::SIGSTOP);
         rotate(world, &servers[0], &[]).ok();
         let named = || world.floe(&["operator", "ca", "status", "-address", &api]).ok();
@@ -171,7 +169,7 @@ fn who_is_waited_for_is_named_and_can_be_left_behind() {
         eventually("only the client is waited for again", || (named().contains("c1") && !named().contains("s3")).then_some(()));
         rotate(world, &servers[0], &["-force"]).ok();
         eventually("step 2", || named().contains("step 2 of 2").then_some(()));
-        rotate(world, &servers[0], &["-cancel"]).fails(1, &["signs already"]);
+        rotate(world, &servers[0], &["-cancel"]).fails(1, &["is already signing"]);
         eventually("the servers have their certificates", || {
             let answer = servers[0].api().try_get("/v1/operator/ca")?;
             answer["Pending"].as_array()?.iter().all(|p| p["Role"] != "server").then_some(())

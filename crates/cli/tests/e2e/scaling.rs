@@ -26,7 +26,7 @@ fn a_count_is_changed_by_hand_and_stays_when_the_job_is_run_again() {
         let first = api.run_one(&job);
         api.wait("its deployment is over", "/v1/job/web/deployment", |d| (d["Status"] == "successful").then_some(()));
         let said = floe(world, &agent, &["job", "scale", "web", "3"]).ok();
-        assert!(said.contains("group \"g\" of job \"web\" is to have 3"), "{said}");
+        assert!(said.contains("group \"g\" of job \"web\" scaled to 3"), "{said}");
         let running = || {
             api.allocs(&job).iter().filter(|a| a["ClientStatus"] == "running" && a["DesiredStatus"] == "run").map(id).collect::<Vec<_>>()
         };
@@ -38,7 +38,7 @@ fn a_count_is_changed_by_hand_and_stays_when_the_job_is_run_again() {
         let file = file.to_str().unwrap();
         floe(world, &agent, &["job", "plan", file]).ok();
         let answer = api.put("/v1/jobs", &json!({ "Job": job.json() }));
-        assert!(text(&answer["Warnings"]).contains("group \"g\" keeps the count 3"), "{answer:#}");
+        assert!(text(&answer["Warnings"]).contains("group \"g\" keeps its scaled count 3"), "{answer:#}");
         assert_eq!(running().len(), 3);
 
         floe(world, &agent, &["job", "scale", "web", "g", "4"]).fails(1, &["greater than scaling policy maximum: 4 > 3"]);
@@ -120,7 +120,7 @@ fn policies_change_counts_by_what_prometheus_says() {
         });
         assert!(text(&status["Message"]).contains("check \"queue\": Prometheus at http://127.0.0.1:"), "{status:#}");
         assert!(text(&status["Message"]).ends_with("queries are too heavy") && status["Count"].is_null(), "{status:#}");
-        world.expect_errors(&["cannot be scaled as its policy says"]);
+        world.expect_errors(&["failed to apply a group's scaling policy"]);
     });
 }
 
@@ -133,7 +133,7 @@ fn policies_change_counts_by_what_allocations_use_on_any_node() {
         floe(world, &server, &["job", "run", "-detach", &example]).ok();
         let status = api.wait("it is scaled", "/v1/job/worker/scale", |s| (s["TaskGroups"]["workers"]["Running"] == 4).then(|| s.clone()));
         let event = &status["TaskGroups"]["workers"]["Events"][0];
-        assert!(text(&event["Message"]).starts_with("check \"cpu\" sees ") && event["Count"] == 4, "{event:#}");
+        assert!(text(&event["Message"]).starts_with("check \"cpu\" measured ") && event["Count"] == 4, "{event:#}");
         // What nobody reads is refused before it could be believed.
         let strange = scaled(
             service("strange", SLEEPS),

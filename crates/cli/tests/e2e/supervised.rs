@@ -106,7 +106,7 @@ fn one_that_waits_for_others_is_ready_and_says_so() {
             c["server"]["retry_join"] = json!([format!("127.0.0.1:{}", c["ports"]["rpc"]), "127.0.0.1:1"]);
         });
         let mut supervised = Supervised::start(world, &waiting.build());
-        assert!(supervised.hears("ready", is_ready).contains("waiting to begin a cluster of 2 servers"));
+        assert!(supervised.hears("ready", is_ready).contains("waiting to bootstrap a cluster of 2 servers"));
         supervised.ends();
     });
 }
@@ -118,7 +118,7 @@ fn one_that_no_server_lets_in_yet_is_ready_and_says_so() {
         let client = world.agent("c").client_of(&server).build();
         server.terminate();
         let mut supervised = Supervised::start(world, &client);
-        assert!(supervised.hears("ready", is_ready).contains("waiting to be let into the cluster by 127.0.0.1:"));
+        assert!(supervised.hears("ready", is_ready).contains("waiting to join the cluster through 127.0.0.1:"));
         supervised.ends();
     });
 }
@@ -138,7 +138,7 @@ fn it_says_when_it_reads_its_configuration_again_and_what_came_of_it() {
         hangup(&supervised.agent);
         supervised.hears("a reload", |m| m.starts_with("RELOADING=1\n"));
         let refused = supervised.hears("its end", is_ready);
-        assert!(refused.contains("its new configuration is refused: ") && refused.contains("regoin"), "{refused}");
+        assert!(refused.contains("its new configuration is rejected: ") && refused.contains("regoin"), "{refused}");
         supervised.ends();
     });
 }
@@ -149,7 +149,7 @@ fn one_that_waits_begins_anew_once_its_configuration_is_right() {
         let first = world.agent("s").server_only().start();
         let agent = world.agent("t").joins(&first).set(|c| c["server"]["retry_join"] = json!(["127.0.0.1:1"])).build();
         let mut supervised = Supervised::start(world, &agent);
-        assert!(supervised.hears("ready", is_ready).contains("waiting to be let into the cluster by 127.0.0.1:1"));
+        assert!(supervised.hears("ready", is_ready).contains("waiting to join the cluster through 127.0.0.1:1"));
         let reload = || world.floe(&["config", "reload", "-address", &format!("http://{}", agent.http())]);
         agent.reconfigure(|c| c["server"]["retry_join"] = json!(1));
         reload().fails(1, &["server.retry_join"]);
@@ -195,8 +195,8 @@ fn a_secret_that_is_a_credential_may_be_read_by_the_units_group() {
         fs::set_permissions(&empty, fs::Permissions::from_mode(0o400)).unwrap();
         validate(&secret, &folder).ok();
         validate(&empty, &folder).ok();
-        validate(&secret, world.dir()).fails(1, &["can be read by others than its owner"]);
+        validate(&secret, world.dir()).fails(1, &["is readable by other users"]);
         mode(0o444);
-        validate(&secret, &folder).fails(1, &["can be read by others than its owner"]);
+        validate(&secret, &folder).fails(1, &["is readable by other users"]);
     });
 }

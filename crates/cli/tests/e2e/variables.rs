@@ -37,15 +37,15 @@ fn a_variable_is_put_shown_changed_and_purged() {
         assert!(at(&["list"]).ok().contains("Last Updated"));
 
         let index = shown["ModifyIndex"].to_string();
-        at(&["put", "-check-index", "0", "app/db", "x=y"]).fails(1, &["another index than was given", &index]);
+        at(&["put", "-check-index", "0", "app/db", "x=y"]).fails(1, &["a different modify index", &index]);
         // What was read and changed is written back only if nobody else was faster.
         let spec = world.file("spec.json", shown.to_string());
         let spec = format!("@{}", spec.display());
         at(&["put", "-out", "none", &spec, "password=hunter3"]).ok();
-        at(&["put", &spec, "password=hunter4"]).fails(1, &["another index than was given"]);
+        at(&["put", &spec, "password=hunter4"]).fails(1, &["a different modify index"]);
         at(&["put", "-out", "none", "-force", &spec, "password=hunter4"]).ok();
         assert_eq!(at(&["get", "-item", "password", "app/db"]).ok(), "hunter4\n");
-        at(&["purge", "-check-index", &index, "app/db"]).fails(1, &["another index than was given"]);
+        at(&["purge", "-check-index", &index, "app/db"]).fails(1, &["a different modify index"]);
         at(&["purge", "app/db"]).ok();
         at(&["get", "app/db"]).fails(1, &["variable not found"]);
         at(&["put", "-check-index", "7", "app/db", "x=y"]).fails(1, &["does not exist"]);

@@ -77,7 +77,7 @@ fn a_task_finds_what_another_one_left_and_read_only_is_read_only() {
         // Writing it is nothing that this node offers.
         let eval = agent.api().evaluate(&asking(batch("wants", "true"), "shown"));
         let filtered = &eval["FailedTGAllocs"]["g"]["ConstraintFiltered"];
-        assert_eq!(filtered["missing host volume \"shown\" that may be written"], 1, "{eval:#}");
+        assert_eq!(filtered["missing host volume \"shown\" with write access"], 1, "{eval:#}");
     });
 }
 
@@ -87,7 +87,7 @@ fn a_volume_that_comes_late_is_offered_and_one_that_goes_is_said_to_be_gone() {
         let late = world.dir().join("late");
         let agent = agent_with(world, &json!({ "late": { "path": late }, "own": { "path": world.dir().join("n1") } }));
         let problems = text(&node(&agent)["Attributes"]["unique.volumes.problems"]).to_owned();
-        assert!(problems.contains("late: ") && problems.contains("is not there: make the folder"), "{problems}");
+        assert!(problems.contains("late: ") && problems.contains("does not exist: create the directory"), "{problems}");
         let status = world.floe(&["node", "status", "-self"]).ok();
         assert!(status.contains("Missing: late: "), "{status}");
         let job = asking(service("late", "echo here > /data/file; echo began; exec sleep 10000"), "late").restarts(100, 200);
@@ -108,7 +108,7 @@ fn a_volume_that_comes_late_is_offered_and_one_that_goes_is_said_to_be_gone() {
             a["TaskStates"]["t"]["Events"].as_array().is_some_and(|e| e.iter().any(|e| e["Type"] == "Driver Failure"))
         });
         let why = text(&event(&failed, "t", "Driver Failure")["DisplayMessage"]).to_owned();
-        assert!(why.contains("host volume: ") && why.contains("is not there"), "{why}");
+        assert!(why.contains("host volume: ") && why.contains("does not exist"), "{why}");
         fs::rename(world.dir().join("away"), &late).unwrap();
         eventually("it runs again", || agent.api().logs(&alloc, "t", "stdout").matches("began").nth(1).map(drop));
     });
@@ -126,18 +126,18 @@ fn what_would_lead_elsewhere_is_refused() {
         let has = node(&agent);
         assert_eq!(has["HostVolumes"].as_object().unwrap().keys().collect::<Vec<_>>(), ["data"], "{has:#}");
         let problems = text(&has["Attributes"]["unique.volumes.problems"]);
-        assert!(problems.contains("goes through a symbolic link: name the folder that it leads to"), "{problems}");
-        assert!(problems.contains("above: ") && problems.contains("has to do with the agent's own folder"), "{problems}");
+        assert!(problems.contains("goes through a symbolic link: use the resolved directory"), "{problems}");
+        assert!(problems.contains("above: ") && problems.contains("overlaps the agent's data directory"), "{problems}");
 
         let refused = |job: &Job| agent.api().send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string())).text();
         let mount = |mount: Value| with(batch("odd", "true"), &json!({ "Type": "host", "Source": "data" }), &mount);
         for (odd, words) in [
-            (mount(json!({ "Volume": "v", "Destination": "/data/../proc" })), "must not hold \"..\""),
-            (mount(json!({ "Volume": "v", "Destination": "/proc/sys" })), "is the kernel's"),
+            (mount(json!({ "Volume": "v", "Destination": "/data/../proc" })), "must not contain \"..\""),
+            (mount(json!({ "Volume": "v", "Destination": "/proc/sys" })), "is a kernel file system"),
             (mount(json!({ "Volume": "v", "Destination": "/alloc" })), "is a directory that every task has"),
-            (mount(json!({ "Volume": "v", "Destination": "/x", "PropagationMode": "bidirectional" })), "lets no mount out"),
+            (mount(json!({ "Volume": "v", "Destination": "/x", "PropagationMode": "bidirectional" })), "mounts cannot propagate out"),
             (mount(json!({ "Volume": "v", "Destination": "/x", "SELinuxLabel": "Z" })), "selinux_label"),
-            (mount(json!({ "Volume": "v", "Destination": "/x" })).driver("raw_exec"), "it sees all folders of the node"),
+            (mount(json!({ "Volume": "v", "Destination": "/x" })).driver("raw_exec"), "it uses the host file system directly"),
         ] {
             let said = refused(&odd);
             assert!(said.contains(words), "{words}: {said}");
@@ -147,7 +147,7 @@ fn what_would_lead_elsewhere_is_refused() {
         agent.api().evaluate(&odd);
         let failed = agent.api().wait_status(&id(&agent.api().allocs(&odd)[0]), "failed");
         let why = text(&event(&failed, "t", "Driver Failure")["DisplayMessage"]).to_owned();
-        assert!(why.contains("destination \"/proc/sys\" is the kernel's"), "{why}");
+        assert!(why.contains("destination \"/proc/sys\" is a kernel file system"), "{why}");
     });
 }
 

@@ -31,7 +31,7 @@ fn read_folder(folder: &Path, problems: &mut Vec<String>) -> Folder {
         }
     };
     if files.len() > MAX_FILES {
-        problems.push(format!("{} has {} files, and only the first {MAX_FILES} count", folder.display(), files.len()));
+        problems.push(format!("{} has {} files; only the first {MAX_FILES} are read", folder.display(), files.len()));
     }
     files.into_iter().take(MAX_FILES).map(|path| (path.display().to_string(), read_file(&path))).collect()
 }
@@ -58,7 +58,7 @@ fn read_file(path: &Path) -> Result<Specification, String> {
     let unreadable = |error: io::Error| format!("cannot be read: {error}");
     let metadata = fs::metadata(path).map_err(unreadable)?;
     if !metadata.is_file() {
-        return Err("is no file".to_owned());
+        return Err("is not a file".to_owned());
     }
     of_root(&metadata)?;
     let mut text = String::new();
@@ -72,10 +72,10 @@ fn read_file(path: &Path) -> Result<Specification, String> {
 fn of_root(metadata: &Metadata) -> Result<(), String> {
     let own = nix::unistd::geteuid().as_raw();
     if ![0, own].contains(&metadata.uid()) {
-        return Err(format!("belongs to user {}: only what root wrote counts, for hooks run as root", metadata.uid()));
+        return Err(format!("belongs to user {}: it must be owned by root, because hooks run as root", metadata.uid()));
     }
     if metadata.permissions().mode() & 0o022 != 0 {
-        return Err("may be written by others than root: chmod go-w".to_owned());
+        return Err("is writable by non-root users: chmod go-w".to_owned());
     }
     Ok(())
 }

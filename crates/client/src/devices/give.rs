@@ -19,7 +19,7 @@ pub(crate) fn give(held: &[AllocatedDeviceResource], cdi_folders: &[PathBuf], sp
         let AllocatedDeviceResource { vendor, device_type, .. } = device;
         let found = registry.devices().find(|d| groups::is(d, vendor, device_type, id)).ok_or_else(|| {
             let folders: Vec<String> = cdi_folders.iter().map(|f| f.display().to_string()).collect();
-            format!("device {vendor}/{device_type} {id:?} is not there any more: no file of {} has it", folders.join(", "))
+            format!("device {vendor}/{device_type} {id:?} no longer exists: no file in {} defines it", folders.join(", "))
         })?;
         wanted.push((&found.kind, found.name.as_str()));
     }

@@ -36,7 +36,7 @@ pub(super) fn of(registry: &Registry, nvidia: &Nvidia) -> (Vec<NodeDeviceResourc
         let (vendor, device_type) = (short_vendor(&device.kind.vendor), device.kind.class.as_str());
         if !seen.insert((vendor, device_type, &device.name)) {
             problems
-                .push(format!("device {}={} is left out: {vendor}/{device_type} has one of that name already", device.kind, device.name));
+                .push(format!("device {}={} is skipped: {vendor}/{device_type} already has one with that name", device.kind, device.name));
             continue;
         }
         let told = nvidia.facts(device).unwrap_or_else(|| Ok(Facts::default()));
@@ -84,7 +84,8 @@ fn attribute(text: &str) -> Attribute {
 }
 
 fn instance(registry: &Registry, device: &Device, facts: &Facts, told: Option<String>) -> NodeDevice {
-    let missing = || registry.host_paths(device).find(|path| !is_device(path)).map(|path| format!("{path} is no device of this machine"));
+    let missing =
+        || registry.host_paths(device).find(|path| !is_device(path)).map(|path| format!("{path} is not a device on this machine"));
     let ill = device.obstacle.clone().or_else(missing).or(told);
     let known = Some(facts.pci_bus_id.clone()).filter(|id| !id.is_empty());
     NodeDevice {

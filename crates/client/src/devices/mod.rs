@@ -63,11 +63,12 @@ impl Fingerprint {
 
     fn log(&self) {
         if !self.problems.is_empty() {
-            tracing::warn!(problems = %self.problems, "some devices cannot be given to tasks");
+            tracing::warn!(problems = %self.problems, "some devices are unavailable to tasks");
         }
         let ids = |g: &NodeDeviceResource| g.instances.iter().map(|i| i.id.clone()).collect::<Vec<_>>().join(",");
         for group in &self.groups {
-            tracing::info!(device = %format!("{}/{}/{}", group.vendor, group.device_type, group.name), ids = %ids(group), "devices for tasks");
+            tracing::info!(device = %format!("{}/{}/{}", group.vendor, group.device_type, group.name), ids = %ids(group), "detected \
+                devices");
         }
     }
 }
@@ -105,7 +106,7 @@ pub(crate) async fn keep_looking(
 async fn look(folders: &[PathBuf], nvidia: &Nvidia) -> Option<Fingerprint> {
     let (folders, nvidia) = (folders.to_vec(), nvidia.clone());
     let looked = tokio::task::spawn_blocking(move || Fingerprint::read(&folders, &nvidia)).await;
-    looked.inspect_err(|error| tracing::error!(error = %words(error), "the devices of this node were not looked for")).ok()
+    looked.inspect_err(|error| tracing::error!(error = %words(error), "failed to scan devices")).ok()
 }
 
 #[cfg(test)]

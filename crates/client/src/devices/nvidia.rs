@@ -95,15 +95,15 @@ impl Nvidia {
             };
             let percent = |value: u32, what: &str| of(value.into(), None, "%", what);
             let memory = gpu.memory_info()?;
-            let memory = of(memory.used / MIB, Some(memory.total / MIB), "MiB", "memory in use, of all that it has");
+            let memory = of(memory.used / MIB, Some(memory.total / MIB), "MiB", "memory used / total memory");
             let busy = || gpu.utilization_rates();
             let watts = |milliwatts: u32| u64::from(milliwatts / 1000);
             let power =
-                gpu.power_usage().map(|now| of(watts(now), gpu.enforced_power_limit().ok().map(watts), "W", "power, of what it may take"));
+                gpu.power_usage().map(|now| of(watts(now), gpu.enforced_power_limit().ok().map(watts), "W", "power draw / power limit"));
             let known = [
                 ("Memory", Ok(memory.clone())),
-                ("GPU utilization", busy().map(|b| percent(b.gpu, "time in which something ran on it"))),
-                ("Memory utilization", busy().map(|b| percent(b.memory, "time in which its memory was read or written"))),
+                ("GPU utilization", busy().map(|b| percent(b.gpu, "share of time the GPU was busy"))),
+                ("Memory utilization", busy().map(|b| percent(b.memory, "share of time GPU memory was being read or written"))),
                 ("Temperature", gpu.temperature(TemperatureSensor::Gpu).map(|degrees| of(degrees.into(), None, "C", "temperature"))),
                 ("Power", power),
                 ("Encoder utilization", gpu.encoder_utilization().map(|u| percent(u.utilization, "use of the video encoder"))),
@@ -138,7 +138,7 @@ impl Nvidia {
         if index.is_err() && !["GPU-", "MIG-"].iter().any(|kind| id.starts_with(kind)) {
             return None;
         }
-        let Some(mut library) = self.library() else { return Some(Err("its driver does not answer".to_owned())) };
+        let Some(mut library) = self.library() else { return Some(Err("its driver does not respond".to_owned())) };
         if library.is_none() {
             *library = LIBRARIES.iter().find_map(|path| Nvml::builder().lib_path(OsStr::new(path)).init().ok());
         }
@@ -150,7 +150,7 @@ impl Nvidia {
         let answer = gpu.and_then(|gpu| question(nvml, &gpu));
         // A driver that is replaced while the agent runs brings another library.
         let is_over = matches!(answer, Err(NvmlError::Uninitialized | NvmlError::DriverNotLoaded | NvmlError::LibRmVersionMismatch));
-        let answer = answer.map_err(|error| format!("its driver says: {error}"));
+        let answer = answer.map_err(|error| format!("its driver reports: {error}"));
         if is_over {
             *library = None;
         }

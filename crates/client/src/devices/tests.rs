@@ -50,7 +50,7 @@ fn a_node_shows_groups_with_what_their_devices_have_in_common() {
     let keys: Vec<&str> = group.attributes.keys().map(String::as_str).collect();
     assert_eq!((keys, group.attributes["memory"].unit.as_str()), (vec!["cdi_kind", "memory"], "GiB"));
     let health: Vec<_> = group.instances.iter().map(|i| (i.id.as_str(), i.healthy, i.health_description.as_str())).collect();
-    assert_eq!(health, [("0", true, ""), ("1", false, "/dev/acme-is-gone is no device of this machine")]);
+    assert_eq!(health, [("0", true, ""), ("1", false, "/dev/acme-is-gone is not a device on this machine")]);
     assert!(!node.attributes.contains_key(PROBLEMS_ATTRIBUTE));
 }
 
@@ -64,9 +64,9 @@ fn what_is_broken_is_shown_and_the_rest_counts() {
     assert_eq!(node.node_resources.devices.len(), 1);
     let problems: Vec<&str> = node.attributes[PROBLEMS_ATTRIBUTE].split("; ").collect();
     assert_eq!(problems.len(), 3, "{problems:?}");
-    assert!(problems[0].contains("broken.json is no specification of devices"), "{problems:?}");
-    assert!(problems[1].ends_with("loose.json may be written by others than root: chmod go-w"), "{problems:?}");
-    assert!(problems[2].contains("other.yaml is no specification of devices: "), "{problems:?}");
+    assert!(problems[0].contains("broken.json is not a CDI specification"), "{problems:?}");
+    assert!(problems[1].ends_with("loose.json is writable by non-root users: chmod go-w"), "{problems:?}");
+    assert!(problems[2].contains("other.yaml is not a CDI specification: "), "{problems:?}");
     // Where it is mended, nothing is said any more.
     Fingerprint::default().describe(&mut node);
     assert!(node.attributes.is_empty() && node.node_resources.devices.is_empty());
@@ -77,7 +77,7 @@ fn a_folder_that_others_may_write_counts_for_nothing() {
     let dir = folder(&[("acme.json", TWO)]);
     fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o777)).unwrap();
     let found = Fingerprint::read(&[dir.path().to_owned()], &Nvidia::default());
-    assert!(found.groups.is_empty() && found.problems.contains("may be written by others than root"), "{found:?}");
+    assert!(found.groups.is_empty() && found.problems.contains("is writable by non-root"), "{found:?}");
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_task_gets_what_its_devices_need() {
     assert_eq!((given.env["ACME"].as_str(), given.devices.nodes.len()), ("yes", 1));
     assert_eq!(given.devices.nodes[0].path, Path::new("/dev/acme0"));
     let gone = give(&[held("7")], &folders, &mut spec()).unwrap_err();
-    assert_eq!(gone, format!("device acme/gpu \"7\" is not there any more: no file of {} has it", dir.path().display()));
+    assert_eq!(gone, format!("device acme/gpu \"7\" no longer exists: no file in {} defines it", dir.path().display()));
     let mut nothing = spec();
     give(&[], &folders, &mut nothing).unwrap();
     assert_eq!(nothing, spec());
@@ -126,6 +126,6 @@ fn a_folder_has_so_many_files_and_no_more() {
     assert_eq!(at.problems, "");
     write(dir.path(), "one-more.json", TWO);
     let past = Fingerprint::read(&[dir.path().to_owned()], &Nvidia::default());
-    assert!(past.problems.ends_with("has 129 files, and only the first 128 count"), "{}", past.problems);
+    assert!(past.problems.ends_with("has 129 files; only the first 128 are read"), "{}", past.problems);
     assert_eq!(past.groups, at.groups);
 }

@@ -92,7 +92,7 @@ fn move_folder(from: &Path, to: &Path) -> Result<bool, String> {
     match open(from, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty()) {
         Ok(_) => {}
         Err(Errno::ENOENT) => return Ok(false),
-        Err(Errno::ENOTDIR | Errno::ELOOP) => return Err("its tasks made something else of the folder".to_owned()),
+        Err(Errno::ENOTDIR | Errno::ELOOP) => return Err("its tasks replaced the directory with another file type".to_owned()),
         Err(errno) => return Err(errno.to_string()),
     }
     match std::fs::rename(from, to) {
@@ -110,9 +110,9 @@ fn is_empty(folder: &Path) -> bool {
 impl Inherited {
     /// The same for the events of the tasks; nothing when there was nothing.
     pub(crate) fn words(&self, previous: &str) -> Option<String> {
-        let moved = (!self.moved.is_empty()).then(|| format!("Took over {} of allocation {previous}", self.moved.join(", ")));
+        let moved = (!self.moved.is_empty()).then(|| format!("Inherited {} of allocation {previous}", self.moved.join(", ")));
         let left = (!self.left.is_empty())
-            .then(|| format!("Did not take over what allocation {previous} kept, and begins without: {}", self.left.join("; ")));
+            .then(|| format!("Failed to inherit the data of allocation {previous}; starting without it: {}", self.left.join("; ")));
         let words: Vec<String> = moved.into_iter().chain(left).collect();
         (!words.is_empty()).then(|| words.join(". "))
     }
@@ -148,7 +148,7 @@ mod tests {
         fs::write(old.root.join("web/local/cache"), "warm").unwrap();
         let first = take_over(&old, &new, &alloc());
         assert_eq!((first.moved.len(), first.left.len()), (3, 0), "{first:?}");
-        assert!(first.words("old").unwrap().starts_with("Took over alloc/data, web/local, t."));
+        assert!(first.words("old").unwrap().starts_with("Inherited alloc/data, web/local, t."));
         let read = |name: &str| fs::read_to_string(new.root.join(name)).unwrap();
         assert_eq!((read("alloc/data/db"), read("web/local/cache")), ("rows".to_owned(), "warm".to_owned()));
         assert_eq!(take_over(&old, &new, &alloc()), Inherited::default());
@@ -168,10 +168,10 @@ mod tests {
         fs::write(new.root.join("web/local/cache"), "mine").unwrap();
         let found = take_over(&old, &new, &alloc());
         assert_eq!(found.left.len(), 2, "{found:?}");
-        assert!(found.left.iter().any(|l| l == "alloc/data: its tasks made something else of the folder"), "{found:?}");
+        assert!(found.left.iter().any(|l| l == "alloc/data: its tasks replaced the directory with another file type"), "{found:?}");
         assert!(fs::symlink_metadata(new.root.join("alloc/data")).unwrap().is_dir());
         assert_eq!(fs::read_to_string(new.root.join("web/local/cache")).unwrap(), "mine");
-        assert!(found.words("old").unwrap().contains("Did not take over what allocation old kept"));
+        assert!(found.words("old").unwrap().contains("Failed to inherit the data of allocation old"));
     }
 
     #[test]

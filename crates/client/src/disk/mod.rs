@@ -66,7 +66,7 @@ pub(crate) async fn keep_watch(shared: Arc<Shared>, registry: Registry, stop: Ca
             let usage = found.iter().find(|(alloc, _)| alloc.id == id).map(|(_, usage)| *usage);
             if let (Some(entry), Some(usage)) = (entry, usage) {
                 let excess = excess(&entry.alloc, usage);
-                tracing::warn!(alloc = %id, used_mb = ?excess.used_mb, size_mb = excess.size_mb, "the allocation takes more of the disk than it may");
+                tracing::warn!(alloc = %id, used_mb = ?excess.used_mb, size_mb = excess.size_mb, "the allocation exceeds its disk limit");
                 // A runner that is gone takes nothing more.
                 let _ = entry.runner.events.send(Event::DiskExceeded(excess)).await;
             }
@@ -94,7 +94,7 @@ async fn look(paths: &NodePaths, allocs: Vec<Arc<Allocation>>) -> Vec<(Arc<Alloc
                 // Its folders are being made, or removed.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
                 Err(error) => {
-                    tracing::warn!(alloc = %alloc.id, %error, "what the allocation takes of the disk was not measured");
+                    tracing::warn!(alloc = %alloc.id, %error, "failed to measure the allocation's disk usage");
                     None
                 }
             }
@@ -102,7 +102,7 @@ async fn look(paths: &NodePaths, allocs: Vec<Arc<Allocation>>) -> Vec<(Arc<Alloc
         allocs.into_iter().filter_map(measure).collect()
     });
     looked.await.unwrap_or_else(|error| {
-        tracing::error!(%error, "what allocations take of the disk was not measured");
+        tracing::error!(%error, "failed to measure allocation disk usage");
         Vec::new()
     })
 }

@@ -30,7 +30,7 @@ pub(crate) fn begin(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocI
         project.assign(folder).map_err(io::Error::other)
     });
     if let Err(error) = assigned {
-        tracing::warn!(alloc = %alloc.id, error = %words(&error), "the allocation has no quota; its disk is measured");
+        tracing::warn!(alloc = %alloc.id, error = %words(&error), "the allocation has no quota; polling its disk usage instead");
     }
 }
 
@@ -58,13 +58,14 @@ pub(crate) fn hand_over(root: &Path) {
         ControlFlow::Continue(())
     });
     if let Err(error) = Project::NONE.assign(folder).map_err(io::Error::other).and(left) {
-        tracing::warn!(path = %root.display(), error = %words(&error), "what an allocation left behind counts for the quota of the next one");
+        tracing::warn!(path = %root.display(), error = %words(&error), "an allocation's leftover files count against the next allocation's \
+            quota");
     }
 }
 
 fn set(root: &Path, bytes: Option<u64>) {
     if let Some(Err(error)) = project_of(root).map(|(project, folder)| project.limit(folder, bytes)) {
-        tracing::warn!(path = %root.display(), error = %words(&error), "an allocation's quota stays as it was");
+        tracing::warn!(path = %root.display(), error = %words(&error), "failed to update an allocation's quota");
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) async fn keep_room(shared: Arc<Shared>, registry: Registry, stop: Can
             let gone = gc::collect(registry.clone(), shared.paths.clone(), Some(id.clone())).await;
             drop(alone);
             if let Err(error) = gone {
-                tracing::warn!(alloc = %id, %error, "the disk is nearly full, and what has ended could not be removed");
+                tracing::warn!(alloc = %id, %error, "the disk is nearly full, and terminal allocations could not be removed");
                 break;
             }
             settle(&shared).await;
@@ -42,7 +42,7 @@ async fn settle(shared: &Shared) {
     let settled =
         tokio::task::spawn_blocking(move || nix::unistd::syncfs(std::fs::File::open(folder)?).map_err(std::io::Error::from)).await;
     if let Ok(Err(error)) = settled {
-        tracing::warn!(%error, "the disk did not write what was removed");
+        tracing::warn!(%error, "failed to sync the disk after garbage collection");
     }
 }
 

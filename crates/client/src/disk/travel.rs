@@ -56,7 +56,7 @@ pub(crate) fn send(entry: &Entry, paths: &NodePaths) -> Result<BoxStream<'static
     tokio::task::spawn_blocking(move || {
         let mut sink = Sink { pieces: pieces.clone(), piece: Vec::with_capacity(PIECE_BYTES) };
         if let Err(error) = pack(&root, &kept(&alloc), &mut sink) {
-            tracing::warn!(alloc = %alloc.id, %error, "what the allocation kept was not sent");
+            tracing::warn!(alloc = %alloc.id, %error, "failed to send the allocation's ephemeral disk");
             // Who reads must not take what came for all of it.
             let _ = pieces.blocking_send(Err(error));
         }
@@ -82,7 +82,7 @@ pub(crate) async fn fetch(link: &Link, to: &AllocPaths, alloc: &Arc<Allocation>)
             Err(_) if is_told => {}
             Err(error) => {
                 is_told = true;
-                tracing::warn!(alloc = %alloc.id, %error, "the data of the allocation before has not come; it is asked for again");
+                tracing::warn!(alloc = %alloc.id, %error, "failed to fetch the previous allocation's data; retrying");
             }
         }
         tokio::time::sleep(ASK_AGAIN).await;
@@ -105,7 +105,7 @@ async fn receive(body: Incoming, to: &AllocPaths, alloc: &Arc<Allocation>) -> Re
         let unpacked = make_empty(&incoming.root).map_err(other).and_then(|()| unpack_folders(source, &incoming.root, budget, &stop));
         let taken = unpacked.and_then(|()| sync()).map(|()| take_over(&incoming, &to, &alloc));
         if let Err(error) = remove(&incoming.root) {
-            tracing::warn!(path = %incoming.root.display(), %error, "what came from another node was not removed");
+            tracing::warn!(path = %incoming.root.display(), %error, "failed to remove data migrated from another node");
         }
         taken
     });
@@ -154,7 +154,7 @@ impl Write for Sink {
     }
     fn flush(&mut self) -> io::Result<()> {
         let piece = std::mem::replace(&mut self.piece, Vec::with_capacity(PIECE_BYTES));
-        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "nobody reads it any more");
+        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver disconnected");
         if piece.is_empty() { Ok(()) } else { self.pieces.blocking_send(Ok(Bytes::from(piece))).map_err(gone) }
     }
 }

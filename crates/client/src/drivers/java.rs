@@ -48,7 +48,8 @@ fn place(host: &Path) -> Result<(PathBuf, Option<ViewEntry>), String> {
     }
     // Only a folder that is a JVM and nothing else is shown to tasks.
     let home = host.parent().and_then(Path::parent).filter(|home| home.join("release").is_file() && home.join("lib").is_dir());
-    let home = home.ok_or_else(|| format!("tasks do not see {}: install the JVM in /usr, or as a folder of its own", host.display()))?;
+    let home =
+        home.ok_or_else(|| format!("{} is not visible to tasks: install the JVM in /usr, or in its own directory", host.display()))?;
     let own = |path: &Path| Path::new(OWN_PLACE).join(path.strip_prefix(home).unwrap_or(path));
     Ok((own(host), Some(ViewEntry { host: home.to_owned(), container: OWN_PLACE.into() })))
 }

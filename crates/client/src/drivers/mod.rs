@@ -85,8 +85,8 @@ impl Fingerprint {
         for (driver, seen) in self.0.iter().filter(|(name, seen)| known.0.get(*name) != Some(seen)) {
             let version = seen.attributes.get("version").map_or("", String::as_str);
             match &seen.problem {
-                None => tracing::info!(%driver, %version, "this node has a driver"),
-                Some(problem) => tracing::info!(%driver, %problem, "this node lacks a driver"),
+                None => tracing::info!(%driver, %version, "driver detected"),
+                Some(problem) => tracing::info!(%driver, %problem, "driver unavailable"),
             }
         }
     }
@@ -158,7 +158,7 @@ async fn ask(known: Option<&Seen>, find: Find, version: &str, read: fn(&str) -> 
     match program::answer(command, ANSWERS_WITHIN).await {
         Ok(words) => match read(&words) {
             Some(attributes) => Seen { problem: None, attributes, told_by: Some(program) },
-            None => Seen::without(format!("{at} {version} does not tell a version, but {words:?}")),
+            None => Seen::without(format!("{at} {version} printed {words:?} instead of a version")),
         },
         Err(why) => Seen::without(format!("{at} does not work: {why}")),
     }

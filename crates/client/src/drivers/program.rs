@@ -69,13 +69,13 @@ pub(super) fn seen(program: Program, what: &str) -> Result<Program, String> {
     if is_seen(&program.host) {
         return Ok(program);
     }
-    Err(format!("tasks do not see {}: install {what} in /usr", program.host.display()))
+    Err(format!("{} is not visible to tasks: install {what} in /usr", program.host.display()))
 }
 
 /// Runs a program that says something and ends; what it says on either stream. Or why not, in words.
 pub(super) async fn answer(command: Command, within: Duration) -> Result<String, String> {
     match tokio::time::timeout(within, run(command, TERMS, |_| {})).await {
-        Err(_) => Err(format!("it did not answer within {} s", within.as_secs())),
+        Err(_) => Err(format!("it did not respond within {} s", within.as_secs())),
         Ok(Err(error)) => Err(words(&error)),
         Ok(Ok(ended)) if !ended.is_well => Err(format!("it failed: {}", ended.said.trim())),
         Ok(Ok(ended)) => Ok(format!("{}{}", ended.answer.unwrap_or_default(), ended.said)),

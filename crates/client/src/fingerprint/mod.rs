@@ -106,7 +106,7 @@ fn resources(node: &mut Node, config: &ClientConfig, cpu: &cpu::Cpu, memory_byte
     let mebibytes = |bytes: u64| i64::try_from(bytes >> 20).unwrap_or(i64::MAX);
     let online = cpu::online();
     if online.is_empty() && !config.reserve.cores.is_empty() {
-        tracing::warn!("client.reserved.cores: tasks may use them all the same, because this machine has no cgroup controller \"cpuset\"");
+        tracing::warn!("client.reserved.cores is not enforced, because this machine has no cgroup controller \"cpuset\"");
     }
     let has = &mut node.node_resources;
     has.cpu.reservable_cpu_cores = online.into_iter().filter(|core| !config.reserve.cores.contains(core)).collect();
@@ -143,7 +143,7 @@ fn drivers(config: &ClientConfig, found: &Found<'_>) -> Vec<(&'static str, Drive
         ..DriverInfo::default()
     };
     let ready = |detected| info(detected && well, detected && well, if well { "Healthy" } else { &lacks });
-    let raw = if config.raw_exec { ready(true) } else { info(false, false, "switched off; set client.raw_exec = true to allow it") };
+    let raw = if config.raw_exec { ready(true) } else { info(false, false, "disabled; set client.raw_exec = true to allow it") };
     let image = || match found.no_images {
         None => ready(true),
         Some(why) => info(false, false, why),

@@ -40,7 +40,7 @@ impl Readers {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, NodeError> + Send + 'static) -> Result<T, NodeError> {
-    tokio::task::spawn_blocking(work).await.map_err(|e| NodeError::Failed(format!("look at files: {e}")))?
+    tokio::task::spawn_blocking(work).await.map_err(|e| NodeError::Failed(format!("access files: {e}")))?
 }
 
 /// The entries of a folder below `root`.

@@ -47,7 +47,7 @@ pub(super) fn find(root: &Path, path: &str) -> Result<Place, NodeError> {
             found => break found.map_err(failed)?,
         }
     };
-    let real = inside(&root, &fd).ok_or_else(|| NodeError::NotFound(format!("{path:?} is not there any more")))?;
+    let real = inside(&root, &fd).ok_or_else(|| NodeError::NotFound(format!("{path:?} no longer exists")))?;
     // Asked again of where links led to.
     refuse_secrets(&real, path)?;
     let about = fstat(&fd).map_err(failed)?;
@@ -74,7 +74,7 @@ impl Place {
     /// Opens the folder itself for reading its entries.
     pub(super) fn read_dir(&self, path: &str) -> Result<OwnedFd, NodeError> {
         if !self.is_dir() {
-            return Err(NodeError::Invalid(format!("{path:?} is no folder: ask for the file itself")));
+            return Err(NodeError::Invalid(format!("{path:?} is not a directory: ask for the file itself")));
         }
         self.reopen(OFlag::O_DIRECTORY, path)
     }
@@ -83,8 +83,8 @@ impl Place {
     pub(super) fn read(&self, path: &str) -> Result<OwnedFd, NodeError> {
         match kind(self.about.st_mode) {
             SFlag::S_IFREG => self.reopen(OFlag::O_NONBLOCK | OFlag::O_NOCTTY, path),
-            SFlag::S_IFDIR => Err(NodeError::Invalid(format!("{path:?} is a folder: list it, or ask for a file in it"))),
-            _ => Err(NodeError::Invalid(format!("{path:?} is no regular file: pipes, sockets and devices are not read"))),
+            SFlag::S_IFDIR => Err(NodeError::Invalid(format!("{path:?} is a directory: list it, or ask for a file in it"))),
+            _ => Err(NodeError::Invalid(format!("{path:?} is not a regular file: pipes, sockets and devices are not read"))),
         }
     }
 
@@ -101,7 +101,7 @@ fn relative(path: &str) -> Result<PathBuf, NodeError> {
         return Err(NodeError::Invalid(format!("the path has {} bytes, and {MAX_PATH_BYTES} are allowed", path.len())));
     }
     if path.contains('\0') {
-        return Err(NodeError::Invalid("the path holds a NUL byte".to_owned()));
+        return Err(NodeError::Invalid("the path contains a NUL byte".to_owned()));
     }
     let mut relative = PathBuf::new();
     for component in Path::new(path).components() {
@@ -109,9 +109,7 @@ fn relative(path: &str) -> Result<PathBuf, NodeError> {
             Component::Normal(name) => relative.push(name),
             Component::CurDir | Component::RootDir => {}
             Component::ParentDir | Component::Prefix(_) => {
-                return Err(NodeError::Invalid(format!(
-                    "path {path:?} holds \"..\": paths begin at the allocation's folder and stay below it"
-                )));
+                return Err(NodeError::Invalid(format!("path {path:?} contains \"..\": paths must stay inside the allocation directory")));
             }
         }
     }
@@ -123,7 +121,7 @@ fn refuse_secrets(relative: &Path, path: &str) -> Result<(), NodeError> {
     let mut names = relative.components().map(Component::as_os_str);
     match (names.next(), names.next()) {
         (Some(first), Some(second)) if first != "alloc" && SECRET.iter().any(|name| second == *name) => {
-            Err(NodeError::Forbidden(format!("reading {path:?} is prohibited: a task's secrets are read by the task alone")))
+            Err(NodeError::Forbidden(format!("reading {path:?} is prohibited: only the task can read its secrets")))
         }
         _ => Ok(()),
     }
@@ -133,9 +131,9 @@ fn failure(errno: Errno, path: &str) -> NodeError {
     match errno {
         Errno::ENOENT | Errno::ENOTDIR => NodeError::NotFound(format!("no such file or directory: {path:?}")),
         Errno::EXDEV => NodeError::Forbidden(format!(
-            "{path:?} leads out of the allocation's folder by a link: ask for where it leads from inside of the task"
+            "{path:?} escapes the allocation directory through a symlink: read its target from inside the task"
         )),
-        Errno::ELOOP => NodeError::Invalid(format!("{path:?} leads through too many links, or through one of the kernel's own")),
+        Errno::ELOOP => NodeError::Invalid(format!("{path:?} passes through too many symlinks, or through a /proc magic link")),
         Errno::ENAMETOOLONG => NodeError::Invalid(format!("a name in {path:?} is too long")),
         other => NodeError::Failed(format!("open {path:?}: {other}")),
     }

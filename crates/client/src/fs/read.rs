@@ -54,7 +54,7 @@ impl Cursor {
     }
 
     fn go_to(&mut self, offset: u64) -> Result<(), NodeError> {
-        let place = i64::try_from(offset).map_err(|_| NodeError::Invalid(format!("offset {offset} is beyond any file")))?;
+        let place = i64::try_from(offset).map_err(|_| NodeError::Invalid(format!("offset {offset} is too large")))?;
         lseek(&self.file, place, nix::unistd::Whence::SeekSet).map_err(|errno| self.failed(errno))?;
         self.offset = offset;
         Ok(())

@@ -10,33 +10,36 @@ const MAX_WORDS: usize = 1000;
 pub(crate) enum PackageError {
     /// Nobody has it.
     #[error(
-        "{0} is neither on this node nor in a cache that its nix asks: copy it there (nix copy --to CACHE), or name its cache in the node's \
+        "{0} is neither on this node nor in any of its binary caches: copy it to one (nix copy --to CACHE), or add its cache to the node's \
          substituters (nix.settings.substituters)"
     )]
     Missing(String),
     /// A cache has it, and nobody vouches for it.
     #[error(
-        "{0} is signed by no key that this node trusts: sign it (nix store sign), or name the cache's key in the node's trusted-public-keys \
-         (nix.settings.trusted-public-keys); if another node has it, this one can trust all nodes (client.nix.trust_nodes)"
+        "{0} is not signed by a key that this node trusts: sign it (nix store sign), or add the cache's key to the node's \
+         trusted-public-keys (nix.settings.trusted-public-keys); if another node has it, this one can trust all nodes \
+         (client.nix.trust_nodes)"
     )]
     Untrusted(String),
     /// A cache, or the source of a flake.
-    #[error("a server did not give what nix asked it for: unable to download {0}")]
+    #[error("a nix request failed: unable to download {0}")]
     Away(String),
     /// The store's disk, or that of temporary files.
-    #[error("this node has no room for it: remove what nobody needs (nix store gc), or give the store a larger disk; nix says: {0}")]
+    #[error(
+        "this node is out of disk space: remove unused store paths (nix store gc), or move the store to a larger disk; nix reports: {0}"
+    )]
     DiskFull(String),
     /// The operator decides whether jobs may have packages built.
     #[error(
-        "this node's nix takes no flakes: name store paths instead, or allow them on the node (nix.settings.experimental-features = \
-         [ \"nix-command\" \"flakes\" ])"
+        "flakes are disabled on this node: use store paths instead, or enable flakes on the node (nix.settings.experimental-features = [ \
+         \"nix-command\" \"flakes\" ])"
     )]
     NoFlakes,
     /// Whoever is not root needs it.
-    #[error("flakes are read without the rights of root, by the nix daemon: start it (nix-daemon.socket); nix says: {0}")]
+    #[error("flakes are evaluated without root privileges, which requires the nix daemon: start it (nix-daemon.socket); nix reports: {0}")]
     NoDaemon(String),
     /// Something else that nix says.
-    #[error("nix says: {0}")]
+    #[error("nix reports: {0}")]
     Nix(String),
     /// Longer than the task waits.
     #[error("it took longer than {0:?}: set fetch_timeout to wait longer")]
@@ -107,23 +110,22 @@ mod tests {
     #[test]
     fn what_nix_says_becomes_what_to_do() {
         let missing = "don't know how to build these paths:\n  /nix/store/a-x\n  /nix/store/b-y\nerror: build of '/nix/store/a-x' failed\n";
-        assert!(told(missing).starts_with("/nix/store/a-x is neither on this node nor in a cache"));
+        assert!(told(missing).starts_with("/nix/store/a-x is neither on this node nor in any of its binary caches"));
         let unsigned = "this path will be fetched (0.1 MiB download):\n  /nix/store/a-x\nwarning: ignoring substitute for '/nix/store/a-x' from \
                         'https://c', as it's not signed by any of the keys in 'trusted-public-keys'\nerror: build of '/nix/store/a-x' failed\n";
-        assert!(told(unsigned).starts_with("/nix/store/a-x is signed by no key"));
+        assert!(told(unsigned).starts_with("/nix/store/a-x is not signed by a key"));
         let full = "don't know how to build these paths:\n  /nix/store/a-x\nerror: writing to file: No space left on device\n";
-        assert!(told(full).contains("no room") && told(full).ends_with("nix says: writing to file: No space left on device"));
-        assert!(told("error: experimental Nix feature 'flakes' is disabled; add '--extra'\n").contains("takes no flakes"));
+        assert!(
+            told(full).contains("is out of disk space") && told(full).ends_with("nix reports: writing to file: No space left on device")
+        );
+        assert!(told("error: experimental Nix feature 'flakes' is disabled; add '--extra'\n").contains("flakes are disabled"));
         assert!(told("error: cannot connect to socket at '/nix/x': No such file or directory\n").contains("nix-daemon.socket"));
         let away = "warning: unable to download 'http://c/nix-cache-info': Could not connect to server\n".to_owned() + missing;
-        assert_eq!(
-            told(&away),
-            "a server did not give what nix asked it for: unable to download 'http://c/nix-cache-info': Could not connect to server"
-        );
+        assert_eq!(told(&away), "a nix request failed: unable to download 'http://c/nix-cache-info': Could not connect to server");
         assert!(PackageError::of(missing).is_fatal() && !PackageError::of(&away).is_fatal());
         let nested = "error:\n       … while fetching the input 'github:org/repo'\n\n       error: no such\n       revision\n";
-        assert_eq!(told(nested), "nix says: no such revision");
-        assert_eq!(told(""), "nix says: nothing");
-        assert_eq!(told(&"x".repeat(MAX_WORDS + 1)).len(), "nix says: ".len() + MAX_WORDS);
+        assert_eq!(told(nested), "nix reports: no such revision");
+        assert_eq!(told(""), "nix reports: nothing");
+        assert_eq!(told(&"x".repeat(MAX_WORDS + 1)).len(), "nix reports: ".len() + MAX_WORDS);
     }
 }

@@ -58,7 +58,7 @@ fn home(folder: &Path) -> PathBuf {
 fn remove(home: &Path) {
     match fs::remove_dir_all(home) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(path = %home.display(), %error, "what was needed to read a flake was not removed");
+            tracing::warn!(path = %home.display(), %error, "failed to remove temporary flake evaluation files");
         }
         _ => {}
     }

@@ -42,7 +42,8 @@ impl Packages {
                 // What is being written, or removed, is in the store and yet no path of it.
                 let known = answer_of(ask, |_| {}).await.map_err(|e| NodeError::NotFound(crate::db::words(&e)))?;
                 let about = about(&known, &path, &format!("nar/{node}/{hash}.nar"));
-                let about = about.ok_or_else(|| NodeError::Failed(format!("this node's nix says nothing useful of {}", path.display())))?;
+                let about = about
+                    .ok_or_else(|| NodeError::Failed(format!("this node's nix returned no usable information for {}", path.display())))?;
                 Ok(stream::iter([Ok(Bytes::from(about))]).boxed())
             }
             PackageFile::Archive(_) => self.archive(&path),

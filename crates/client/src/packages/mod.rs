@@ -123,7 +123,7 @@ impl Packages {
                 let lookups = Semaphore::new(give::LOOKUPS_AT_ONCE);
                 Ok(Self { programs, version, store, folder, others, turns, archives, lookups })
             }
-            _ => Err(format!("this node's nix does not say where its store is, but {answer:?}")),
+            _ => Err(format!("this node's nix returned {answer:?} instead of its store directory")),
         }
     }
 
@@ -178,7 +178,7 @@ impl Packages {
         let wanted = wanted.clone();
         blocking(move || {
             put_together(&folder, &packages, &wanted, needed)
-                .map_err(|source| PackageError::Io { what: format!("put the packages together in {}", folder.display()), source })
+                .map_err(|source| PackageError::Io { what: format!("assemble the packages in {}", folder.display()), source })
         })
         .await
     }
@@ -277,7 +277,7 @@ fn forget(folder: &Path) {
     Evaluation::forget(folder);
     match fs::remove_dir_all(folder) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(path = %folder.display(), %error, "a task's packages were not given back; they are when the agent starts again");
+            tracing::warn!(path = %folder.display(), %error, "failed to release a task's packages; retrying when the agent restarts");
         }
         _ => {}
     }

@@ -12,7 +12,7 @@ const REASON: &str = "User requested task to restart";
 impl RunnerHandle {
     /// Asks for something of tasks that run; the answer comes when it was begun.
     pub(crate) async fn act(&self, request: ActRequest) -> Result<(), ActError> {
-        let over = ActError::NotRunning(format!("allocation {:?} is over", request.alloc.as_str()));
+        let over = ActError::NotRunning(format!("allocation {:?} is terminal", request.alloc.as_str()));
         let (reply, answer) = oneshot::channel();
         match self.events.send(Event::Act(request, reply)).await {
             Ok(()) => answer.await.unwrap_or(Err(over)),
@@ -34,7 +34,7 @@ impl Runner {
                 drop(reply.send(Ok(())));
             }
             TaskAction::RestartAll if !self.machine.can_begin_again() => {
-                drop(reply.send(Err(ActError::NotRunning("a task is just starting or ending; ask again when it has".to_owned()))));
+                drop(reply.send(Err(ActError::NotRunning("a task is starting or stopping; try again shortly".to_owned()))));
             }
             TaskAction::RestartAll => {
                 self.tell(Input::RestartAll(REASON.to_owned()));

@@ -39,7 +39,7 @@ pub(super) async fn fetch(shared: &Arc<Shared>, alloc: &Allocation, events: &mps
             if Instant::now() + TRY_AGAIN >= end {
                 return Err(words);
             }
-            let error = format!("{words}. What this allocation replaces runs on meanwhile; next try in {} s", TRY_AGAIN.as_secs());
+            let error = format!("{words}. The previous allocation keeps running; retrying in {} s", TRY_AGAIN.as_secs());
             send(events, Event::NotFetched { task: task.name.clone(), error, downloads }).await;
             sleep(TRY_AGAIN).await;
         }

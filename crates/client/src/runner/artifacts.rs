@@ -194,7 +194,7 @@ impl Missing {
         let (folder, relative) = folders.place(&destination);
         let parts = place::parts(&relative).map_err(|e| format!("{name}: destination {e}"))?;
         if folder == folders.own && !parts.first().is_some_and(|first| ["local", "secrets", "tmp"].iter().any(|seen| first == seen)) {
-            return Err(format!("{name}: destination {destination:?} is in no folder that the task sees: begin it with local/"));
+            return Err(format!("{name}: destination {destination:?} is not in a directory visible to the task: start it with local/"));
         }
         let owner = if artifact.chown { owner(draft).map_err(|why| format!("{name}: chown: {why}"))? } else { Owner::ROOT };
         let digest = Sha256::digest(format!("{number} {artifact:?}"));
@@ -225,7 +225,7 @@ fn take(missing: &[Missing], stage: &Path, outcome: Result<Outcome, String>) -> 
         Ok::<_, String>(())
     });
     crash::point("start: artifacts are in their places");
-    remember(&arrived, stage).map_err(|e| format!("remember which artifacts are there: {e}"))?;
+    remember(&arrived, stage).map_err(|e| format!("record downloaded artifacts: {e}"))?;
     taken?;
     match outcome.failure {
         Some((number, why)) => {
@@ -239,7 +239,7 @@ fn take(missing: &[Missing], stage: &Path, outcome: Result<Outcome, String>) -> 
 }
 
 fn not_fetched(why: String) -> String {
-    format!("the artifacts were not fetched: {why}")
+    format!("failed to fetch artifacts: {why}")
 }
 
 /// Files first: a machine that goes down must not leave a mark without them.
@@ -282,8 +282,8 @@ impl Helper {
                 crash::point("start: what fetches artifacts runs");
                 let ended = tokio::select! {
                     exit = launch::wait(process) => Ok(exit),
-                    () = given_up.cancelled() => Err("it was stopped before they had come"),
-                    () = tokio::time::sleep(helper.longest()) => Err("they took too long"),
+                    () = given_up.cancelled() => Err("it was stopped before the download finished"),
+                    () = tokio::time::sleep(helper.longest()) => Err("the download timed out"),
                 };
                 drop(pipe);
                 ended.map_err(str::to_owned)

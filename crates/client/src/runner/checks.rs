@@ -68,7 +68,7 @@ fn target(alloc: &Allocation, node: &Node, check: &Check) -> Result<SocketAddr, 
     }
     let (address, port) = endpoint(alloc, node, group, &service);
     let port = u16::try_from(port).ok().filter(|p| *p > 0).ok_or_else(|| format!("service {:?} has no port", service.name))?;
-    let ip: IpAddr = address.parse().map_err(|_| format!("the address {address:?} of service {:?} is no IP address", service.name))?;
+    let ip: IpAddr = address.parse().map_err(|_| format!("the address {address:?} of service {:?} is not an IP address", service.name))?;
     Ok(SocketAddr::new(ip, port))
 }
 
@@ -76,7 +76,7 @@ async fn make(check: Arc<Check>, target: Result<SocketAddr, String>, events: mps
     let [interval, patience] = [check.check.interval, check.check.timeout].map(|span| span.max(SHORTEST).to_std());
     loop {
         let answer = match &target {
-            Ok(to) => timeout(patience, ask(&check, *to)).await.unwrap_or_else(|_| Err(format!("no answer in {patience:?}"))),
+            Ok(to) => timeout(patience, ask(&check, *to)).await.unwrap_or_else(|_| Err(format!("no response in {patience:?}"))),
             Err(why) => Err(why.clone()),
         };
         let (is_passing, status_code, output) = match answer {
@@ -93,7 +93,7 @@ async fn make(check: Arc<Check>, target: Result<SocketAddr, String>, events: mps
 async fn ask(check: &Check, to: SocketAddr) -> Result<(u16, String), String> {
     let stream = TcpStream::connect(to).await.map_err(|e| format!("{to}: {e}"))?;
     if check.check.check_type != "http" {
-        return Ok((0, format!("{to} takes connections")));
+        return Ok((0, format!("{to} accepts connections")));
     }
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|e| format!("{to}: {e}"))?;
     let request = request(check, to)?;
@@ -130,5 +130,5 @@ fn request(check: &Check, to: SocketAddr) -> Result<Request<Full<Bytes>>, String
             request = request.header(name, value);
         }
     }
-    request.body(Full::new(Bytes::from(check.body.clone()))).map_err(|e| format!("the check cannot be asked: {e}"))
+    request.body(Full::new(Bytes::from(check.body.clone()))).map_err(|e| format!("cannot run the check: {e}"))
 }

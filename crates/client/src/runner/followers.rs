@@ -82,7 +82,7 @@ impl Runner {
             let fatal = |words| LaunchError { words, fatal: true };
             match blocking(move |shared, task| spec::draft(shared, &owner, task, None).map_err(fatal), &shared, &task).await {
                 Ok(draft) => Templates::new(&shared, &alloc, &task, (draft.stencil, record), (turn, events)).follow().await,
-                Err(error) => tracing::error!(alloc = %alloc.id, %task, error = %error.words, "the templates of the task are not followed"),
+                Err(error) => tracing::error!(alloc = %alloc.id, %task, error = %error.words, "cannot watch the task's templates"),
             }
         }));
     }
@@ -129,7 +129,7 @@ impl Runner {
             tokio::task::spawn_blocking(move || {
                 // One that ended meanwhile needs no signal.
                 if let Err(error) = process.signal(signal) {
-                    tracing::debug!(%error, "the signal of a template was not sent");
+                    tracing::debug!(%error, "failed to send a template's change_signal");
                 }
             });
         }

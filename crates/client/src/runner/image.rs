@@ -113,11 +113,11 @@ pub(super) async fn bring_module(
     let task = draft.task.name.clone();
     let image = config.acquire(images, alloc, &task, events).await?;
     let [layer] = image.layers.as_slice() else {
-        let why = "an image of WebAssembly in several layers; build it from scratch with one COPY";
+        let why = "a WebAssembly image with several layers; build it from scratch with one COPY";
         return Err(fatal(format!("{}: not supported yet: {why}", image.name)));
     };
     if !image.config.is_wasm {
-        return Err(fatal(format!("{} is no WebAssembly: run it with driver \"docker\"", image.name)));
+        return Err(fatal(format!("{} is not WebAssembly: run it with driver \"docker\"", image.name)));
     }
     let named = image.config.entrypoint.first().or(image.config.cmd.first());
     let module = Path::new(MODULES).join(named.map_or(floe_images::MODULE, |path| path.trim_start_matches('/')));
@@ -178,7 +178,7 @@ pub(super) async fn release(shared: &Arc<Shared>, alloc: &AllocId, tasks: &[Stri
         }
     });
     if let Err(error) = released.await {
-        tracing::warn!(%error, "images were not released");
+        tracing::warn!(%error, "failed to release images");
     }
 }
 
@@ -188,7 +188,7 @@ pub(crate) fn remove_scratch(paths: &NodePaths, alloc: &AllocId, tasks: &[String
         let path = scratch(paths, alloc, task);
         match std::fs::remove_dir_all(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                tracing::warn!(path = %path.display(), %error, "what a task wrote into its image was not removed");
+                tracing::warn!(path = %path.display(), %error, "failed to remove a task's writable layer");
             }
             _ => {}
         }
@@ -231,7 +231,7 @@ impl Config {
             "readonly_rootfs" => self.read_only = *value == Value::Bool(true),
             "cap_add" => self.cap_add = texts()?,
             "cap_drop" => self.cap_drop = texts()?,
-            "shm_size" => self.shm_bytes = Some(size(value).ok_or("it must be a number of bytes, or a text such as \"64m\"")?),
+            "shm_size" => self.shm_bytes = Some(size(value).ok_or("it must be a number of bytes, or a string such as \"64m\"")?),
             "sysctl" => self.sysctls = map(value, env)?,
             "tmpfs" => self.tmpfs = texts()?,
             "volumes" => self.volumes = texts()?,
@@ -269,9 +269,7 @@ impl Config {
         let images = &shared.config.images;
         if let Some(device) = self.devices.first().filter(|_| !images.host_paths) {
             let path = device.host_path.display();
-            return Err(format!(
-                "config: devices: {path} is a path of the host, which client.images.host_paths does not allow on this node"
-            ));
+            return Err(format!("config: devices: {path} is a host path, which client.images.host_paths does not allow on this node"));
         }
         if self.privileged && !images.privileged {
             return Err("config: privileged: client.images.privileged does not allow that on this node".to_owned());
@@ -288,7 +286,7 @@ impl Config {
         let pull = self.pull(alloc, task).map_err(|words| LaunchError { words, fatal: true })?;
         let image = match acquire(images, &pull, task, events).await {
             Err(error) if self.auth_soft_fail && pull.credentials.is_some() && matches!(error.own(), ImageError::Denied { .. }) => {
-                send(events, Event::Told(task.to_owned(), format!("{error}; it is asked for without them"))).await;
+                send(events, Event::Told(task.to_owned(), format!("{error}; retrying without credentials"))).await;
                 acquire(images, &Pull { credentials: None, ..pull }, task, events).await
             }
             image => image,
@@ -301,7 +299,7 @@ impl Config {
         if let (Some(said), Source::Registry(reference)) = (&self.credentials_for, &source) {
             let host = said.split_once("://").map_or(said.as_str(), |(_, rest)| rest).split('/').next().unwrap_or_default();
             if host != reference.registry && !(host.ends_with("docker.io") && reference.registry == "docker.io") {
-                return Err(format!("config: auth: server_address is {said:?}, but the image is of {:?}", reference.registry));
+                return Err(format!("config: auth: server_address is {said:?}, but the image's registry is {:?}", reference.registry));
             }
         }
         Ok(Pull {
@@ -316,7 +314,7 @@ impl Config {
     /// The task as the runtime runs it.
     fn complete(self, mut draft: Draft, image: &Image, shared: &Shared, alloc: &Allocation) -> Result<TaskSpec, String> {
         let says = &image.config;
-        let command = says.command(&self.run).ok_or("neither the image nor the job says what to run: set command")?;
+        let command = says.command(&self.run).ok_or("neither the image nor the job specifies what to run: set command")?;
         let spec = &mut draft.spec;
         spec.command = command.program;
         spec.args = command.args;
@@ -369,7 +367,7 @@ impl Config {
                     // Labels of SELinux, which floe's containers do not have.
                     (*source, *destination, if options.split(',').any(|o| o == "ro") { "ro" } else { "rw" })
                 }
-                _ => return Err(format!("config: volumes: {text:?} must be source:destination, with :ro or :rw after it or nothing")),
+                _ => return Err(format!("config: volumes: {text:?} must be source:destination, optionally followed by :ro or :rw")),
             };
             let mount = Mount { source: source.to_owned(), destination: destination.to_owned(), read_only: mode == "ro" };
             binds.push(bind(&mount, paths, (alloc, task), host_paths).map_err(|why| format!("config: volumes: {why}"))?);
@@ -392,7 +390,7 @@ fn bind(mount: &Mount, paths: &NodePaths, (alloc, task): (&Allocation, &str), ho
     let (source, below) = match source.trim_start_matches("./") {
         path if path.starts_with('/') && host_paths => (PathBuf::from(path), None),
         path if path.starts_with('/') => {
-            return Err(format!("{path} is a path of the host, which client.images.host_paths does not allow on this node"));
+            return Err(format!("{path} is a host path, which client.images.host_paths does not allow on this node"));
         }
         path => {
             let of_task = ["local", "secrets", "tmp"].map(|name| (name, own.task(task).join(name)));
@@ -419,8 +417,8 @@ pub(super) fn block(value: &Value) -> Result<Option<&Value>, String> {
 }
 
 pub(super) fn texts(value: &Value, env: &TaskEnv) -> Result<Vec<String>, String> {
-    let items = value.as_array().ok_or("it must be a list of texts")?;
-    items.iter().map(|item| item.as_str().map(|s| env.interpolate(s)).ok_or("it must be a list of texts".to_owned())).collect()
+    let items = value.as_array().ok_or("it must be a list of strings")?;
+    items.iter().map(|item| item.as_str().map(|s| env.interpolate(s)).ok_or("it must be a list of strings".to_owned())).collect()
 }
 
 pub(super) fn map(value: &Value, env: &TaskEnv) -> Result<BTreeMap<String, String>, String> {
@@ -505,7 +503,7 @@ fn hosts(extra: &[String], node: &str) -> Result<Option<String>, String> {
 fn tmpfs(text: &str) -> Result<Tmpfs, String> {
     let (path, options) = text.split_once(':').unwrap_or((text, ""));
     let mut tmpfs = Tmpfs { destination: PathBuf::from(path), bytes: None, mode: MOST_MODE };
-    let bad = |option: &str| format!("config: tmpfs: {option:?} of {path} is not supported; possible are size and mode");
+    let bad = |option: &str| format!("config: tmpfs: {option:?} of {path} is not supported; use size or mode");
     for option in options.split(',').filter(|o| !o.is_empty()) {
         match option.split_once('=') {
             Some(("size", value)) => {

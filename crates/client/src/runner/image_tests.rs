@@ -35,7 +35,7 @@ fn fields_are_read() {
         found.pull(&"a".into(), "t").map(|pull| pull.source.to_string())
     };
     assert!(of("example.com").is_ok() && of("https://example.com/v1/").is_ok());
-    assert!(of("other.com").unwrap_err().contains("the image is of \"example.com\""));
+    assert!(of("other.com").unwrap_err().contains("the image's registry is \"example.com\""));
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn with_the_nodes_users_root_can_have_more_but_never_its_disks() {
     assert_eq!(of(&["mknod"], &[]), Ok(CAPABILITIES.join(" ")), "it has no use, and is not given");
     assert!(of(&["all"], &[]).unwrap().ends_with("SETUID SYS_CHROOT IPC_LOCK NET_ADMIN NET_BIND_SERVICE NET_RAW SYS_NICE"));
     for name in ["SYS_PTRACE", "SYS_ADMIN", "SYS_RAWIO", "DAC_READ_SEARCH"] {
-        assert!(of(&[name], &[]).unwrap_err().contains("or too much"), "{name}");
+        assert!(of(&[name], &[]).unwrap_err().contains("ineffective or unsafe"), "{name}");
     }
 }
 
@@ -127,7 +127,7 @@ fn volumes_are_below_the_tasks_own_folders() {
         config.binds(&paths, &alloc, "t", host_paths).map(|mut b| b.remove(0))
     };
     assert_eq!(of_mount("local/x/y", false).unwrap(), local, "said in other words");
-    assert!(of_mount("/srv", false).unwrap_err().starts_with("config: mount: /srv is a path of the host"));
+    assert!(of_mount("/srv", false).unwrap_err().starts_with("config: mount: /srv is a host path"));
     for bad in ["../x:/in", "x:/in", "local", "local/x:in", "local/x:/in:q", "private/x:/in"] {
         assert!(of(bad, true).is_err(), "{bad}");
     }

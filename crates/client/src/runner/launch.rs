@@ -88,7 +88,7 @@ impl Runner {
             if records == Records::AreWritten
                 && let Err(error) = shared.db.flush().await
             {
-                tracing::error!(alloc = %id, %task, %error, "the client's state was not written before a task that runs after all others");
+                tracing::error!(alloc = %id, %task, %error, "failed to write the client state before a poststop task");
             }
             if records == Records::AreWritten {
                 crash::point("stop: ends are written before the task that runs after all");
@@ -252,7 +252,7 @@ pub(super) async fn wait(process: Arc<TaskProcess>) -> Exit {
         fd.readable().await.map(drop)
     };
     if let Err(error) = readable.await {
-        tracing::warn!(%error, "the task's end is waited for by asking again and again");
+        tracing::warn!(%error, "falling back to polling for the task's exit");
         while let Ok(false) = blocking_wait(process.clone()).await {}
     }
     crash::point("stop: the shim has ended");
@@ -261,11 +261,11 @@ pub(super) async fn wait(process: Arc<TaskProcess>) -> Exit {
         None => match floe_runtime::reattach(process.handle()) {
             Ok(Attached::Exited(status)) => exit_of(&status),
             Ok(Attached::Lost { reason }) => lost(reason),
-            Ok(Attached::Running(_)) => lost("the shim ended and yet runs".to_owned()),
+            Ok(Attached::Running(_)) => lost("the shim was reported as exited but is still running".to_owned()),
             Err(error) => lost(words(&error)),
         },
     });
-    status.await.unwrap_or_else(|e| lost(format!("read the task's end: {e}")))
+    status.await.unwrap_or_else(|e| lost(format!("read the task's exit status: {e}")))
 }
 
 /// Waits a while; false when the shim still runs.

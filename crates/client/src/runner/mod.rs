@@ -423,7 +423,7 @@ impl Runner {
             match guest.as_deref().map(qemu::power_down) {
                 Some(Ok(())) => return,
                 // It may just be starting, or hang: then the machine is ended.
-                Some(Err(error)) => tracing::warn!(%error, "a virtual machine was not asked to shut down"),
+                Some(Err(error)) => tracing::warn!(%error, "failed to request a virtual machine shutdown"),
                 None => {}
             }
             // An image may say what its program listens to.
@@ -431,7 +431,7 @@ impl Runner {
             crash::point("stop: before the signal");
             // One that ended meanwhile needs no signal.
             if let Err(error) = process.signal(signal) {
-                tracing::debug!(%error, "the kill signal was not sent");
+                tracing::debug!(%error, "failed to send the kill signal");
             }
             crash::point("stop: after the signal");
         };
@@ -497,7 +497,8 @@ impl Runner {
             if let Some(network) = &shared.network
                 && let Err(error) = network.detach(id.as_str()).await
             {
-                tracing::warn!(alloc = %id, error = %words(&error), "the network was not given back; it is removed when the agent starts again");
+                tracing::warn!(alloc = %id, error = %words(&error), "failed to release the network; it will be removed when the agent \
+                    restarts");
             }
             crash::point("stop: the network is given back");
             let fetchers = tasks.iter().map(|t| shared.paths.shims().join(fetcher_id(&id, t)));
@@ -515,10 +516,10 @@ impl Runner {
             secrets::forget_all(&shared.paths, vec![id.clone()]).await;
             crash::point("stop: secrets are gone");
             if let Ok(Err(error)) = destroyed {
-                tracing::warn!(alloc = %id, error = %words(&error), "a task's records were not removed");
+                tracing::warn!(alloc = %id, error = %words(&error), "failed to remove a task's records");
             }
             if let Err(error) = shared.db.write(vec![Change::NoNetwork(id.clone())]).await {
-                tracing::error!(alloc = %id, %error, "the client's state was not written");
+                tracing::error!(alloc = %id, %error, "failed to write the client state");
             }
             crash::point("stop: that is remembered");
             // The runner may be gone with the agent.

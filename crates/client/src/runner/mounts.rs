@@ -50,7 +50,7 @@ pub(super) fn device(fields: &Value, env: &TaskEnv) -> Result<DeviceNode, String
     let host_path = text("host_path").ok_or("host_path is missing")?;
     let may = text("cgroup_permissions").unwrap_or_else(|| "rwm".to_owned());
     if let Some(odd) = may.chars().find(|c| !"rwm".contains(*c)) {
-        return Err(format!("cgroup_permissions: {odd:?} is none of r, w and m"));
+        return Err(format!("cgroup_permissions: {odd:?} is not one of r, w and m"));
     }
     Ok(DeviceNode {
         path: text("container_path").unwrap_or_else(|| host_path.clone()).into(),

@@ -40,9 +40,7 @@ fn merge(wanted: &DnsConfig, network: Network, files: &[String]) -> String {
     let or = |said: &[String], found: Vec<String>| if said.is_empty() { found } else { said.to_vec() };
     let servers = or(&wanted.servers, files.iter().map(servers).find(|found| !found.is_empty()).unwrap_or_default());
     if servers.is_empty() {
-        tracing::warn!(
-            "this node has no name server that tasks reach in networks of their own: name some in the dns block of their network"
-        );
+        tracing::warn!("this node has no DNS server reachable from task network namespaces: set servers in the network's dns block");
     }
     let mut text: String = servers.iter().map(|server| format!("nameserver {server}\n")).collect();
     for (key, said) in [("search", &wanted.searches), ("options", &wanted.options)] {

@@ -75,7 +75,7 @@ fn wanted(nix: &Packages, alloc: &AllocId, task: &Task, env: &TaskEnv) -> Result
     let texts = started.chain(env.vars().values().cloned()).chain(task.templates.iter().map(|t| t.embedded_tmpl.clone()));
     let named: BTreeSet<String> = texts.flat_map(|text| named_in(&nix.store, &text).map(str::to_owned).collect::<Vec<_>>()).collect();
     if packages.is_empty() && named.is_empty() {
-        return Err("config: nothing names a package: set packages, or command to a path of the Nix store".to_owned());
+        return Err("config: no package is specified: set packages, or set command to a Nix store path".to_owned());
     }
     Ok(Wanted { user: shim_id(alloc, &task.name), packages, named, deadline })
 }
@@ -89,19 +89,19 @@ pub(super) async fn release(shared: &Arc<Shared>, alloc: &AllocId, tasks: &[Stri
         }
     });
     if let Err(error) = released.await {
-        tracing::warn!(%error, "packages were not released");
+        tracing::warn!(%error, "failed to release packages");
     }
 }
 
 fn read_packages(value: &Value, env: &TaskEnv, store: &str) -> Result<Vec<String>, String> {
     let items = value.as_array().map(Vec::as_slice).unwrap_or_default();
     let package = |item: &Value| {
-        let package = env.interpolate(item.as_str().ok_or("it must be a list of texts")?);
+        let package = env.interpolate(item.as_str().ok_or("it must be a list of strings")?);
         let is_store_path = || named_in(store, &package).eq([package.as_str()]);
         match package.as_str() {
-            path if path.ends_with(".drv") => Err(format!("{path} says how a package is built: name what comes of it")),
+            path if path.ends_with(".drv") => Err(format!("{path} is a derivation: use its output path")),
             path if path.starts_with('/') && !is_store_path() => {
-                Err(format!("{path} is no path of this node's store: name one as in {store}/<digest>-hello, and nothing inside of it"))
+                Err(format!("{path} is not a store path on this node: use a top-level path such as {store}/<digest>-hello"))
             }
             _ => Ok(package),
         }

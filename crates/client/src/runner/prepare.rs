@@ -41,7 +41,7 @@ impl Runner {
             let result = match turn {
                 Some(Ok(())) => prepare(&shared, &alloc, &ancestors, &stopped).await,
                 Some(Err(why)) => Err(why),
-                None => Err("it was stopped before its turn came".to_owned()),
+                None => Err("it was stopped while waiting to start".to_owned()),
             };
             send(&events, result.map_or_else(Event::PrepareFailed, |(attachment, told)| Event::Prepared(attachment, told))).await;
         });
@@ -98,7 +98,7 @@ async fn prepare(
     if let (Err(_), Some(network), Some(_)) = (&saved, &shared.network, &attachment) {
         let detached = network.detach(alloc.id.as_str()).await;
         if let Err(error) = detached {
-            tracing::warn!(alloc = %alloc.id, error = %words(&error), "a network that is not needed was not given back");
+            tracing::warn!(alloc = %alloc.id, error = %words(&error), "failed to release an unused network");
         }
     }
     saved.map(|told| (attachment, told))
@@ -122,16 +122,16 @@ async fn inherit(
             disk::quota::hand_over(&from.root);
             inherited.words(previous.as_str())
         });
-        return Ok(moved.await.unwrap_or_else(|error| Some(format!("Did not take over what the allocation before kept: {error}"))));
+        return Ok(moved.await.unwrap_or_else(|error| Some(format!("Failed to inherit the previous allocation's data: {error}"))));
     }
     drop(alone);
     if !disk::wants_to_travel(alloc) {
-        return Ok(Some(format!("Begins with an empty disk: what allocation {previous} kept is not on this node")));
+        return Ok(Some(format!("Starting with an empty disk: the data of allocation {previous} is not on this node")));
     }
     match stopped.run_until_cancelled(disk::fetch(&shared.link, &to, alloc)).await {
         Some(Ok(inherited)) => Ok(inherited.words(&format!("{previous} from another node"))),
-        Some(Err(why)) => Ok(Some(format!("Begins with an empty disk: what allocation {previous} kept was not brought here: {why}"))),
-        None => Err("it was stopped before the data of the allocation before had come".to_owned()),
+        Some(Err(why)) => Ok(Some(format!("Starting with an empty disk: failed to migrate the data of allocation {previous}: {why}"))),
+        None => Err("it was stopped before the previous allocation's data arrived".to_owned()),
     }
 }
 
@@ -139,7 +139,7 @@ async fn attach(shared: &Arc<Shared>, alloc: &Allocation) -> Result<Option<Attac
     let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group));
     let mode = group.and_then(|g| g.network()).map_or(NetworkMode::Host, |n| n.network_mode());
     let id = super::attachment_id(&alloc.id);
-    let network = || shared.network.as_ref().ok_or_else(|| "this node cannot connect allocations to a network of their own".to_owned());
+    let network = || shared.network.as_ref().ok_or_else(|| "this node cannot create allocation network namespaces".to_owned());
     match mode {
         NetworkMode::Host => Ok(None),
         NetworkMode::None => network()?.attach_none(id).await.map(Some).map_err(|e| words(&e)),

@@ -150,7 +150,7 @@ impl Stencil {
             let only_files = rendered.missing.iter().all(|d| matches!(d, Dependency::File(_)));
             if let Some(file) = rendered.missing.first().filter(|_| only_files && pass.missing.is_empty()) {
                 // Nobody else brings it.
-                return Err(format!("{file} is not there").into());
+                return Err(format!("{file} does not exist").into());
             }
             pass.missing.extend(rendered.missing);
             return Ok(());
@@ -206,7 +206,7 @@ impl Stencil {
         } else {
             let path = self.env.interpolate(&template.source_path);
             let source = self.folders.read(&path, MAX_SOURCE_BYTES).map_err(|e| e.to_string())?;
-            source.ok_or_else(|| format!("source {path:?} is not there"))?
+            source.ok_or_else(|| format!("source {path:?} does not exist"))?
         };
         let delimiters = Delimiters { left: template.left_delim.clone(), right: template.right_delim.clone() };
         let style = Style { delimiters, error_on_missing_key: template.err_missing_key == Some(true) };
@@ -369,11 +369,11 @@ mod tests {
         assert_eq!(pass.env.vars().get("A").map(String::as_str), Some("one"));
         assert_eq!(std::fs::read_to_string(dir.path().join("t/local/a")).unwrap(), "<one>");
         stencil.templates = vec![Template { source_path: "local/none".to_owned(), ..template("", "local/a") }];
-        assert!(stencil.pass(&Record::new(), &BTreeMap::new(), start).unwrap_err().words.contains("is not there"));
+        assert!(stencil.pass(&Record::new(), &BTreeMap::new(), start).unwrap_err().words.contains("does not exist"));
         stencil.templates = vec![template("{{ file \"local/none\" }}{{ file \"local/nor\" }}", "local/a")];
-        assert!(stencil.pass(&Record::new(), &BTreeMap::new(), start).unwrap_err().words.contains("file local/none is not there"));
+        assert!(stencil.pass(&Record::new(), &BTreeMap::new(), start).unwrap_err().words.contains("file local/none does not exist"));
         stencil.templates = vec![template("{{ file \"../../etc/passwd\" }}", "local/a")];
-        assert!(stencil.pass(&Record::new(), &BTreeMap::new(), start).unwrap_err().words.contains("not below the task's folder"));
+        assert!(stencil.pass(&Record::new(), &BTreeMap::new(), start).unwrap_err().words.contains("not below the task's directory"));
         let many = (0..=MAX_FILES).map(|n| format!("{{{{ file \"f{n}\" }}}}")).collect::<String>();
         stencil.templates = vec![template(&many, "local/a")];
         assert!(stencil.pass(&Record::new(), &BTreeMap::new(), start).unwrap_err().words.contains("more than 64 files"));

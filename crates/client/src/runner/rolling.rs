@@ -27,13 +27,13 @@ pub(super) async fn wait(link: Link, alloc: AllocId, task: String, events: mpsc:
             Ok(turn) if turn.is_given => return,
             Ok(turn) if !told && !turn.why.is_empty() => {
                 told = true;
-                let words = format!("Waiting for its turn to act on a change: {}", turn.why);
+                let words = format!("Waiting for its turn to apply a change: {}", turn.why);
                 send(&events, Event::Templates(task.clone(), News::Told(words))).await;
             }
             Ok(_) => {}
             // Servers of an older build leave it to each allocation.
             Err(LinkError::NotSupportedYet { .. }) => return,
-            Err(error) => tracing::debug!(%alloc, %error, "nobody says whose turn it is"),
+            Err(error) => tracing::debug!(%alloc, %error, "failed to request a rolling change slot"),
         }
         tokio::time::sleep(EVERY).await;
     }
@@ -54,7 +54,7 @@ impl Runner {
                     Ok(turn) if !turn.is_given => return,
                     Ok(_) => {}
                     Err(LinkError::NotSupportedYet { .. }) => return,
-                    Err(error) => tracing::debug!(%alloc, %error, "nobody hears how it fares"),
+                    Err(error) => tracing::debug!(%alloc, %error, "failed to report rolling change progress"),
                 }
                 tokio::time::sleep(EVERY).await;
             }

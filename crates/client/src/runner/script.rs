@@ -21,9 +21,9 @@ pub(super) async fn run(process: &Arc<TaskProcess>, script: &ChangeScript, exe: 
     let name = &script.command;
     let command = [std::slice::from_ref(name), &script.args].concat();
     let (message, is_well) = match exec::alone(process.clone(), command, exe.to_owned(), within.to_std()).await {
-        Ok((Some(0), _)) => (format!("change_script {name:?} ended well"), true),
+        Ok((Some(0), _)) => (format!("change_script {name:?} succeeded"), true),
         Ok((Some(code), said)) => (format!("change_script {name:?} ended with exit code {code}{said}"), false),
-        Ok((None, said)) => (format!("change_script {name:?} took longer than its timeout of {within}, and was ended{said}"), false),
+        Ok((None, said)) => (format!("change_script {name:?} took longer than its timeout of {within} and was killed{said}"), false),
         Err(why) => (format!("change_script {name:?} was not run: {why}"), false),
     };
     Ended { message, failed: (!is_well).then(|| script.fail_on_error == Some(true)) }

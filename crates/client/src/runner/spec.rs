@@ -76,7 +76,7 @@ pub(super) fn outline<'a>(shared: &Shared, alloc: &'a Allocation, name: &str) ->
     let driver = match task.driver.as_str() {
         EXEC | NIX | java::NAME | qemu::NAME | wasm::NAME => Driver::Exec,
         RAW_EXEC if shared.config.raw_exec => Driver::RawExec,
-        RAW_EXEC => return Err("driver raw_exec is switched off on this node; set client.raw_exec = true to allow it".to_owned()),
+        RAW_EXEC => return Err("driver raw_exec is disabled on this node; set client.raw_exec = true to allow it".to_owned()),
         driver if IMAGE_DRIVERS.contains(&driver) => Driver::Image,
         other if external(shared, other).is_some() => Driver::External,
         other => return Err(format!("this node has no driver {other:?} any more")),

@@ -63,7 +63,7 @@ impl Turn {
     fn take<T>(&self, pass: impl FnOnce() -> Result<T, LaunchError>) -> Result<T, LaunchError> {
         // Whoever panicked left at most a temporary file.
         let _turn = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.given_up.is_cancelled() { Err("the templates are not followed any more".to_owned().into()) } else { pass() }
+        if self.given_up.is_cancelled() { Err("the templates are no longer being watched".to_owned().into()) } else { pass() }
     }
 }
 
@@ -144,7 +144,7 @@ impl Templates {
         if !self.reading.wants_anything() {
             self.shared.db.write_soon(change);
         } else if let Err(error) = self.shared.db.write(change).await {
-            tracing::error!(alloc = %self.alloc, task = %self.task, %error, "what templates say was not written down");
+            tracing::error!(alloc = %self.alloc, task = %self.task, %error, "failed to persist template state");
         }
         self.tell(News::Rendered(self.record.clone())).await;
     }
@@ -235,7 +235,7 @@ impl Templates {
 
     /// What keeps files from being up to date, by what each is about.
     fn warnings(&self, pass: &Pass) -> BTreeMap<String, String> {
-        let kept = |words: String| format!("{words}; the files keep what they say");
+        let kept = |words: String| format!("{words}; the rendered files are unchanged");
         let mut warnings: BTreeMap<String, String> = pass.failures.iter().map(|why| (why.clone(), kept(why.clone()))).collect();
         for dependency in &pass.reads {
             if let Some(why) = self.reading.trouble(dependency, pass.missing.contains(dependency)) {
@@ -275,7 +275,7 @@ impl Templates {
         }
         if restart || !signals.is_empty() || !scripts.is_empty() {
             let names: Vec<&str> = changed.iter().map(|t| t.dest_path.as_str()).collect();
-            let reason = format!("what templates say has changed: {}", names.join(", "));
+            let reason = format!("rendered templates changed: {}", names.join(", "));
             let done = CancellationToken::new();
             self.tell(News::Changed { restart, signals, scripts, reason, done: done.clone().drop_guard() }).await;
             // Until then another change waits, and an agent that starts anew runs the scripts again.

@@ -39,7 +39,7 @@ async fn ask(nvidia: &Nvidia, devices: Vec<AllocatedDeviceResource>) -> Vec<Devi
     match tokio::time::timeout(PATIENCE, asked).await {
         Ok(Ok(stats)) => stats,
         Ok(Err(error)) => {
-            tracing::error!(%error, "the devices were not asked what they do");
+            tracing::error!(%error, "failed to collect device statistics");
             Vec::new()
         }
         Err(_) => Vec::new(),

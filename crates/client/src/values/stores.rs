@@ -187,7 +187,7 @@ impl Looker {
             read.extend(answers);
         }
         if let Some(away) = away {
-            tracing::debug!(store = %self.store, why = ?away, "a store was not read");
+            tracing::debug!(store = %self.store, why = ?away, "failed to read from Vault or Consul");
             self.service = None;
         }
         read
@@ -252,11 +252,11 @@ async fn get(service: &Service, path: &str, words: fn(&Answer) -> String, right:
         404 => Ok(None),
         300..=399 => {
             let place = answer.location.as_deref().map(|place| answer.clean(place)).unwrap_or_default();
-            Err(Failure::Away(format!("it redirects to {place:?}: give the address that answers itself")))
+            Err(Failure::Away(format!("it redirects to {place:?}: configure the final address")))
         }
-        403 => Err(Failure::Trouble(format!("it answered 403{} (a live token with {right} is needed)", said()))),
-        status @ (429 | 500..=599) => Err(Failure::Away(format!("it answered {status}{}", said()))),
-        status => Err(Failure::Trouble(format!("it answered {status}{}", said()))),
+        403 => Err(Failure::Trouble(format!("it returned 403{} (a valid token with {right} is needed)", said()))),
+        status @ (429 | 500..=599) => Err(Failure::Away(format!("it returned {status}{}", said()))),
+        status => Err(Failure::Trouble(format!("it returned {status}{}", said()))),
     }
 }
 

@@ -43,7 +43,7 @@ impl Folders {
     pub(super) fn look_at(&self, path: &Path) -> Result<(), String> {
         if self.is_own(path) {
             let (path, data) = (path.display(), self.data.display());
-            return Err(format!("{path} has to do with the agent's own folder {data}: name another one"));
+            return Err(format!("{path} overlaps the agent's data directory {data}: choose another path"));
         }
         open_volume(path).map(drop).map_err(|error| words(&error))
     }

@@ -35,7 +35,7 @@ impl Maker {
 
     fn turn(&self, id: &VolumeId) -> Result<Turn<'_>, NodeError> {
         let is_free = self.busy.lock().unwrap_or_else(PoisonError::into_inner).insert(id.clone());
-        let busy = || NodeError::Busy(format!("volume {id:?} is being made or removed by another request: try again when that is done"));
+        let busy = || NodeError::Busy(format!("volume {id:?} is being created or removed by another request: try again when that is done"));
         is_free.then(|| Turn(self, id.clone())).ok_or_else(busy)
     }
 }
@@ -64,7 +64,7 @@ pub(crate) async fn make(shared: Arc<Shared>, volume: HostVolume) -> Result<Made
             if volume.host_path.is_empty()
                 && let Err(error) = unmake(folders, &HostVolume { host_path, ..volume.clone() }).await
             {
-                tracing::warn!(volume = %volume.id, %error, "a volume that cannot be used was not removed");
+                tracing::warn!(volume = %volume.id, %error, "failed to remove an unusable volume");
             }
             return Err(why);
         }
@@ -113,8 +113,8 @@ fn registered(folders: &Folders, path: &Path) -> Result<PathBuf, NodeError> {
         return Ok(path.to_owned());
     }
     Err(NodeError::Invalid(format!(
-        "{} cannot be registered: on this node only folders below {} can (client.host_volumes_dir); others are named in its configuration \
-         (client.host_volume)",
+        "{} cannot be registered: this node only allows directories below {} (client.host_volumes_dir); declare others in its \
+         configuration (client.host_volume)",
         path.display(),
         folders.volumes.display()
     )))
@@ -140,5 +140,5 @@ async fn offer(shared: &Shared, volume: MadeVolume) -> Result<(), NodeError> {
 }
 
 async fn write(shared: &Shared, changes: Vec<Change>) -> Result<(), NodeError> {
-    shared.db.write(changes).await.map_err(|e| NodeError::Failed(format!("write down the volume: {e}")))
+    shared.db.write(changes).await.map_err(|e| NodeError::Failed(format!("persist the volume: {e}")))
 }

@@ -30,7 +30,7 @@ impl Owner {
                 "gid" => owner.gid = id()?,
                 "mode" => {
                     let mode = u32::from_str_radix(value, 8).ok().filter(|mode| *mode <= 0o7777);
-                    owner.mode = mode.ok_or_else(|| format!("parameter mode {value:?} must be such as \"0755\""))?;
+                    owner.mode = mode.ok_or_else(|| format!("parameter mode {value:?} must be octal, such as \"0755\""))?;
                 }
                 _ => return Err(format!("plugin mkdir has no parameter {name:?}: it takes mode, uid and gid")),
             }
@@ -69,7 +69,7 @@ pub(super) fn remove(volumes: &Path, id: &str) -> Result<(), String> {
 
 /// Where a volume is. Ids come from servers, and none may lead elsewhere.
 fn place(volumes: &Path, id: &str) -> Result<PathBuf, String> {
-    if is_plugin_name(id) { Ok(volumes.join(id)) } else { Err(format!("{id:?} is no id of a volume")) }
+    if is_plugin_name(id) { Ok(volumes.join(id)) } else { Err(format!("{id:?} is not a volume ID")) }
 }
 
 #[cfg(test)]
@@ -86,7 +86,7 @@ mod tests {
     fn a_folder_is_made_for_whom_it_is_and_goes_with_its_content() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = dir.path().canonicalize().unwrap().join("volumes");
-        assert!(make(&volumes, "1", &parameters(&[])).unwrap_err().contains("is not there: make the folder, or mount"));
+        assert!(make(&volumes, "1", &parameters(&[])).unwrap_err().contains("does not exist: create the directory, or mount"));
         fs::create_dir(&volumes).unwrap();
         let path = make(&volumes, "1", &parameters(&[])).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o7777;

@@ -52,11 +52,11 @@ pub(super) async fn create(folders: &Folders, volume: &HostVolume) -> Result<Cre
     let answer = run(folders, &volume.plugin_id, "create", &told(volume), WORKS_WITHIN).await?;
     let created = wire::from_slice::<Created>(answer.as_bytes());
     let created =
-        created.map_err(|e| format!("plugin {:?} does not answer {{\"path\": ..., \"bytes\": ...}}: {e}", volume.plugin_id))?.value;
+        created.map_err(|e| format!("plugin {:?} did not return {{\"path\": ..., \"bytes\": ...}}: {e}", volume.plugin_id))?.value;
     if created.path.starts_with('/') {
         Ok(created)
     } else {
-        Err(format!("plugin {:?} names no absolute path, but {:?}", volume.plugin_id, created.path))
+        Err(format!("plugin {:?} returned {:?}, which is not an absolute path", volume.plugin_id, created.path))
     }
 }
 
@@ -84,14 +84,11 @@ fn told(volume: &HostVolume) -> Vec<(&'static str, String)> {
 /// What a plugin answers. One that takes too long is ended with all that it started.
 async fn run(folders: &Folders, plugin: &str, operation: &str, told: &[(&str, String)], within: Duration) -> Result<String, String> {
     if !is_plugin_name(plugin) {
-        return Err(format!("{plugin:?} is no name of a plugin"));
+        return Err(format!("{plugin:?} is not a valid plugin name"));
     }
     let program = folders.plugins.join(plugin);
     if !program.is_file() {
-        return Err(format!(
-            "this node has no plugin {plugin:?}: put the program into {}, and start the agent anew",
-            folders.plugins.display()
-        ));
+        return Err(format!("this node has no plugin {plugin:?}: install it in {} and restart the agent", folders.plugins.display()));
     }
     let mut command = Command::new(&program);
     command.arg(operation).current_dir("/").env_clear().envs(told.iter().map(|(name, value)| (name, value)));
@@ -99,16 +96,16 @@ async fn run(folders: &Folders, plugin: &str, operation: &str, told: &[(&str, St
     command.env("DHV_OPERATION", operation).env("DHV_PLUGIN_DIR", &folders.plugins).env("DHV_VOLUMES_DIR", &folders.volumes);
     let failed = |why: String| format!("plugin {plugin:?} failed to {operation}: {why}");
     let Ok(ended) = tokio::time::timeout(within, program::run(command, TERMS, |_| {})).await else {
-        return Err(failed(format!("it took longer than {} s, and was ended", within.as_secs())));
+        return Err(failed(format!("it took longer than {} s and was killed", within.as_secs())));
     };
     let ended = ended.map_err(|e| failed(format!("run {}: {e}", program.display())))?;
     match ended.answer {
-        None => Err(failed(format!("it answered more than {} bytes", TERMS.answer_bytes))),
+        None => Err(failed(format!("it returned more than {} bytes", TERMS.answer_bytes))),
         Some(answer) if ended.is_well => Ok(answer),
         Some(_) => {
             let words: Vec<char> = ended.said.trim().chars().collect();
             let last: String = words.iter().skip(words.len().saturating_sub(MAX_WORDS)).collect();
-            Err(failed(if last.is_empty() { "it does not say why".to_owned() } else { last }))
+            Err(failed(if last.is_empty() { "no error message".to_owned() } else { last }))
         }
     }
 }
@@ -121,12 +118,12 @@ pub(crate) async fn first_look(folders: &Folders, node: &mut Node) {
     let versions = names.into_iter().map(async |name| {
         let answer = run(&found, &name, "fingerprint", &[], ANSWERS_WITHIN).await;
         let version = answer.and_then(|a| wire::from_slice::<Version>(a.as_bytes()).map_err(|e| e.to_string())).map(|v| v.value.version);
-        (name, version.and_then(|v| if v.is_empty() { Err("it says no version".to_owned()) } else { Ok(v) }))
+        (name, version.and_then(|v| if v.is_empty() { Err("it reported no version".to_owned()) } else { Ok(v) }))
     });
     for (name, version) in futures::future::join_all(versions).await {
         match version {
             Ok(version) => _ = node.attributes.insert(plugin_attribute(&name), version),
-            Err(error) => tracing::warn!(plugin = %name, %error, "a plugin for host volumes cannot be used"),
+            Err(error) => tracing::warn!(plugin = %name, %error, "a host volume plugin is unusable"),
         }
     }
 }
@@ -139,7 +136,7 @@ fn names(plugins: &PathBuf) -> Vec<String> {
     let mut names: Vec<String> = programs.filter(|name| is_plugin_name(name) && name != MKDIR).collect();
     names.sort();
     if names.len() > MAX_PLUGINS {
-        tracing::warn!(folder = %plugins.display(), most = MAX_PLUGINS, "there are more plugins for host volumes than are used");
+        tracing::warn!(folder = %plugins.display(), most = MAX_PLUGINS, "too many host volume plugins; some are ignored");
         names.truncate(MAX_PLUGINS);
     }
     names
@@ -194,13 +191,13 @@ mod tests {
             create(&folders, &volume("odd")).await.unwrap_err()
         };
         assert_eq!(said("echo no room >&2; exit 3").await, "plugin \"odd\" failed to create: no room");
-        assert!(said("head -c 70000 /dev/zero").await.ends_with("answered more than 65536 bytes"));
-        assert!(said("echo hello").await.contains("does not answer {\"path\""));
-        assert!(said("echo '{\"path\": \"x\"}'").await.contains("names no absolute path"));
+        assert!(said("head -c 70000 /dev/zero").await.ends_with("returned more than 65536 bytes"));
+        assert!(said("echo hello").await.contains("did not return {\"path\""));
+        assert!(said("echo '{\"path\": \"x\"}'").await.contains("is not an absolute path"));
         let pid = dir.path().join("pid");
         plugin(&folders, "hangs", &format!("trap '' TERM; sleep 1000 & echo $! > {}; wait", pid.display()));
         let hung = run(&folders, "hangs", "create", &[], Duration::from_secs(1)).await.unwrap_err();
-        assert_eq!(hung, "plugin \"hangs\" failed to create: it took longer than 1 s, and was ended");
+        assert_eq!(hung, "plugin \"hangs\" failed to create: it took longer than 1 s and was killed");
         let child = fs::read_to_string(&pid).unwrap();
         let gone = || fs::read_to_string(format!("/proc/{}/stat", child.trim())).map_or(true, |stat| stat.contains(") Z "));
         while !gone() {

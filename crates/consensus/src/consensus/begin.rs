@@ -82,7 +82,7 @@ impl Consensus {
         raft.wait(Some(within)).metrics(is_kept, "the snapshot").await.map_err(late)?;
         raft.trigger().purge_log(sealed.index).await.map_err(stopped)?;
         let is_gone = |m: &Metrics| m.purged.as_ref().is_some_and(|id| id.index() >= sealed.index);
-        raft.wait(Some(within)).metrics(is_gone, "what came before the recovery to be forgotten").await.map(drop).map_err(late)
+        raft.wait(Some(within)).metrics(is_gone, "the pre-recovery log to be purged").await.map(drop).map_err(late)
     }
 
     /// Waits until this server leads and has applied its whole log.

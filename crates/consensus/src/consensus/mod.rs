@@ -288,13 +288,13 @@ impl Consensus {
         let raft = self.inner.raft.clone();
         match executor::spawn(async move { raft.shutdown().await }).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!("the Raft core did not end well: {error}"),
-            Err(error) => tracing::warn!("the Raft core did not end well: {error}"),
+            Ok(Err(error)) => tracing::warn!("the Raft core did not shut down cleanly: {error}"),
+            Err(error) => tracing::warn!("the Raft core did not shut down cleanly: {error}"),
         }
         let tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         for task in tasks {
             if task.await.is_err() {
-                tracing::warn!("a task of this server did not end well");
+                tracing::warn!("a server task did not shut down cleanly");
             }
         }
         let store = self.inner.store.clone();

@@ -158,7 +158,7 @@ impl Consensus {
         let metrics = self.raft().metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         if membership.get_node(self.id()).is_none() {
-            return "this server is in no cluster yet; start it as the first one of a cluster, or let a cluster take it in".to_owned();
+            return "this server has not joined a cluster yet; bootstrap a new cluster with it, or join an existing one".to_owned();
         }
         let voters: Vec<Server> = membership
             .voter_ids()
@@ -188,13 +188,16 @@ fn quorum_advice(silent: &[&Server], voters: usize) -> String {
     let needed = voters / 2 + 1;
     let here = voters.saturating_sub(silent.len());
     if here >= needed {
-        return "enough servers answer, so wait for an election to end and try again".to_owned();
+        return "a quorum is reachable, so wait for the election to finish and try again".to_owned();
     }
     let names: Vec<String> = silent.iter().map(|server| format!("{} ({})", server.address.name, server.address.rpc)).collect();
     let are = if here == 1 { "is" } else { "are" };
     let (servers, do_not, run) =
-        if names.len() == 1 { ("server", "does not", "it runs and is") } else { ("servers", "do not", "they run and are") };
-    format!("{servers} {} {do_not} answer; {here} of {voters} {are} here, {needed} are needed; see that {run} reached", names.join(", "))
+        if names.len() == 1 { ("server", "does not", "it is running and") } else { ("servers", "do not", "they are running and") };
+    format!(
+        "{servers} {} {do_not} respond; {here} of {voters} {are} reachable, {needed} are needed for quorum; check that {run} reachable",
+        names.join(", ")
+    )
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ impl Consensus {
         if leadership.is_leader
             && let Err(error) = self.raise_version().await
         {
-            tracing::warn!("the cluster's version is not written yet: {error}");
+            tracing::warn!("the cluster version is not committed yet: {error}");
             return false;
         }
         if leadership.leader.is_none() {

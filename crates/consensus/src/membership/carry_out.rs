@@ -150,7 +150,7 @@ impl Consensus {
         if let (Some(address), Some(leader)) = (address, leader) {
             let server = Server { id: id.clone(), address };
             if let Err(error) = self.peers().call::<_, ()>(&server, Rpc::Removed, &Farewell { leader }, COURTESY).await {
-                tracing::info!(%server, "the removed server could not be told so: {error}");
+                tracing::info!(%server, "failed to notify the removed server: {error}");
             }
         }
         Ok(())
@@ -212,7 +212,7 @@ impl Consensus {
         let is_shown = |m: &Metrics| *m.committed_membership_config.log_id() >= Some(at);
         let left = end.saturating_duration_since(Instant::now());
         if self.raft().wait(Some(left)).metrics(is_shown, "the membership").await.is_err() {
-            tracing::debug!("a change of the membership was made, but is not shown yet");
+            tracing::debug!("a membership change was committed but is not visible yet");
         }
     }
 
@@ -259,7 +259,7 @@ fn obstacle(error: RaftError<TypeConfig, ClientWriteError>) -> Obstacle {
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
             ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_) => Obstacle::TooEarly,
             other => {
-                tracing::error!("openraft refused a change of the membership that was thought possible: {other}");
+                tracing::error!("openraft rejected a validated membership change: {other}");
                 Obstacle::TooEarly
             }
         },

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ChangeError {
     /// The server is none of this cluster.
-    #[error("{change}: {id} is no member of this cluster; look among the members for the right id, or add it as a learner first")]
+    #[error("{change}: {id} is not a member of this cluster; check the ID against the member list, or add it as a learner first")]
     NotMember {
         /// What was asked.
         change: String,
@@ -23,7 +23,7 @@ pub enum ChangeError {
         id: ServerId,
     },
     /// It does not know the commands that the cluster writes.
-    #[error("{change}: it knows versions up to {known}, but the cluster runs version {cluster}; upgrade floe on that server first")]
+    #[error("{change}: it supports versions up to {known}, but the cluster runs version {cluster}; upgrade floe on that server first")]
     TooOld {
         /// What was asked.
         change: String,
@@ -45,13 +45,13 @@ pub enum ChangeError {
         limit: u64,
     },
     /// It has nothing to vote about.
-    #[error("{change}: it has taken no entries yet; wait until it has caught up and try again")]
+    #[error("{change}: it has not replicated any entries yet; wait until it has caught up and try again")]
     Empty {
         /// What was asked.
         change: String,
     },
     /// The server does not answer.
-    #[error("{change}: {server} does not answer; see that it runs and that this cluster's servers reach it there")]
+    #[error("{change}: {server} does not respond; check that it is running and that the other servers can reach that address")]
     Silent {
         /// What was asked.
         change: String,
@@ -66,8 +66,8 @@ pub enum ChangeError {
     },
     /// The voters after the change that answer would be no majority: the cluster would stand still.
     #[error(
-        "{change}: of the {voters} voters then only {here} answer, and {needed} are needed; bring back or remove the servers that do not \
-         answer first: {silent}"
+        "{change}: would lose quorum: {here} of the resulting {voters} voters are reachable, {needed} required; first restore or remove: \
+         {silent}"
     )]
     NoQuorum {
         /// What was asked.
@@ -82,7 +82,7 @@ pub enum ChangeError {
         silent: String,
     },
     /// The other server did not come to lead.
-    #[error("{change}: {to} did not take over within {after_ms} ms; look at its log, and try again or name another server")]
+    #[error("{change}: {to} did not become leader within {after_ms} ms; check its log, and try again or choose another server")]
     NotTakenOver {
         /// What was asked.
         change: String,
@@ -92,7 +92,7 @@ pub enum ChangeError {
         after_ms: u64,
     },
     /// Nobody leads. Nothing was changed.
-    #[error("{change}: no server leads at present; {advice}")]
+    #[error("{change}: no cluster leader; {advice}")]
     NoLeader {
         /// What was asked.
         change: String,
@@ -100,13 +100,13 @@ pub enum ChangeError {
         advice: String,
     },
     /// Earlier changes take too long. Nothing was changed.
-    #[error("{change}: another change of the membership is under way; try again when it is done")]
+    #[error("{change}: another membership change is in progress; try again when it is done")]
     Busy {
         /// What was asked.
         change: String,
     },
     /// No answer in time, or the leader changed meanwhile.
-    #[error("{change}: it is not known whether that was done; look at the members and try again if it was not")]
+    #[error("{change}: the outcome is unknown; check the member list and retry if needed")]
     Unknown {
         /// What was asked.
         change: String,

@@ -113,7 +113,7 @@ impl Consensus {
         let answer = tokio::select! {
             biased;
             answer = self.peers().call(leader, Rpc::Change, &request, left) => answer,
-            () = self.given_up() => Err(CallError::Unknown("no leader is heard".to_owned())),
+            () = self.given_up() => Err(CallError::Unknown("no contact with a leader".to_owned())),
         };
         match answer {
             Ok(answer) => answer,
@@ -131,7 +131,7 @@ impl Consensus {
     pub(crate) async fn hand_over(&self, within: Duration) {
         let others = self.raft().voter_ids().any(|id| id != *self.id());
         if others && let ChangeAnswer::Failed(error) = self.carry_out(&Change::Transfer(None), after(within)).await {
-            tracing::warn!("the others must elect a leader, because this one could not hand over: {error}");
+            tracing::warn!("failed to transfer leadership; the other servers must hold an election: {error}");
         }
     }
 }
@@ -140,7 +140,7 @@ impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Change::AddLearner { id, address } => write!(f, "add server {id} ({} at {})", address.name, address.rpc),
-            Change::Move { id, address } => write!(f, "note the address {} of server {id}", address.rpc),
+            Change::Move { id, address } => write!(f, "record the address {} of server {id}", address.rpc),
             Change::Promote(id) => write!(f, "promote server {id}"),
             Change::Remove(id) => write!(f, "remove server {id}"),
             Change::Transfer(Some(id)) => write!(f, "transfer the leadership to server {id}"),

@@ -189,20 +189,20 @@ mod tests {
         assert_eq!(plan("A b", Change::Promote(id("b"))), Plan::GiveVote(id("b")));
         assert_eq!(plan("A B", Change::Promote(id("b"))), Plan::Nothing);
         assert!(refusal("A b+", Change::Promote(id("b"))).contains("251 entries behind"));
-        assert!(refusal("A b0", Change::Promote(id("b"))).contains("taken no entries yet"));
-        assert!(refusal("A b!", Change::Promote(id("b"))).contains("does not answer"));
-        assert!(refusal("A", Change::Promote(id("b"))).contains("no member"));
-        assert!(refusal("A B! c", Change::Promote(id("x"))).contains("no member"));
+        assert!(refusal("A b0", Change::Promote(id("b"))).contains("not replicated any entries yet"));
+        assert!(refusal("A b!", Change::Promote(id("b"))).contains("does not respond"));
+        assert!(refusal("A", Change::Promote(id("b"))).contains("not a member"));
+        assert!(refusal("A B! c", Change::Promote(id("x"))).contains("not a member"));
         assert_eq!(plan("A B! C d", Change::Promote(id("d"))), Plan::GiveVote(id("d")));
-        assert!(refusal("A B! C! D e", Change::Promote(id("x"))).contains("no member"));
-        assert!(refusal("A B! c", Change::Remove(id("a"))).contains("of the 1 voters then only 0 answer"));
+        assert!(refusal("A B! C! D e", Change::Promote(id("x"))).contains("not a member"));
+        assert!(refusal("A B! c", Change::Remove(id("a"))).contains("0 of the resulting 1 voters are reachable"));
     }
 
     #[test]
     fn a_vote_is_not_taken_when_too_few_of_the_others_answer() {
         assert_eq!(plan("A B C!", Change::Remove(id("c"))), Plan::TakeVoteAndRemove(id("c")));
         let refused = refusal("A B C!", Change::Remove(id("b")));
-        assert!(refused.contains("of the 2 voters then only 1 answer, and 2 are needed") && refused.contains("c (c at C:1)"), "{refused}");
+        assert!(refused.contains("1 of the resulting 2 voters are reachable, 2 required") && refused.contains("c (c at C:1)"), "{refused}");
         assert!(refusal("A b", Change::Remove(id("a"))).contains("it is the only voter"));
         assert!(refusal("A", Change::Remove(id("a"))).contains("promote another server first"));
         assert_eq!(plan("A B!", Change::Remove(id("b"))), Plan::TakeVoteAndRemove(id("b")), "the last one that answers goes on alone");
@@ -221,8 +221,8 @@ mod tests {
         assert_eq!(plan("A B! C+", Change::Transfer(None)), all(&["c"]));
         assert_eq!(plan("A B C", Change::Transfer(Some(id("b")))), all(&["b"]));
         assert_eq!(plan("A B", Change::Transfer(Some(id("a")))), Plan::Nothing);
-        assert!(refusal("A B!", Change::Transfer(None)).contains("b (b at B:1) does not answer"));
-        assert!(refusal("A B!", Change::Transfer(Some(id("b")))).contains("does not answer"));
+        assert!(refusal("A B!", Change::Transfer(None)).contains("b (b at B:1) does not respond"));
+        assert!(refusal("A B!", Change::Transfer(Some(id("b")))).contains("does not respond"));
         assert!(refusal("A b", Change::Transfer(Some(id("b")))).contains("promote it first"));
         assert!(refusal("A b", Change::Transfer(None)).contains("it is the only voter"));
     }
@@ -235,7 +235,7 @@ mod tests {
         assert_eq!(plan("A b", Change::AddLearner { id: id("b"), address: at("b:2") }), Plan::Move);
         assert_eq!(plan("A b", Change::AddLearner { id: id("b"), address: at("b:1") }), Plan::Nothing);
         assert_eq!(plan("A", Change::AddLearner { id: id("b"), address: at("b:1") }), Plan::Add);
-        assert!(refusal("A", Change::Move { id: id("b"), address: at("b:1") }).contains("no member"));
+        assert!(refusal("A", Change::Move { id: id("b"), address: at("b:1") }).contains("not a member"));
     }
 
     #[test]

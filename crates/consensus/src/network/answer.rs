@@ -58,7 +58,7 @@ pub(crate) async fn answer(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<
         Rpc::Propose | Rpc::ReadIndex | Rpc::Change => forwarded(server, rpc, body).await,
         Rpc::Removed => {
             let call: Received<Farewell> = admit(server, rpc, body).await?;
-            tracing::info!(leader = %call.request.leader, "the leader says that this server was removed");
+            tracing::info!(leader = %call.request.leader, "the leader reports that this server was removed");
             server.peers().set_removed();
             encoded(rpc, Answer::Done(()))
         }
@@ -71,7 +71,7 @@ async fn catch_up(server: &Consensus, request: &TransferRequest) {
     let Some(last) = request.last_log_id().filter(|_| request.to_node_id() == server.id()) else { return };
     let within = server.timings().election_min;
     if server.raft().wait(Some(within)).log_index_at_least(Some(last.index), "the last entries").await.is_err() {
-        tracing::info!(last = last.index, ?within, "the leader made way for this server, and its last entries did not come");
+        tracing::info!(last = last.index, ?within, "the leader's last entries did not arrive during the leadership transfer");
     }
 }
 

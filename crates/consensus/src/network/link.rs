@@ -58,7 +58,7 @@ impl Link {
         deadline: Duration,
     ) -> Result<A, Unreachable> {
         if self.peers.is_mute() && matches!(rpc, Rpc::Append | Rpc::Snapshot) {
-            return Err(Unreachable::from_string("no quorum answers this leader, so it lets the others elect another"));
+            return Err(Unreachable::from_string("this leader cannot reach a quorum; allowing the other servers to elect a new one"));
         }
         self.peers.call(&self.target, rpc, request, deadline).await.map_err(|e: CallError| Unreachable::new(&e))
     }

@@ -141,7 +141,7 @@ impl Transport for NoTransport {
         _body: Vec<u8>,
         _deadline: Duration,
     ) -> BoxFuture<'a, Result<Vec<u8>, TransportError>> {
-        let reason = "this server was started for a cluster of one; give it an RPC address that others reach".to_owned();
+        let reason = "this server was started as a single-server cluster; set an RPC address that other servers can reach".to_owned();
         Box::pin(std::future::ready(Err(TransportError { target: target.clone(), reason, delivery: Delivery::Refused })))
     }
 }
@@ -150,7 +150,7 @@ impl Transport for NoTransport {
 #[derive(Debug, thiserror::Error)]
 pub enum HandleError {
     /// It is for another server: the caller has an old address.
-    #[error("answer call: it is for server {target}, but this is {own}")]
+    #[error("handle Raft RPC: it is for server {target}, but this is {own}")]
     WrongTarget {
         /// For whom it is.
         target: ServerId,
@@ -159,8 +159,8 @@ pub enum HandleError {
     },
     /// The caller is in another cluster.
     #[error(
-        "answer call: it is from server {from} of cluster {theirs}, but this server is in cluster {own}; two clusters have each other's \
-         addresses, so correct what they are told to join"
+        "handle Raft RPC: it is from server {from} of cluster {theirs}, but this server is in cluster {own}; two clusters have each \
+         other's addresses, so correct their join addresses"
     )]
     ForeignCluster {
         /// The caller.
@@ -180,7 +180,7 @@ pub enum HandleError {
         own: ServerId,
     },
     /// The bytes say nothing that this build understands.
-    #[error("answer call {rpc:?}: its body cannot be understood")]
+    #[error("handle Raft RPC {rpc:?}: cannot decode its body")]
     Malformed {
         /// What was asked.
         rpc: Rpc,
@@ -189,9 +189,9 @@ pub enum HandleError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// A cluster that this server was in refuses it for good.
-    #[error("answer call: server {0} was removed from its cluster for good, and takes part in none")]
+    #[error("handle Raft RPC: server {0} was permanently removed from its cluster")]
     Retired(ServerId),
     /// This server stopped.
-    #[error("answer call: {0}")]
+    #[error("handle Raft RPC: {0}")]
     Stopped(StopReason),
 }

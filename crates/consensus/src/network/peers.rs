@@ -230,7 +230,7 @@ impl Peers {
                     Delivery::Unknown => CallError::Unknown(error.reason),
                 });
             }
-            Err(_) => return Err(CallError::Unknown(format!("no answer within {deadline:?}"))),
+            Err(_) => return Err(CallError::Unknown(format!("no response within {deadline:?}"))),
         };
         self.book().entry(target.id.clone()).or_default().answered = Some(Instant::now());
         match codec::decode("answer", &answer).map_err(|e| CallError::Unknown(e.to_string()))? {

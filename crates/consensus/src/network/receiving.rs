@@ -42,7 +42,7 @@ impl Receiving {
         if let Ok(mut partial) = self.partial.try_lock()
             && partial.as_ref().is_some_and(|partial| partial.at.elapsed() > PATIENCE)
         {
-            tracing::warn!("the rest of a snapshot did not come; what there is of it is thrown away");
+            tracing::warn!("snapshot transfer incomplete; discarding the partial snapshot");
             *partial = None;
         }
     }
@@ -73,7 +73,7 @@ impl Receiving {
         let snapshots = self.snapshots.clone();
         let discarded = executor::blocking(move || snapshots.discard(&file)).await.map_err(|e| e.to_string())?;
         if let Err(error) = discarded {
-            tracing::warn!("a snapshot that was not needed stays until the next start: {error}");
+            tracing::warn!("failed to remove an unneeded snapshot; it remains until the next start: {error}");
         }
         installed.map_err(|e| e.to_string())
     }
@@ -82,17 +82,17 @@ impl Receiving {
 /// Adds a piece, and returns all of them after the last one.
 fn gather(partial: &mut Option<Partial>, piece: Piece) -> Result<Option<Vec<u8>>, String> {
     if piece.total > SNAPSHOT_BYTES {
-        return Err(format!("the snapshot has {} bytes, but at most {SNAPSHOT_BYTES} are taken", piece.total));
+        return Err(format!("the snapshot has {} bytes; the limit is {SNAPSHOT_BYTES}", piece.total));
     }
     if piece.offset == 0 {
         *partial = Some(Partial { transfer: piece.transfer, total: piece.total, bytes: Vec::new(), at: Instant::now() });
     }
     let Some(present) = partial.as_mut().filter(|p| p.transfer == piece.transfer && p.total == piece.total) else {
-        return Err("this piece is of a snapshot that was not begun, or that another one replaced".to_owned());
+        return Err("this chunk belongs to an unknown or superseded snapshot transfer".to_owned());
     };
     let have = present.bytes.len() as u64;
     if piece.offset != have || have.saturating_add(piece.bytes.len() as u64) > present.total {
-        return Err(format!("a piece at {} does not follow the {have} bytes of {} that are here", piece.offset, present.total));
+        return Err(format!("a chunk at offset {} does not follow the {have} of {} bytes received", piece.offset, present.total));
     }
     present.bytes.extend_from_slice(&piece.bytes);
     present.at = Instant::now();
@@ -108,7 +108,7 @@ fn stage(snapshots: &SnapshotStore, bytes: &[u8]) -> Result<(SnapshotMeta, Snaps
         Ok(meta) => Ok((meta, file)),
         Err(reason) => {
             if let Err(error) = snapshots.discard(&file) {
-                tracing::warn!("a snapshot that cannot be read stays until the next start: {error}");
+                tracing::warn!("failed to remove an unreadable snapshot; it remains until the next start: {error}");
             }
             Err(reason)
         }
@@ -138,10 +138,10 @@ mod tests {
         assert_eq!(gather(&mut partial, piece(1, 5, 0, b"abc")).unwrap(), None);
         assert!(gather(&mut partial, piece(1, 5, 2, b"c")).unwrap_err().contains("does not follow the 3 bytes"));
         assert!(gather(&mut partial, piece(1, 5, 3, b"def")).unwrap_err().contains("does not follow"), "more than it said");
-        assert!(gather(&mut partial, piece(1, 6, 3, b"de")).unwrap_err().contains("not begun"), "another length than it said");
-        assert!(gather(&mut partial, piece(2, 5, 3, b"de")).unwrap_err().contains("not begun"), "of another transfer");
+        assert!(gather(&mut partial, piece(1, 6, 3, b"de")).unwrap_err().contains("unknown or superseded"), "another length than it said");
+        assert!(gather(&mut partial, piece(2, 5, 3, b"de")).unwrap_err().contains("unknown or superseded"), "of another transfer");
         assert_eq!(gather(&mut partial, piece(1, 5, 3, b"de")).unwrap().unwrap(), b"abcde");
-        assert!(gather(&mut partial, piece(1, 5, 3, b"de")).unwrap_err().contains("not begun"), "delivered twice");
+        assert!(gather(&mut partial, piece(1, 5, 3, b"de")).unwrap_err().contains("unknown or superseded"), "delivered twice");
     }
 
     #[test]
@@ -155,7 +155,7 @@ mod tests {
     fn a_snapshot_at_the_bound_is_begun_and_one_past_it_is_refused() {
         let mut partial = None;
         assert_eq!(gather(&mut partial, piece(1, SNAPSHOT_BYTES, 0, b"a")).unwrap(), None);
-        assert!(gather(&mut partial, piece(1, SNAPSHOT_BYTES + 1, 0, b"a")).unwrap_err().contains("at most"));
+        assert!(gather(&mut partial, piece(1, SNAPSHOT_BYTES + 1, 0, b"a")).unwrap_err().contains("the limit is"));
         assert!(partial.unwrap().bytes.capacity() < SNAPSHOT_CHUNK_BYTES, "no more is taken than was sent");
     }
 

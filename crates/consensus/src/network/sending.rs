@@ -39,10 +39,10 @@ pub(super) async fn send(link: &Link, vote: Vote, file: SnapshotFile) -> Result<
             PieceAnswer::Refused(reason) => return Err(refused(link, &reason)),
         }
     }
-    Err(refused(link, "it took the whole snapshot without a word"))
+    Err(refused(link, "it received the whole snapshot but did not confirm it"))
 }
 
 fn refused(link: &Link, reason: &str) -> StreamingError {
-    tracing::warn!(server = %link.target, "a snapshot was not taken: {reason}");
+    tracing::warn!(server = %link.target, "failed to send a snapshot: {reason}");
     Unreachable::from_string(format!("send a snapshot to {}: {reason}", link.target)).into()
 }

@@ -114,7 +114,7 @@ async fn a_passed_on_write_whose_answer_is_lost_is_not_done_twice() {
     cluster.net.faults(|f| f.no_answer.extend([(leader.clone(), Rpc::Propose.name())]));
     let before = cluster.get(&leader).view().index();
     let lost = other.propose_within(register("once"), Duration::from_millis(700)).await.unwrap_err();
-    assert!(matches!(lost, ProposeError::OutcomeUnknown { .. }) && lost.to_string().contains("look before you try again"), "{lost}");
+    assert!(matches!(lost, ProposeError::OutcomeUnknown { .. }) && lost.to_string().contains("check before retrying"), "{lost}");
     cluster.net.heal();
     assert_eq!(cluster.get(&leader).view().index(), before + 1, "it was done, once");
     // A network that delivers a call twice does not have it done twice either.
@@ -220,7 +220,7 @@ async fn a_server_that_is_not_among_those_that_begin_is_refused_unless_it_has_a_
     let mut config = config(dir.path());
     config.start = others;
     let refused = Consensus::open(config).await.err().unwrap();
-    assert!(refused.to_string().contains("is not among the voters that begin the cluster"), "{refused}");
+    assert!(refused.to_string().contains("is not among the initial voters"), "{refused}");
     cluster.close().await;
 }
 

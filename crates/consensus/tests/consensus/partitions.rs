@@ -55,7 +55,7 @@ async fn without_a_quorum_a_write_fails_soon_and_names_who_is_missing() {
     for name in &others {
         assert!(text.contains(&format!("{name} ({name}.test:4647)")), "{text}");
     }
-    assert!(text.contains("1 of 3 is here, 2 are needed"), "{text}");
+    assert!(text.contains("1 of 3 is reachable, 2 are needed"), "{text}");
     // Who comes later does not wait for a leader anew.
     let started = Instant::now();
     assert!(alone.linearizable().await.unwrap_err().to_string().contains("2 are needed"));
@@ -99,7 +99,7 @@ async fn a_minority_is_refused(is_silent: bool) {
     let refused = cluster.get(&cut_off).propose(register("minority")).await.unwrap_err();
     assert!(matches!(refused, ProposeError::Unavailable { .. } | ProposeError::OutcomeUnknown { .. }), "{refused:?}");
     let refused = cluster.get(&cut_off).propose(register("minority")).await.unwrap_err();
-    assert!(refused.to_string().contains("do not answer; 1 of 3 is here"), "{refused}");
+    assert!(refused.to_string().contains("do not respond; 1 of 3 is reachable"), "{refused}");
     assert!(!cluster.get(&cut_off).leadership().borrow().is_leader);
     cluster.net.heal();
     cluster.leader().await;

@@ -135,7 +135,7 @@ async fn a_server_in_no_cluster_says_what_to_do() {
     let server = Consensus::open(Config { start: Start::Join, ..config(dir.path()) }).await.unwrap();
     let refused = server.propose(register("n")).await.unwrap_err();
     assert!(matches!(refused, ProposeError::Unavailable { .. }), "{refused:?}");
-    assert!(refused.to_string().contains("start it as the first one of a cluster"), "{refused}");
+    assert!(refused.to_string().contains("bootstrap a new cluster with it"), "{refused}");
     assert!(matches!(server.linearizable().await, Err(ReadError::Unavailable { .. })));
     assert_eq!(server.status().role, Role::Learner);
     server.shutdown().await;
@@ -169,7 +169,7 @@ async fn what_a_machine_must_set_right_is_said_where_nobody_leads() {
     let config = Config { start: Start::Bootstrap { voters: voters.into() }, transport: Arc::new(Troubled), ..own };
     let server = Consensus::open(config).await.unwrap();
     let refused = server.propose(register("n")).await.unwrap_err().to_string();
-    assert!(refused.contains("does not answer; 1 of 2 is here") && refused.ends_with(". Its clock is wrong"), "{refused}");
+    assert!(refused.contains("does not respond; 1 of 2 is reachable") && refused.ends_with(". Its clock is wrong"), "{refused}");
     let refused = server.linearizable().await.unwrap_err().to_string();
     assert!(refused.ends_with(". Its clock is wrong"), "{refused}");
     server.shutdown().await;
@@ -201,7 +201,7 @@ async fn a_deadline_is_kept() {
     let held = watch.borrow();
     let late = server.propose_within(register("n"), Duration::from_millis(20)).await.unwrap_err();
     drop(held);
-    assert!(matches!(late, ProposeError::Timeout { .. }) && late.to_string().contains("may still be carried out"), "{late}");
+    assert!(matches!(late, ProposeError::Timeout { .. }) && late.to_string().contains("may still be applied"), "{late}");
     server.shutdown().await;
 }
 

@@ -56,7 +56,7 @@ fn write(path: &Path, max_files: u32, max_file_bytes: u64, text: &[u8]) -> io::R
     let mut file = options.open(path)?;
     let about = file.metadata()?;
     if !about.is_file() {
-        return Err(io::Error::other("it is no regular file"));
+        return Err(io::Error::other("it is not a regular file"));
     }
     file.write_all(text).inspect_err(|_| {
         // What is there of it would be there twice after the next try.

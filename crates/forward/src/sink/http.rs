@@ -53,7 +53,7 @@ impl Http {
     pub(super) async fn send(&mut self, batch: &Batch, labels: &BTreeMap<String, String>) -> Answer {
         let body = (self.encode)(batch, labels).to_string();
         let answer = tokio::time::timeout(DEADLINE, self.post(body.into())).await;
-        let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {} s", DEADLINE.as_secs())));
+        let answer = answer.unwrap_or_else(|_| Err(format!("no response within {} s", DEADLINE.as_secs())));
         if answer.is_err() {
             self.client = None;
         }
@@ -100,12 +100,12 @@ fn refusal(status: StatusCode, body: &[u8], lines: u64) -> Answer {
     let said: String =
         String::from_utf8_lossy(body).trim().chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_SAID_CHARS).collect();
     let advice = match status.as_u16() {
-        401 | 403 => " (look at token_file, or username and password_file)",
+        401 | 403 => " (check token_file, or username and password_file)",
         404 | 405 => " (is this its address?)",
         413 => " (make batch_size smaller)",
         _ => "",
     };
-    let why = format!("it answered {}{}{said}{advice}", status.as_u16(), if said.is_empty() { "" } else { ": " });
+    let why = format!("it returned {}{}{said}{advice}", status.as_u16(), if said.is_empty() { "" } else { ": " });
     match status.as_u16() {
         400 | 413 | 422 => Answer::Refused(lines, why),
         _ => Answer::Away(why),
@@ -117,7 +117,8 @@ fn authorization(credentials: &Credentials) -> Result<HeaderValue, String> {
         Credentials::Token(file) => format!("Bearer {}", secret(file)?),
         Credentials::Password { username, file } => format!("Basic {}", BASE64.encode(format!("{username}:{}", secret(file)?))),
     };
-    let mut value = HeaderValue::from_str(&text).map_err(|_| "the secret has characters that no header may have".to_owned())?;
+    let mut value =
+        HeaderValue::from_str(&text).map_err(|_| "the secret contains characters that are invalid in an HTTP header".to_owned())?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -128,10 +129,10 @@ fn secret(path: &Path) -> Result<String, String> {
     let file = fs::File::open(path).map_err(|e| failed(e.to_string()))?;
     let about = file.metadata().map_err(|e| failed(e.to_string()))?;
     if !about.is_file() || about.len() > MAX_SECRET_BYTES {
-        return Err(failed("is no file with a secret".to_owned()));
+        return Err(failed("is not a valid secret file".to_owned()));
     }
     if about.mode() & 0o007 != 0 {
-        return Err(failed("can be read by everybody: chmod 0640 it, and replace the secret if somebody may have read it".to_owned()));
+        return Err(failed("is world-readable: chmod 0640 it, and replace the secret if it may have been exposed".to_owned()));
     }
     let mut text = String::new();
     file.take(MAX_SECRET_BYTES).read_to_string(&mut text).map_err(|e| failed(e.to_string()))?;
@@ -201,9 +202,9 @@ mod tests {
         fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
         let expected = [
             Answer::Taken,
-            Answer::Away("it answered 429: slow down".to_owned()),
-            Answer::Away("it answered 401 (look at token_file, or username and password_file)".to_owned()),
-            Answer::Refused(3, "it answered 400: too old".to_owned()),
+            Answer::Away("it returned 429: slow down".to_owned()),
+            Answer::Away("it returned 401 (check token_file, or username and password_file)".to_owned()),
+            Answer::Refused(3, "it returned 400: too old".to_owned()),
             Answer::Refused(3, "it answered 413 (make batch_size smaller)".to_owned()),
         ];
         for answer in expected {

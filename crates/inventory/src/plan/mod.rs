@@ -46,7 +46,8 @@ pub struct Plan {
 pub enum PlanError {
     /// It is another cluster.
     #[error(
-        "the cluster that was asked is of region {running:?}, and the inventory of {declared:?}: ask another one with -address, or correct cluster.region"
+        "the queried cluster is in region {running:?}, but the inventory declares {declared:?}: select another cluster with -address, or \
+         correct cluster.region"
     )]
     Region {
         /// The inventory's.
@@ -56,8 +57,8 @@ pub enum PlanError {
     },
     /// Nothing can be changed.
     #[error(
-        "{healthy} of {voters} voting servers are well, and {needed} must be: nothing can be changed before {} answer again. If they are gone for good: \
-         floe operator recover",
+        "{healthy} of {voters} voting servers are healthy, and quorum needs {needed}: nothing can be changed until {} respond again. If \
+         they are permanently lost: floe operator recover",
         .missing.join(", ")
     )]
     NoMajority {
@@ -71,7 +72,7 @@ pub enum PlanError {
         missing: Vec<String>,
     },
     /// They are about to elect one.
-    #[error("the servers have no leader at the moment; ask again in a few seconds (floe operator autopilot health)")]
+    #[error("the servers have no leader at the moment; try again in a few seconds (floe operator autopilot health)")]
     NoLeader,
 }
 

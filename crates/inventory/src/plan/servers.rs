@@ -174,7 +174,7 @@ impl Planner<'_> {
         if member.is_leader
             && let Some(to) = self.members.hand_over(|_| true)
         {
-            self.push(Action::HandOver { to: to.name.clone() }, words::hand_over(&member.name, &to, "is to go"));
+            self.push(Action::HandOver { to: to.name.clone() }, words::hand_over(&member.name, &to, "will be removed"));
         }
         self.members.remove(member);
         let comes_back = self.declared.hosts.get(&member.name).filter(|host| member.is_healthy && !host.role.is_server());

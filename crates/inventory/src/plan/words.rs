@@ -16,7 +16,7 @@ pub(super) struct Words {
     pub(super) wait: String,
 }
 
-const HEALTHY: &str = "`floe operator autopilot health` says that all servers are healthy";
+const HEALTHY: &str = "`floe operator autopilot health` reports that all servers are healthy";
 const MEMBERS: &str = "floe operator raft list-peers";
 
 /// The address of a `host:port`, without brackets.
@@ -66,8 +66,8 @@ pub(super) fn secrets(declared: &Declared, servers: &[&Host]) -> Words {
     make.append(&mut commands);
     make.extend(servers.iter().filter_map(|h| tunnel_key(h)));
     Words {
-        title: "Make what the servers share, and bring it to each of them".to_owned(),
-        why: "by a way that nobody reads along: ssh, or what sops-nix or agenix puts at these paths".to_owned(),
+        title: "Generate the shared secrets and copy them to each server".to_owned(),
+        why: "use a secure channel: ssh, or deploy them to these paths with sops-nix or agenix".to_owned(),
         commands: make,
         wait: String::new(),
     }
@@ -75,10 +75,10 @@ pub(super) fn secrets(declared: &Declared, servers: &[&Host]) -> Words {
 
 pub(super) fn begin(servers: &[&Host]) -> Words {
     let (title, why) = match servers {
-        [one] => (format!("Switch {}, which begins the cluster alone", one.name), String::new()),
+        [one] => (format!("Switch {}, which bootstraps the cluster alone", one.name), String::new()),
         all => (
-            format!("Switch the {} servers, which begin the cluster together", all.len()),
-            "in any order: none begins before all are there, and each says what it waits for".to_owned(),
+            format!("Switch the {} servers, which bootstrap the cluster together", all.len()),
+            "in any order: bootstrap starts once all are up, and each logs what it is waiting for".to_owned(),
         ),
     };
     let commands = servers.iter().map(|h| rebuild(h)).collect();
@@ -98,7 +98,7 @@ pub(super) fn start(host: &Host, server: Option<&Server>) -> Words {
     }
     Words {
         title: format!("Bring {} back", host.name),
-        why: "it is declared, and its agent does not answer".to_owned(),
+        why: "it is declared, and its agent does not respond".to_owned(),
         commands,
         wait: if server.is_some() { HEALTHY.to_owned() } else { is_ready(host) },
     }
@@ -107,11 +107,12 @@ pub(super) fn start(host: &Host, server: Option<&Server>) -> Words {
 pub(super) fn tunnels(there: &[&Host]) -> Words {
     let first = ["# cluster.wireguard.prepare = true;".to_owned()];
     Words {
-        title: "Make the tunnels, through which floe goes only later".to_owned(),
-        why: "whoever goes into them must reach the others there; no agent restarts by it. If it is done, go on with the next step"
+        title: "Create the WireGuard tunnels before floe uses them".to_owned(),
+        why: "a host that moves to the tunnels must reach the others there; no agent restarts. If this is already done, continue with the \
+            next step"
             .to_owned(),
         commands: there.iter().filter_map(|h| tunnel_key(h)).chain(first).chain(there.iter().map(|h| rebuild(h))).collect(),
-        wait: "the hosts reach each other in the tunnels (ping); then take `prepare` out again".to_owned(),
+        wait: "the hosts reach each other through the tunnels (ping); then remove `prepare`".to_owned(),
     }
 }
 
@@ -120,10 +121,10 @@ pub(super) fn keep_open(addresses: &[String], others: &BTreeSet<String>, there: 
     let list: Vec<String> = addresses.iter().map(|a| format!("\"{a}\"")).collect();
     let others: Vec<&str> = others.iter().map(String::as_str).collect();
     Words {
-        title: "Open the firewalls for those that go or move, with the inventory as it was".to_owned(),
+        title: "Open the firewalls for hosts that leave or move, using the previous inventory".to_owned(),
         why: format!(
-            "a switch lets in the addresses of the inventory and no others, and {} must be heard until the end: give all hosts this module, switch them \
-             (no agent restarts), and take the new inventory then",
+            "a switch allows only the inventory's addresses, and {} must stay reachable until the end: add this module to all hosts, \
+             switch them (no agent restarts), then use the new inventory",
             others.join(", ")
         ),
         commands: [format!("# {{ services.floe.firewallPeers = [ {} ]; }}", list.join(" "))]
@@ -135,15 +136,15 @@ pub(super) fn keep_open(addresses: &[String], others: &BTreeSet<String>, there: 
 }
 
 fn restart(host: &Host) -> String {
-    format!("ssh {} systemctl restart floe    # and look: systemctl status floe", host.target())
+    format!("ssh {} systemctl restart floe    # then check: systemctl status floe", host.target())
 }
 
 /// `old` is where the host's agent is now.
 pub(super) fn switch(declared: &Declared, host: &Host, changes: &[String], old: Option<&str>) -> Words {
     let has = |what: &str| changes.iter().any(|c| c == what);
     let title = match changes {
-        [one] if one == "status" => format!("Start {}'s agent again, whose node is not ready", host.name),
-        [] => format!("Switch {}, so that it knows the new hosts and lets them in", host.name),
+        [one] if one == "status" => format!("Restart the agent on {}, whose node is not ready", host.name),
+        [] => format!("Switch {}, so that it knows and admits the new hosts", host.name),
         changes => format!("Switch {}, which changes its {}", host.name, changes.join(", ")),
     };
     let mut wait = if host.role.is_server() { HEALTHY.to_owned() } else { is_ready(host) };
@@ -155,13 +156,13 @@ pub(super) fn switch(declared: &Declared, host: &Host, changes: &[String], old: 
     }
     let restart = has("status").then(|| restart(host));
     let commands = [rebuild_at(host, old.filter(|_| has("address")))].into_iter().chain(restart).collect();
-    Words { title, why: "its agent restarts, and its tasks run on".to_owned(), commands, wait }
+    Words { title, why: "its agent restarts, and its tasks keep running".to_owned(), commands, wait }
 }
 
 pub(super) fn await_vote(host: &Host) -> Words {
     Words {
-        title: format!("Wait until {} votes", host.name),
-        why: "it has joined, and gets its vote once it has been well for a while".to_owned(),
+        title: format!("Wait until {} is a voter", host.name),
+        why: "it has joined, and becomes a voter once it has been healthy for a while".to_owned(),
         commands: vec![MEMBERS.to_owned()],
         wait: format!("`{MEMBERS}` shows {} as a voter", host.name),
     }
@@ -169,8 +170,8 @@ pub(super) fn await_vote(host: &Host) -> Words {
 
 pub(super) fn hand_over(from: &str, to: &Member, reason: &str) -> Words {
     Words {
-        title: format!("Have {} lead", to.name),
-        why: format!("{from} leads, and {reason}"),
+        title: format!("Transfer leadership to {}", to.name),
+        why: format!("{from} is the leader, and {reason}"),
         commands: vec![format!("floe operator raft transfer-leadership -peer-address {}", to.address)],
         wait: format!("`{MEMBERS}` shows {} as the leader", to.name),
     }
@@ -179,9 +180,9 @@ pub(super) fn hand_over(from: &str, to: &Member, reason: &str) -> Words {
 pub(super) fn remove_server(member: &Member, comes_back: Option<&Host>) -> Words {
     let id = member.id.as_deref().unwrap_or_default();
     let why = match comes_back {
-        Some(host) => format!("it is to be a {}, and comes back as a new machine", host.role),
-        None if member.is_healthy => "it is not declared; stop its agent afterwards: it is let in no more".to_owned(),
-        None => "it does not answer, and is not declared".to_owned(),
+        Some(host) => format!("it becomes a {}, and rejoins as a new machine", host.role),
+        None if member.is_healthy => "it is not declared; stop its agent afterwards: it is no longer admitted".to_owned(),
+        None => "it does not respond, and is not declared".to_owned(),
     };
     Words {
         title: format!("Remove server {} at {}", member.name, member.address),
@@ -194,7 +195,7 @@ pub(super) fn remove_server(member: &Member, comes_back: Option<&Host>) -> Words
 /// The commands that let a machine in, with its token at the place where its agent looks for it.
 fn token(declared: &Declared, host: &Host, flags: &str) -> Vec<String> {
     let file = format!("{}.token", host.name);
-    let make = format!("(umask 077; floe server token{flags} > {file})    # on a server; it counts for an hour");
+    let make = format!("(umask 077; floe server token{flags} > {file})    # on a server; valid for one hour");
     let path = declared.cluster.join_token_file.as_deref().unwrap_or("/PATH/OF/services.floe.joinTokenFile");
     [make, bring(&file, host, path)].into_iter().chain(tunnel_key(host)).collect()
 }
@@ -224,12 +225,12 @@ pub(super) fn join_server(declared: &Declared, host: &Host, was_client: Option<&
         Some(node) => {
             let mut commands = become_another(declared, host, flags);
             // Only now: what is placed elsewhere must not run here any more.
-            commands.push(format!("floe node revoke {}    # who it was; its work is placed elsewhere", node.id));
+            commands.push(format!("floe node revoke {}    # its old identity; its allocations are rescheduled", node.id));
             ("a client cannot become a server in place: it joins as a new machine, and its tasks end".to_owned(), commands)
         }
         None => (String::new(), let_in(declared, host, flags)),
     };
-    Words { title: format!("Let {} in as a server", host.name), why, commands, wait: format!("`{MEMBERS}` shows {} as a voter", host.name) }
+    Words { title: format!("Join {} as a server", host.name), why, commands, wait: format!("`{MEMBERS}` shows {} as a voter", host.name) }
 }
 
 fn let_in(declared: &Declared, host: &Host, flags: &str) -> Vec<String> {
@@ -243,16 +244,16 @@ pub(super) fn join_client(declared: &Declared, host: &Host, was_server: bool) ->
         true => ("it was removed as a server, and joins as a new machine".to_owned(), become_another(declared, host, "")),
         false => (String::new(), let_in(declared, host, "")),
     };
-    Words { title: format!("Let {} in as a client", host.name), why, commands, wait: is_ready(host) }
+    Words { title: format!("Join {} as a client", host.name), why, commands, wait: is_ready(host) }
 }
 
 pub(super) fn remove_client(node: &Node) -> Words {
     let address = node.address.as_deref().map(host_of);
     Words {
-        title: format!("Take client {} out", node.name),
+        title: format!("Remove client {}", node.name),
         why: "it is not declared".to_owned(),
         commands: vec![
-            format!("floe node drain -enable {}    # its work goes elsewhere first", node.id),
+            format!("floe node drain -enable {}    # migrates its allocations first", node.id),
             format!("ssh root@{} poweroff", address.unwrap_or_else(|| node.name.clone())),
             format!("floe node revoke {}", node.id),
         ],
@@ -263,7 +264,7 @@ pub(super) fn remove_client(node: &Node) -> Words {
 pub(super) fn open_for_clients(hosts: &[&Host]) -> Words {
     let names: Vec<&str> = hosts.iter().map(|h| h.name.as_str()).collect();
     Words {
-        title: format!("Switch the servers, so that they let the clients in: {}", names.join(", ")),
+        title: format!("Switch the servers, so that they admit the clients: {}", names.join(", ")),
         why: "only their firewalls change: no agent restarts".to_owned(),
         commands: hosts.iter().map(|h| rebuild(h)).collect(),
         wait: String::new(),
@@ -273,7 +274,7 @@ pub(super) fn open_for_clients(hosts: &[&Host]) -> Words {
 pub(super) fn refresh(hosts: &[&Host], kept_open: bool) -> Words {
     let names: Vec<&str> = hosts.iter().map(|h| h.name.as_str()).collect();
     let (title, why) = match kept_open {
-        true => ("Take services.floe.firewallPeers out again, and switch all hosts", "nobody is at the old addresses any more".to_owned()),
+        true => ("Remove services.floe.firewallPeers, and switch all hosts", "the old addresses are no longer in use".to_owned()),
         false => ("Switch the other hosts, whose lists have changed", format!("servers one after the other, until {HEALTHY}")),
     };
     Words {

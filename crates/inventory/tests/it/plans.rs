@@ -100,7 +100,7 @@ impl Firewalls {
             _ => {}
         }
         // The last one closes them again.
-        if matches!(step.action, Action::Refresh { .. }) && step.title.contains("out again") {
+        if matches!(step.action, Action::Refresh { .. }) && step.title.contains("Remove services.floe.firewallPeers") {
             self.opened.clear();
         }
     }
@@ -266,11 +266,11 @@ fn a_cluster_that_cannot_decide_has_no_plan() {
     let missing = vec!["b".to_owned(), "c".to_owned()];
     let error = plan(&declared, &cluster).unwrap_err();
     assert_eq!(error, PlanError::NoMajority { healthy: 1, voters: 3, needed: 2, missing });
-    assert!(error.to_string().contains("nothing can be changed before b, c answer again"), "{error}");
+    assert!(error.to_string().contains("nothing can be changed until b, c respond again"), "{error}");
     cluster.servers[1].is_healthy = true;
     assert_eq!(plan(&declared, &cluster), Err(PlanError::NoLeader));
     cluster.region = Some("mars".to_owned());
-    assert!(plan(&declared, &cluster).unwrap_err().to_string().contains("ask another one with -address"));
+    assert!(plan(&declared, &cluster).unwrap_err().to_string().contains("select another cluster with -address"));
     assert_eq!(diff(&declared, &cluster)[0].what, "region");
 }
 

@@ -23,7 +23,7 @@ struct Range {
 impl Range {
     fn parse(text: &str) -> Result<Self, Failure> {
         let wrong =
-            || Failure::Message(format!("{} is no address range: write for example \"10.0.0.0/16\"", crate::diagnostic::quoted(text)));
+            || Failure::Message(format!("{} is not a CIDR range: write for example \"10.0.0.0/16\"", crate::diagnostic::quoted(text)));
         let (address, prefix) = text.split_once('/').ok_or_else(wrong)?;
         let prefix: u32 = prefix.parse().map_err(|_| wrong())?;
         let (bits, width) = match address.parse::<IpAddr>().map_err(|_| wrong())? {
@@ -107,7 +107,7 @@ fn subnets(c: &Call<'_>) -> Done {
         // Each subnet begins at a multiple of its size.
         let start = next.checked_add(size).map_or(u128::MAX, |n| n & !size);
         let end = start.checked_add(size).filter(|end| *end <= last && !full);
-        let Some(end) = end else { return Err(format!("{} has no room for subnet {i}", range.text()).into()) };
+        let Some(end) = end else { return Err(format!("{} has no address space left for subnet {i}", range.text()).into()) };
         out.push(Range { bits: start, ..part }.text());
         full = end == u128::MAX;
         next = end.saturating_add(1);

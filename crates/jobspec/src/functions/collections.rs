@@ -147,7 +147,7 @@ fn index(c: &Call<'_>) -> Done {
         }
         _ => match position(c, &c.list(0)?.items, c.arg(1))? {
             Some(at) => Ok(int(at)),
-            None => Err(format!("the list does not hold {}", c.arg(1).describe()).into()),
+            None => Err(format!("the list does not contain {}", c.arg(1).describe()).into()),
         },
     }
 }
@@ -202,7 +202,7 @@ fn slice(c: &Call<'_>) -> Done {
     let (start, end) = (c.count(1)?, c.count(2)?);
     match items.get(start..end) {
         Some(part) => c.make_list(part.to_vec()),
-        None => Err(format!("elements {start} to {end} are not all there: the list has {}", items.len()).into()),
+        None => Err(format!("elements {start} to {end} are out of range: the list has {}", items.len()).into()),
     }
 }
 

@@ -38,7 +38,7 @@ fn dirname(path: &str) -> &str {
 fn path(text: &str) -> Result<String, Failure> {
     normalise(text).ok_or_else(|| {
         let shown = crate::diagnostic::quoted(text);
-        Failure::Message(format!("the path {shown} is refused: name a file in the job file's folder, relative to it"))
+        Failure::Message(format!("the path {shown} is refused: name a file in the job file's directory, relative to it"))
     })
 }
 

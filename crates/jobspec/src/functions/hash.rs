@@ -23,7 +23,7 @@ fn namespace(name: &str) -> Result<Vec<u8>, Failure> {
         "x500" => '4',
         other => return unhex(other).ok_or_else(|| "the namespace must be dns, url, oid, x500 or a UUID".into()),
     };
-    unhex(&format!("6ba7b81{digit}-9dad-11d1-80b4-00c04fd430c8")).ok_or_else(|| "the namespace is no UUID".into())
+    unhex(&format!("6ba7b81{digit}-9dad-11d1-80b4-00c04fd430c8")).ok_or_else(|| "the namespace is not a UUID".into())
 }
 
 fn unhex(uuid: &str) -> Option<Vec<u8>> {

@@ -53,8 +53,8 @@ const TABLES: &[&[Function]] = &[
 
 /// Functions that Nomad has and floe refuses, with the reason.
 const REFUSED: &[(&str, &str)] = &[
-    ("abspath", "a job file may only name files in its own folder"),
-    ("pathexpand", "a job file may only name files in its own folder"),
+    ("abspath", "a job file may only name files in its own directory"),
+    ("pathexpand", "a job file may only name files in its own directory"),
     ("bcrypt", "hash the password beforehand, or keep it in a variable of the cluster"),
     ("rsadecrypt", "keep secrets in variables of the cluster"),
     ("uuidv4", "a job file must give the same job each time; use uuidv5, or NOMAD_ALLOC_ID at run time"),

@@ -22,7 +22,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 ];
 
 fn finite(value: f64) -> Done {
-    Number::from_f64(value).map(Value::Number).ok_or_else(|| Failure::from("the result is too large, or no number"))
+    Number::from_f64(value).map(Value::Number).ok_or_else(|| Failure::from("the result is too large, or not a number"))
 }
 
 fn float_or(int: Option<i64>, float: f64) -> Done {
@@ -61,6 +61,6 @@ fn parse_int(c: &Call<'_>) -> Done {
     };
     match i64::from_str_radix(&text, base) {
         Ok(int) => Ok(Value::Number(Number::Int(int))),
-        Err(_) => Err(format!("{} is no whole number of base {base}", crate::diagnostic::quoted(&text)).into()),
+        Err(_) => Err(format!("{} is not an integer in base {base}", crate::diagnostic::quoted(&text)).into()),
     }
 }

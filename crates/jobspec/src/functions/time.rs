@@ -13,7 +13,7 @@ pub(super) const FUNCTIONS: &[Function] = &[function("formatdate", 2, 2, format_
 /// The moment, in the offset that it was written with.
 fn moment(text: &str) -> Result<Zoned, Failure> {
     let wrong =
-        || Failure::Message(format!("{} is no moment: write for example \"2024-05-01T12:00:00Z\"", crate::diagnostic::quoted(text)));
+        || Failure::Message(format!("{} is not a timestamp: write for example \"2024-05-01T12:00:00Z\"", crate::diagnostic::quoted(text)));
     let timestamp: Timestamp = text.parse().map_err(|_| wrong())?;
     let offset = if text.ends_with(['Z', 'z']) {
         Offset::UTC
@@ -38,7 +38,7 @@ fn time_add(c: &Call<'_>) -> Done {
 }
 
 fn part(at: &Zoned, format: &str) -> Result<String, Failure> {
-    strtime::format(format, at).map_err(|e| Failure::Message(format!("cannot write the moment: {e}")))
+    strtime::format(format, at).map_err(|e| Failure::Message(format!("cannot format the timestamp: {e}")))
 }
 
 /// The letters of HCL's formats, as strftime writes them.
@@ -91,7 +91,7 @@ fn format_date(c: &Call<'_>) -> Done {
             ("Z" | "ZZZ", None) if at.offset() == Offset::UTC => out.push_str(if letters == "Z" { "Z" } else { "UTC" }),
             ("Z", None) => out.push_str(&part(&at, "%:z")?),
             ("ZZZ", None) => out.push_str(&part(&at, "%z")?),
-            _ => return Err(format!("unknown letters {letters:?} in the format: text stands in '...'").into()),
+            _ => return Err(format!("unknown letters {letters:?} in the format: quote literal text with '...'").into()),
         }
     }
     c.make_text(out)

@@ -69,7 +69,7 @@ pub(crate) fn declare<'a>(out: &mut Preamble<'a>, declaration: Declaration<'a>, 
 
 fn refuse_blocks(body: &HclBody, unit: Unit<'_>, owner: &str, faults: &mut Faults) {
     for block in body.blocks() {
-        let message = format!("{owner} holds name = value, not blocks: write {} = {{ ... }}", block.ident.as_str());
+        let message = format!("{owner} accepts name = value, not blocks: write {} = {{ ... }}", block.ident.as_str());
         faults.add(&unit.at_node(&block.ident), message);
     }
 }

@@ -362,7 +362,7 @@ pub(crate) fn pairs(collection: &Value, at: &At) -> Fallible<Vec<(Value, Value)>
             Ok(list.items.iter().enumerate().map(|(i, v)| (index(i), v.clone())).collect())
         }
         Value::Map(map) => Ok(map.entries.iter().map(|(k, v)| (Value::Text(k.clone()), v.clone())).collect()),
-        other => Err(Fault::new(at, format!("expected a list or a map to go through, found {}", other.describe()))),
+        other => Err(Fault::new(at, format!("expected a list or a map to iterate over, found {}", other.describe()))),
     }
 }
 
@@ -386,7 +386,7 @@ fn attribute(value: &Value, name: &str, at: &At, budget: &Budget) -> Fallible<Va
 
 fn element(value: &Value, index: i64, at: &At) -> Fallible<Value> {
     let Value::List(list) = value else {
-        return Err(Fault::new(at, format!("only a list has elements by number, found {}", value.describe())));
+        return Err(Fault::new(at, format!("only a list can be indexed by number, found {}", value.describe())));
     };
     let found = usize::try_from(index).ok().and_then(|i| list.items.get(i));
     found
@@ -402,7 +402,7 @@ fn index(value: &Value, key: &Value, at: &At, budget: &Budget) -> Fallible<Value
         },
         (_, key) => match key.to_number() {
             Some(Number::Int(i)) => element(value, i, at),
-            _ => Err(Fault::new(at, format!("the number of an element must be whole, found {}", key.describe()))),
+            _ => Err(Fault::new(at, format!("an index must be an integer, found {}", key.describe()))),
         },
     }
 }

@@ -43,11 +43,11 @@ fn syntax_fault(error: &hcl_edit::parser::Error, text: &str, source: u32) -> Box
     } else if message.contains("nesting depth") || message.contains("binary operation") {
         format!("the expression is too deep: {message}")
     } else if in_interpolation(line) && rest.starts_with(':') {
-        "this is no expression; for a shell variable write $${...} instead of ${...}".to_owned()
+        "this is not an expression; for a shell variable write $${...} instead of ${...}".to_owned()
     } else if rest.starts_with('"') && line.trim().is_empty() {
-        "an attribute's name stands without quotes here; inside a map write name = { \"key\" = value }".to_owned()
+        "attribute names must not be quoted here; inside a map write name = { \"key\" = value }".to_owned()
     } else if rest.starts_with(',') && !line.contains('[') && !line.contains('(') {
-        "a block holds one attribute a line: remove the comma and begin a new line".to_owned()
+        "a block takes one attribute per line: replace the comma with a new line".to_owned()
     } else if rest.trim_start_matches([' ', '\t']).starts_with(['\n', '\r']) || rest.is_empty() {
         if message.starts_with("invalid expression") {
             "a value is missing at the end of this line".to_owned()

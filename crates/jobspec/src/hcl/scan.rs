@@ -78,8 +78,8 @@ impl<'a> Scan<'a> {
         let (len, message) = match &frame.mode {
             Mode::Code { close: b'}', .. } => (1, "this { is never closed: add } where the block ends".to_owned()),
             Mode::Code { close, .. } => (1, format!("this bracket is never closed: add {}", char::from(*close))),
-            Mode::Quote => (1, "this text is never closed: add \" at its end".to_owned()),
-            Mode::Heredoc { delimiter } => (2, format!("this text is never closed: add a line with only {delimiter} at its end")),
+            Mode::Quote => (1, "this string is never closed: add \" at its end".to_owned()),
+            Mode::Heredoc { delimiter } => (2, format!("this heredoc is never closed: add a line with only {delimiter} at its end")),
         };
         Fault::new(&self.span(frame.start, len), message)
     }
@@ -87,7 +87,7 @@ impl<'a> Scan<'a> {
     fn token(&mut self) -> Fallible<()> {
         self.tokens += 1;
         if self.tokens > MAX_TOKENS {
-            return Err(Fault::fatal(&self.span(self.at, 1), format!("the file has more than {MAX_TOKENS} words and signs, the limit")));
+            return Err(Fault::fatal(&self.span(self.at, 1), format!("the file has more than {MAX_TOKENS} tokens, the limit")));
         }
         Ok(())
     }
@@ -148,7 +148,7 @@ impl<'a> Scan<'a> {
             b'/' if next == b'*' => self.skip_comment()?,
             b'"' => self.open(Mode::Quote, 1)?,
             b'\'' => {
-                return Err(Fault::new(&self.span(self.at, 1), "text stands in double quotes: write \" instead of '"));
+                return Err(Fault::new(&self.span(self.at, 1), "strings need double quotes: write \" instead of '"));
             }
             b'{' => self.open(Mode::Code { close: b'}', entries: 0 }, 1)?,
             b'[' => self.open(Mode::Code { close: b']', entries: 0 }, 1)?,
@@ -259,7 +259,7 @@ impl<'a> Scan<'a> {
             }
             b'\n' => {
                 let start = self.stack.last().map_or(self.at, |frame| frame.start);
-                let message = "this text has no closing \" on its line: close it, or write a longer text as <<EOF ... EOF";
+                let message = "this string has no closing \" on its line: close it, or write a multi-line string as <<EOF ... EOF";
                 return Err(Fault::new(&self.span(start, 1), message));
             }
             _ => self.at += 1,

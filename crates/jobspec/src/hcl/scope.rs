@@ -105,7 +105,7 @@ impl<'a> Scope<'a> {
             Some(Local::Done(value)) => return Ok(value.clone()),
             Some(Local::Failed) => return Err(Fault::echo(at)),
             Some(Local::Running) => {
-                return Err(Fault::new(at, format!("the local {name} depends on itself: break the circle")));
+                return Err(Fault::new(at, format!("the local {name} depends on itself: break the cycle")));
             }
             Some(Local::Waiting(code)) => *code,
             None => {

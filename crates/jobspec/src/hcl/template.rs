@@ -155,7 +155,7 @@ impl Output<'_, '_> {
         let value = self.cx.eval(&i.expr, unit, env)?;
         match value.to_text() {
             Some(text) => self.push(Cow::Borrowed(&text), &at),
-            None => Err(Fault::new(&at, format!("only text, numbers and true or false fit into text, found {}", value.describe()))),
+            None => Err(Fault::new(&at, format!("only strings, numbers and booleans can be interpolated, found {}", value.describe()))),
         }
     }
 
@@ -167,7 +167,7 @@ impl Output<'_, '_> {
             && let Some(near) = self.cx.budget.nearest(root.as_str(), ["var", "local"].into_iter())
         {
             let message =
-                format!("{0} is no name that the job file knows, so ${{{0}...}} stays as it is: did you mean {near}?", root.as_str());
+                format!("{0} is not defined in the job file, so ${{{0}...}} is left unchanged: did you mean {near}?", root.as_str());
             self.cx.warn(at, message);
         }
     }

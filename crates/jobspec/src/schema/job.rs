@@ -30,8 +30,8 @@ static JOB: Schema = Schema {
         attr("meta", "Meta", Kind::TextMap),
         attr("consul_namespace", "ConsulNamespace", Kind::Text),
         attr("vault_namespace", "VaultNamespace", Kind::Text),
-        attr("consul_token", "", Kind::Refused("tokens do not belong into job files; use workload identity")),
-        attr("vault_token", "", Kind::Refused("tokens do not belong into job files; use workload identity")),
+        attr("consul_token", "", Kind::Refused("tokens are not allowed in job files; use workload identity")),
+        attr("vault_token", "", Kind::Refused("tokens are not allowed in job files; use workload identity")),
     ],
     children: CHILDREN,
     required: &[],
@@ -64,7 +64,7 @@ static PERIODIC: Schema = Schema {
         attr("time_zone", "TimeZone", Kind::Text),
     ],
     finish: |out, finish| match (out.contains_key("Spec"), out.contains_key("Specs")) {
-        (true, true) => finish.fault("cron and crons exclude each other: put all into crons"),
+        (true, true) => finish.fault("cron and crons are mutually exclusive: put all into crons"),
         (false, false) => finish.fault("cron is missing: write for example cron = \"0 3 * * *\""),
         _ => {
             out.insert("SpecType".into(), "cron".into());
@@ -113,7 +113,7 @@ fn finish(out: &mut Output, finish: &mut Finish<'_>) {
             for task in tasks {
                 let name = task.get("Name").cloned().unwrap_or_default();
                 if groups.iter().any(|group| group.get("Name") == Some(&name)) {
-                    finish.fault(&format!("the task {name} becomes a group of the same name, which exists already: put the task into it"));
+                    finish.fault(&format!("the task {name} becomes a group of the same name, which already exists: put the task into it"));
                 }
                 groups.push(json!({ "Name": name, "Count": 1, "Tasks": [task] }));
             }

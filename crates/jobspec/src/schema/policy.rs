@@ -143,7 +143,7 @@ fn condition(out: &mut Output, finish: &mut Finish<'_>) {
                 shortcuts += 1;
                 out.insert("Operand".into(), operator.into());
             }
-            Some(_) => finish.fault(&format!("{operator} = false says nothing: remove it, or use the opposite")),
+            Some(_) => finish.fault(&format!("{operator} = false has no effect: remove it, or use the opposite")),
             None => {}
         }
     }
@@ -161,7 +161,7 @@ fn condition(out: &mut Output, finish: &mut Finish<'_>) {
         finish.fault("only one of the shortcuts (version, regexp, distinct_hosts, ...) fits into one block: write several blocks");
     }
     if shortcuts > 0 && finish.has("operator") {
-        finish.fault("operator and a shortcut like version or regexp exclude each other: remove one");
+        finish.fault("operator and a shortcut like version or regexp are mutually exclusive: remove one");
     }
     let operand = out.entry("Operand").or_insert_with(|| "=".into());
     if operand.as_str() == Some("distinct_hosts") {

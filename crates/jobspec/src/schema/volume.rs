@@ -87,7 +87,7 @@ fn finish_host_volume(out: &mut Output, finish: &mut Finish<'_>) {
         let Some(size) = out.get_mut(wire) else { continue };
         match size.as_str().and_then(parse_bytes).and_then(|bytes| i64::try_from(bytes).ok()) {
             Some(bytes) => *size = bytes.into(),
-            None => finish.fault(&format!("{name} {size} is no size: write for example \"10GiB\"")),
+            None => finish.fault(&format!("{name} {size} is not a size: write for example \"10GiB\"")),
         }
     }
 }

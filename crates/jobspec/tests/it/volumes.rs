@@ -64,7 +64,7 @@ fn mistakes_have_their_place() {
     for (text, words) in [
         ("type = \"host\"", "name is missing"),
         ("name = \"a\"\ntype = \"csi\"", "not supported yet: type \"csi\""),
-        ("name = \"a\"\ncapacity_min = \"much\"", "capacity_min \"much\" is no size"),
+        ("name = \"a\"\ncapacity_min = \"much\"", "capacity_min \"much\" is not a size"),
         ("name = \"a\"\npluginid = \"mkdir\"", "unknown attribute pluginid: did you mean plugin_id?"),
         ("name = \"a\"\ncapability {\n access_mode = \"writer\"\n}", "single-node-writer"),
         ("name = \"a\"\nvariable \"x\" {}", "not supported yet: variable outside of job files"),

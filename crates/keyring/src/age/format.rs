@@ -24,15 +24,15 @@ const MAX_PLAIN_BYTES: usize = 4096;
 /// Why something was not encrypted or not opened.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AgeError {
-    #[error("draw random numbers")]
+    #[error("generate random numbers")]
     Random(#[from] getrandom::Error),
-    #[error("the recipient is no key that can be used: nothing would be secret")]
+    #[error("the recipient is a weak key that provides no secrecy")]
     WeakKey,
     #[error("more than {MAX_PLAIN_BYTES} bytes")]
     TooLarge,
-    #[error("the wrap is not an age file for one X25519 recipient")]
+    #[error("the wrapped key is not an age file for one X25519 recipient")]
     Form,
-    #[error("the wrap is for another recipient, or was changed")]
+    #[error("the wrapped key is for another recipient, or was modified")]
     Refused,
 }
 

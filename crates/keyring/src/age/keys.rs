@@ -12,19 +12,21 @@ const KEY_BYTES: usize = 32;
 /// Why something is no key. None of them repeats a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeysError {
-    #[error("is no recipient: one begins with age1, as age-keygen prints it, and was it copied whole?")]
+    #[error("is not a recipient: it must start with age1, as printed by age-keygen; check that it was copied completely")]
     Recipient,
     #[error(
-        "is an identity, which is secret: recipients are public, as age-keygen -y prints them; this one is no secret any more if the file is public"
+        "is an identity, which is secret: use the public recipient (age-keygen -y); treat this identity as exposed if the file is public"
     )]
     SecretRecipient,
-    #[error("not supported yet: recipients of SSH, of plugins and post-quantum ones; make an X25519 key with age-keygen")]
+    #[error("not supported yet: SSH, plugin and post-quantum recipients; generate an X25519 key with age-keygen")]
     RecipientNotYet,
-    #[error("it holds no identity: a line with one begins with AGE-SECRET-KEY-1, as age-keygen writes it")]
+    #[error("it contains no identity: a line with one begins with AGE-SECRET-KEY-1, as age-keygen writes it")]
     NoIdentity,
-    #[error("line {0} is no identity: one begins with AGE-SECRET-KEY-1, and was it copied whole?")]
+    #[error("line {0} is not an identity: it must start with AGE-SECRET-KEY-1; check that it was copied completely")]
     Identity(usize),
-    #[error("not supported yet: line {0} is no X25519 identity (encrypted files, SSH, plugins, post-quantum); make one with age-keygen")]
+    #[error(
+        "not supported yet: line {0} is not an X25519 identity (encrypted files, SSH, plugins, post-quantum); generate one with age-keygen"
+    )]
     IdentityNotYet(usize),
     #[error("it has more than {MAX_KEYS} identities")]
     TooMany,

@@ -72,7 +72,7 @@ async fn every_bit_counts() {
         let mut changed = wrap.clone();
         changed.bytes[bit / 8] ^= 1 << (bit % 8);
         let why = failures(&keks, key.id(), &[changed]).await;
-        assert!(why[0].1.contains("is not an age file") || why[0].1.contains("was changed"), "bit {bit}: {why:?}");
+        assert!(why[0].1.contains("is not an age file") || why[0].1.contains("was modified"), "bit {bit}: {why:?}");
     }
     for length in 0..wrap.bytes.len() {
         let changed = Wrapped { bytes: wrap.bytes[..length].to_vec(), ..wrap.clone() };
@@ -80,7 +80,7 @@ async fn every_bit_counts() {
     }
     let other = RootKey::generate().unwrap();
     let why = failures(&keks, other.id(), &[wrap]).await;
-    assert!(why[0].1.contains("it holds another root key"), "{why:?}");
+    assert!(why[0].1.contains("it contains another root key"), "{why:?}");
 }
 
 #[tokio::test]
@@ -96,7 +96,7 @@ async fn each_recipient_has_a_wrap_and_only_its_identity_opens_it() {
     assert_eq!(wraps.iter().map(|w| w.kek.clone()).collect::<Vec<_>>(), [kek(), format!("age:{recipient}")]);
     assert!(same(&key, &keks.unwrap(key.id(), &wraps).await.unwrap()));
     let why = failures(&keks, key.id(), &wraps[..1]).await;
-    assert!(why[0].1.contains("holds no identity for it"), "{why:?}");
+    assert!(why[0].1.contains("contains no identity for it"), "{why:?}");
     // The first one's wrap under the second one's name.
     let renamed = Wrapped { kek: wraps[1].kek.clone(), ..wraps[0].clone() };
     let why = failures(&keks, key.id(), &[renamed]).await;
@@ -107,11 +107,11 @@ async fn each_recipient_has_a_wrap_and_only_its_identity_opens_it() {
 fn mistakes_are_named() {
     let dir = tempfile::tempdir().unwrap();
     let identity = |text: &str, mode: u32| write(&dir, "identity", text, mode);
-    assert!(refused(age_config(&["age1nothing"], None)).contains("\"age1nothing\" is no recipient"));
-    assert!(refused(age_config(&["ssh-ed25519 AAAA"], None)).contains("not supported yet: recipients of SSH"));
+    assert!(refused(age_config(&["age1nothing"], None)).contains("\"age1nothing\" is not a recipient"));
+    assert!(refused(age_config(&["ssh-ed25519 AAAA"], None)).contains("not supported yet: SSH"));
     let why = refused(age_config(&[IDENTITY.lines().last().unwrap()], None));
     assert!(why.contains("number 1 is an identity, which is secret") && !why.contains("AGE-SECRET-KEY-1M"), "{why}");
-    assert!(refused(age_config(&[], Some(&identity("nothing", 0o600)))).contains("line 1 is no identity"));
+    assert!(refused(age_config(&[], Some(&identity("nothing", 0o600)))).contains("line 1 is not an identity"));
     assert!(refused(age_config(&[RECIPIENT], Some(&identity(IDENTITY, 0o640)))).contains("chmod 0600"));
     assert!(refused(age_config(&[], Some(&identity(IDENTITY, 0o600)))).contains("recipients is missing"));
     assert!(refused(inactive(age_config(&[RECIPIENT], None))).contains("identity_file is missing"));

@@ -55,7 +55,7 @@ fn a_key_beside_the_data_is_refused_whichever_way_it_is_named() {
     fs::create_dir(data.path().join("sub")).unwrap();
     let inside = write(&data, "sub/kek", vector_kek(), 0o600);
     let open = |config: KekConfig, data_dir: &Path| Keks::open(vec![config], Some(data_dir)).map(|_| ()).map_err(|e| e.to_string());
-    let beside = |path: &Path, data_dir: &Path| open(file(path), data_dir).unwrap_err().contains("lies in data_dir");
+    let beside = |path: &Path, data_dir: &Path| open(file(path), data_dir).unwrap_err().contains("is inside data_dir");
     assert!(beside(&inside, data.path()));
     symlink(&inside, outside.path().join("link")).unwrap();
     assert!(beside(&outside.path().join("link"), data.path()));
@@ -66,7 +66,7 @@ fn a_key_beside_the_data_is_refused_whichever_way_it_is_named() {
     assert_eq!(open(file(&good), data.path()), Ok(()));
     assert_eq!(open(file(&good), Path::new("/nowhere/yet")), Ok(()));
     let identity = write(&data, "identity", crate::IDENTITY, 0o600);
-    assert!(open(crate::age_config(&[], Some(&identity)), data.path()).unwrap_err().contains("lies in data_dir"));
+    assert!(open(crate::age_config(&[], Some(&identity)), data.path()).unwrap_err().contains("is inside data_dir"));
 }
 
 #[test]
@@ -91,7 +91,7 @@ async fn a_key_that_became_a_credential_opens_what_it_wrapped_as_a_file() {
     assert!(same(&key, &keks.unwrap(key.id(), &wraps).await.unwrap()));
     assert_eq!(keks.ids(), [wraps[0].kek.clone()]);
     write(&dir, "floe-kek", vector_kek(), 0o444);
-    assert!(refused(credential("floe-kek", Some(dir.path()))).contains("can be read or changed by others"));
+    assert!(refused(credential("floe-kek", Some(dir.path()))).contains("is readable or writable by other users"));
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn a_missing_credential_says_what_to_write_into_the_unit() {
     let why = refused(credential("floe-kek", Some(dir.path())));
     assert!(why.contains("no such credential") && why.contains("LoadCredential=floe-kek:PATH"), "{why}");
     for name in ["", "../floe-kek", "a/b", ".."] {
-        assert!(refused(credential(name, Some(dir.path()))).contains("is no name of a credential"), "{name}");
+        assert!(refused(credential(name, Some(dir.path()))).contains("is not a valid credential name"), "{name}");
     }
 }
 
@@ -134,7 +134,7 @@ async fn what_cannot_be_opened_is_named_with_what_to_configure() {
     let tried = failures(&keks, &id, &wraps).await;
     assert_eq!(tried.iter().map(|(kek, ..)| kek.clone()).collect::<Vec<_>>(), kinds);
     for ((_, why, transient), expected) in
-        tried.iter().zip(["was changed", "keyring \"file\" or \"credential\"", "identity_file", "keyring \"transit\"", "does not know"])
+        tried.iter().zip(["was modified", "keyring \"file\" or \"credential\"", "identity_file", "keyring \"transit\"", "does not know"])
     {
         assert!(why.contains(expected) && !transient, "{why}");
     }
@@ -142,5 +142,5 @@ async fn what_cannot_be_opened_is_named_with_what_to_configure() {
     let text = error.to_string();
     assert!(!error.is_transient() && kinds.iter().all(|kek| text.contains(kek.as_str())) && text.contains(id.as_str()), "{text}");
     let none = keks.unwrap(&id, &[]).await.unwrap_err().to_string();
-    assert!(none.contains("has no wrap at all") && none.contains("restore a snapshot"), "{none}");
+    assert!(none.contains("has no wrapped copy") && none.contains("restore a snapshot"), "{none}");
 }

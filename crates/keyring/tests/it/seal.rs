@@ -102,7 +102,7 @@ async fn wraps_cannot_be_exchanged() {
     let (one, other) = (RootKey::generate().unwrap(), RootKey::generate().unwrap());
     let wraps = keks.wrap(&one).await.unwrap();
     let why = failures(&keks, other.id(), &wraps).await;
-    assert!(why[0].1.contains("is of another root key"), "{why:?}");
+    assert!(why[0].1.contains("belongs to another root key"), "{why:?}");
 }
 
 /// What was made before must open for ever. The vectors are by another implementation (Python's cryptography).

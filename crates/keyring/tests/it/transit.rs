@@ -75,7 +75,7 @@ async fn a_key_goes_there_and_back() {
     assert!(calls.iter().all(|c| c.head.contains("x-vault-request: true") && !c.head.contains("x-vault-namespace")));
     let other = RootKey::generate().unwrap();
     let error = keks.unwrap(other.id(), &wraps).await.unwrap_err();
-    assert!(error.to_string().contains("it holds another root key") && !error.is_transient(), "{error}");
+    assert!(error.to_string().contains("it contains another root key") && !error.is_transient(), "{error}");
 }
 
 #[tokio::test]
@@ -93,7 +93,7 @@ async fn tls_counts_with_the_named_authority_alone() {
     assert!(error.to_string().contains("UnknownIssuer") && error.to_string().contains("ca_cert") && error.is_transient(), "{error}");
     assert!(vault.calls().is_empty(), "nothing was said to somebody who is not known");
     let empty = write(&set.dir, "empty.pem", "", 0o600);
-    assert!(refused(config(&Transit { ca_cert: Some(empty), ..transit.clone() })).contains("holds no certificate"));
+    assert!(refused(config(&Transit { ca_cert: Some(empty), ..transit.clone() })).contains("contains no certificate"));
     assert!(refused(config(&Transit { ca_cert: Some("/nowhere.pem".into()), ..transit })).contains("ca_cert /nowhere.pem"));
 }
 
@@ -132,7 +132,7 @@ async fn a_vault_that_stays_away_is_given_up() {
 async fn a_vault_that_says_nothing_is_given_up() {
     let set = Set::new().await;
     let (text, transient) = set.fails(vec![Mood::Silent; 9]).await;
-    assert!(text.contains("no answer within 8 s") && transient, "{text}");
+    assert!(text.contains("no response within 8 s") && transient, "{text}");
 }
 
 #[tokio::test]
@@ -157,14 +157,14 @@ async fn a_refusal_says_what_to_do_and_is_not_repeated() {
     let (text, transient) = set.fails([refuses(400, &"long ".repeat(200))]).await;
     assert!(text.len() < 700 && !transient, "{text}");
     let (text, _) = set.fails([Mood::Redirects("https://elsewhere/v1".to_owned())]).await;
-    assert!(text.contains("redirects to https://elsewhere/v1: give the address that answers itself"), "{text}");
+    assert!(text.contains("redirects to https://elsewhere/v1: configure the final address"), "{text}");
     for body in ["", "<html>", "{}", "{\"data\":{\"ciphertext\":7}}", "{\"data\":{\"ciphertext\":\"hunter2\"}}"] {
         let (text, transient) = set.fails([Mood::Says(body.to_owned())]).await;
         assert!(text.contains("is this the address of a Vault?") && !transient && !text.contains("hunter2"), "{text}");
     }
     let other = "{\"data\":{\"plaintext\":\"aHVudGVyMg==\"}}";
     let (text, transient) = set.fails([Mood::Well, Mood::Says(other.to_owned())]).await;
-    assert!(text.contains("it holds something else than a root key") && !transient, "{text}");
+    assert!(text.contains("it does not contain a root key") && !transient, "{text}");
 }
 
 #[tokio::test]
@@ -201,7 +201,7 @@ async fn the_token_is_read_at_every_call() {
     assert!(keks.wrap(&key).await.unwrap_err().to_string().contains("403"));
     write(&set.dir, "token", TOKEN, 0o600);
     keks.wrap(&key).await.unwrap();
-    for (text, mode, expected) in [("", 0o600, "holds no token"), ("a\tb", 0o600, "holds no token"), (TOKEN, 0o644, "chmod 0640")] {
+    for (text, mode, expected) in [("", 0o600, "contains no token"), ("a\tb", 0o600, "contains no token"), (TOKEN, 0o644, "chmod 0640")] {
         write(&set.dir, "token", text, mode);
         let error = keks.wrap(&key).await.unwrap_err();
         assert!(error.to_string().contains(expected) && error.is_transient(), "{error}");
@@ -254,9 +254,9 @@ async fn mistakes_are_named() {
     assert!(address("http://192.0.2.1").contains("is not encrypted"));
     assert!(address("https://vault/v1").contains("has a path"));
     assert!(address("vault:8200").contains("write https://HOST:PORT"));
-    assert!(address("ftp://vault").contains("has another scheme"));
+    assert!(address("ftp://vault").contains("has an unsupported scheme"));
     let why = address("https://root:hunter2@vault");
-    assert!(why.contains("a user or a password") && !why.contains("hunter2"), "{why}");
+    assert!(why.contains("a username or password") && !why.contains("hunter2"), "{why}");
     for name in ["", "a/b", "..", "a b", "a?b"] {
         assert!(with(&|t| t.key_name = name.to_owned()).contains("key_name"), "{name}");
     }
@@ -265,5 +265,5 @@ async fn mistakes_are_named() {
     }
     assert!(with(&|t| t.namespace = Some("a\r\nb".to_owned())).contains("namespace"));
     let beside = Keks::open(vec![config(&set.transit)], Some(set.dir.path())).unwrap_err();
-    assert!(beside.to_string().contains("lies in data_dir"), "{beside}");
+    assert!(beside.to_string().contains("is inside data_dir"), "{beside}");
 }

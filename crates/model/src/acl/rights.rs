@@ -265,11 +265,11 @@ mod tests {
     fn rules_that_say_nothing_are_refused() {
         let why = |value: Value| rules(value).check().err().map(|e| e.to_string()).unwrap_or_default();
         assert!(why(json!({})).contains("has no rule"));
-        assert!(why(json!({ "Namespaces": { "a": {} } })).contains("namespace \"a\" says neither"));
+        assert!(why(json!({ "Namespaces": { "a": {} } })).contains("namespace \"a\" sets neither"));
         assert!(why(json!({ "Namespaces": { "a": { "Policy": "list" } } })).contains("deny, read, scale and write"));
         assert!(why(json!({ "Namespaces": { "a": { "Variables": { "Paths": { "x": {} } } } } })).contains("path \"x\""));
         assert!(why(json!({ "HostVolumes": { "a": {} } })).contains("host_volume \"a\""));
-        assert!(why(json!({ "Node": {} })).contains("node says neither"));
+        assert!(why(json!({ "Node": {} })).contains("node sets neither"));
         assert!(why(json!({ "Agent": { "Policy": "scale" } })).contains("deny, read and write"));
         assert_eq!(why(json!({ "Plugin": { "Policy": "list" }, "Quota": { "Policy": "read" } })), "");
     }

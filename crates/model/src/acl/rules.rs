@@ -111,7 +111,7 @@ pub enum RulesError {
     #[error("the policy has no rule: write for example namespace \"default\" {{ policy = \"read\" }}")]
     Empty,
     /// A rule that says nothing.
-    #[error("{0} says neither policy nor capabilities: give one of them")]
+    #[error("{0} sets neither policy nor capabilities: set one of them")]
     Nothing(String),
     /// A level that is not for this.
     #[error("{place} has policy {level:?}, which is not one of {allowed}")]

@@ -96,7 +96,7 @@ fn network(r: &mut Report, n: &NetworkResource) {
 
 fn port(r: &mut Report, p: &Port, mode: NetworkMode<'_>) {
     let Port { label: _, value: _, to: _, host_network, ignore_collision } = p;
-    r.refuse_if(mode == NetworkMode::None, "ports in mode \"none\"", "there is nothing to reach; set mode to \"bridge\"");
+    r.refuse_if(mode == NetworkMode::None, "ports in mode \"none\"", "the allocation has no network; set mode to \"bridge\"");
     let own_network = !host_network.is_empty() && host_network != DEFAULT_HOST_NETWORK;
     r.refuse_if(own_network, &format!("host_network {}", quoted(host_network)), "there is one, \"default\"; remove it");
     r.refuse_if(*ignore_collision, "ignore_collision", "give each allocation its own port; remove it");

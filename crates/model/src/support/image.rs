@@ -15,7 +15,7 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, driver: &str, (key, value):
         | "tmpfs" | "volumes" | "dns_servers" | "dns_search_domains" | "dns_options" | "extra_hosts" | "auth" | "image_pull_timeout"
         | "force_pull" | "pids_limit" | "cpu_hard_limit" | "cpu_cfs_period" | "memory_hard_limit" | "group_add" | "labels" | "init"
         | "privileged" | "oom_score_adj" | "auth_soft_fail" => {}
-        "cap_add" => capabilities(r, key, value, (false, "with userns_mode = \"host\" more are, where the node allows that")),
+        "cap_add" => capabilities(r, key, value, (false, "more are available with userns_mode = \"host\", if the node allows it")),
         "work_dir" if driver != "podman" => {}
         "working_dir" if driver != "docker" => {}
         "dns" if driver != "docker" => {}
@@ -29,7 +29,7 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, driver: &str, (key, value):
         "ports" => {
             let of_node = group.network().filter(|n| n.network_mode() == NetworkMode::Host).into_iter().flat_map(|n| n.ports());
             let mut named = of_node.filter(|port| blocks(value).any(|label| *label == port.label));
-            let why = "in the node's own network a port leads to no other; set the mode of the group's network to \"bridge\", or remove to";
+            let why = "ports cannot be mapped in host network mode; set the mode of the group's network to \"bridge\", or remove to";
             r.refuse_if(named.any(|port| port.to > 0 && port.to != port.value), key, why);
         }
         "network_mode" => {
@@ -47,26 +47,26 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, driver: &str, (key, value):
         }
         "userns" | "userns_mode" => {
             let is_known = ["private", "auto", "host"].iter().any(|mode| value == mode);
-            r.refuse_if(!is_known, key, "each task has ids of its own; remove it, or use \"host\" where the node allows it");
+            r.refuse_if(!is_known, key, "each task has its own user namespace; remove it, or use \"host\" where the node allows it");
         }
         "cgroupns" => r.refuse_if(value != "private", key, "each task has its own; set it to \"private\" or remove it"),
         "healthchecks" => {
             let is_off = blocks(value).all(|block| block.get("disable") == Some(&Value::Bool(true)));
-            r.refuse_if(!is_off, key, "checks of images are not made; use the checks of a service");
+            r.refuse_if(!is_off, key, "image health checks are not run; use a service check");
         }
         "logging" => r.refuse_if(
             true,
             key,
-            "floe keeps the output itself: the task's logs block says how much, the client's logs where else it goes",
+            "floe collects the output itself: set rotation in the task's logs block, and forwarding in the client configuration",
         ),
         "security_opt" => {
             let is_so =
                 |option: &Value| ["no-new-privileges", "no-new-privileges:true", "no-new-privileges=true"].iter().any(|o| option == o);
             let all_are = value.as_array().is_some_and(|options| options.iter().all(is_so));
-            r.refuse_if(!all_are, key, "tasks are confined in one way; only \"no-new-privileges\" can be said, and is so anyway");
+            r.refuse_if(!all_are, key, "the task sandbox is fixed; only \"no-new-privileges\" is accepted, and it is already the default");
         }
         "load" => r.refuse_if(true, key, "set image to \"docker-archive:\" and the file's path"),
-        "port_map" => r.refuse_if(true, key, "set to at the ports of the group's network"),
+        "port_map" => r.refuse_if(true, key, "set \"to\" on the ports of the group's network"),
         key => r.refuse_if(true, &quoted_key(key), "remove it"),
     }
 }
@@ -94,13 +94,13 @@ fn mount(r: &mut Report, block: &Value) {
         Some("bind") => &["type", "source", "target", "readonly", "bind_options"],
         Some("tmpfs") => &["type", "target", "readonly", "tmpfs_options"],
         None | Some("" | "volume") => {
-            return r.refuse_if(true, "type", "there are no volumes of an engine; use the group's volume and a volume_mount");
+            return r.refuse_if(true, "type", "there are no container engine volumes; use the group's volume and a volume_mount");
         }
         Some(other) => return r.refuse_if(true, &format!("type {}", quoted(other)), "use \"bind\" or \"tmpfs\""),
     };
     known(r, block, own);
     let is_empty = block.get("type") == Some(&Value::from("tmpfs")) && block.get("readonly") == Some(&Value::Bool(true));
-    r.refuse_if(is_empty, "readonly", "a file system in memory begins empty, and would stay so; remove it");
+    r.refuse_if(is_empty, "readonly", "a read-only tmpfs would always be empty; remove it");
     for options in block.get("bind_options").into_iter().flat_map(blocks) {
         r.within("bind_options", |r| known(r, options, &["propagation"]));
         let propagation = options.get("propagation").and_then(Value::as_str).unwrap_or_default();

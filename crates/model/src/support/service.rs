@@ -95,16 +95,16 @@ fn check(r: &mut Report, c: &ServiceCheck) {
     r.refuse_if(!known_mode, &format!("address_mode {}", crate::report::quoted(address_mode)), "use \"host\" or \"alloc\"");
     r.refuse_if(!command.is_empty() || !args.is_empty(), "command", of_http_and_tcp);
     r.refuse_if(!grpc_service.is_empty() || *grpc_use_tls, "grpc", of_http_and_tcp);
-    r.refuse_if(*expose, "expose", "the check asks the service itself; remove it");
-    r.refuse_if(!advertise.is_empty(), "advertise", "the check asks the service itself; remove it");
-    r.refuse_if(!initial_status.is_empty(), "initial_status", "a check passes when it did; remove it");
-    r.refuse_if(!tls_server_name.is_empty() || *tls_skip_verify, "tls", "checks are without TLS; remove it");
+    r.refuse_if(*expose, "expose", "the check connects to the service directly; remove it");
+    r.refuse_if(!advertise.is_empty(), "advertise", "the check connects to the service directly; remove it");
+    r.refuse_if(!initial_status.is_empty(), "initial_status", "a check's status comes only from its results; remove it");
+    r.refuse_if(!tls_server_name.is_empty() || *tls_skip_verify, "tls", "checks do not use TLS; remove it");
     for (field, n) in [
         ("success_before_passing", success_before_passing),
         ("failures_before_critical", failures_before_critical),
         ("failures_before_warning", failures_before_warning),
     ] {
-        r.refuse_if(*n != 0, field, "min_healthy_time and the limit of check_restart say how often; remove it");
+        r.refuse_if(*n != 0, field, "use min_healthy_time and check_restart.limit as thresholds; remove it");
     }
     let waits = matches!(on_update.as_str(), "" | "require_healthy");
     r.refuse_if(!waits, &format!("on_update {}", crate::report::quoted(on_update)), "use \"require_healthy\" or remove it");

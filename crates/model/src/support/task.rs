@@ -94,7 +94,7 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
             }
             (_, "cap_add") if wants_low_ports_of_node(group, task, value) => {
                 let remedy = "set the mode of the group's network to \"bridge\", where every port is open";
-                r.refuse_if(true, key, &format!("NET_BIND_SERVICE has no effect in the node's own network; {remedy}"));
+                r.refuse_if(true, key, &format!("NET_BIND_SERVICE has no effect in host network mode; {remedy}"));
             }
             ("exec" | "raw_exec" | "nix", "command" | "args" | "work_dir") | ("nix", "packages" | "fetch_timeout") => {}
             ("java", "jar_path" | "class" | "class_path" | "jvm_options" | "args" | "work_dir") => {}
@@ -136,9 +136,9 @@ fn resources(r: &mut Report, driver: &str, resources: &Resources) {
     }
     let is_own = OWN_DRIVERS.contains(&driver);
     for (i, d) in devices.iter().enumerate().filter(|_| !is_own) {
-        r.refuse_if(true, &labelled("device", &d.name, i), "only floe's own drivers are told of devices; name them in config");
+        r.refuse_if(true, &labelled("device", &d.name, i), "only built-in drivers receive devices; list them in config");
     }
-    r.refuse_if(is_set(cores) && !is_own, "cores", "only floe's own drivers keep a task to its processors; use cpu");
+    r.refuse_if(is_set(cores) && !is_own, "cores", "only built-in drivers pin a task to cores; use cpu");
     r.refuse_if(numa.is_some(), "numa", "");
     r.refuse_if(is_set(iops), "iops", "remove it");
 }
@@ -163,11 +163,7 @@ fn artifact(r: &mut Report, a: &TaskArtifact) {
     if let Err(BadSource::NotYet { what, remedy }) = artifact::parse(getter_source, getter_options) {
         r.refuse_if(true, &what, remedy);
     }
-    r.refuse_if(
-        *getter_insecure == Some(true),
-        "insecure",
-        "the server's certificate always counts; give the file a checksum and use http",
-    );
+    r.refuse_if(*getter_insecure == Some(true), "insecure", "the server's certificate is always verified; set a checksum and use http");
 }
 
 /// Templates read Vault with the token of their node, and that is all there is.
@@ -190,7 +186,7 @@ fn access_to_vault(r: &mut Report, vault: &Vault) {
         "a token for the task",
         "templates read Vault without one; set env = false and disable_file = true, or remove the block",
     );
-    let of_node = "the agents' configuration decides; remove it";
+    let of_node = "it is set in the agent configuration; remove it";
     r.refuse_if(!policies.is_empty(), "policies", of_node);
     r.refuse_if(!role.is_empty(), "role", of_node);
     r.refuse_if(!namespace.is_empty(), "namespace", of_node);

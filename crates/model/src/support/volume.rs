@@ -27,33 +27,29 @@ pub(super) fn request(r: &mut Report, request: &VolumeRequest) {
         "use \"host\", with a volume of a node (floe volume create, or its configuration)",
     );
     let is_block = attachment_mode == AttachmentMode::BlockDevice.as_str();
-    r.refuse_if(is_block, "attachment_mode \"block-device\"", "tasks see volumes as folders; use \"file-system\"");
+    r.refuse_if(is_block, "attachment_mode \"block-device\"", "tasks see volumes as directories; use \"file-system\"");
     r.refuse_if(mount_options.is_some(), "mount_options", "the node has mounted it; remove it");
 }
 
 /// `read_only`: whether the group asks for the volume to read only.
 pub(super) fn mount(r: &mut Report, driver: &str, read_only: bool, mount: &VolumeMount) {
     let VolumeMount { volume: _, destination: _, read_only: own, propagation_mode, selinux_label } = mount;
-    r.refuse_if(
-        driver == "raw_exec",
-        "driver raw_exec",
-        "it sees all folders of the node, and has none of its own; use exec, or the path there",
-    );
+    r.refuse_if(driver == "raw_exec", "driver raw_exec", "it uses the host file system directly; use exec, or the host path");
     match propagation_mode.as_str() {
         // What is mounted later comes as it is on the node: nobody would make it read-only.
         "host-to-task" if read_only || *own == Some(true) => {
             r.refuse_if(
                 true,
                 "propagation_mode \"host-to-task\"",
-                "what is mounted later could be written; use \"private\", or leave out read_only",
+                "later submounts would be writable; use \"private\", or remove read_only",
             );
         }
         "bidirectional" => r.refuse_if(
             true,
             "propagation_mode \"bidirectional\"",
-            "the kernel lets no mount out of a task's user namespace; use \"host-to-task\", and mount on the node",
+            "mounts cannot propagate out of a task's user namespace; use \"host-to-task\", and mount on the node",
         ),
         _ => {}
     }
-    r.refuse_if(!selinux_label.is_empty(), "selinux_label", "label the folder on the node; remove it");
+    r.refuse_if(!selinux_label.is_empty(), "selinux_label", "label the directory on the node; remove it");
 }

@@ -32,7 +32,7 @@ fn artifact(report: &mut Report, a: &TaskArtifact) {
     for (name, value) in getter_headers {
         let is_name = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
         if !is_name || value.chars().any(char::is_control) {
-            report.say(format_args!("headers: {} must be one header's name, and its value one line", quoted(name)));
+            report.say(format_args!("headers: {} must be a valid header name with a single-line value", quoted(name)));
         }
     }
     destination(report, relative_dest);
@@ -42,7 +42,7 @@ fn artifact(report: &mut Report, a: &TaskArtifact) {
 fn destination(report: &mut Report, path: &str) {
     let inner = TASK_DIRECTORIES.iter().find_map(|d| path.strip_prefix(d));
     if escapes(inner.unwrap_or(path)) {
-        return report.say(format_args!("destination {} leads out of the task's directory; remove the ..", quoted(path)));
+        return report.say(format_args!("destination {} escapes the task's directory; remove the ..", quoted(path)));
     }
     let first = path.split('/').find(|part| !matches!(*part, "" | ".")).unwrap_or_default();
     if inner.is_none()
@@ -51,7 +51,7 @@ fn destination(report: &mut Report, path: &str) {
     {
         let rest = path.trim_matches('/');
         report.say(format_args!(
-            "destination {} is in no folder that the task sees; write for example {}",
+            "destination {} is not in a directory visible to the task; write for example {}",
             quoted(path),
             quoted(&format!("local/{rest}"))
         ));

@@ -118,7 +118,7 @@ fn comparison(report: &mut Report, left: &str, operand: &str, right: &str) -> Op
         report.say("attribute is missing; name one, for example \"${attr.kernel.name}\"");
     }
     match operator {
-        Operator::Compare | Operator::Set => report.required("value", right, "say what the attribute is compared with"),
+        Operator::Compare | Operator::Set => report.required("value", right, "set the value to compare the attribute with"),
         Operator::Regexp => regexp(report, right),
         Operator::Version { strict } => version(report, right, *strict),
         Operator::Presence if !right.is_empty() => report.say(format_args!("operator {operand:?} takes no value; remove it")),
@@ -154,7 +154,7 @@ fn version(report: &mut Report, value: &str, strict: bool) {
     for part in value.split(',').map(str::trim) {
         let version = ["!=", ">=", "<=", "~>", "=", ">", "<"].iter().find_map(|op| part.strip_prefix(op)).unwrap_or(part).trim();
         if !is_version(version, strict) {
-            report.say(format_args!("value {} is not a condition on a version; write for example \">= 1.2, < 2.0\"", quoted(part)));
+            report.say(format_args!("value {} is not a version constraint; write for example \">= 1.2, < 2.0\"", quoted(part)));
         }
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn name(report: &mut Report, driver: &str) {
     let near = nearest(driver, OWN_DRIVERS).filter(|near| *near != driver && driver.len() > 3);
     if let Some(near) = near {
         report.warn(format_args!(
-            "driver {} is none of floe's; did you mean {near:?}? The task is placed where a node has a driver of that name",
+            "driver {} is not built in; did you mean {near:?}? The task will only be placed on nodes with a driver of that name",
             quoted(driver)
         ));
     }
@@ -128,7 +128,7 @@ fn qemu(report: &mut Report, config: &BTreeMap<String, Value>) {
 fn wasm(report: &mut Report, config: &BTreeMap<String, Value>) {
     match (is_missing(config.get("module")), is_missing(config.get("image"))) {
         (true, true) => report.say("module is missing; name a module or component, for example \"local/app.wasm\", or an image of one"),
-        (false, false) => report.say("module and image are both there, and only one can be run; remove one of them"),
+        (false, false) => report.say("module and image are mutually exclusive; remove one of them"),
         _ => {}
     }
 }
@@ -196,11 +196,11 @@ fn typed(report: &mut Report, key: &str, kind: Kind, value: &Value) {
         (kind, other) => {
             let wanted = match kind {
                 Kind::Text => "text",
-                Kind::Texts => "a list of texts",
+                Kind::Texts => "a list of strings",
                 Kind::Integer => "a whole number",
                 Kind::Flag => "true or false",
-                Kind::Size => "a number of bytes, or a text such as \"64m\"",
-                Kind::TextMap => "a map of texts",
+                Kind::Size => "a number of bytes, or a string such as \"64m\"",
+                Kind::TextMap => "a map of strings",
                 Kind::Ports => "a map of port numbers",
                 Kind::Blocks | Kind::Devices => "a block, or at most 1000 of them",
             };
@@ -232,10 +232,10 @@ pub fn port_number(value: &Value) -> Option<u16> {
 
 fn argument(report: &mut Report, key: &str, text: &str) {
     if text.contains('\0') {
-        report.say(format_args!("{key}: {} must not hold NUL; remove it", quoted(text)));
+        report.say(format_args!("{key}: {} must not contain NUL; remove it", quoted(text)));
     }
     if text.len() > MAX_ARGUMENT_BYTES {
-        report.say(format_args!("{key} must be at most {MAX_ARGUMENT_BYTES} bytes an item (it is {}); pass a file instead", text.len()));
+        report.say(format_args!("{key} must be at most {MAX_ARGUMENT_BYTES} bytes per item (it is {}); pass a file instead", text.len()));
     }
 }
 

@@ -89,7 +89,7 @@ fn counts(report: &mut Report, job_type: JobType, count: i64, scaling: Option<&c
             if s.max.is_none() {
                 r.say("max is missing; set it to the most allocations that scaling may ask for");
             } else if max < min || count > max || count < min {
-                r.say(format_args!("min ({min}), count ({count}) and max ({max}) must not decrease in this order; change one"));
+                r.say(format_args!("min ({min}), count ({count}) and max ({max}) must satisfy min <= count <= max; change one"));
             }
         });
     }
@@ -107,7 +107,7 @@ fn volume(report: &mut Report, job_type: JobType, v: &VolumeRequest) {
     report.word("type", volume_type, &["host", "csi"]);
     report.required("source", source, "name the volume");
     if *per_alloc && job_type.is_system() {
-        report.say(format_args!("per_alloc is not for jobs of type {job_type}; remove it"));
+        report.say(format_args!("per_alloc is not allowed for jobs of type {job_type}; remove it"));
     }
     if volume_type == "csi" {
         report.required("access_mode", access_mode, "a CSI volume needs one");
@@ -116,8 +116,8 @@ fn volume(report: &mut Report, job_type: JobType, v: &VolumeRequest) {
         report.word("access_mode", access_mode, AccessMode::WORDS);
         let reads = access_mode == AccessMode::Reader.as_str();
         if !access_mode.is_empty() && reads != *read_only {
-            let remedy = if reads { "set read_only, too" } else { "remove read_only, or take \"single-node-reader-only\"" };
-            report.say(format_args!("access_mode {} and read_only = {read_only} exclude each other; {remedy}", quoted(access_mode)));
+            let remedy = if reads { "set read_only, too" } else { "remove read_only, or use \"single-node-reader-only\"" };
+            report.say(format_args!("access_mode {} and read_only = {read_only} are mutually exclusive; {remedy}", quoted(access_mode)));
         }
     }
     report.word("attachment_mode", attachment_mode, &["file-system", "block-device"]);

@@ -69,7 +69,7 @@ pub(super) fn job(report: &mut Report, job: &Job) {
         report.say(format_args!("migrate is only for jobs of type service (this is {job_type}); remove it"));
     }
     if reschedule.is_some() && job_type.is_system() {
-        report.say(format_args!("reschedule is not for jobs of type {job_type}: each node runs its own; remove it"));
+        report.say(format_args!("reschedule is not allowed for jobs of type {job_type}: each node runs its own; remove it"));
     }
     periodic.iter().for_each(|p| periodic_config(report, *job_type, p));
     parameterized_job.iter().for_each(|p| parameterized(report, *job_type, p));
@@ -99,17 +99,17 @@ fn groups(report: &mut Report, job: &Job, groups: &[crate::TaskGroup]) {
 fn job_id(report: &mut Report, id: &str) {
     names::name_of(report, "id", id, MAX_JOB_ID_BYTES);
     if id.contains(' ') {
-        report.say(format_args!("id {} must not hold spaces; write - instead", quoted(id)));
+        report.say(format_args!("id {} must not contain spaces; write - instead", quoted(id)));
     }
 }
 
 /// A job that runs on every node has no node to prefer.
 pub(super) fn system_preferences(report: &mut Report, job_type: JobType, affinity: bool, spread: bool) {
     if affinity && job_type == JobType::System {
-        report.say("affinity is not for jobs of type system: they run on every node; use constraint");
+        report.say("affinity is not allowed for jobs of type system: they run on every node; use constraint");
     }
     if spread && job_type.is_system() {
-        report.say(format_args!("spread is not for jobs of type {job_type}: they run on every node; remove it"));
+        report.say(format_args!("spread is not allowed for jobs of type {job_type}: they run on every node; remove it"));
     }
 }
 
@@ -120,7 +120,7 @@ fn periodic_config(report: &mut Report, job_type: JobType, p: &PeriodicConfig) {
             r.say(format_args!("periodic is only for jobs of type batch and sysbatch (this is {job_type}); remove it or set the type"));
         }
         match (spec.is_empty(), specs.is_empty()) {
-            (true, true) => r.say("a time is missing; set cron or crons"),
+            (true, true) => r.say("the schedule is missing; set cron or crons"),
             (false, false) => r.say("cron and crons are both set; keep one of them"),
             _ => {}
         }
@@ -150,8 +150,8 @@ fn ui_config(report: &mut Report, ui: &JobUiConfig) {
     if report.list("links", links.len()) {
         for (i, link) in links.iter().enumerate() {
             report.within(labelled("link", &link.label, i), |r| {
-                r.required("label", &link.label, "say what the link shows");
-                r.required("url", &link.url, "say where it leads");
+                r.required("label", &link.label, "set the link text");
+                r.required("url", &link.url, "set the link target");
             });
         }
     }

@@ -60,7 +60,7 @@ pub(super) fn name_of(report: &mut Report, field: &str, value: &str, max_bytes: 
         report.say(format_args!("{field} must be at most {max_bytes} bytes (it is {}); shorten it", value.len()));
     }
     if value.chars().any(char::is_control) {
-        report.say(format_args!("{field} {} must not hold control characters; remove them", quoted(value)));
+        report.say(format_args!("{field} {} must not contain control characters; remove them", quoted(value)));
     }
 }
 
@@ -68,7 +68,7 @@ pub(super) fn name_of(report: &mut Report, field: &str, value: &str, max_bytes: 
 pub(super) fn plain_word(report: &mut Report, field: &str, value: &str) {
     name(report, field, value);
     if !value.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_') || c.is_control()) {
-        report.say(format_args!("{field} {} may only hold letters, digits, - and _; rename it", quoted(value)));
+        report.say(format_args!("{field} {} may only contain letters, digits, - and _; rename it", quoted(value)));
     }
 }
 
@@ -78,7 +78,7 @@ pub(super) fn unique<'a>(report: &mut Report, what: &str, names: impl Iterator<I
     let mut told = BTreeSet::new();
     for n in names.filter(|n| !n.is_empty()) {
         if !seen.insert(n) && told.insert(n) {
-            report.say(format_args!("{what} {} is there more than once; give each another name", quoted(n)));
+            report.say(format_args!("{what} {} is defined more than once; use unique names", quoted(n)));
         }
     }
 }
@@ -90,7 +90,7 @@ pub(super) fn signal(report: &mut Report, field: &str, value: &str) {
     }
     let with_prefix = format!("SIG{value}");
     let near = nearest(value, SIGNALS).or_else(|| nearest(&with_prefix, SIGNALS)).unwrap_or("SIGTERM");
-    report.say(format_args!("{field} {} is not a signal of Linux; did you mean {near:?}?", quoted(value)));
+    report.say(format_args!("{field} {} is not a Linux signal; did you mean {near:?}?", quoted(value)));
 }
 
 /// A label of RFC 1123: letters, digits and inner dashes, at most 63.
@@ -141,7 +141,7 @@ pub(super) fn environment(report: &mut Report, field: &str, map: &StringMap) {
             report.say(format_args!("{field} has a value without a name; name it"));
         }
         if key.contains(['=', '\0']) || value.contains('\0') {
-            report.say(format_args!("{field} {} must hold no NUL, and no = in its name; remove it", quoted(key)));
+            report.say(format_args!("{field} {} must not contain NUL, or = in its name; remove it", quoted(key)));
         }
         if key.len() + 1 + value.len() > MAX_ARGUMENT_BYTES {
             report.say(format_args!("{field} {} must be at most {MAX_ARGUMENT_BYTES} bytes; pass a file instead", quoted(key)));

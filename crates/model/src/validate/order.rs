@@ -28,14 +28,14 @@ fn hook(report: &mut Report, task: &Task) {
         report.say(format_args!("leader is for main tasks (this one has the hook {hook}); remove leader, or lifecycle"));
     }
     if hook == LifecycleHook::Poststop && task.is_sidecar() {
-        report.say("a poststop task runs when nothing is left to run beside; remove sidecar");
+        report.say("a poststop task runs after all other tasks and cannot be a sidecar; remove sidecar");
     }
 }
 
 fn after(report: &mut Report, job_type: JobType, group: &TaskGroup, task: &Task, after: &TaskAfter) {
     let name = quoted(&after.task);
     if task.hook() == Some(LifecycleHook::Poststop) {
-        report.say(format_args!("after {name} says nothing new: poststop tasks run when all others have ended; remove it"));
+        report.say(format_args!("after {name} is redundant: poststop tasks run when all others have ended; remove it"));
         return;
     }
     let Some(other) = group.task(&after.task) else {
@@ -50,7 +50,7 @@ fn after(report: &mut Report, job_type: JobType, group: &TaskGroup, task: &Task,
         report.say(format_args!("after {name}: poststop tasks run when all others have ended, so this would never start; remove it"));
     } else if after.state == AfterState::Exited && !other.ends_by_itself(job_type) {
         let why = if other.is_sidecar() { "a sidecar".to_owned() } else { format!("a main task of a {job_type} job") };
-        report.say(format_args!("after {name}: {why} is started again whenever it ends; wait for \"started\" or \"healthy\""));
+        report.say(format_args!("after {name}: {why} is restarted whenever it exits; wait for \"started\" or \"healthy\""));
     } else if after.state == AfterState::Exited && other.leader {
         report.say(format_args!(
             "after {name}: the group ends with its leader, so this would never start; use a poststop task, or remove leader"

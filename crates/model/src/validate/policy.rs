@@ -69,7 +69,7 @@ pub(super) fn migrate(report: &mut Report, job_type: JobType, m: &MigrateStrateg
     }
     report.between("max_parallel", max_parallel.unwrap_or(1), 0, super::MAX_JOB_COUNT, "");
     if *health_check == Some(HealthCheck::Manual) {
-        report.say("health_check \"manual\" is not for migrate; use \"checks\" or \"task_states\"");
+        report.say("health_check \"manual\" is not allowed for migrate; use \"checks\" or \"task_states\"");
     }
     health_times(report, *min_healthy_time, *healthy_deadline);
 }
@@ -100,7 +100,7 @@ fn fits(report: &mut Report, attempts: i64, delay: Nanos, interval: Nanos) {
 pub(super) fn reschedule(report: &mut Report, job_type: JobType, p: &ReschedulePolicy) {
     let ReschedulePolicy { attempts, interval, delay, delay_function, max_delay, unlimited } = p;
     if job_type.is_system() {
-        report.say(format_args!("reschedule is not for jobs of type {job_type}: each node runs its own; remove it"));
+        report.say(format_args!("reschedule is not allowed for jobs of type {job_type}: each node runs its own; remove it"));
         return;
     }
     let (attempts, unlimited) = (attempts.unwrap_or(0), unlimited.unwrap_or(false));
@@ -150,7 +150,7 @@ pub(super) fn disconnect(report: &mut Report, job_type: JobType, d: &DisconnectS
     report.span("lost_after", *lost_after, Nanos::ZERO);
     report.span("stop_on_client_after", *stop_on_client_after, Nanos::ZERO);
     if lost_after.is_some() && stop_on_client_after.is_some() {
-        report.say("lost_after and stop_on_client_after exclude each other; keep one of them");
+        report.say("lost_after and stop_on_client_after are mutually exclusive; keep one of them");
     }
     if stop_on_client_after.is_some() && job_type.is_system() {
         report.say(format_args!("stop_on_client_after is only for jobs of type service and batch (this is {job_type}); remove it"));

@@ -24,7 +24,7 @@ pub(super) fn resources(report: &mut Report, resources: &Resources) {
     let (cpu, cores, memory) = (cpu.unwrap_or(0), cores.unwrap_or(0), memory_mb.unwrap_or(0));
     report.between("cores", cores, 0, MAX_AMOUNT, "");
     if cores > 0 && cpu > 0 {
-        report.say(format_args!("cpu ({cpu} MHz) and cores ({cores}) exclude each other; keep one of them"));
+        report.say(format_args!("cpu ({cpu} MHz) and cores ({cores}) are mutually exclusive; keep one of them"));
     } else if cores <= 0 {
         report.between("cpu", cpu, MIN_CPU_MHZ, MAX_AMOUNT, " MHz");
     }
@@ -72,7 +72,8 @@ fn device(report: &mut Report, device: &RequestedDevice) {
     // Of the node a job speaks in its other constraints; here it would never hold.
     for target in targets.flat_map(|(l, r)| [l, r]).filter(|t| t.starts_with("${") && !is_device_target(t)) {
         report.say(format_args!(
-            "attribute {} is not of a device; use ${{device.model}}, ${{device.vendor}}, ${{device.type}}, ${{device.ids}} or ${{device.attr.NAME}}",
+            "attribute {} is not a device attribute; use ${{device.model}}, ${{device.vendor}}, ${{device.type}}, ${{device.ids}} or \
+             ${{device.attr.NAME}}",
             quoted(target)
         ));
     }

@@ -25,7 +25,7 @@ pub(super) fn services(report: &mut Report, group: &TaskGroup, task: Option<&Tas
         report.within(labelled("service", &s.name, i), |r| {
             service(r, group, task, s);
             if !seen.insert((&s.name, &s.port_label)) {
-                r.say(format_args!("it is there more than once with port {}; rename or remove one", quoted(&s.port_label)));
+                r.say(format_args!("it is defined more than once with port {}; rename or remove one", quoted(&s.port_label)));
             }
         });
     }
@@ -71,7 +71,7 @@ fn service(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Serv
     }
     report.word("on_update", on_update, ON_UPDATE);
     for tag in tags.iter().chain(canary_tags).filter(|t| t.contains('\0')) {
-        report.say(format_args!("tag {} must not hold NUL; remove it", quoted(tag)));
+        report.say(format_args!("tag {} must not contain NUL; remove it", quoted(tag)));
     }
     if report.list("tags", tags.len().saturating_add(canary_tags.len())) {
         names::environment(report, "meta", meta);
@@ -108,7 +108,7 @@ fn service_task(report: &mut Report, group: &TaskGroup, task: Option<&Task>, nam
     }
     match task {
         Some(own) if own.name != name => {
-            report.say(format_args!("task {} is not the task that the service stands in; remove task", quoted(name)));
+            report.say(format_args!("task {} is not the task that defines the service; remove task", quoted(name)));
         }
         None if group.task(name).is_none() => report.say(format_args!("task {} is not in the group; name one of its tasks", quoted(name))),
         _ => {}
@@ -150,7 +150,7 @@ fn check(report: &mut Report, group: &TaskGroup, s: &Service, c: &ServiceCheck) 
     report.word("type", check_type, types);
     match check_type.as_str() {
         "http" => report.required("path", path, "write for example \"/health\""),
-        "script" => report.required("command", command, "name what is run"),
+        "script" => report.required("command", command, "set the command to run"),
         _ => {}
     }
     report.word("protocol", protocol, &["http", "https"]);

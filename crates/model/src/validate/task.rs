@@ -55,7 +55,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
     task_name(report, name);
     report.required("driver", driver, "set it to \"exec\", \"raw_exec\", \"nix\" or \"docker\"");
     if user.contains('\0') {
-        report.say(format_args!("user {} must not hold NUL; remove it", quoted(user)));
+        report.say(format_args!("user {} must not contain NUL; remove it", quoted(user)));
     }
     driver::name(report, driver);
     driver::config(report, driver, config);
@@ -82,7 +82,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
             let bytes = action.command.len() + action.args.iter().map(String::len).sum::<usize>();
             if bytes > MAX_ACTION_BYTES {
                 r.say(format_args!(
-                    "command and args have {bytes} bytes, and may have {MAX_ACTION_BYTES}; put them into a script of the task"
+                    "command and args have {bytes} bytes; the limit is {MAX_ACTION_BYTES}; move them to a script in the task"
                 ));
             }
         });
@@ -94,7 +94,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
 fn task_name(report: &mut Report, name: &str) {
     names::name(report, "name", name);
     if name.contains(['/', '\\']) {
-        report.say(format_args!("name {} must not hold / or \\: it names a directory; write - instead", quoted(name)));
+        report.say(format_args!("name {} must not contain / or \\: it names a directory; write - instead", quoted(name)));
     }
     if matches!(name, SHARED_DIRECTORY | "." | "..") {
         report.say(format_args!("name {name:?} is taken by a directory of the allocation; choose another"));

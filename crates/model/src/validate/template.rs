@@ -57,7 +57,7 @@ fn template(report: &mut Report, t: &Template) {
         report.required("change_script command", &script.command, "name a program that the task has");
         report.span("change_script timeout", script.timeout, Nanos::ZERO);
         if *change_mode != Some(ChangeMode::Script) {
-            report.say("change_script is run with change_mode \"script\" alone; set that, or remove the block");
+            report.say("change_script requires change_mode \"script\"; set that, or remove the block");
         }
     }
     if *envvars == Some(true) && matches!(change_mode, Some(ChangeMode::Signal | ChangeMode::Script)) {
@@ -91,7 +91,7 @@ fn source(report: &mut Report, path: &str) {
         report.say(format_args!("source {} {words}", quoted(path)));
     }
     if escapes(inner.unwrap_or(path)) {
-        report.say(format_args!("source {} leads out of the task's directory; remove the ..", quoted(path)));
+        report.say(format_args!("source {} escapes the task's directory; remove the ..", quoted(path)));
     }
 }
 
@@ -110,7 +110,7 @@ fn destination(report: &mut Report, path: &str) {
         report.say(format_args!("destination {} must be relative to the task's directory; write {}", quoted(path), quoted(relative)));
     }
     if escapes(inner.unwrap_or(path)) {
-        report.say(format_args!("destination {} leads out of the task's directory; remove the ..", quoted(path)));
+        report.say(format_args!("destination {} escapes the task's directory; remove the ..", quoted(path)));
     }
     if inner == Some("")
         || path.contains('\0')

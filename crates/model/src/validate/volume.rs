@@ -28,7 +28,7 @@ fn mount(r: &mut Report, group: &TaskGroup, m: &VolumeMount, seen: &mut Vec<Path
         r.say(format_args!("the group has no volume {}; add a volume block with this label", quoted(volume)));
     }
     r.word("propagation_mode", propagation_mode, &["private", "host-to-task", "bidirectional"]);
-    r.required("destination", destination, "say where the task sees the volume");
+    r.required("destination", destination, "set the mount path inside the task");
     // What stands for a variable is known only when the task starts, and judged then.
     if destination.is_empty() || destination.contains("${") {
         return;
@@ -52,16 +52,16 @@ pub fn place(destination: &str) -> Result<PathBuf, &'static str> {
         match part {
             Component::Normal(name) => place.push(name),
             Component::RootDir | Component::CurDir => {}
-            Component::ParentDir | Component::Prefix(_) => return Err("must not hold \"..\"; write the path that it leads to"),
+            Component::ParentDir | Component::Prefix(_) => return Err("must not contain \"..\"; use the resolved path"),
         }
     }
     let shown = || place.as_path();
     if destination.contains('\0') {
-        Err("must not hold NUL; remove it")
+        Err("must not contain NUL; remove it")
     } else if TAKEN.iter().any(|taken| shown() == Path::new(taken)) {
         Err("is a directory that every task has; choose another, or one below it")
     } else if KERNEL.iter().any(|kernel| shown().starts_with(kernel)) {
-        Err("is the kernel's; choose another")
+        Err("is a kernel file system; choose another")
     } else {
         Ok(place)
     }
@@ -82,9 +82,9 @@ mod tests {
             (".", "every task has"),
             ("/alloc/", "every task has"),
             ("secrets", "every task has"),
-            ("/proc", "the kernel's"),
-            ("dev/shm", "the kernel's"),
-            ("/sys/fs/cgroup", "the kernel's"),
+            ("/proc", "a kernel file system"),
+            ("dev/shm", "a kernel file system"),
+            ("/sys/fs/cgroup", "a kernel file system"),
             ("/data/../etc", "\"..\""),
             ("../etc", "\"..\""),
             ("/a\0b", "NUL"),

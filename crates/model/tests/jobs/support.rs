@@ -179,8 +179,8 @@ fn raw_exec_has_its_own_keys() {
         assert_eq!(refusals(&[raw.clone(), (&format!("/TaskGroups/0/Tasks/0/Config/{key}"), value)]), Vec::<String>::new());
     }
     let lines = refusals(&[raw.clone(), ("/TaskGroups/0/Tasks/0/VolumeMounts", json!([{"Volume": "v", "Destination": "/v"}]))]);
-    let want = "group \"front\" -> task \"server\" -> volume_mount \"v\" -> driver raw_exec: it sees all folders of the node, and has none of its own; \
-                use exec, or the path there";
+    let want = "group \"front\" -> task \"server\" -> volume_mount \"v\" -> driver raw_exec: it uses the host file system directly; use \
+        exec, or the host path";
     assert_eq!(lines, [want]);
     let lines = refusals(&[raw, ("/TaskGroups/0/Tasks/0/Resources/Devices", json!([{"Name": "gpu"}]))]);
     let want = "group \"front\" -> task \"server\" -> resources -> device \"gpu\": driver raw_exec sees all devices of the node; use exec";
@@ -232,7 +232,7 @@ fn volumes_of_nodes_are_acted_on() {
         |mounts: &Value| refusals(&[("/TaskGroups/0/Volumes", volumes.clone()), ("/TaskGroups/0/Tasks/0/VolumeMounts", mounts.clone())]);
     assert_eq!(set(&mounts), Vec::<String>::new());
     let of_the_group = set(&json!([{"Volume": "data", "Destination": "/x", "PropagationMode": "host-to-task"}]));
-    assert!(of_the_group.len() == 1 && of_the_group[0].contains("leave out read_only"), "{of_the_group:?}");
+    assert!(of_the_group.len() == 1 && of_the_group[0].contains("remove read_only"), "{of_the_group:?}");
 }
 
 #[test]
@@ -256,8 +256,8 @@ fn only_floes_own_drivers_are_told_of_devices_and_cores() {
     let lines = |driver: &str| refusals(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver)), resources.clone()]);
     let found = lines("firecracker");
     let wanted = [
-        "cores: only floe's own drivers keep a task to its processors; use cpu",
-        "device \"gpu\": only floe's own drivers are told of devices; name them in config",
+        "cores: only built-in drivers pin a task to cores; use cpu",
+        "device \"gpu\": only built-in drivers receive devices; list them in config",
     ];
     assert!(found.len() == 2 && wanted.iter().all(|words| found.iter().any(|line| line.ends_with(words))), "{found:?}");
     assert_eq!(lines("exec"), Vec::<String>::new());
@@ -311,16 +311,16 @@ fn images_have_their_own_keys() {
             assert!(found.len() == 1 && found[0].starts_with(&format!("{at}{key}: ")), "{driver}: {found:?}");
         }
         for (key, value, refused) in [
-            ("mount", json!({ "type": "volume", "target": "/x" }), "mount -> type: there are no volumes of an engine"),
-            ("mount", json!([{ "target": "/x" }]), "mount -> type: there are no volumes of an engine"),
+            ("mount", json!({ "type": "volume", "target": "/x" }), "mount -> type: there are no container engine volumes"),
+            ("mount", json!([{ "target": "/x" }]), "mount -> type: there are no container engine volumes"),
             ("mount", json!({ "type": "npipe" }), "mount -> type \"npipe\": "),
             ("mount", json!({ "type": "bind", "volume_options": {} }), "mount -> volume_options: "),
             ("mount", json!({ "type": "bind", "bind_options": { "propagation": "rshared" } }), "mount -> propagation: use a volume_mount"),
             ("mount", json!({ "type": "bind", "bind_options": { "x": 1 } }), "mount -> bind_options -> x: "),
-            ("mount", json!({ "type": "tmpfs", "readonly": true }), "mount -> readonly: a file system in memory begins empty"),
+            ("mount", json!({ "type": "tmpfs", "readonly": true }), "mount -> readonly: a read-only tmpfs would always be empty"),
             ("devices", json!([{ "host_path": "/dev/a" }, { "path": "/dev/b" }]), "devices -> path: "),
             ("healthchecks", json!({ "disable": false }), "healthchecks: "),
-            ("userns", json!("keep-id"), "userns: each task has ids of its own"),
+            ("userns", json!("keep-id"), "userns: each task has its own user namespace"),
             ("cgroupns", json!("host"), "cgroupns: "),
             ("devices", json!([{ "host_path": "/dev/a", "x": 1 }]), "devices -> x: "),
         ] {

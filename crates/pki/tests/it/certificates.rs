@@ -297,7 +297,7 @@ fn only_authorities_of_one_cluster_can_be_trusted_together() {
     assert!(matches!(Trust::new(vec![agent]), Err(TrustError::Malformed(_))));
     let uri = format!("floe://{}", ca.cluster());
     let no_authority = forge(&ca, &key, |asked| asked.subject_alt_names = vec![SanType::URI(uri.as_str().try_into().unwrap())]);
-    assert_eq!(Trust::new(vec![no_authority]).unwrap_err(), TrustError::Malformed("it is not that of an authority"));
+    assert_eq!(Trust::new(vec![no_authority]).unwrap_err(), TrustError::Malformed("it is not a CA certificate"));
 }
 
 #[test]

@@ -42,7 +42,7 @@ where
             let call = match call {
                 Ok(Some(call)) => call,
                 Ok(None) => return,
-                Err(error) => return tracing::debug!(%error, "a pipe ended badly"),
+                Err(error) => return tracing::debug!(%error, "an RPC pipe closed with an error"),
             };
             let (answered, answers) = (handle(call.word, call.body), answers.clone());
             tokio::spawn(async move {

@@ -52,7 +52,7 @@ pub(super) fn encode(number: u64, word: &str, body: &[u8]) -> Bytes {
 
 /// Takes the first frame, if all of it is there.
 fn decode(buffer: &mut BytesMut) -> io::Result<Option<Frame>> {
-    let malformed = || io::Error::new(io::ErrorKind::InvalidData, "this is no frame of a pipe");
+    let malformed = || io::Error::new(io::ErrorKind::InvalidData, "invalid RPC pipe frame");
     let Some((length, _)) = buffer.split_first_chunk::<LENGTH>() else { return Ok(None) };
     let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
     if !(HEAD..=MAX_FRAME_BYTES).contains(&length) {

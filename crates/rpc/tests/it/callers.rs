@@ -36,7 +36,7 @@ async fn a_server_of_another_cluster_is_not_spoken_to() {
     let host = Host::start(Security::Tls(agent(&theirs, Role::Server)));
     let member = Channels::new(Security::Tls(agent(&ours, Role::Server)));
     let joining = Channels::with_config(pinned_client_config(ours.fingerprint(), &clock()));
-    for (channels, why) in [(member, "the peer belongs to cluster"), (joining, "the server's authority has the fingerprint")] {
+    for (channels, why) in [(member, "the peer belongs to cluster"), (joining, "the server's CA has the fingerprint")] {
         let error = call(&channels, &host.address, "/who", ENOUGH).await.unwrap_err();
         assert!(error.is_certainly_unsent() && error.is_distrust(), "{error}");
         assert!(error.to_string().contains(&format!("connect to {}: {why}", host.address)), "{error}");

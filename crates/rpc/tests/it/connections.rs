@@ -104,7 +104,7 @@ async fn a_server_that_never_answers() {
     let host = Host::start(PLAIN);
     let error = call(&Channels::new(PLAIN), &host.address, "/never", ms(300)).await.unwrap_err();
     assert!(matches!(&error, CallError::Timeout { .. }) && !error.is_certainly_unsent(), "{error:?}");
-    assert_eq!(error.to_string(), format!("call {}: no answer in 300ms", host.address));
+    assert_eq!(error.to_string(), format!("call {}: no response in 300ms", host.address));
     assert_eq!(host.requests(), 1);
 }
 

@@ -23,11 +23,11 @@ pub(super) struct Answer {
 /// Why nothing came back that could be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HttpError {
-    #[error("no answer came in time")]
+    #[error("no response before the timeout")]
     TimedOut,
-    #[error("it answered more than {most} bytes", most = MAX_ANSWER_BYTES)]
+    #[error("it returned more than {most} bytes", most = MAX_ANSWER_BYTES)]
     TooLarge,
-    #[error("its answer is not HTTP: {0}")]
+    #[error("its response is not HTTP: {0}")]
     Garbled(&'static str),
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -111,7 +111,7 @@ fn read(received: &[u8], at_end: bool) -> Result<Option<Answer>, HttpError> {
     let length = header("content-length").map(|value| std::str::from_utf8(value).ok().and_then(|text| text.trim().parse::<usize>().ok()));
     match length {
         Some(Some(length)) => Ok(rest.get(..length).and_then(whole)),
-        Some(None) => Err(HttpError::Garbled("its length is no number")),
+        Some(None) => Err(HttpError::Garbled("its length is not a number")),
         None => Ok(whole(rest).filter(|_| at_end)),
     }
 }

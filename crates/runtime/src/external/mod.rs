@@ -80,7 +80,7 @@ pub struct DriverState {
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
     /// Nobody listens, or nobody answers.
-    #[error("driver {name:?} does not answer at {socket}: {why}; look at its service")]
+    #[error("driver {name:?} does not respond at {socket}: {why}; check its service")]
     Silent {
         /// The driver.
         name: String,
@@ -98,7 +98,7 @@ pub enum DriverError {
         why: String,
     },
     /// It speaks another version of the protocol, or another protocol.
-    #[error("driver {name:?} does not know /v1/driver: floe speaks version 1 of the drivers' protocol, so take a driver that does, too")]
+    #[error("driver {name:?} does not serve /v1/driver: use a driver that implements version 1 of the driver protocol")]
     Version {
         /// The driver.
         name: String,
@@ -277,14 +277,14 @@ impl ExternalDriver {
         let file = fs::metadata(&self.socket).map_err(|error| self.silent(&error.into()))?;
         let mode = file.permissions().mode();
         if file.uid() != 0 || mode & 0o002 != 0 || (mode & 0o020 != 0 && file.gid() != 0) {
-            return Err(untrusted(format!("others than root can command it by {at}; let root own it, with mode 0600")));
+            return Err(untrusted(format!("non-root users can control it through {at}; make root its owner, with mode 0600")));
         }
         Ok(stream)
     }
 
     fn done(&self, answer: Answer) -> Result<(), DriverError> {
         let name = || self.name.clone();
-        let words = || words(&answer.body).unwrap_or_else(|| format!("it answered {} and no reason", answer.status));
+        let words = || words(&answer.body).unwrap_or_else(|| format!("it returned {} without an error message", answer.status));
         match answer.status {
             200..300 => Ok(()),
             400..500 => Err(DriverError::Refused { name: name(), words: words() }),
@@ -299,7 +299,7 @@ impl ExternalDriver {
         let body = answer.body.clone();
         self.done(answer)?;
         serde_json::from_slice(&body)
-            .map_err(|error| DriverError::Failed { name: self.name.clone(), words: format!("its answer cannot be read: {error}") })
+            .map_err(|error| DriverError::Failed { name: self.name.clone(), words: format!("its response cannot be read: {error}") })
     }
 }
 
@@ -334,7 +334,7 @@ pub fn clear_leftovers(root: &Path) {
     for dir in fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path()).filter(|dir| dir.join(RECORD).exists()) {
         let is_over = TaskHandle::load(&dir).ok().flatten().is_some_and(|handle| !handle.shim.is_running());
         if let Some(error) = is_over.then(|| clear(&dir).err()).flatten() {
-            tracing::warn!(error = %chain(&error), "a driver may still have something of a task that is over");
+            tracing::warn!(error = %chain(&error), "a driver may still hold resources of a finished task");
         }
     }
 }

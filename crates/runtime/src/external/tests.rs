@@ -41,11 +41,11 @@ fn a_driver_says_what_it_is_and_why_not() {
     assert_eq!((state.version.as_str(), state.problem.as_str(), state.attributes["a"].as_str()), ("2", "", "b"));
     assert_eq!(driver.look().unwrap().problem, "no disk");
     let why = || driver.look().unwrap_err().to_string();
-    assert!(why().contains("speaks version 1 of the drivers' protocol"));
-    assert!(why().contains("its answer cannot be read"));
+    assert!(why().contains("use a driver that implements version 1 of the driver protocol"));
+    assert!(why().contains("its response cannot be read"));
     assert_eq!(why(), "driver \"d\" failed: starting");
     assert!(asked.join().unwrap().iter().all(|request| request.starts_with("GET /v1/driver HTTP/1.1\r\n")));
-    assert!(why().contains("does not answer"), "nobody listens any more");
+    assert!(why().contains("does not respond"), "nobody listens any more");
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn who_is_not_root_is_no_driver() {
         fs::set_permissions(&socket, fs::Permissions::from_mode(0o666)).unwrap();
         (dir, ExternalDriver { socket, ..driver }, listener)
     };
-    assert!(open.look().unwrap_err().to_string().contains("others than root can command it"));
+    assert!(open.look().unwrap_err().to_string().contains("non-root users can control it"));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn a_task_is_started_waited_for_signalled_and_removed() {
     let refused = driver.start(&spec, &task, &places).unwrap_err();
     assert_eq!((refused.to_string().as_str(), refused.may_pass()), ("driver \"d\": config: bad", false));
     let failed = driver.start(&spec, &task, &places).unwrap_err();
-    assert_eq!((failed.to_string().as_str(), failed.may_pass()), ("driver \"d\" failed: it answered 500 and no reason", true));
+    assert_eq!((failed.to_string().as_str(), failed.may_pass()), ("driver \"d\" failed: it returned 500 without an error message", true));
 
     let asked = asked.join().unwrap();
     let firsts: Vec<&str> = asked.iter().filter_map(|request| request.split(" HTTP").next()).collect();

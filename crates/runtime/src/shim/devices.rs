@@ -72,16 +72,16 @@ fn look_up(node: &DeviceNode) -> Result<(NodeType, (u32, u32)), SystemError> {
     if let (Some(node_type), Some(numbers)) = (node.node_type, node.numbers) {
         return Ok((node_type, numbers));
     }
-    let what = || format!("look at the device {} (is its driver loaded?)", node.host_path.display());
+    let what = || format!("stat the device {} (is its driver loaded?)", node.host_path.display());
     let metadata = fs::metadata(&node.host_path).doing(what)?;
     let kind = metadata.file_type();
     let found = match (kind.is_block_device(), kind.is_char_device()) {
         (true, _) => NodeType::Block,
         (_, true) => NodeType::Character,
-        _ => return Err(SystemError::new(what(), io::Error::other("it is no device"))),
+        _ => return Err(SystemError::new(what(), io::Error::other("it is not a device"))),
     };
     if node.node_type.is_some_and(|wanted| wanted != found) {
-        return Err(SystemError::new(what(), io::Error::other("it is another type of device than its specification says")));
+        return Err(SystemError::new(what(), io::Error::other("its device type does not match its specification")));
     }
     let numbers = node.numbers.unwrap_or_else(|| (libc::major(metadata.rdev()), libc::minor(metadata.rdev())));
     Ok((found, numbers))
@@ -121,7 +121,7 @@ pub(super) fn run_hooks(spec: &TaskSpec) -> Result<(), SystemError> {
     drivers.attach(Root::open(&proc)?.directory(Path::new("/driver"))?.as_fd())?;
     let deadline = Instant::now() + HOOKS_TIMEOUT;
     spec.devices.hooks.iter().try_for_each(|hook| run_hook(hook, &spec.id, deadline))?;
-    nix::mount::umount2(&proc, nix::mount::MntFlags::MNT_DETACH).doing(|| "take the hooks' /proc away")
+    nix::mount::umount2(&proc, nix::mount::MntFlags::MNT_DETACH).doing(|| "unmount the hooks' /proc")
 }
 
 fn run_hook(hook: &Hook, id: &str, deadline: Instant) -> Result<(), SystemError> {

@@ -71,7 +71,7 @@ pub(super) fn start(
     let pipe = || pipe2(OFlag::O_CLOEXEC).doing(|| "create a pipe");
     let ((failure, failure_write), (outcome, outcome_write)) = (pipe()?, pipe()?);
     // SAFETY: the shim has one thread, so the child may allocate and take locks, and it leaves only by `_exit`.
-    match unsafe { fork() }.doing(|| "fork the task's stand-in")? {
+    match unsafe { fork() }.doing(|| "fork the task's proxy process")? {
         ForkResult::Child => {
             drop((failure, outcome, ready.take()));
             stand_in(&plan, failure_write, outcome_write)
@@ -127,8 +127,8 @@ fn begin(plan: &Plan<'_>) -> Result<SignalFd, Failure> {
 
 fn become_stand_in(plan: &Plan<'_>) -> Result<SignalFd, SystemError> {
     setsid().doing(|| "start a session")?;
-    nix::sys::prctl::set_name(c"floe-external").doing(|| "name the stand-in")?;
-    nix::sys::prctl::set_pdeathsig(UnixSignal::SIGKILL).doing(|| "tie the stand-in to its shim")?;
+    nix::sys::prctl::set_name(c"floe-external").doing(|| "name the proxy process")?;
+    nix::sys::prctl::set_pdeathsig(UnixSignal::SIGKILL).doing(|| "tie the proxy process to its shim")?;
     // It is the task that uses the memory.
     set_oom_score(SHIM_OOM_SCORE);
     let all = SigSet::all();
@@ -226,7 +226,7 @@ pub(super) fn leave(dir: &Path, status: &mut ExitStatus) {
     let deadline = Instant::now() + REMOVED_WITHIN;
     while let Err(error) = external::clear(dir) {
         if Instant::now() >= deadline {
-            status.error.get_or_insert(format!("{}: something of the task may still run", chain(&error)));
+            status.error.get_or_insert(format!("{}: task processes may still be running", chain(&error)));
             return;
         }
         std::thread::sleep(ASK_AGAIN);

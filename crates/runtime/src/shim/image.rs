@@ -91,7 +91,7 @@ fn make_scratch(spec: &TaskSpec, image: &ImageRoot) -> Result<(), SystemError> {
 pub(super) fn show_file(root: &Root, name: &str, content: &str) -> Result<(), SystemError> {
     let own = Path::new(FILES).join(name);
     fs::write(&own, content).doing(|| format!("write /etc/{name} for the task"))?;
-    fs::set_permissions(&own, fs::Permissions::from_mode(0o644)).doing(|| format!("open /etc/{name} to the task"))?;
+    fs::set_permissions(&own, fs::Permissions::from_mode(0o644)).doing(|| format!("make /etc/{name} readable by the task"))?;
     show(root, &own, name)
 }
 
@@ -102,8 +102,7 @@ pub(super) fn show(root: &Root, host: &Path, name: &str) -> Result<(), SystemErr
     // A link there would have it mounted where the link leads, or nowhere.
     let is_link = nix::fcntl::readlinkat(etc.as_fd(), name).is_ok();
     if is_link {
-        unlinkat(etc.as_fd(), name, nix::unistd::UnlinkatFlags::NoRemoveDir)
-            .doing(|| format!("take away the link {}", inside.display()))?;
+        unlinkat(etc.as_fd(), name, nix::unistd::UnlinkatFlags::NoRemoveDir).doing(|| format!("remove the link {}", inside.display()))?;
     }
     let tree = DetachedTree::clone_of(host)?;
     tree.restrict(Access::READ_ONLY)?;

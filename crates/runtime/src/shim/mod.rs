@@ -72,31 +72,29 @@ enum StartError {
     UnknownCapability(String),
     #[error(transparent)]
     WorkDir(#[from] crate::command::WorkDirError),
-    #[error(
-        "the file system of {0} cannot show files with other owners (id-mapped mounts), which images need: move data_dir to ext4, xfs, btrfs or tmpfs"
-    )]
+    #[error("the file system of {0} does not support id-mapped mounts, which images need: move data_dir to ext4, xfs, btrfs or tmpfs")]
     NoIdMap(String),
     #[error(transparent)]
     Volume(#[from] VolumeError),
     #[error(
-        "the file system of volume {0}, or one that is mounted below it, cannot show files with other owners (id-mapped mounts), which volumes \
-         that are written need: put it on ext4, xfs, btrfs or tmpfs, or let the job ask for it with read_only, or with userns_mode \"host\""
+        "the file system of volume {0}, or one mounted below it, does not support id-mapped mounts, which writable volumes need: put it on \
+         ext4, xfs, btrfs or tmpfs, or set read_only or userns_mode \"host\" in the job"
     )]
     VolumeOwners(String),
     #[error(
-        "what is mounted below volume {0} later would not reach the task, because mounts there are private on this node: make them shared \
+        "later mounts below volume {0} would not propagate to the task, because mounts there are private on this node: make them shared \
          (mount --make-rshared), or use propagation_mode \"private\""
     )]
     PrivateVolume(String),
-    #[error("the image's /{0} is no directory: floe does not mount over it, because it could be a way out of the image")]
+    #[error("the image's /{0} is not a directory: mounting over it could allow an escape from the image")]
     OddImage(&'static str),
     #[error("unknown ulimit {0:?}: use a name such as nofile")]
     UnknownUlimit(String),
     #[error("ulimit {name:?} of {hard} is above the node's {most}: lower it, or raise the limit of floe's service there")]
     UlimitAboveNode { name: String, hard: u64, most: u64 },
-    #[error("command, arguments and environment must not hold a NUL byte")]
+    #[error("command, arguments and environment must not contain a NUL byte")]
     Nul,
-    #[error("the container has no first process")]
+    #[error("the container has no init process")]
     NoInit,
     #[error("build the container's configuration")]
     Configuration(#[from] oci_spec::OciSpecError),

@@ -108,7 +108,7 @@ fn prepare(plan: &Plan<'_>) -> Result<(), SystemError> {
     }
     chdir(&plan.work_dir).doing(|| format!("change to {}", plan.work_dir.display()))?;
     if plan.no_new_privs {
-        nix::sys::prctl::set_no_new_privs().doing(|| "give up new privileges")?;
+        nix::sys::prctl::set_no_new_privs().doing(|| "set no_new_privs")?;
     }
     // Last, because a change of user clears it. The reason is the same as for a container's init.
     nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).doing(|| "tie the task to its shim")

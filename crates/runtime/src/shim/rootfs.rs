@@ -247,7 +247,7 @@ impl Builder<'_> {
         let shift = if mapped { 0 } else { self.spec.first_id() };
         let dir = open_dir(host)?;
         let (uid, gid) = (Uid::from_raw(self.identity.uid + shift), Gid::from_raw(self.identity.gid + shift));
-        fchown(dir.as_fd(), Some(uid), Some(gid)).doing(|| format!("give {} to the task's user", host.display()))
+        fchown(dir.as_fd(), Some(uid), Some(gid)).doing(|| format!("chown {} to the task's user", host.display()))
     }
 
     /// The directory that all tasks of the allocation share, whoever they run as. Nobody else on the host can reach it, because the

@@ -59,7 +59,7 @@ pub(super) fn supervise(
     let mut status = task.outcome.and_then(super::external::outcome).unwrap_or_else(|| decode(wait_status));
     // Who ends politely when he is asked has not done his work.
     if was_interrupted && status.is_success() {
-        status.error = Some("it was asked to end from outside of floe, as when its machine shuts down".to_owned());
+        status.error = Some("it was terminated from outside of floe, for example by a machine shutdown".to_owned());
     }
     cgroup.kill_all(Seen::default(), reap_orphans)?;
     output.drain();

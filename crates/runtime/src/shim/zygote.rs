@@ -32,7 +32,7 @@ pub(super) fn main() -> Result<ExitCode, SystemError> {
     }
     let agent = UnixStream::from(io::stdin().as_fd().try_clone_to_owned().doing(|| "take the socket")?);
     // Otherwise each shim would hold it.
-    dup2_stdin(File::open("/dev/null").doing(|| "open /dev/null")?).doing(|| "let go of standard input")?;
+    dup2_stdin(File::open("/dev/null").doing(|| "open /dev/null")?).doing(|| "close standard input")?;
     // Nobody waits for shims: they leave their status in files.
     set_child_signal(SigHandler::SigIgn)?;
     let (mut dir, mut has_left) = ([0; MAX_PATH_BYTES], false);
@@ -71,5 +71,5 @@ fn shim(dir: &Path, ready: OwnedFd) -> Result<ExitCode, SystemError> {
 
 fn set_child_signal(handler: SigHandler) -> Result<(), SystemError> {
     // SAFETY: both are the kernel's own, and no function of ours.
-    unsafe { signal(Signal::SIGCHLD, handler) }.doing(|| "say what becomes of children").map(drop)
+    unsafe { signal(Signal::SIGCHLD, handler) }.doing(|| "set the SIGCHLD disposition").map(drop)
 }

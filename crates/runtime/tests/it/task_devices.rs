@@ -91,7 +91,7 @@ fn a_device_that_is_not_there_is_named() {
     spec.devices.nodes = vec![node("/dev/nvidia0", "/dev/floe-has-no-such-device")];
     let error = fixture.refused(&spec);
     let SpawnError::Task(words) = &error else { panic!("{error:?}") };
-    assert!(words.contains("look at the device /dev/floe-has-no-such-device (is its driver loaded?)"), "{words}");
+    assert!(words.contains("stat the device /dev/floe-has-no-such-device (is its driver loaded?)"), "{words}");
 }
 
 #[test]

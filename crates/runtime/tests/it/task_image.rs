@@ -185,7 +185,7 @@ fn hostile_images_lead_nowhere() {
             symlink("/etc", layer.join(name)).unwrap();
             spec.image.as_mut().unwrap().layers.push(layer);
         });
-        assert!(words.contains(&format!("/{name} is no directory")), "{words}");
+        assert!(words.contains(&format!("/{name} is not a directory")), "{words}");
     }
     // Links in the places of what is shown inside: the host's files stay as they are.
     let fixture = Fixture::new("links");

@@ -454,5 +454,5 @@ fn a_task_that_a_shutdown_ends_has_not_succeeded() {
     fixture.wait_for_output("up");
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(handle.shim.pid), nix::sys::signal::Signal::SIGTERM).unwrap();
     let status = fixture.finish(&handle);
-    assert!(status.exit_code == 0 && status.error.as_ref().is_some_and(|why| why.contains("shuts down")), "{status:?}");
+    assert!(status.exit_code == 0 && status.error.as_ref().is_some_and(|why| why.contains("shutdown")), "{status:?}");
 }

@@ -70,7 +70,7 @@ fn a_path_with_a_link_is_not_followed() {
         fixture.run(&with(fixture.exec("rmdir /outer/inner && ln -s ../secret /outer/inner"), &[volume(&outer, "/outer")])).is_success()
     );
     let text = fixture.refused(&with(fixture.exec("true"), std::slice::from_ref(&inner))).to_string();
-    assert!(text.contains("goes through a symbolic link: name the folder that it leads to"), "{text}");
+    assert!(text.contains("goes through a symbolic link: use the resolved directory"), "{text}");
     // Links in a volume lead where they lead for the task: not out of its own file system.
     symlink(&secret, outer.join("out")).unwrap();
     let status = fixture.run(&with(fixture.exec("ls /outer/out/ || echo nothing there"), &[volume(&outer, "/outer")]));
@@ -81,7 +81,7 @@ fn a_path_with_a_link_is_not_followed() {
 fn what_cannot_be_mounted_is_said() {
     let fixture = Fixture::new("volumesaid");
     let refused = |volume: Volume| fixture.refused(&with(fixture.exec("true"), &[volume])).to_string();
-    assert!(refused(volume(fixture.path("missing"), "/v")).contains("missing is not there: make the folder"));
+    assert!(refused(volume(fixture.path("missing"), "/v")).contains("missing does not exist: create the directory"));
     let data = folder(fixture.path("data"), 0, 0o755);
     assert!(refused(volume(&data, "/proc/x")).contains("volumes"), "the kernel's");
     assert!(refused(volume("relative", "/v")).contains("must be an absolute path"));
@@ -93,7 +93,7 @@ fn what_cannot_be_mounted_is_said() {
     let odd = TestMount::new("ramfs", "mode=0755", fixture.path("odd"));
     fs::write(odd.path().join("file"), "for everybody\n").unwrap();
     let text = refused(volume(odd.path(), "/v"));
-    assert!(text.contains("cannot show files with other owners") && text.contains("read_only"), "{text}");
+    assert!(text.contains("does not support id-mapped mounts") && text.contains("read_only"), "{text}");
     let reads = with(fixture.exec("cat /v/file"), &[Volume { read_only: true, ..volume(odd.path(), "/v") }]);
     assert!(fixture.run(&reads).is_success() && fixture.stdout() == "for everybody\n", "{}", fixture.stdout());
 }

@@ -106,7 +106,7 @@ impl std::fmt::Display for Condition<'_> {
         }
         match self.test {
             Test::Regexp(None) => f.write_str(" (not a regular expression)"),
-            Test::Version(None) => f.write_str(" (not a condition on a version)"),
+            Test::Version(None) => f.write_str(" (not a version constraint)"),
             Test::Unknown => f.write_str(" (unknown operator)"),
             _ => Ok(()),
         }
@@ -243,7 +243,7 @@ mod tests {
         assert_eq!(words("${attr.kernel.name}", "=", "windows"), "${attr.kernel.name} = windows");
         assert_eq!(words("${meta.x}", "is_set", ""), "${meta.x} is_set");
         assert_eq!(words("${meta.x}", "regexp", "["), "${meta.x} regexp [ (not a regular expression)");
-        assert_eq!(words("${meta.x}", "version", "y"), "${meta.x} version y (not a condition on a version)");
+        assert_eq!(words("${meta.x}", "version", "y"), "${meta.x} version y (not a version constraint)");
         assert_eq!(words("a", "like", "b"), "a like b (unknown operator)");
     }
 }

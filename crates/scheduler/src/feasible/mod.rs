@@ -135,20 +135,20 @@ impl<'a> Requirements<'a> {
             return Some(format!("missing network mode {:?}", network.mode));
         }
         if self.scripts.is_some_and(|wanted| node.attributes.get(RUNS_SCRIPTS).is_none_or(|has| has.as_str() < wanted)) {
-            return Some("missing change_script, which a newer floe has".to_owned());
+            return Some("missing change_script support (needs a newer floe)".to_owned());
         }
         if let Some(driver) = self.privileged.filter(|d| !node.attributes.get(&allows_privileged(d)).is_some_and(|v| is_true(v))) {
             return Some(format!("missing privileged containers of driver {driver:?} (client.images.privileged)"));
         }
         if self.host_namespaces && !node.attributes.get(HOST_NAMESPACES).is_some_and(|v| is_true(v)) {
-            return Some("missing tasks in the node's namespaces (client.host_namespaces)".to_owned());
+            return Some("missing host namespace access (client.host_namespaces)".to_owned());
         }
         if self.newer && !node.attributes.contains_key(HOST_NAMESPACES) {
-            return Some("missing room for secrets, or restarts of all tasks by a check, which a newer floe has".to_owned());
+            return Some("missing support for resources.secrets or group-level check_restart (needs a newer floe)".to_owned());
         }
         // Older clients do not say it.
         if let Some(driver) = self.host_paths.filter(|d| node.attributes.get(&allows_host_paths(d)).is_some_and(|v| !is_true(v))) {
-            return Some(format!("missing paths of the host for driver {driver:?} (client.images.host_paths)"));
+            return Some(format!("missing host path access for driver {driver:?} (client.images.host_paths)"));
         }
         let host_network = self.network.and_then(|(n, _)| host_network_obstacle(n, node));
         let devices = || self.devices.obstacle(node).or_else(|| self.cores.obstacle(node));
@@ -280,12 +280,12 @@ mod tests {
         let mut j = job();
         j.task_groups[0].tasks[0].templates = vec![Template { change_mode: Some(ChangeMode::Script), ..Template::default() }];
         let mut n = node();
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing change_script, which a newer floe has");
+        assert_eq!(obstacle(&j, &n).unwrap(), "missing change_script support (needs a newer floe)");
         n.attributes.insert(RUNS_SCRIPTS.to_owned(), "1".to_owned());
         assert_eq!(obstacle(&j, &n), None);
         let at_start = ChangeScript { run_on_first_render: Some(true), ..ChangeScript::default() };
         j.task_groups[0].tasks[0].templates[0].change_script = Some(at_start);
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing change_script, which a newer floe has");
+        assert_eq!(obstacle(&j, &n).unwrap(), "missing change_script support (needs a newer floe)");
         n.attributes.insert(RUNS_SCRIPTS.to_owned(), ON_FIRST_RENDER.to_owned());
         assert_eq!(obstacle(&j, &n), None);
     }
@@ -305,7 +305,7 @@ mod tests {
         j.task_groups[0].tasks[0].config.insert("volumes".to_owned(), vec!["local/a:/a", "/srv:/b"].into());
         assert_eq!(obstacle(&j, &n), None, "a client that does not say it");
         n.attributes.insert("driver.docker.volumes.enabled".to_owned(), "false".to_owned());
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing paths of the host for driver \"docker\" (client.images.host_paths)");
+        assert_eq!(obstacle(&j, &n).unwrap(), "missing host path access for driver \"docker\" (client.images.host_paths)");
     }
 
     #[test]
@@ -314,7 +314,7 @@ mod tests {
         j.task_groups[0].tasks[0].config.insert("pid_mode".to_owned(), "private".into());
         assert_eq!(obstacle(&j, &n), None);
         j.task_groups[0].tasks[0].config.insert("pid_mode".to_owned(), "host".into());
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing tasks in the node's namespaces (client.host_namespaces)");
+        assert_eq!(obstacle(&j, &n).unwrap(), "missing host namespace access (client.host_namespaces)");
         n.attributes.insert(HOST_NAMESPACES.to_owned(), "true".to_owned());
         assert_eq!(obstacle(&j, &n), None);
     }

@@ -29,7 +29,7 @@ fn missing(request: &VolumeRequest, source: &str, node: &Node) -> Option<String>
     }
     match node.host_volumes.get(source) {
         None => Some(format!("missing host volume {source:?}")),
-        Some(found) if found.read_only && !request.read_only => Some(format!("missing host volume {source:?} that may be written")),
+        Some(found) if found.read_only && !request.read_only => Some(format!("missing host volume {source:?} with write access")),
         Some(_) => None,
     }
 }
@@ -64,7 +64,7 @@ mod tests {
     fn a_volume_that_is_there_and_read_only_is_said_to_be_so() {
         let (mut group, mut node) = (asking(false), having(&["data"]));
         node.host_volumes.values_mut().for_each(|v| v.read_only = true);
-        assert_eq!(obstacle(&group, &node).as_deref(), Some("missing host volume \"data\" that may be written"));
+        assert_eq!(obstacle(&group, &node).as_deref(), Some("missing host volume \"data\" with write access"));
         group.volumes.values_mut().for_each(|v| v.read_only = true);
         assert_eq!(obstacle(&group, &node), None);
     }

@@ -69,7 +69,7 @@ fn before_all_servers_know_of_devices_nobody_gets_one() {
     w.add(with_gpus(1, 1));
     w.register(&training("web", 1, 1));
     w.settle();
-    assert!(w.log.contains("not supported yet: devices, before every server runs a version that has them"), "{}", w.log);
+    assert!(w.log.contains("not supported yet: devices, until all servers are upgraded"), "{}", w.log);
     w = w.of_today();
     w.wake();
     assert_eq!(held(&w).len(), 1);

@@ -280,7 +280,7 @@ fn giving_up_fails_the_evaluation_and_leaves_a_blocked_one() {
     let evals = floe_scheduler::give_up(&eval, &wanted, (1, 2));
     let [failed, blocked] = evals.as_slice() else { panic!("{evals:?}") };
     assert_eq!((failed.status, &failed.id, &failed.blocked_eval), (EvalStatus::Failed, &eval.id, &blocked.id));
-    assert_eq!(failed.status_description, "gave up after 5 plans that met a changed cluster");
+    assert_eq!(failed.status_description, "gave up after 5 plan conflicts");
     assert_eq!(
         (blocked.status, blocked.triggered_by.as_str(), &blocked.previous_eval),
         (EvalStatus::Blocked, "max-plan-attempts", &eval.id)

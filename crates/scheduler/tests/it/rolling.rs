@@ -22,7 +22,10 @@ fn the_next_acts_when_the_one_before_has_been_well_for_long_enough() {
     assert_eq!(rolling.take(&w.state, &ids[0], w.now), Ok(()));
     assert_eq!(rolling.take(&w.state, &ids[0], w.now), Ok(()), "asked twice");
     let why = rolling.take(&w.state, &ids[1], w.now).unwrap_err();
-    assert!(why.starts_with("1 of its group") && why.contains(ids[0].as_str()) && why.ends_with("1 may at a time"), "{why}");
+    assert!(
+        why.starts_with("1 other allocations in the group") && why.contains(ids[0].as_str()) && why.ends_with("update.max_parallel is 1"),
+        "{why}"
+    );
     // It restarts, is well, restarts again, and is well for 10 s.
     for (is_well, seconds) in [(false, 5), (true, 9), (false, 5), (true, 9)] {
         assert!(rolling.acts(&w.state, &ids[0], is_well, w.now));

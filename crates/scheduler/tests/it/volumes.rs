@@ -67,7 +67,7 @@ fn what_no_node_has_is_said() {
     w.add(node(2));
     w.register(&asking(1, false));
     w.settle();
-    assert!(w.log.contains("Nodes with missing host volume \"data\" that may be written: 1 node excluded by filter"), "{}", w.log);
+    assert!(w.log.contains("Nodes with missing host volume \"data\" with write access: 1 node excluded by filter"), "{}", w.log);
     assert!(w.log.contains("Nodes with missing host volume \"data\": 1 node excluded by filter"), "{}", w.log);
 }
 

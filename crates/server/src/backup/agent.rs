@@ -149,7 +149,7 @@ async fn step(server: &Server, target: &Target, schedule: &Schedule, status: &La
         Err(error) => {
             status.edit(|s| s.failures += 1);
             let causes = std::iter::successors(std::error::Error::source(&error), |e| e.source()).map(|e| format!(": {e}"));
-            tracing::warn!(%target, error = format!("{error}{}", causes.collect::<String>()), "no snapshot was kept");
+            tracing::warn!(%target, error = format!("{error}{}", causes.collect::<String>()), "failed to save a snapshot");
             AFTER_FAILURE.min(schedule.interval.to_std())
         }
     }
@@ -172,7 +172,7 @@ async fn try_step(server: &Server, target: &Target, schedule: &Schedule, status:
     status.edit(|s| (s.made, s.bytes) = (s.made + 1, size));
     let kept = target.tidy(&own, moment).await?;
     status.note(&kept);
-    tracing::info!(%target, bytes = size, kept = kept.len(), "a snapshot was kept");
+    tracing::info!(%target, bytes = size, kept = kept.len(), "saved a snapshot");
     let rest = schedule.due(&kept, server.now()).since(server.now());
     Ok(rest.max(Nanos::ZERO).to_std())
 }

@@ -14,7 +14,7 @@ pub(super) async fn list(store: &Store, own: &Own) -> Result<Vec<Kept>, TargetEr
         if !store.remove_if_torn(&newest.name).await? {
             break;
         }
-        tracing::warn!(snapshot = newest.name, "the store had only a part of a snapshot; it was removed");
+        tracing::warn!(snapshot = newest.name, "removed a partial snapshot from the object store");
         kept.pop();
     }
     Ok(kept)
@@ -30,7 +30,7 @@ pub(super) async fn tidy(store: &Store, own: &Own, now: Timestamp) -> Result<Vec
     kept.retain(|k| !surplus.contains(k));
     // Some stores cannot list them, and a rule of the bucket can remove them too: no reason to say that no snapshot was kept.
     if let Err(error) = take_back_uploads(store, own).await {
-        tracing::info!(%error, "uploads that nobody ended may be left in the bucket");
+        tracing::info!(%error, "incomplete uploads may remain in the bucket");
     }
     Ok(kept)
 }

@@ -25,7 +25,7 @@ pub(crate) enum KeepError {
         source: io::Error,
     },
     /// What was read back is not what was written.
-    #[error("read {} back: it is not what was written", .0.display())]
+    #[error("verify {}: the content differs from what was written", .0.display())]
     Other(PathBuf),
     /// What was read back is not whole.
     #[error("read {} back", .path.display())]
@@ -44,10 +44,10 @@ fn io_error<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) -> K
 
 /// The backups of the cluster that are in the folder, the oldest first. A folder that is not there is made.
 pub(crate) fn list(folder: &Path, schedule: &Schedule, cluster_id: &str) -> Result<Vec<Kept>, KeepError> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(io_error("make folder", folder))?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(io_error("create directory", folder))?;
     let mut names = Vec::new();
-    for entry in fs::read_dir(folder).map_err(io_error("read folder", folder))? {
-        names.push(entry.map_err(io_error("read folder", folder))?.file_name().to_string_lossy().into_owned());
+    for entry in fs::read_dir(folder).map_err(io_error("read directory", folder))? {
+        names.push(entry.map_err(io_error("read directory", folder))?.file_name().to_string_lossy().into_owned());
     }
     Ok(schedule.kept(cluster_id, names.iter().map(String::as_str)))
 }
@@ -69,7 +69,7 @@ fn write(temporary: &Path, path: &Path, bytes: &[u8]) -> Result<(), KeepError> {
     file.write_all(bytes).and_then(|()| file.sync_all()).map_err(io_error("write", temporary))?;
     fs::rename(temporary, path).map_err(io_error("rename to", path))?;
     let folder = path.parent().unwrap_or(Path::new("."));
-    fs::File::open(folder).and_then(|f| f.sync_all()).map_err(io_error("sync folder", folder))
+    fs::File::open(folder).and_then(|f| f.sync_all()).map_err(io_error("sync directory", folder))
 }
 
 fn check(path: &Path, bytes: &[u8]) -> Result<(), KeepError> {
@@ -88,7 +88,7 @@ pub(crate) fn tidy(folder: &Path, schedule: &Schedule, cluster_id: &str, now: Ti
         let path = folder.join(&old.name);
         fs::remove_file(&path).map_err(io_error("remove", &path))?;
     }
-    for entry in fs::read_dir(folder).map_err(io_error("read folder", folder))?.flatten() {
+    for entry in fs::read_dir(folder).map_err(io_error("read directory", folder))?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let whole = name.strip_prefix('.').and_then(|n| n.strip_suffix(".tmp"));
         if whole.is_some_and(|name| schedule.parse(cluster_id, name).is_some()) {

@@ -25,13 +25,13 @@ pub(crate) enum SaveError {
     #[error(transparent)]
     Read(#[from] ReadError),
     /// No cluster took this server in yet.
-    #[error("save a snapshot: this server is in no cluster yet")]
+    #[error("save a snapshot: this server has not joined a cluster yet")]
     NoCluster,
     /// It does not fit.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
     /// The server stops.
-    #[error("save a snapshot: this server is stopping; ask another one")]
+    #[error("save a snapshot: this server is stopping; try another server")]
     Stopping,
 }
 

@@ -32,13 +32,13 @@ pub enum RestoreError {
     #[error(transparent)]
     Write(#[from] ServerError),
     /// No cluster took this server in yet.
-    #[error("restore the snapshot: this server is in no cluster yet")]
+    #[error("restore the snapshot: this server has not joined a cluster yet")]
     NoCluster,
     /// A defect of floe.
-    #[error("restore the snapshot: it came to something that no restore comes to: {0}")]
+    #[error("restore the snapshot: unexpected outcome: {0}")]
     Strange(String),
     /// The server stops.
-    #[error("restore the snapshot: this server is stopping; ask another one")]
+    #[error("restore the snapshot: this server is stopping; try another server")]
     Stopping,
 }
 
@@ -109,7 +109,7 @@ async fn write(consensus: &Consensus, command: Command) -> Result<Outcome, Serve
             return Err(error.into());
         }
         tries += 1;
-        tracing::info!(%error, "an entry of a restore is written again");
+        tracing::info!(%error, "retrying a Raft entry of the restore");
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) enum TargetError {
     #[error(transparent)]
     Bucket(#[from] floe_s3::S3Error),
     /// The server stops.
-    #[error("keep a snapshot: this server is stopping")]
+    #[error("save a snapshot: this server is stopping")]
     Stopping,
 }
 

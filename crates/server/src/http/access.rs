@@ -32,7 +32,7 @@ use std::sync::Arc;
 /// What a client's agent sends along when it speaks for its node, and not for somebody who asked it.
 pub(super) const AS_NODE: &str = "x-floe-as-node";
 /// Who may have files of the nodes' Nix stores.
-const NEAR: &str = "an agent of the cluster, or somebody on its machine";
+const NEAR: &str = "a cluster agent or a local caller";
 /// The driver whose tasks are not kept apart from their node.
 const RAW_EXEC: &str = "raw_exec";
 
@@ -171,8 +171,8 @@ impl Who {
     /// Says what is missing.
     fn denied(&self, what: &str) -> Failure {
         let hint = match self {
-            Who::Holder(_, None) | Who::Unknown => "; no token was given (-token, FLOE_TOKEN), and only root on a server needs none",
-            Who::Node(_) => "; this machine is a client: ask on a server, or with a token (-token, FLOE_TOKEN)",
+            Who::Holder(_, None) | Who::Unknown => "; no token was given (-token, FLOE_TOKEN); only root on a server can omit it",
+            Who::Node(_) => "; this machine is a client: run this on a server, or use a token (-token, FLOE_TOKEN)",
             Who::Operator(_) | Who::Holder(_, Some(_)) => "",
         };
         forbidden(&format!("Permission denied: this needs {what}{hint}"))
@@ -325,9 +325,7 @@ pub(super) fn check_passing(who: &Who, route: &Route, request: &Request) -> Resu
     match need_of(route) {
         Need::Nearness if !is_near(request) => return Err(who.denied(NEAR)),
         Need::Management | Need::Area(Area::Operator, _) | Need::Variable(..) => {
-            return Err(forbidden(
-                "Permission denied: this agent is a client, by way of which nobody operates the cluster; ask a server's agent",
-            ));
+            return Err(forbidden("Permission denied: this agent is a client and does not forward operator requests; use a server agent"));
         }
         _ => {}
     }
@@ -341,7 +339,7 @@ pub(super) fn check_passing(who: &Who, route: &Route, request: &Request) -> Resu
     };
     if is_about_agent {
         return Err(forbidden(
-            "Permission denied: this agent is a client, and only root on its machine may ask this of it; ask a server's agent",
+            "Permission denied: this agent is a client, and only root on its machine may make this request; use a server agent",
         ));
     }
     Ok(())

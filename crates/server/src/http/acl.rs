@@ -38,7 +38,7 @@ fn refuse_without_control(ctx: &Ctx) -> Result<(), Failure> {
     if ctx.agent.access.is_on() {
         return Ok(());
     }
-    Err(Failure::bad("ACL support disabled: this agent lets everybody do everything (acl { enabled = false }, or -dev)"))
+    Err(Failure::bad("ACL support disabled: this agent allows all requests (acl { enabled = false }, or -dev)"))
 }
 
 pub(super) async fn policies(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -56,7 +56,7 @@ pub(super) async fn put_policy(ctx: &Ctx, name: String) -> Result<Reply, Failure
     refuse_without_control(ctx)?;
     let wish = ctx.decode::<AclPolicy>()?.value;
     if !wish.name.is_empty() && wish.name != name {
-        return Err(Failure::bad(format!("the path names policy {name:?}, and the body {:?}", wish.name)));
+        return Err(Failure::bad(format!("policy {name:?} in the path does not match {:?} in the body", wish.name)));
     }
     if wish.job_acl.as_ref().is_some_and(|job| !job.is_null()) {
         return Err(Failure::bad("not supported yet: JobACL: tasks read their own variables, and nothing else"));
@@ -107,7 +107,7 @@ pub(super) async fn create_token(ctx: &Ctx) -> Result<Reply, Failure> {
     refuse_without_control(ctx)?;
     let wish = ctx.decode::<AclToken>()?.value;
     if !wish.accessor_id.is_empty() || !wish.secret_id.is_empty() {
-        return Err(Failure::bad("a new token gets its AccessorID and SecretID from the servers: leave them out"));
+        return Err(Failure::bad("the servers generate a new token's AccessorID and SecretID: omit them"));
     }
     let now = ctx.server()?.now();
     let token = Token { created: now, expires: end_of(&wish, now)?, ..wanted(wish)? };
@@ -120,7 +120,7 @@ pub(super) async fn bootstrap(ctx: &Ctx) -> Result<Reply, Failure> {
     let wish = if ctx.body.is_empty() { AclBootstrapRequest::default() } else { ctx.decode::<AclBootstrapRequest>()?.value };
     let secret = match wish.bootstrap_secret.as_str() {
         "" => Uuid::new_v4(),
-        given => given.parse().map_err(|_| Failure::bad("BootstrapSecret is no UUID: uuidgen makes one"))?,
+        given => given.parse().map_err(|_| Failure::bad("BootstrapSecret is not a UUID: generate one with uuidgen"))?,
     };
     let (name, created) = ("Bootstrap Token".to_owned(), ctx.server()?.now());
     let token = Token { name, kind: TokenKind::Management, global: true, created, ..Token::default() };
@@ -140,10 +140,10 @@ pub(super) async fn update_token(ctx: &Ctx, accessor: String) -> Result<Reply, F
     refuse_without_control(ctx)?;
     let wish = ctx.decode::<AclToken>()?.value;
     if !wish.accessor_id.is_empty() && wish.accessor_id != accessor {
-        return Err(Failure::bad(format!("the path names token {accessor:?}, and the body {:?}", wish.accessor_id)));
+        return Err(Failure::bad(format!("token {accessor:?} in the path does not match {:?} in the body", wish.accessor_id)));
     }
     if wish.expiration_ttl.0 != 0 {
-        return Err(Failure::bad("the end of a token is fixed when it is made: make a new one"));
+        return Err(Failure::bad("a token's expiration time cannot be changed: create a new token"));
     }
     let token = Token { accessor: accessor.clone(), ..wanted(wish)? };
     let index = change(ctx, AclChange::UpdateToken(token)).await?;
@@ -162,11 +162,11 @@ pub(super) async fn delete_token(ctx: &Ctx, accessor: String) -> Result<Reply, F
 fn wanted(wish: AclToken) -> Result<Token, Failure> {
     check_words("name", &wish.name).map_err(Failure::bad)?;
     if !wish.roles.is_empty() {
-        return Err(Failure::bad("not supported yet: Roles: name the policies themselves"));
+        return Err(Failure::bad("not supported yet: Roles: list the policies directly"));
     }
     match (wish.kind, wish.policies.len()) {
-        (TokenKind::Client, 0) => return Err(Failure::bad("a client token needs policies: it could do nothing without one")),
-        (TokenKind::Management, 1..) => return Err(Failure::bad("a management token has no policies: it may do everything")),
+        (TokenKind::Client, 0) => return Err(Failure::bad("a client token needs policies: specify at least one")),
+        (TokenKind::Management, 1..) => return Err(Failure::bad("a management token cannot have policies: it has all permissions")),
         (TokenKind::Client, count) if count > MAX_POLICIES_OF_TOKEN => {
             return Err(Failure::bad(format!("{count} policies are too many for one token: at most {MAX_POLICIES_OF_TOKEN} are allowed")));
         }
@@ -184,7 +184,7 @@ fn end_of(wish: &AclToken, now: Timestamp) -> Result<Option<Timestamp>, Failure>
         (_, Some(_)) => return Err(Failure::bad("give ExpirationTTL or ExpirationTime, not both")),
     };
     if end < now.plus(MIN_TOKEN_TTL) || end > now.plus(MAX_TOKEN_TTL) {
-        return Err(Failure::bad(format!("a token lives for {MIN_TOKEN_TTL} at least and {MAX_TOKEN_TTL} at most, or without an end")));
+        return Err(Failure::bad(format!("a token's TTL must be between {MIN_TOKEN_TTL} and {MAX_TOKEN_TTL}, or unset for no expiration")));
     }
     Ok(Some(end))
 }

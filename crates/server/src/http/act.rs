@@ -15,7 +15,7 @@ use floe_model::AllocId;
 pub(super) async fn restart(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let wish = if ctx.body.is_empty() { AllocRestartRequest::default() } else { ctx.decode::<AllocRestartRequest>()?.value };
     if wish.all_tasks && !wish.task_name.is_empty() {
-        return Err(Failure::bad("AllTasks and TaskName exclude each other: leave one of them out"));
+        return Err(Failure::bad("AllTasks and TaskName are mutually exclusive: omit one"));
     }
     act(ctx, id, "restart", wish.task_name, if wish.all_tasks { TaskAction::RestartAll } else { TaskAction::Restart }).await
 }

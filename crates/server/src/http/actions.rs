@@ -40,8 +40,10 @@ pub(super) async fn run(agent: Agent, mut request: Request, id: String, who: Who
     if query.flag("ws_handshake").map_err(Failure::bad)? {
         return Err(Failure::bad("not supported yet: ws_handshake for actions; send the token in a header"));
     }
-    let server =
-        agent.server.as_ref().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "only servers know the actions of jobs: ask one"))?;
+    let server = agent
+        .server
+        .as_ref()
+        .ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "job actions are only available on servers: use a server agent"))?;
     let Found { alloc, task, command } = find(&server.view(), &JobKey::new(query.namespace().as_str(), id.as_str()), &query)?;
     let command = serde_json::to_string(&command).map_err(Failure::bad)?;
     let terminal = query.flag("tty").map_err(Failure::bad)?;
@@ -66,6 +68,6 @@ fn find(state: &State, key: &JobKey, query: &Query) -> Result<Found, Failure> {
         Some(Found { alloc: alloc.id.clone(), task: task.name.clone(), command })
     });
     found.ok_or_else(|| {
-        Failure::text(StatusCode::NOT_FOUND, format!("no task of job {:?} that runs has an action {action:?}", key.id.as_str()))
+        Failure::text(StatusCode::NOT_FOUND, format!("no running task of job {:?} has an action {action:?}", key.id.as_str()))
     })
 }

@@ -94,7 +94,7 @@ fn well(server: &Server, lag: Option<&Lag>) -> String {
     let closed = server.root_keys().closed();
     let mut but = Vec::new();
     if let Some((id, why)) = closed.iter().next() {
-        but.push(format!("{} root keys cannot be opened here; the first, {id}: {why}", closed.len()));
+        but.push(format!("{} root keys cannot be decrypted on this server; the first, {id}: {why}", closed.len()));
     }
     but.extend(lag.map(Lag::to_string));
     if but.is_empty() { "ok".to_owned() } else { format!("ok, but {}", but.join("; and ")) }

@@ -90,7 +90,7 @@ fn indented(json: Vec<u8>) -> Vec<u8> {
 }
 
 fn to_json(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
-    serde_json::to_vec(value).map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("write the answer: {e}")))
+    serde_json::to_vec(value).map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("write the response: {e}")))
 }
 
 /// Why there is no answer: a status code and words, as plain text.

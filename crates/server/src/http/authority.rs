@@ -13,7 +13,7 @@ use floe_pki::{Authority, Validity};
 use floe_state::{Command, State, authorities::RotationStep};
 
 fn door(ctx: &Ctx) -> Result<&Doorkeeper, Failure> {
-    let clear = "this agent speaks in the clear (-dev, or tls.rpc = false): there is no authority";
+    let clear = "this agent runs without TLS (-dev, or tls.rpc = false): there is no CA";
     ctx.server()?.door().ok_or_else(|| Failure::bad(clear))
 }
 
@@ -71,15 +71,16 @@ fn pem(der: &[u8]) -> String {
 pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
     let (force, cancel) = (ctx.query.flag("force").map_err(Failure::bad)?, ctx.query.flag("cancel").map_err(Failure::bad)?);
     let (state, door, server) = (newest(ctx).await?, door(ctx)?, ctx.server()?);
-    let none = || Failure::bad("no change of the authority is under way: begin one (floe operator ca rotate)");
+    let none = || Failure::bad("no CA rotation is in progress: start one (floe operator ca rotate)");
     let under_way = state.authorities().filter(|known| known.rotation.is_some());
     let command = match (force, cancel) {
-        (true, true) => return Err(Failure::bad("force goes on and cancel gives up: choose one")),
+        (true, true) => return Err(Failure::bad("force and cancel are mutually exclusive: choose one")),
         (true, false) => {
             let known = under_way.ok_or_else(none)?;
             let has_keys = known.trusted().iter().all(|certificate| door.signers().find(certificate).is_some());
             if !has_keys {
-                let why = "this server does not have the next authority's key: ask one that has, or cancel the change (floe operator ca rotate -cancel)";
+                let why = "this server does not have the new CA key: use a server that does, or cancel the rotation (floe operator ca \
+                    rotate -cancel)";
                 return Err(Failure::bad(why));
             }
             Command::AdvanceRotation { round: known.round }

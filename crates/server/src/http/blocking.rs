@@ -79,5 +79,5 @@ pub(super) async fn linearizable(server: &crate::Server) -> Result<State, Failur
 }
 
 fn stopping() -> Failure {
-    Failure::text(StatusCode::SERVICE_UNAVAILABLE, "this server is stopping; ask another one")
+    Failure::text(StatusCode::SERVICE_UNAVAILABLE, "this server is stopping; try another server")
 }

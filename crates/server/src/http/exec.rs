@@ -74,7 +74,7 @@ pub(super) async fn answer(agent: Agent, request: Request, alloc: String, who: W
     }
     refuse_other_sites(&parts.headers)?;
     let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, &()).await.map_err(|refusal| {
-        let words = format!("this is asked for by websocket (floe alloc exec does): {}", refusal.body_text());
+        let words = format!("this endpoint requires a websocket (use floe alloc exec): {}", refusal.body_text());
         Failure::text(refusal.status(), words)
     })?;
     let upgrade = upgrade.max_message_size(MAX_EXEC_FRAME_BYTES).max_frame_size(MAX_EXEC_FRAME_BYTES);
@@ -90,9 +90,9 @@ pub(super) async fn answer(agent: Agent, request: Request, alloc: String, who: W
 
 fn parse(query: &Query, alloc: AllocId, asked_by: String) -> Result<ExecRequest, Failure> {
     let text =
-        query.get("command").filter(|c| !c.is_empty()).ok_or_else(|| Failure::bad("must provide a command: a JSON list of words"))?;
+        query.get("command").filter(|c| !c.is_empty()).ok_or_else(|| Failure::bad("must provide a command: a JSON list of strings"))?;
     let command: Vec<String> =
-        serde_json::from_str(text).map_err(|e| Failure::bad(format!("query parameter command is no JSON list of words: {e}")))?;
+        serde_json::from_str(text).map_err(|e| Failure::bad(format!("query parameter command is not a JSON list of strings: {e}")))?;
     let task = query.get("task").filter(|t| !t.is_empty()).map(str::to_owned);
     Ok(ExecRequest { alloc, task, command, terminal: query.flag("tty").map_err(Failure::bad)?, asked_by })
 }
@@ -111,7 +111,7 @@ fn refuse_other_sites(headers: &HeaderMap) -> Result<(), Failure> {
     if site.is_some() && site.as_ref().map(Authority::as_str) == text(header::HOST) {
         return Ok(());
     }
-    Err(Failure::text(StatusCode::FORBIDDEN, "a page of another site may not run commands here"))
+    Err(Failure::text(StatusCode::FORBIDDEN, "cross-origin exec requests are not allowed"))
 }
 
 /// Runs it where the allocation is.
@@ -127,7 +127,7 @@ async fn own(agent: &Agent, wish: ExecRequest, input: BoxStream<'static, ExecInp
     let node = agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
     let output = node.exec(wish, input).await.map_err(|error| match &error {
         NodeError::UnknownAlloc(_) if agent.server.is_none() => {
-            let words = format!("{error}, and an agent that is a client only enters no others: ask the agent of a server");
+            let words = format!("{error}, and a client-only agent does not forward exec requests: use a server agent");
             Failure::text(StatusCode::NOT_FOUND, words)
         }
         _ => failure(&error),
@@ -148,7 +148,7 @@ async fn elsewhere(
     let alloc = escape(wish.alloc.as_str());
     let path = format!("/v1/client/allocation/{alloc}/exec?command={}&tty={}{task}", escape(&command), wish.terminal);
     let frames = input.map(|frame| Ok::<_, std::io::Error>(axum::body::Bytes::from(line(&frame))));
-    let by = format!("{} by way of a server", wish.asked_by);
+    let by = format!("{} via a server", wish.asked_by);
     let headers = [(ASKED_BY, by.as_str())];
     let answer = proxy::stream_to_node(agent, node, (&path, &headers), Body::from_stream(frames), START).await?;
     if !answer.status().is_success() {

@@ -102,11 +102,7 @@ fn kept_counts(wanted: &Job, state: &State) -> Vec<String> {
     let kept =
         groups.filter_map(|group| Some((group, present.group(&group.name)?.count()))).filter(|(group, count)| group.count() != *count);
     let words = |(group, count): (&TaskGroup, u32)| {
-        format!(
-            "group {:?} keeps the count {count} that it was scaled to (the job says {}): floe job scale changes it",
-            group.name,
-            group.count()
-        )
+        format!("group {:?} keeps its scaled count {count} (the job specifies {}): floe job scale changes it", group.name, group.count())
     };
     kept.map(words).collect()
 }
@@ -114,7 +110,7 @@ fn kept_counts(wanted: &Job, state: &State) -> Vec<String> {
 pub(crate) fn job_outcome(outcome: Outcome) -> Result<(EvalId, u64), Failure> {
     match outcome {
         Outcome::Job { eval_id, job_modify_index } => Ok((eval_id, job_modify_index)),
-        other => Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("a change of a job came to {other:?}"))),
+        other => Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("unexpected outcome of a job update: {other:?}"))),
     }
 }
 

@@ -63,12 +63,12 @@ pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
 fn activation(ctx: &Ctx) -> Result<Activation, Failure> {
     let full = ctx.query.flag("full").map_err(Failure::bad)?;
     if let Some(other) = ctx.query.get("algo").filter(|algo| !algo.is_empty() && *algo != ALGORITHM) {
-        return Err(Failure::bad(format!("not supported yet: algo {other:?}; root keys seal with {ALGORITHM}")));
+        return Err(Failure::bad(format!("not supported yet: algo {other:?}; root keys use {ALGORITHM}")));
     }
     let at = ctx.query.number("publish_time").map_err(Failure::bad)?.filter(|at| *at > 0);
     let Some(at) = at else { return Ok(if full { Activation::Full } else { Activation::Now }) };
     if full {
-        return Err(Failure::bad("full seals everything anew at once, and publish_time waits: choose one"));
+        return Err(Failure::bad("full (re-encrypt now) and publish_time (activate later) are mutually exclusive: choose one"));
     }
     let (at, now) = (Timestamp(i64::try_from(at).unwrap_or(i64::MAX)), ctx.server()?.now());
     if at <= now || at > now.plus(MAX_PREPUBLISHED) {

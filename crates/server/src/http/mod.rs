@@ -141,7 +141,7 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
     if agent.server.is_none() && !(answers_alone(&agent, &route) && need.is_met_anywhere(&who, &request)) {
         if request.headers().contains_key(proxy::PASSED_ON) {
             // To pass it on once more could go round for ever.
-            let words = format!("this agent does not answer {} {} (yet)", request.method(), uri.path());
+            let words = format!("this agent does not serve {} {} (yet)", request.method(), uri.path());
             return Err(Failure::text(StatusCode::SERVICE_UNAVAILABLE, words));
         }
         access::check_passing(&who, &route, &request)?;
@@ -163,11 +163,7 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
     }
     let capability = need.capability();
     if query.get("filter").is_some_and(|f| !f.is_empty()) && !route.is_list() {
-        return Err(Failure::bad(format!(
-            "query parameter filter: {} {} answers no list that it could narrow",
-            request.method(),
-            uri.path()
-        )));
+        return Err(Failure::bad(format!("query parameter filter: {} {} does not return a filterable list", request.method(), uri.path())));
     }
     check_region(&agent, query.get("region"))?;
     let token = query.get("idempotency_token").filter(|t| !t.is_empty()).map(str::to_owned).or_else(|| idempotency_key(&request));
@@ -204,7 +200,7 @@ fn check_region(agent: &Agent, wanted: Option<&str>) -> Result<(), Failure> {
     let own = agent.server.as_ref().map(|s| s.config().region.as_str());
     match (wanted, own) {
         (Some(wanted), Some(own)) if !wanted.is_empty() && wanted != own => {
-            let message = format!("No path to region: this server serves {own:?} and knows no other, but {wanted:?} was asked for");
+            let message = format!("No path to region: this server only serves {own:?}, but {wanted:?} was requested");
             Err(Failure::text(StatusCode::GATEWAY_TIMEOUT, message))
         }
         _ => Ok(()),
@@ -296,7 +292,7 @@ async fn run(ctx: &Ctx, route: Route) -> Result<Reply, Failure> {
         Route::Service(name) => services::read(ctx, name).await,
         Route::ClientLogs(id) => logs::read(ctx, id).await,
         Route::ClientFiles(action, id) => files::answer(ctx, action, id).await,
-        Route::ExecAllocation(_) | Route::RunAction(_) => Err(Failure::bad("a command is run by websocket")),
+        Route::ExecAllocation(_) | Route::RunAction(_) => Err(Failure::bad("exec requires a websocket")),
         Route::ClientGc => gc::all(ctx).await,
         Route::CollectGarbage => gc::everywhere(ctx).await,
         Route::GcAllocation(id) => gc::alloc(ctx, id).await,

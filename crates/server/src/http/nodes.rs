@@ -44,7 +44,7 @@ pub(super) async fn drain(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
             Some(spec) if wish.mark_eligible => {
                 let deadline = spec.deadline;
                 return Err(Failure::bad(format!(
-                    "MarkEligible goes with no DrainSpec (this one has a deadline of {deadline}): it ends a drain"
+                    "MarkEligible ends a drain and cannot be combined with a DrainSpec (this one has a deadline of {deadline})"
                 )));
             }
             Some(spec) => {
@@ -63,7 +63,7 @@ pub(super) async fn eligibility(ctx: &Ctx, id: String) -> Result<Reply, Failure>
     let eligible = match wish.eligibility.as_str() {
         word if word == SchedulingEligibility::Eligible.as_str() => true,
         word if word == SchedulingEligibility::Ineligible.as_str() => false,
-        other => return Err(Failure::bad(format!("Eligibility is \"eligible\" or \"ineligible\", not {other:?}"))),
+        other => return Err(Failure::bad(format!("Eligibility must be \"eligible\" or \"ineligible\", not {other:?}"))),
     };
     change(ctx, DrainChange::SetEligible { node, eligible }).await
 }
@@ -73,7 +73,7 @@ fn named(path: String, body: &NodeId) -> Result<NodeId, Failure> {
     if body.is_empty() || *body.as_str() == path {
         return Ok(path.into());
     }
-    Err(Failure::bad(format!("the path names node {path:?}, and the body {:?}", body.as_str())))
+    Err(Failure::bad(format!("node {path:?} in the path does not match {:?} in the body", body.as_str())))
 }
 
 async fn change(ctx: &Ctx, change: DrainChange) -> Result<Reply, Failure> {

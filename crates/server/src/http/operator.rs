@@ -27,7 +27,8 @@ pub(super) fn configuration(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let status = server.consensus().status();
     if status.is_removed && !ctx.query.flag("stale").map_err(Failure::bad)? {
-        let why = "this server was removed from the cluster, and does not know its members any more: ask another one (or with stale, who they were)";
+        let why = "this server was removed from the cluster and no longer knows its members: query another server (or use stale for the \
+            last known members)";
         return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, why));
     }
     let leader = status.leader.map(|l| l.id);
@@ -58,13 +59,13 @@ fn named(ctx: &Ctx) -> Result<Option<Member>, Failure> {
         (None, None) => Ok(None),
         (Some(id), None) => members.iter().find(|m| m.id.as_str() == id).cloned().map(Some).ok_or_else(|| unknown(id)),
         (None, Some(address)) => members.iter().find(|m| m.address.rpc == address).cloned().map(Some).ok_or_else(|| unknown(address)),
-        (Some(_), Some(_)) => Err(Failure::bad("give id or address of the server, not both")),
+        (Some(_), Some(_)) => Err(Failure::bad("specify the id or address of the server, not both")),
     }
 }
 
 /// Removes a server for good.
 pub(super) async fn remove(ctx: &Ctx) -> Result<Reply, Failure> {
-    let member = named(ctx)?.ok_or_else(|| Failure::bad("give id or address of the server to remove"))?;
+    let member = named(ctx)?.ok_or_else(|| Failure::bad("specify the id or address of the server to remove"))?;
     let consensus = ctx.server()?.consensus();
     let status = consensus.status();
     // Only the leader knows who answers.
@@ -91,7 +92,7 @@ pub(super) async fn remove(ctx: &Ctx) -> Result<Reply, Failure> {
 /// in any case.
 async fn see_change(consensus: &Consensus) {
     if let Err(error) = consensus.linearizable().await {
-        tracing::debug!(%error, "a change of the members was made that this server may not show yet");
+        tracing::debug!(%error, "a committed membership change may not be visible on this server yet");
     }
 }
 
@@ -99,10 +100,10 @@ async fn see_change(consensus: &Consensus) {
 pub(super) async fn add(ctx: &Ctx) -> Result<Reply, Failure> {
     let given = |name: &str| ctx.query.get(name).filter(|v| !v.is_empty()).map(str::to_owned);
     let (Some(id), Some(rpc)) = (given("id"), given("address")) else {
-        return Err(Failure::bad("give id and address (host:port) of the server to take in again"));
+        return Err(Failure::bad("specify the id and address (host:port) of the server to re-add"));
     };
     if !rpc.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)) {
-        return Err(Failure::bad(format!("{rpc:?} is no RPC address: give host:port, as list-peers shows those of the others")));
+        return Err(Failure::bad(format!("{rpc:?} is not an RPC address: use host:port, as shown by list-peers")));
     }
     let server = ctx.server()?;
     let unread = |e: floe_consensus::ReadError| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string());
@@ -111,12 +112,12 @@ pub(super) async fn add(ctx: &Ctx) -> Result<Reply, Failure> {
     match (&member, state.is_server_refused(&id)) {
         (_, true) => {}
         (Some(member), false) => {
-            return Err(Failure::bad(format!("{id} is a member already: {} at {}", member.address.name, member.address.rpc)));
+            return Err(Failure::bad(format!("{id} is already a member: {} at {}", member.address.name, member.address.rpc)));
         }
         (None, false) => {
             return Err(Failure::bad(format!(
-                "no server {id:?} was removed from this cluster, so it cannot be taken in again; a new server joins with a token (floe server token \
-                 -server, given to it as join_token_file)"
+                "no server {id:?} was removed from this cluster, so it cannot be re-added; a new server joins with a token (floe server \
+                 token -server, set as its join_token_file)"
             )));
         }
     }
@@ -139,7 +140,7 @@ pub(super) async fn revoke(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     }
     if server.consensus().members().iter().any(|m| m.id.as_str() == id) {
         return Err(Failure::bad(format!(
-            "{id} is a server: it is removed, and refused with that (floe operator raft remove-peer -peer-id {id})"
+            "{id} is a server: remove it from Raft, which also revokes it (floe operator raft remove-peer -peer-id {id})"
         )));
     }
     server.propose(Command::RefuseClient { id }).await?;
@@ -182,7 +183,7 @@ pub(super) async fn join_token(ctx: &Ctx) -> Result<Reply, Failure> {
         return Err(Failure::bad(format!("TTL {ttl} must be more than 0 and at most {MAX_TOKEN_LIFETIME}")));
     }
     let door = server.door().ok_or_else(|| {
-        Failure::bad("this agent speaks in the clear (-dev, or tls.rpc = false), on this machine only: there is nothing to join")
+        Failure::bad("this agent runs without TLS (-dev, or tls.rpc = false), on this machine only: other machines cannot join")
     })?;
     let (token, hash) = door.draw_token(&server.view()).map_err(|(status, why)| Failure::text(status, why))?;
     let expires = Timestamp(server.now().0.saturating_add(ttl.0));

@@ -43,7 +43,7 @@ pub(super) async fn read(ctx: &Ctx, file: String) -> Result<Reply, Failure> {
                 None => here(ctx, PackageFile::Archive(hash.to_owned())).await.map_err(|e| failure(&e)),
             }
         }
-        _ => Err(Failure::not_found("file of the binary cache")),
+        _ => Err(Failure::not_found("binary cache file")),
     }
 }
 

@@ -135,7 +135,7 @@ impl Page {
 }
 
 fn parse_token(order: Order, token: &str) -> Result<(u64, String, String), Failure> {
-    let bad = || Failure::bad(format!("invalid next_token {token:?}: it is none of this list in this order"));
+    let bad = || Failure::bad(format!("invalid next_token {token:?}: it does not belong to this list and sort order"));
     let plain = |text: &str| percent_decode_str(text).decode_utf8().map(|t| t.into_owned()).map_err(|_| bad());
     let (first, id) = token.split_once('.').ok_or_else(bad)?;
     match order {

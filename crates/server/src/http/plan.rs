@@ -52,7 +52,9 @@ async fn preview(ctx: &Ctx, state: State, job: Job) -> Result<Preview, Failure> 
 }
 
 fn busy() -> Failure {
-    let text =
-        format!("this server plans {MAX_PLANS} jobs already and none was done within {} s: try again, or ask another one", TURN.as_secs());
+    let text = format!(
+        "this server is already planning {MAX_PLANS} jobs and none finished within {} s: try again, or use another server",
+        TURN.as_secs()
+    );
     Failure::text(StatusCode::SERVICE_UNAVAILABLE, text)
 }

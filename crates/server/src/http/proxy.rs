@@ -152,7 +152,7 @@ pub(crate) async fn to_agent(agent: &Agent, node: &Node, path: &str, body: Optio
 
 fn address_of(node: &Node) -> Result<&str, Failure> {
     let address = node.attributes.get(floe_api::RPC_ADDRESS_ATTRIBUTE).filter(|a| !a.is_empty());
-    let unknown = || Failure::text(StatusCode::BAD_GATEWAY, format!("node {} does not say where its agent listens", node.name));
+    let unknown = || Failure::text(StatusCode::BAD_GATEWAY, format!("node {} has no advertised address", node.name));
     address.map(String::as_str).ok_or_else(unknown)
 }
 
@@ -173,7 +173,7 @@ fn again(ctx: &Ctx, method: Method, path: &str, headers: HeaderMap) -> Forward {
 
 /// Asks one server after the other, until one can be reached.
 async fn ask_servers(agent: &Agent, forward: &Forward) -> Result<Response, Failure> {
-    let (mut last, mut reason) = ("this agent knows no server".to_owned(), None);
+    let (mut last, mut reason) = ("this agent has no known servers".to_owned(), None);
     for server in agent.servers.all() {
         match send(agent.servers.channels(), &server, forward, ANSWER).await {
             Ok(response) => return Ok(response),

@@ -129,7 +129,7 @@ pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let group = target.remove(TARGET_GROUP).filter(|group| !group.is_empty());
     let group = group.ok_or_else(|| Failure::bad("missing task group name for scaling action: name it in Target, as Group"))?;
     if count.is_none() && message.is_empty() && !error {
-        return Err(Failure::bad("Count is missing: say how many allocations the group is to have"));
+        return Err(Failure::bad("Count is missing: set the desired number of allocations"));
     }
     if error && count.is_some() {
         return Err(Failure::bad("scaling action should not contain count if error is true"));

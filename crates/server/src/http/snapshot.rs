@@ -61,7 +61,7 @@ async fn closed_keys(server: &Server) -> String {
     // Those of the state before may still be known.
     closed.retain(|id, _| server.view().root_key(id).is_some());
     closed.iter().next().map_or_else(String::new, |(id, why)| {
-        format!("{} root keys cannot be opened by this server, nor can the variables that they seal; the first, {id}: {why}", closed.len())
+        format!("{} root keys cannot be decrypted by this server, nor can the variables they encrypt; the first, {id}: {why}", closed.len())
     })
 }
 

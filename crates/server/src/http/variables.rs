@@ -68,7 +68,7 @@ pub(super) async fn read(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
 pub(super) async fn put(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<types::Variable>()?;
     if let Some(unknown) = decoded.unknown.first() {
-        return Err(Failure::bad(format!("the variable has a key that nobody knows: {unknown}")));
+        return Err(Failure::bad(format!("the variable has an unknown key: {unknown}")));
     }
     let wish = decoded.value;
     let check_index = check_index(ctx)?;
@@ -76,14 +76,14 @@ pub(super) async fn put(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
         return Err(Failure::bad("not supported yet: Lock"));
     }
     if !wish.path.is_empty() && wish.path != path {
-        return Err(Failure::bad(format!("the path {:?} in the body is not that of the request, {path:?}", wish.path)));
+        return Err(Failure::bad(format!("the path {:?} in the body does not match the request path {path:?}", wish.path)));
     }
     let mut key = key(ctx, path)?;
     match ctx.query.get("namespace").filter(|n| !n.is_empty()) {
         None if !wish.namespace.is_empty() => key.namespace = wish.namespace,
         Some(asked) if !wish.namespace.is_empty() && wish.namespace != *asked => {
             return Err(Failure::bad(format!(
-                "the namespace {:?} in the body is not that of the request, {asked:?}",
+                "the namespace {:?} in the body does not match the request namespace {asked:?}",
                 wish.namespace.as_str()
             )));
         }
@@ -100,7 +100,7 @@ pub(super) async fn put(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
         Ok(written) => written,
     };
     let Outcome::Variable { create_index, create_time, modify_time } = outcome else {
-        return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("a change of a variable came to {outcome:?}")));
+        return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("unexpected outcome of a variable update: {outcome:?}")));
     };
     let VariableKey { namespace, path } = key;
     let written =
@@ -130,7 +130,7 @@ fn key(ctx: &Ctx, path: String) -> Result<VariableKey, Failure> {
     check_path(&path).map_err(Failure::bad)?;
     let namespace = ctx.query.namespace();
     if namespace == "*" {
-        return Err(Failure::bad("a variable is in one namespace: name it, rather than *"));
+        return Err(Failure::bad("a variable is in one namespace: specify it instead of *"));
     }
     Ok(VariableKey { namespace, path })
 }
@@ -187,14 +187,16 @@ async fn wait_for_key(server: &Server, find: impl Fn(&State) -> Option<KeyId>) -
         }
         let closed = found.as_ref().and_then(|id| server.root_keys().closed().remove(id));
         let (why, is_final) = match (&found, closed) {
-            (Some(id), Some(why)) => (format!("root key {id} is needed for this, and this server cannot open it: {why}"), true),
+            (Some(id), Some(why)) => (format!("root key {id} is required, but this server cannot decrypt it: {why}"), true),
             (Some(id), None) => {
                 let is_gone = server.view().root_key(id).is_none();
-                let why = if is_gone { "was removed" } else { "has not been opened yet: try again in some seconds" };
-                (format!("root key {id} is needed for this, and {why}"), is_gone)
+                let why = if is_gone { "was removed" } else { "has not been decrypted yet: try again in a few seconds" };
+                (format!("root key {id} is required, but {why}"), is_gone)
             }
-            (None, _) if server.keks().is_none() => (format!("variables are kept sealed, and nothing can be sealed: {NO_KEK}"), true),
-            (None, _) => ("the cluster has no root key yet: try again in some seconds".to_owned(), false),
+            (None, _) if server.keks().is_none() => {
+                (format!("variables are stored encrypted, but encryption is unavailable: {NO_KEK}"), true)
+            }
+            (None, _) => ("the cluster has no root key yet: try again in a few seconds".to_owned(), false),
         };
         if is_final || Instant::now() >= deadline {
             return Err(internal(why));
@@ -211,7 +213,7 @@ fn internal(message: String) -> Failure {
 async fn opened(server: &Server, row: &Variable) -> Result<types::Variable, Failure> {
     let root = wait_for_key(server, |_| Some(row.items.key.clone())).await?;
     let plain = root.open(&row.key.context(), &row.items).map_err(|error| internal(format!("variable {}: {error}", row.key)))?;
-    let items = variable::unpack(&plain).ok_or_else(|| internal(format!("variable {}: what it holds is damaged", row.key)))?;
+    let items = variable::unpack(&plain).ok_or_else(|| internal(format!("variable {}: its content is corrupt", row.key)))?;
     Ok(shown(row, items))
 }
 

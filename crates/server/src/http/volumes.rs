@@ -98,7 +98,7 @@ pub(super) async fn delete_claim(ctx: &Ctx, id: String) -> Result<Reply, Failure
 /// Has a volume made or registered.
 pub(super) async fn put(ctx: &Ctx, wish: Wish) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<HostVolumeRequest>()?;
-    let mut volume = decoded.value.volume.ok_or_else(|| Failure::bad("Volume is missing: say what volume it is to be"))?;
+    let mut volume = decoded.value.volume.ok_or_else(|| Failure::bad("Volume is missing: provide a volume specification"))?;
     if volume.namespace.is_empty() {
         volume.namespace = ctx.query.namespace();
     }
@@ -107,7 +107,7 @@ pub(super) async fn put(ctx: &Ctx, wish: Wish) -> Result<Reply, Failure> {
     volume.check(wish).map_err(Failure::bad)?;
     let mut warnings: Vec<String> = decoded.unknown.iter().map(|path| format!("unknown field {path} was ignored")).collect();
     if volume.plugin_id == MKDIR && (volume.min_bytes > 0 || volume.max_bytes > 0) {
-        warnings.push("a folder that mkdir makes has no size of its own: its disk alone bounds it".to_owned());
+        warnings.push("the mkdir plugin does not enforce capacity: the volume is limited only by its disk".to_owned());
     }
     let agent = ctx.agent.clone();
     let (index, volume) = finish(async move { make(&agent, volume).await }).await?;
@@ -150,7 +150,7 @@ async fn make(agent: &Agent, mut wish: HostVolume) -> Result<(u64, HostVolume), 
     let is_new = wish.id.is_empty();
     wish.node_id = node_for(&view, &wish).map_err(Failure::bad)?;
     let (_, begun) = change(server, HostVolumeChange::Begin(Box::new(wish))).await?;
-    let Outcome::HostVolume(id) = begun else { return Err(internal(format!("a new volume came to {begun:?}"))) };
+    let Outcome::HostVolume(id) = begun else { return Err(internal(format!("unexpected outcome of creating a volume: {begun:?}"))) };
     let view = server.view();
     let (volume, node) = view.host_volume(&id).and_then(|v| Some((v, view.node(&v.node_id)?))).ok_or_else(|| Failure::not_found(WHAT))?;
     let made = match on_node(agent, node, AskVolume::Make((**volume).clone())).await {
@@ -159,10 +159,10 @@ async fn make(agent: &Agent, mut wish: HostVolume) -> Result<(u64, HostVolume), 
             if is_new {
                 change(server, HostVolumeChange::Delete { id }).await?;
             }
-            return Err(internal(format!("node {} did not make the volume: {why}", node.name)));
+            return Err(internal(format!("node {} failed to create the volume: {why}", node.name)));
         }
         Err(failure) => {
-            let words = "nobody knows whether the volume was made; it is pending: delete it, or create it again by its id";
+            let words = "the volume may or may not have been created; it is pending: delete it, or create it again with its ID";
             return Err(internal(format!("{}: {words} {id}", failure.into_message())));
         }
     };
@@ -195,7 +195,8 @@ async fn remove(agent: &Agent, id: &VolumeId, force: bool) -> Result<u64, Failur
     let volume = view.host_volume(id).ok_or_else(|| Failure::not_found(WHAT))?;
     let node = view.node(&volume.node_id).filter(|node| node.status == NodeStatus::Ready);
     if node.is_none() && !force {
-        let words = "is not there, and only it can remove the volume: wait for it, or give the volume up where it is, with force";
+        let words =
+            "is unavailable, and only it can remove the volume: wait for it, or use force to deregister the volume and leave its data";
         return Err(Failure::bad(format!("node {} {words}", volume.node_id)));
     }
     change(server, HostVolumeChange::Close { id: id.clone() }).await?;
@@ -206,8 +207,8 @@ async fn remove(agent: &Agent, id: &VolumeId, force: bool) -> Result<u64, Failur
             Err(failure) => Some(failure.into_message()),
         };
         if let Some(why) = why.filter(|_| !force) {
-            let words = "it is given to nobody any more: delete it again, or create it again by its id to go on with it";
-            return Err(internal(format!("node {} did not remove the volume: {why}; {words}", node.name)));
+            let words = "it is unavailable for scheduling: delete it again, or create it again with its ID to keep using it";
+            return Err(internal(format!("node {} failed to remove the volume: {why}; {words}", node.name)));
         }
     }
     Ok(change(server, HostVolumeChange::Delete { id: id.clone() }).await?.0)
@@ -224,7 +225,7 @@ async fn on_node(agent: &Agent, node: &Node, ask: AskVolume) -> Result<VolumeAns
     let answer =
         axum::body::to_bytes(response.into_body(), MAX_ANSWER_BYTES).await.map_err(|e| internal(format!("node {}: {e}", node.name)))?;
     if !status.is_success() {
-        return Err(internal(format!("node {} answered {status}: {}", node.name, String::from_utf8_lossy(&answer))));
+        return Err(internal(format!("node {} returned {status}: {}", node.name, String::from_utf8_lossy(&answer))));
     }
-    rmp_serde::from_slice(&answer).map_err(|e| internal(format!("node {} answered nonsense: {e}", node.name)))
+    rmp_serde::from_slice(&answer).map_err(|e| internal(format!("node {} returned an invalid response: {e}", node.name)))
 }

@@ -31,13 +31,13 @@ pub(crate) enum KeyringError {
     #[error(transparent)]
     Seal(#[from] SealError),
     /// A variable does not open.
-    #[error("variable {0}: {1}; write it anew, or purge it (floe var purge)")]
+    #[error("variable {0}: {1}; write it again, or purge it (floe var purge)")]
     Open(String, OpenError),
     /// It did not get into the log.
     #[error(transparent)]
     Propose(#[from] ServerError),
     /// What is needed is not here any more; it is looked at again.
-    #[error("root keys changed meanwhile")]
+    #[error("root keys changed concurrently")]
     Changed,
 }
 
@@ -54,7 +54,7 @@ pub(crate) async fn make(server: &Server, activation: Activation) -> Result<(Key
     let (id, wraps) = (key.id().clone(), keks.wrap(&key).await?);
     let put = KeyringChange::Put(NewKey { id: id.clone(), wraps, after, activation });
     let index = propose(server, put).await?;
-    tracing::info!(key = %id, ?activation, "a root key was made");
+    tracing::info!(key = %id, ?activation, "created a root key");
     server.root_keys().add(key);
     Ok((id, index))
 }
@@ -97,7 +97,7 @@ impl Leader {
     fn note_failure(&mut self, error: &str) {
         self.failed = Some(Instant::now());
         if error != self.said {
-            tracing::warn!(error, "a step about the root keys was not done; it is tried again");
+            tracing::warn!(error, "root key maintenance failed; retrying");
         }
     }
 }
@@ -107,7 +107,7 @@ async fn carry_out(server: &Server, step: Step) -> Result<(), KeyringError> {
         Step::Make(activation) => make(server, activation).await.map(drop),
         Step::Publish(id) => {
             propose(server, KeyringChange::Publish { id: id.clone() }).await?;
-            tracing::info!(key = %id, "a root key became active, as it was prepublished to");
+            tracing::info!(key = %id, "activated a prepublished root key");
             Ok(())
         }
         Step::Rewrap(id) => rewrap(server, id).await,
@@ -115,7 +115,7 @@ async fn carry_out(server: &Server, step: Step) -> Result<(), KeyringError> {
         Step::Reseal(id) => reseal(server, &id).await,
         Step::Forget(id) => {
             propose(server, KeyringChange::Delete { id: id.clone(), force: false }).await?;
-            tracing::info!(key = %id, "a root key with which nothing is sealed was forgotten");
+            tracing::info!(key = %id, "garbage-collected an unused root key");
             Ok(())
         }
     }
@@ -148,7 +148,7 @@ async fn reseal(server: &Server, id: &KeyId) -> Result<(), KeyringError> {
             batch.push(resealed);
         }
         if batch.is_empty() {
-            tracing::info!(key = %id, by = %active.id(), variables = done, "variables were sealed anew with another root key");
+            tracing::info!(key = %id, by = %active.id(), variables = done, "re-encrypted variables with another root key");
             return damaged.map_or(Ok(()), Err);
         }
         done += batch.len();
@@ -162,7 +162,7 @@ async fn rewrap(server: &Server, id: KeyId) -> Result<(), KeyringError> {
     let wraps: Vec<_> = keks(server)?.wrap(&key).await?.into_iter().filter(|wrap| !row.is_wrapped_by(&wrap.kek)).collect();
     let by = wraps.iter().map(|wrap| wrap.kek.as_str()).collect::<Vec<_>>().join(", ");
     propose(server, KeyringChange::Rewrap { id: id.clone(), modify_index: row.modify_index, wraps }).await?;
-    tracing::info!(key = %id, by, "a root key was wrapped by further key-encryption keys");
+    tracing::info!(key = %id, by, "wrapped a root key with additional key-encryption keys");
     Ok(())
 }
 
@@ -172,6 +172,6 @@ async fn seal(server: &Server, certificate: Vec<u8>) -> Result<(), KeyringError>
     let authority = server.door().and_then(|door| door.signers().find(&certificate)).ok_or(KeyringError::Changed)?;
     let key = active.seal(&authority_context(&certificate), authority.key())?;
     propose(server, KeyringChange::SealAuthority(SealedAuthority { certificate, key })).await?;
-    tracing::info!(authority = %authority.fingerprint(), key = %active.id(), "the key of an authority was sealed with a root key");
+    tracing::info!(authority = %authority.fingerprint(), key = %active.id(), "encrypted a CA key with a root key");
     Ok(())
 }

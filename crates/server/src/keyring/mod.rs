@@ -27,9 +27,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 const TRY_AGAIN: Duration = Duration::from_secs(15);
 
 /// Why there are no root keys.
-pub(crate) const NO_KEK: &str = "this server has no key-encryption key, so it makes no root keys: name one that is kept elsewhere than the data, by a \
-    keyring block in its configuration (keyring \"file\", \"credential\", \"age\" or \"transit\"), on every server, and reload it (floe config reload); \
-    docs/guide/keys.md shows how";
+pub(crate) const NO_KEK: &str = "this server has no key-encryption key, so it cannot create root keys: on every server, add a keyring \
+    block (keyring \"file\", \"credential\", \"age\" or \"transit\") with a key stored outside the data directory, and reload (floe config \
+    reload); see docs/guide/keys.md";
 
 /// A key that could not be opened.
 #[derive(Clone, Debug)]
@@ -105,7 +105,7 @@ impl RootKeys {
         for key in state.root_keys().filter(|key| self.is_due(key)) {
             match open(keks, key).await {
                 Ok(opened) => {
-                    tracing::info!(key = %key.id, state = key.state.name(), "a root key is opened");
+                    tracing::info!(key = %key.id, state = key.state.name(), "decrypted a root key");
                     self.add(opened);
                 }
                 Err(why) => self.note_closed(key, why),
@@ -123,7 +123,7 @@ impl RootKeys {
     fn note_closed(&self, key: &WrappedKey, why: String) {
         let is_new = self.read(|known| known.closed.get(&key.id).is_none_or(|closed| closed.why != why));
         if is_new {
-            tracing::warn!(key = %key.id, state = key.state.name(), why, "a root key cannot be opened here");
+            tracing::warn!(key = %key.id, state = key.state.name(), why, "failed to decrypt a root key");
         }
         self.edit(|known| drop(known.closed.insert(key.id.clone(), Closed { why, modify_index: key.modify_index, tried: Instant::now() })));
     }

@@ -213,7 +213,10 @@ impl Desk {
             evals.push(match given_up {
                 GivenUp::Failed(eval) => Evaluation {
                     status: EvalStatus::Failed,
-                    status_description: format!("evaluation was given to workers {} times without an answer", broker::DELIVERY_LIMIT),
+                    status_description: format!(
+                        "evaluation was delivered to workers {} times without acknowledgement",
+                        broker::DELIVERY_LIMIT
+                    ),
                     ..(*eval).clone()
                 },
                 GivenUp::Superseded { eval, by } => Evaluation {
@@ -246,7 +249,7 @@ impl Desk {
 
     fn propose(&mut self, command: Command) {
         if let Err(error) = self.commands.try_send(command) {
-            tracing::warn!(%error, "too many commands wait to be written");
+            tracing::warn!(%error, "too many commands are waiting to be committed");
         }
     }
 }

@@ -103,7 +103,7 @@ async fn propose_all(consensus: Consensus, mut commands: mpsc::Receiver<Command>
     while let Some(Some(command)) = stop.run_until_cancelled(commands.recv()).await {
         let name = command.name();
         if let Err(error) = consensus.propose_as_leader(command).await {
-            tracing::warn!(command = name, %error, "the leader's command was not written");
+            tracing::warn!(command = name, %error, "failed to commit a leader command");
         }
     }
 }
@@ -148,7 +148,7 @@ async fn lead(
     let mut events = consensus.events();
     let mut desk = Desk::new(config, commands.clone(), consensus.now());
     desk.rebuild(&consensus.view(), consensus.now());
-    tracing::info!(server = %config.name, "this server leads");
+    tracing::info!(server = %config.name, "cluster leadership acquired");
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut collect = tokio::time::interval_at(tokio::time::Instant::now() + COLLECT_EVERY, COLLECT_EVERY);
@@ -162,7 +162,7 @@ async fn lead(
                     return std::ops::ControlFlow::Break(());
                 }
                 if !leadership.borrow_and_update().is_leader {
-                    tracing::info!(server = %config.name, "this server does not lead any more");
+                    tracing::info!(server = %config.name, "cluster leadership lost");
                     return std::ops::ControlFlow::Continue(());
                 }
             }

@@ -37,7 +37,7 @@ pub(super) async fn ask(Shared(members): Shared<Members>, Extension(caller): Ext
     if rotation.is_some_and(|rotation| !rotation.done.contains(&id) && has_done(rotation, &asks)) {
         // Who is not noted now is noted when it asks again.
         if let Err(error) = members.server.propose(Command::NoteRotation { round, id }).await {
-            tracing::debug!(%error, "an agent's part in the change of the authority was not noted");
+            tracing::debug!(%error, "failed to record an agent's CA rotation progress");
         }
     }
     let again_ms = again_ms(&state, rotation.is_some());
@@ -64,12 +64,12 @@ pub(super) async fn key(Shared(members): Shared<Members>, Extension(caller): Ext
     if !is_member {
         return Err((
             StatusCode::FORBIDDEN,
-            format!("{} is no member of the agreement (yet), and only members get keys of authorities", peer.id),
+            format!("server {} is not a Raft member (yet); only members can fetch a CA private key", peer.id),
         ));
     }
     let wanted = decode::<AskAuthorityKey>(&body)?.certificate;
     let found = door.signers.find(&wanted).ok_or_else(|| (StatusCode::NOT_FOUND, "this server does not have that key".to_owned()))?;
-    tracing::info!(server = %peer.id, authority = %found.fingerprint(), "another server gets the key of an authority");
+    tracing::info!(server = %peer.id, authority = %found.fingerprint(), "sending a CA private key to another server");
     Ok(encode(&AuthorityKey { key: found.key().to_vec() })?.into_response())
 }
 

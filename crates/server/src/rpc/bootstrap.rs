@@ -39,8 +39,9 @@ pub fn seal_question(secret: &BootstrapSecret, from: AgentId) -> Result<(Sealed,
 /// When it is not the answer of a holder of the secret to this question, or of another version.
 pub fn open_answer(secret: &BootstrapSecret, question: &Sealed, message: &[u8]) -> Result<(AgentId, Standing), String> {
     let answer = read(message).map_err(|(_, why)| why)?;
-    let opened = secret.read_answer(question, &answer).map_err(|e| format!("its answer was not understood: {e}"))?;
-    let standing = rmp_serde::from_slice(&opened).map_err(|e| format!("its answer was not understood ({e}): is it of a newer version?"))?;
+    let opened = secret.read_answer(question, &answer).map_err(|e| format!("cannot decode its response: {e}"))?;
+    let standing =
+        rmp_serde::from_slice(&opened).map_err(|e| format!("cannot decode its response ({e}): is it running a newer version?"))?;
     Ok((answer.from, standing))
 }
 
@@ -62,7 +63,7 @@ fn read(message: &[u8]) -> Result<Sealed, Failure> {
 
 fn hear(secret: &BootstrapSecret, body: &[u8]) -> Result<Sealed, Failure> {
     let question = read(body)?;
-    secret.hear(&question).map_err(|e| (StatusCode::FORBIDDEN, format!("the question was not understood: {e}")))?;
+    secret.hear(&question).map_err(|e| (StatusCode::FORBIDDEN, format!("cannot decode the request: {e}")))?;
     Ok(question)
 }
 
@@ -80,7 +81,7 @@ struct Waiting {
 /// The RPC port of a server that waits: it says how far it is, and nothing else.
 pub fn waiting_router(secret: BootstrapSecret, own: watch::Receiver<Founder<AgentId>>) -> Router {
     let wait = || async {
-        let why = "this server is in no cluster yet: it waits for the other servers that are to begin one (bootstrap_expect)";
+        let why = "this server has not joined a cluster yet: it is waiting for the other initial servers (bootstrap_expect)";
         (StatusCode::SERVICE_UNAVAILABLE, why)
     };
     Router::new()
@@ -149,7 +150,7 @@ mod tests {
         let answer = write(&secret.answer(answerer, &question, &encode(&standing).unwrap())).unwrap();
         assert_eq!(open_answer(&secret, &question, &answer), Ok((answerer, standing)));
         let (other, _) = seal_question(&secret, asker).unwrap();
-        assert!(open_answer(&secret, &other, &answer).unwrap_err().contains("was not understood"));
+        assert!(open_answer(&secret, &other, &answer).unwrap_err().contains("cannot decode its response"));
         let later = write(&secret.answer(answerer, &question, b"\xa9something")).unwrap();
         assert!(open_answer(&secret, &question, &later).unwrap_err().contains("newer version"));
     }

@@ -31,7 +31,7 @@ pub(super) async fn of_previous(
     if alloc.node_id != asked.node_id {
         return Err((StatusCode::FORBIDDEN, format!("allocation {} is not on node {}", asked.alloc, asked.node_id)));
     }
-    let gone = || (StatusCode::NOT_FOUND, format!("allocation {:?} is not known any more", alloc.previous_allocation.as_str()));
+    let gone = || (StatusCode::NOT_FOUND, format!("allocation {:?} no longer exists", alloc.previous_allocation.as_str()));
     let previous = view.data_giver(alloc).ok_or_else(gone)?;
     if !previous.client_status.is_terminal() {
         return Err(not_yet(format!("allocation {} has not ended", previous.id)));
@@ -40,7 +40,7 @@ pub(super) async fn of_previous(
         return here(Extension(agent), Path(previous.id.to_string())).await;
     }
     let node =
-        view.node(&previous.node_id).ok_or_else(|| (StatusCode::NOT_FOUND, format!("node {} is not known any more", previous.node_id)))?;
+        view.node(&previous.node_id).ok_or_else(|| (StatusCode::NOT_FOUND, format!("node {} no longer exists", previous.node_id)))?;
     let path = format!("{}{}", rpc::DISK_HERE, previous.id);
     match proxy::to_agent(&agent, node, &path, None).await {
         // Nobody is to wait for it.

@@ -50,8 +50,7 @@ impl Doorkeeper {
 
     /// The authority that signs now.
     pub(crate) fn signer(&self, state: &State) -> Result<Arc<Authority>, Failure> {
-        let why =
-            "the cluster's authority was replaced, and this server does not have the key of the new one yet: ask another server, or again";
+        let why = "the cluster CA was rotated, and this server does not have the new CA key yet: retry, or use another server";
         self.signers.signer(state).ok_or_else(|| (StatusCode::SERVICE_UNAVAILABLE, why.to_owned()))
     }
 
@@ -75,7 +74,7 @@ pub(super) fn hex(hash: TokenHash) -> String {
     hash.0.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-pub(super) const IN_THE_CLEAR: &str = "this cluster speaks in the clear (tls is off): nobody needs a certificate";
+pub(super) const IN_THE_CLEAR: &str = "this cluster runs without TLS: certificates are not used";
 
 pub(super) fn door(members: &Members) -> Result<&Doorkeeper, Failure> {
     members.server.door().ok_or_else(|| (StatusCode::NOT_IMPLEMENTED, IN_THE_CLEAR.to_owned()))
@@ -91,7 +90,9 @@ pub(super) async fn join(Shared(members): Shared<Members>, body: Bytes) -> Resul
     // Told before the token is used up: the machine comes again when it is upgraded.
     let (known, cluster) = (join.version.max(1), state.cluster_version());
     if join.server && known < cluster {
-        let why = format!("a server that joins must know version {cluster}, but it knows versions up to {known}: upgrade floe on it first");
+        let why = format!(
+            "a joining server must support cluster version {cluster}, but it supports versions up to {known}: upgrade floe on it first"
+        );
         return Err((StatusCode::FORBIDDEN, why));
     }
     let (certificate, id) = door.issue(&state, &join.request, role, members.server.now())?;

@@ -148,7 +148,7 @@ pub(super) async fn is_refused_now(members: &Members, id: &str) -> Result<bool, 
     let unknown = |e| {
         (
             StatusCode::SERVICE_UNAVAILABLE,
-            format!("{id} was removed from the cluster once, as far as this server knows; whether it still is: {e}"),
+            format!("{id} was removed from the cluster according to this server; cannot confirm its current status: {e}"),
         )
     };
     members.server.consensus().linearizable().await.map(|state| state.is_agent_refused(id)).map_err(unknown)
@@ -159,8 +159,7 @@ pub(super) async fn is_refused_now(members: &Members, id: &str) -> Result<bool, 
 async fn clients_do_not_operate(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
     match caller {
         Caller::Member(peer) if peer.role == floe_pki::Role::Client && is_for_servers(&request) => {
-            let words = "the cluster is operated, its variables are read, and other machines' tasks are entered from its servers: ask the agent \
-                         of one of them";
+            let words = "operator requests, variable reads and exec on other nodes must go through a server: use a server agent";
             (StatusCode::FORBIDDEN, words).into_response()
         }
         _ => next.run(request).await,
@@ -177,14 +176,14 @@ fn is_for_servers(request: &Request) -> bool {
 async fn servers_only(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
     match caller {
         Caller::Member(peer) if peer.role == floe_pki::Role::Client => {
-            (StatusCode::FORBIDDEN, format!("{} is a client, and only servers may ask this", peer.id)).into_response()
+            (StatusCode::FORBIDDEN, format!("{} is a client, and only servers may make this request", peer.id)).into_response()
         }
         _ => next.run(request).await,
     }
 }
 
 /// What a server says to those who should ask another one.
-const REMOVED: &str = "this server was removed from the cluster: ask another one";
+const REMOVED: &str = "this server was removed from the cluster: try another server";
 
 type Failure = (StatusCode, String);
 
@@ -193,7 +192,7 @@ fn decode<T: DeserializeOwned>(body: &Bytes) -> Result<T, Failure> {
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
-    rmp_serde::to_vec_named(value).map_err(|e| (StatusCode::INTERNAL_SERVER_ERROR, format!("encode answer: {e}")))
+    rmp_serde::to_vec_named(value).map_err(|e| (StatusCode::INTERNAL_SERVER_ERROR, format!("encode response: {e}")))
 }
 
 fn unavailable(error: impl std::fmt::Display) -> Failure {
@@ -204,7 +203,7 @@ impl Members {
     /// Passes what only the leader can answer on to it, once.
     async fn to_leader(&self, path: &str, headers: &HeaderMap, body: Bytes) -> Result<Response, Failure> {
         if headers.contains_key(rpc::FORWARDED_HEADER) {
-            return Err(unavailable("this server does not lead (any more)"));
+            return Err(unavailable("this server is not the leader"));
         }
         if self.server.consensus().status().is_removed {
             // The leader would refuse this server, and who asks would take it for a refusal of its own.
@@ -212,8 +211,8 @@ impl Members {
         }
         let leader = self.server.consensus().leadership().borrow().leader.clone();
         let nobody = || match self.peers.trouble() {
-            Some(trouble) => unavailable(format!("no server leads at present. {trouble}")),
-            None => unavailable("no server leads at present"),
+            Some(trouble) => unavailable(format!("no cluster leader. {trouble}")),
+            None => unavailable("no cluster leader"),
         };
         let leader = leader.ok_or_else(nobody)?;
         let headers = [(rpc::FORWARDED_HEADER, "true")];

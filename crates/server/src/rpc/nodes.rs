@@ -38,7 +38,7 @@ pub(super) async fn register(
 pub(super) fn speaks_for(caller: &Caller, node: &NodeId) -> Result<(), Failure> {
     match caller {
         Caller::Member(peer) if peer.role == floe_pki::Role::Client && peer.id.to_string() != node.as_str() => {
-            Err((StatusCode::FORBIDDEN, format!("node {} cannot speak for node {node}", peer.id)))
+            Err((StatusCode::FORBIDDEN, format!("node {} cannot act on behalf of node {node}", peer.id)))
         }
         _ => Ok(()),
     }
@@ -60,7 +60,7 @@ pub(super) async fn heartbeat(
 }
 
 fn leased(lease: Option<Lease>) -> Result<Response, Failure> {
-    Ok(encode(&lease.ok_or_else(|| unavailable("this server does not lead"))?)?.into_response())
+    Ok(encode(&lease.ok_or_else(|| unavailable("this server is not the leader"))?)?.into_response())
 }
 
 /// Whose turn it is to act on what changed for a whole group.
@@ -80,7 +80,7 @@ pub(super) async fn turn(
     if view.alloc(&asked.alloc).is_none_or(|alloc| alloc.node_id != asked.node_id) {
         return Err((StatusCode::FORBIDDEN, format!("allocation {:?} is not on node {}", asked.alloc.as_str(), asked.node_id)));
     }
-    let turn = server.leader().turn(view, asked).await.ok_or_else(|| unavailable("this server does not lead"))?;
+    let turn = server.leader().turn(view, asked).await.ok_or_else(|| unavailable("this server is not the leader"))?;
     Ok(encode(&turn)?.into_response())
 }
 

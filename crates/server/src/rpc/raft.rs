@@ -57,7 +57,7 @@ fn target(headers: &HeaderMap) -> Result<ServerId, Failure> {
 async fn handle(consensus: &Consensus, target: &ServerId, kind: &[u8], body: &[u8]) -> (Verdict, Vec<u8>) {
     let Some(rpc) = Rpc::ALL.into_iter().find(|rpc| rpc.name().as_bytes() == kind) else {
         let kind = String::from_utf8_lossy(kind);
-        return (Verdict::Failed, format!("no such call: {kind}; the caller is of a newer version").into_bytes());
+        return (Verdict::Failed, format!("unknown RPC: {kind}; the caller runs a newer version").into_bytes());
     };
     match consensus.handle(target, rpc, body).await {
         Ok(answer) => (Verdict::Done, answer),
@@ -73,7 +73,7 @@ pub(super) async fn here_is_server(
     body: Bytes,
 ) -> Result<Response, Failure> {
     let Caller::Member(peer) = caller else {
-        return Err((StatusCode::FORBIDDEN, "servers are known by their certificates, and this port speaks in the clear".to_owned()));
+        return Err((StatusCode::FORBIDDEN, "servers authenticate with certificates, but this port runs without TLS".to_owned()));
     };
     let here: HereIsServer = decode(&body)?;
     let id = ServerId::from(peer.id.to_string());

@@ -32,7 +32,7 @@ pub(super) async fn ask(Shared(members): Shared<Members>, Extension(caller): Ext
     let asked: AskValues = decode(&body)?;
     speaks_for(&caller, &asked.node_id)?;
     if asked.wants.len() > MAX_WANTS {
-        let words = format!("a node asks for {} values at once, and at most {MAX_WANTS} are answered", asked.wants.len());
+        let words = format!("a node requested {} values at once; the limit is {MAX_WANTS}", asked.wants.len());
         return Err((StatusCode::BAD_REQUEST, words));
     }
     Ok(encode(&wait(&members.server, &asked).await?)?.into_response())
@@ -51,7 +51,7 @@ async fn wait(server: &Server, asked: &AskValues) -> Result<Values, Failure> {
         let is_over = Instant::now() >= deadline;
         if view.index() < asked.index {
             if is_over {
-                return Err(unavailable(format!("this server is at index {}, and {} was asked for", view.index(), asked.index)));
+                return Err(unavailable(format!("this server is at index {}, but {} was requested", view.index(), asked.index)));
             }
         } else {
             // Most entries change none of these.
@@ -166,7 +166,7 @@ fn fits(value: Value) -> Value {
     if bytes <= ANSWER_BYTES {
         return value;
     }
-    let trouble = format!("the services that the template reads have {bytes} bytes together, and at most {ANSWER_BYTES} are sent");
+    let trouble = format!("the services that the template reads total {bytes} bytes; the limit is {ANSWER_BYTES}");
     Value { trouble, version: value.version, ..Value::default() }
 }
 

@@ -162,7 +162,12 @@ async fn nobody_gets_in_by_what_only_agents_say() {
         let request = Request::builder().method(method).uri(path).header("x-floe-passed-on", "true").header("x-floe-as-node", "true");
         let answer = world.send(request.body(Body::empty()).unwrap()).await;
         // Whoever speaks no websocket is not even asked for a token.
-        assert!(answer.status == 403 || answer.text().contains("by websocket"), "{method} {path}: {} {}", answer.status, answer.text());
+        assert!(
+            answer.status == 403 || answer.text().contains("requires a websocket"),
+            "{method} {path}: {} {}",
+            answer.status,
+            answer.text()
+        );
     }
     world.end().await;
 }
@@ -223,7 +228,7 @@ async fn the_body_of_a_request_leads_nowhere_else() {
     own["Namespace"] = json!("default");
     assert!(asked(&own).await.contains("plan-job in namespace \"default\""));
     own["Namespace"] = json!("dev");
-    assert!(asked(&own).await.contains("there is one namespace"), "it came to the next question");
+    assert!(asked(&own).await.contains("only the namespace \"default\" exists"), "it came to the next question");
     for (read_only, source, refused) in [(true, "data", false), (false, "data", true), (true, "other", true)] {
         own["TaskGroups"][0]["Volumes"] = json!({ "v": { "Name": "v", "Type": "host", "Source": source, "ReadOnly": read_only } });
         assert_eq!(asked(&own).await.contains("on the host volume"), refused, "{source} {read_only}");
@@ -246,10 +251,10 @@ async fn tokens_come_and_go_and_their_secrets_are_shown_once() {
 
     for (body, why) in [
         (json!({ "Type": "client" }), "needs policies"),
-        (json!({ "Type": "management", "Policies": ["a"] }), "has no policies"),
+        (json!({ "Type": "management", "Policies": ["a"] }), "cannot have policies"),
         (json!({ "Type": "client", "Policies": ["none"] }), "there is no policy \"none\""),
-        (json!({ "Type": "management", "ExpirationTTL": "30s" }), "lives for"),
-        (json!({ "Type": "management", "AccessorID": "x" }), "leave them out"),
+        (json!({ "Type": "management", "ExpirationTTL": "30s" }), "TTL must be between"),
+        (json!({ "Type": "management", "AccessorID": "x" }), "omit them"),
         (json!({ "Type": "client", "Roles": [{ "Name": "a" }] }), "not supported yet: Roles"),
     ] {
         world.send_as("PUT", "/v1/acl/token", secret, &body).await.fails_with(400, why);

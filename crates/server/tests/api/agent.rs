@@ -119,7 +119,7 @@ async fn usage_is_asked_of_the_node_that_has_it() {
     world.get("/v1/client/nix/none.narinfo").await.fails_with(404, "no such path");
     world.get("/v1/client/nix/nar/nope/abc.nar").await.fails_with(404, "node not found");
     for odd in ["x", "nar/abc.nar", "nar/n1/abc", "a/b/c/d"] {
-        world.get(&format!("/v1/client/nix/{odd}")).await.fails_with(404, "file of the binary cache not found");
+        world.get(&format!("/v1/client/nix/{odd}")).await.fails_with(404, "binary cache file not found");
     }
     world.get("/v1/client/allocation/nope/stats").await.fails_with(404, "alloc not found");
     world.end().await;
@@ -142,7 +142,7 @@ async fn commands_that_servers_pass_on_go_in_lines() {
     assert_eq!(lines, [said, json!({"stderr": {"data": "aGk="}}), json!({"exited": true, "result": {"exit_code": 3}})]);
     world.send(request("&task=x")).await.fails_with(400, "is not running");
     // Who is no server asks by websocket.
-    world.get(&exec("")).await.fails_with(400, "by websocket");
+    world.get(&exec("")).await.fails_with(400, "requires a websocket");
     world.end().await;
 }
 

@@ -43,7 +43,7 @@ async fn a_server_without_a_key_encryption_key_says_what_to_configure() {
     assert!(!shown.to_string().contains("42,42"), "no wrap is shown: {shown}");
     let health = world.get("/v1/agent/health").await.ok();
     assert_eq!(health["server"]["ok"], true, "it does everything else");
-    assert!(health["server"]["message"].as_str().unwrap().contains("2 root keys cannot be opened here"), "{health}");
+    assert!(health["server"]["message"].as_str().unwrap().contains("2 root keys cannot be decrypted on this server"), "{health}");
     assert!(world.get("/v1/metrics?format=prometheus").await.text().contains("floe_root_keys_closed 2"));
     world.end().await;
 }

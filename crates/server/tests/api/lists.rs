@@ -86,7 +86,7 @@ async fn a_filter_that_makes_no_sense_is_refused_with_its_place() {
     // A list that would block must not do so before it refuses.
     world.get(&format!("{}&index=1000000&wait=5m", ask("/v1/jobs", "Status"))).await.fails_with(400, "expected an operator");
     for path in ["/v1/job/web", "/v1/job/web/summary", "/v1/job/web/deployment", "/v1/node/n1", "/v1/agent/self", "/v1/status/peers"] {
-        let words = format!("query parameter filter: GET {path} answers no list that it could narrow");
+        let words = format!("query parameter filter: GET {path} does not return a filterable list");
         world.get(&ask(path, "ID == x")).await.fails(400, &words);
         assert_eq!(world.get(&ask(path, "")).await.status, 200, "{path}: an empty filter is none");
     }

@@ -72,7 +72,7 @@ async fn what_is_not_restored_changes_nothing() {
     put(bytes[..bytes.len() - 1].to_vec()).await.fails_with(400, "cut off or damaged");
     put(b"\x1f\x8bnomad".to_vec()).await.fails_with(400, "snapshots of Nomad cannot be restored");
     let foreign = from_elsewhere(&bytes);
-    put(foreign.clone()).await.fails_with(400, "it is of cluster elsewhere");
+    put(foreign.clone()).await.fails_with(400, "it is from cluster elsewhere");
     let view = world.server.view();
     assert_eq!((view.content_digest(), view.staged_bytes(), view.restored().index), (before, 0, 0));
     assert_eq!(world.put_bytes("/v1/operator/snapshot?force", foreign).await.status, 200);

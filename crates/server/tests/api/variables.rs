@@ -78,7 +78,7 @@ async fn what_makes_no_sense_is_refused_in_words() {
     let good = items(&[("k", "v")]);
     for (path, part) in [
         ("nomad/x", "is reserved"),
-        ("a//b", "empty part"),
+        ("a//b", "empty segment"),
         ("a.b", "characters that are not allowed"),
         ("a?lock-acquire", "not supported yet: query parameter lock-acquire"),
         ("a?cas=x", "cas"),
@@ -91,7 +91,7 @@ async fn what_makes_no_sense_is_refused_in_words() {
         (json!({}), "no items"),
         (items(&[("", "v")]), "empty key"),
         (json!({"Items": {"k": 1}}), "Items"),
-        (json!({"Items": {"k": "v"}, "Path": "b"}), "is not that of the request"),
+        (json!({"Items": {"k": "v"}, "Path": "b"}), "does not match the request"),
         (json!({"Items": {"k": "v"}, "Lock": {"TTL": "15s"}}), "not supported yet: Lock"),
         (json!({"Items": {"k": "v"}, "Owner": "x"}), "Owner"),
         (items(&[("k", &"v".repeat(64 << 10))]), "at most 65536"),
@@ -99,7 +99,7 @@ async fn what_makes_no_sense_is_refused_in_words() {
         world.put("/v1/var/a", &body).await.fails_with(400, part);
     }
     let other = json!({"Items": {"k": "v"}, "Namespace": "b"});
-    world.put("/v1/var/a?namespace=c", &other).await.fails_with(400, "is not that of the request");
+    world.put("/v1/var/a?namespace=c", &other).await.fails_with(400, "does not match the request");
     assert_eq!(world.put("/v1/var/a", &other).await.ok()["Namespace"], "b");
     world.end().await;
 }
@@ -142,6 +142,6 @@ async fn the_items_of_one_are_not_taken_for_those_of_another() {
     let stolen: Sealed = world.server.view().variable(&key("a")).unwrap().items.clone();
     let put = VariableChange::Put { key: key("b"), items: stolen, check_index: None };
     world.server.propose(Command::Variable(Box::new(put))).await.unwrap();
-    world.get("/v1/var/b").await.fails_with(500, "not sealed with root key");
+    world.get("/v1/var/b").await.fails_with(500, "not encrypted with root key");
     world.end().await;
 }

@@ -50,7 +50,7 @@ async fn a_volume_is_made_shown_used_and_removed() {
     let world = world().await;
     assert_eq!(world.get("/v1/volumes").await.ok(), json!([]));
     let answer = put(&world, "create", json!({ "Name": "data", "RequestedCapacityMinBytes": 5 })).await.ok();
-    assert!(answer["Warnings"].as_str().unwrap().contains("has no size of its own"), "{answer}");
+    assert!(answer["Warnings"].as_str().unwrap().contains("plugin does not enforce capacity"), "{answer}");
     let made = &answer["Volume"];
     let id = made["ID"].as_str().unwrap();
     let expected = json!(["default", "mkdir", "n1", "default", 7, format!("/volumes/{id}"), "ready"]);
@@ -95,11 +95,11 @@ async fn a_volume_is_made_shown_used_and_removed() {
 async fn what_is_not_made_leaves_nothing_and_what_is_not_removed_is_given_to_nobody() {
     let world = world().await;
     let refused = put(&world, "create", json!({ "Name": "a", "Parameters": { "refuse": "no room" } })).await;
-    refused.fails(500, "node node-n1 did not make the volume: no room");
+    refused.fails(500, "node node-n1 failed to create the volume: no room");
     assert_eq!(world.get("/v1/volumes").await.ok(), json!([]));
     put(&world, "create", json!({ "Name": "a", "PluginID": "zfs" }))
         .await
-        .fails_with(400, "no node can have the volume: has no plugin \"zfs\" (1)");
+        .fails_with(400, "no node is feasible for the volume: has no plugin \"zfs\" (1)");
     put(&world, "create", json!({ "Name": "" })).await.fails_with(400, "1 to 128 bytes");
     put(&world, "create", json!({ "Name": "a", "ID": "unknown" })).await.fails(404, "volume not found");
     put(&world, "register", json!({ "Name": "a", "HostPath": "/srv/a" })).await.fails_with(400, "node_id is missing");
@@ -111,7 +111,7 @@ async fn what_is_not_made_leaves_nothing_and_what_is_not_removed_is_given_to_nob
     world
         .delete(&path)
         .await
-        .fails_with(500, "did not remove the volume: busy; it is given to nobody any more: delete it again, or create it again");
+        .fails_with(500, "failed to remove the volume: busy; it is unavailable for scheduling: delete it again, or create it again");
     assert_eq!(world.get(&path).await.ok()["State"], "pending");
     let again =
         put(&world, "create", json!({ "Name": "kept", "ID": id, "HostPath": "/as/read", "Parameters": { "keep": "busy" } })).await.ok();

@@ -96,7 +96,7 @@ fn a_volume_is_pending_until_it_is_made_and_ready_while_its_node_has_it() {
     let row = m.state.host_volume(&id).unwrap();
     assert_eq!((row.max_bytes, row.capacity_bytes, row.host_path.as_str(), row.state), (9, 7, "/v", HostVolumeState::Ready));
     let moved = HostVolumeChange::Begin(Box::new(HostVolume { id: id.clone(), plugin_id: "zfs".to_owned(), ..wish("data") }));
-    assert!(refusal(change(&mut m, moved)).contains("keeps its name, its node and its plugin"));
+    assert!(refusal(change(&mut m, moved)).contains("cannot be changed"));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn who_has_a_volume_keeps_it_from_being_removed() {
     m.register(job.clone());
     assert!(!rejects(&m.place(vec![alloc("a", &job, 0)], &job)));
     let close = HostVolumeChange::Close { id: id.clone() };
-    assert!(refusal(change(&mut m, close.clone())).contains("is used by allocation a (web.web[0]): stop what uses it first"));
+    assert!(refusal(change(&mut m, close.clone())).contains("is used by allocation a (web.web[0]): stop those allocations first"));
     assert!(refusal(change(&mut m, HostVolumeChange::Delete { id: id.clone() })).contains("is used by"));
     m.report("a", AllocClientStatus::Complete);
     let early = change(&mut m, HostVolumeChange::Delete { id: id.clone() });

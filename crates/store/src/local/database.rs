@@ -78,7 +78,7 @@ impl Store {
             }
             Ok(store)
         };
-        caught(run).unwrap_or_else(|| Err(damaged(path, "its pages make no sense")))
+        caught(run).unwrap_or_else(|| Err(damaged(path, "its pages are corrupt")))
     }
 
     fn check_format(&self, tables: &[&'static str]) -> Result<(), LocalError> {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
     /// The folder cannot be made.
-    #[error("open client state: the data folder cannot be used")]
+    #[error("open client state: the data directory cannot be used")]
     Folder(#[from] FolderError),
     /// The file cannot be opened.
     #[error("open client state {path}")]

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LogError {
     /// The folder cannot be made.
-    #[error("open raft log: the data folder cannot be used")]
+    #[error("open raft log: the data directory cannot be used")]
     Folder(#[source] std::sync::Arc<FolderError>),
     /// The file cannot be opened.
     #[error("open raft log {path}")]

@@ -106,7 +106,7 @@ impl LogFile {
             let contents = file.load()?;
             Ok((file, contents))
         };
-        caught(run).unwrap_or_else(|| Err(damaged(path, "its pages make no sense")))
+        caught(run).unwrap_or_else(|| Err(damaged(path, "its pages are corrupt")))
     }
 
     fn check_format(&self) -> Result<(), LogError> {

@@ -31,8 +31,8 @@ impl std::fmt::Display for Flaw {
         match self {
             Flaw::NotASnapshot => write!(f, "it is not a snapshot file"),
             Flaw::Future(found) => write!(f, "it has format {found}, but this build reads up to {FORMAT}"),
-            Flaw::Truncated => write!(f, "it is shorter than it says"),
-            Flaw::TooLong => write!(f, "it is longer than it says"),
+            Flaw::Truncated => write!(f, "it is shorter than its recorded length"),
+            Flaw::TooLong => write!(f, "it is longer than its recorded length"),
             Flaw::WrongDigest => write!(f, "its checksum is wrong"),
         }
     }

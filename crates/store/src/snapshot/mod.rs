@@ -54,7 +54,7 @@ impl SnapshotId {
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The folder cannot be made.
-    #[error("open snapshots: the data folder cannot be used")]
+    #[error("open snapshots: the data directory cannot be used")]
     Folder(#[from] FolderError),
     /// The disk refused.
     #[error("{action} snapshot {file}; free or repair the disk")]
@@ -121,7 +121,7 @@ impl SnapshotFile {
         let mut bytes = self.bytes()?;
         let parsed = checked(&bytes, &self.display())?;
         if parsed.id != self.id {
-            return Err(SnapshotError::Damaged { file: self.display(), flaw: "it is another snapshot than its name says".to_owned() });
+            return Err(SnapshotError::Damaged { file: self.display(), flaw: "its content does not match its file name".to_owned() });
         }
         let (meta, body_bytes) = (parsed.meta.to_vec(), parsed.body.len());
         // The body ends the file. Moved to its beginning, a large one needs no second place in memory.
@@ -281,7 +281,7 @@ impl SnapshotStore {
             match file.read() {
                 Ok(snapshot) => return Ok(Some(snapshot)),
                 Err(damage @ SnapshotError::Damaged { .. }) => {
-                    tracing::warn!("{damage}; an older snapshot serves, if there is one");
+                    tracing::warn!("{damage}; falling back to an older snapshot, if there is one");
                     self.set_aside(file.id);
                 }
                 Err(other) => return Err(other),

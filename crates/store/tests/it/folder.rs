@@ -14,7 +14,7 @@ fn a_second_agent_is_told_who_holds_the_folder() {
     let FolderError::InUse { pid, .. } = &error else { panic!("{error:?}") };
     assert_eq!(*pid, std::process::id().to_string());
     let text = error.to_string();
-    assert!(text.contains(&format!("data folder {} is in use by process {pid} (", path.display())), "{text}");
+    assert!(text.contains(&format!("data directory {} is in use by process {pid} (", path.display())), "{text}");
     drop(clone);
     DataFolder::open(&path).unwrap();
 }

@@ -41,7 +41,7 @@ impl TaskMachine {
         }
         // Of a task that ran there is a record; where it is gone, nobody knows how the task ended.
         let found = match found {
-            Recovered::NotStarted if self.has_run() => Recovered::Lost("its records are gone".to_owned()),
+            Recovered::NotStarted if self.has_run() => Recovered::Lost("its records are missing".to_owned()),
             found => found,
         };
         let waits_until = self.restart_at(&found);

@@ -29,32 +29,31 @@ pub(super) fn configured(file: &ConfigFile, machine: &Machine, (acl, server): (b
     let files = [&tls.cert_file, &tls.key_file].map(|path| Some(PathBuf::from(path)).filter(|_| !path.is_empty()));
     if address.is_empty() {
         if tls.http == Some(true) || files != [None, None] {
-            bail!(
-                "tls.http, tls.cert_file and tls.key_file are for other machines, and the API is on loopback only: say where it listens (addresses.http)"
-            );
+            bail!("tls.http, tls.cert_file and tls.key_file apply to remote callers, but the API is on loopback only: set addresses.http");
         }
         return Ok(None);
     }
     let bind = machine.address("addresses.http", address)?;
     if bind.is_loopback() {
-        bail!("addresses.http {bind}: the API listens on loopback by itself: leave it out, or give an address that others reach");
+        bail!(
+            "addresses.http {bind}: the API always listens on loopback: remove the setting, or use an address that other machines can \
+            reach"
+        );
     }
     if !acl {
-        bail!(
-            "addresses.http {bind} without access control: whoever reached it could do everything; leave out acl.enabled = false (and -dev)"
-        );
+        bail!("addresses.http {bind} without access control: every caller would have full access; remove acl.enabled = false (and -dev)");
     }
     let tls = match (tls.http, files) {
         (Some(false), [None, None]) => ApiTls::Off,
-        (Some(false), _) => bail!("tls.cert_file and tls.key_file are of no use with tls.http = false: leave one or the other out"),
+        (Some(false), _) => bail!("tls.cert_file and tls.key_file have no effect with tls.http = false: remove one or the other"),
         (_, [Some(certificate), Some(key)]) => ApiTls::Files { certificate, key },
         (_, [None, None]) if server => ApiTls::Cluster,
         (_, [None, None]) => {
-            bail!("addresses.http {bind}: this agent is no server and makes no certificates: name one (tls.cert_file, tls.key_file)")
+            bail!("addresses.http {bind}: this agent is not a server and cannot issue certificates: set tls.cert_file and tls.key_file")
         }
         (_, [certificate, _]) => {
             let missing = if certificate.is_none() { "tls.cert_file" } else { "tls.key_file" };
-            bail!("{missing} is missing: a certificate and its key belong together");
+            bail!("{missing} is missing: set both the certificate and its key");
         }
     };
     Ok(Some(Api { bind, tls }))

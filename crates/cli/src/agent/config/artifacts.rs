@@ -16,12 +16,13 @@ pub(super) const MAX_FILE_FOLDERS: usize = 64;
 pub(super) fn settings(block: &ArtifactBlock) -> anyhow::Result<ArtifactSettings> {
     let default = ArtifactLimits::default();
     let time = |name: &str, value: Option<Nanos>, default: Duration| match value {
-        Some(value) if value <= Nanos::ZERO => bail!("client.artifact.{name} must be longer than nothing"),
+        Some(value) if value <= Nanos::ZERO => bail!("client.artifact.{name} must be greater than zero"),
         value => Ok(value.map_or(default, |v| v.to_std())),
     };
     let size = |name: &str, value: &str, default: u64| match value {
         "" => Ok(default),
-        value => bytes(value).with_context(|| format!("client.artifact.{name} {value:?} must be such as \"100GB\", or \"0\" for no limit")),
+        value => bytes(value)
+            .with_context(|| format!("client.artifact.{name} {value:?} must be a size such as \"100GB\", or \"0\" for no limit")),
     };
     let limits = ArtifactLimits {
         http_read_timeout: time("http_read_timeout", block.http_read_timeout, default.http_read_timeout)?,
@@ -35,7 +36,7 @@ pub(super) fn settings(block: &ArtifactBlock) -> anyhow::Result<ArtifactSettings
         decompression_size_limit: size("decompression_size_limit", &block.decompression_size_limit, default.decompression_size_limit)?,
     };
     if block.file_folders.len() > MAX_FILE_FOLDERS {
-        bail!("client.artifact.file_folders: there are {}, and at most {MAX_FILE_FOLDERS} are possible", block.file_folders.len());
+        bail!("client.artifact.file_folders: there are {}, and at most {MAX_FILE_FOLDERS} are allowed", block.file_folders.len());
     }
     Ok(ArtifactSettings { limits, file_folders: block.file_folders.iter().map(|f| folder(f)).collect::<anyhow::Result<_>>()? })
 }
@@ -44,7 +45,7 @@ fn folder(text: &str) -> anyhow::Result<PathBuf> {
     let path = Path::new(text);
     let is_plain = path.components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)));
     if !path.is_absolute() || !is_plain || path == Path::new("/") || text.contains('\0') {
-        bail!("client.artifact.file_folders: {text:?} must be an absolute path of a folder, without \"..\", and not /");
+        bail!("client.artifact.file_folders: {text:?} must be an absolute path of a directory, without \"..\", and not /");
     }
     Ok(path.components().collect())
 }

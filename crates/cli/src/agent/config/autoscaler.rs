@@ -8,7 +8,7 @@ use floe_server::{AutoscalerConfig, PrometheusConfig};
 pub(super) fn configured(block: Option<&AutoscalerBlock>, is_server: bool) -> anyhow::Result<Option<AutoscalerConfig>> {
     let Some(AutoscalerBlock { enabled, prometheus }) = block else { return Ok(Some(AutoscalerConfig::default())) };
     if !is_server {
-        bail!("autoscaler is for servers: enable the server part (server {{ enabled = true }}), or leave it out");
+        bail!("autoscaler is for servers: enable the server (server {{ enabled = true }}), or remove it");
     }
     let prometheus = prometheus.as_ref().map(|block| {
         if block.address.is_empty() {

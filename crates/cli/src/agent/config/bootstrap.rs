@@ -13,15 +13,17 @@ const MAX_SECRET_BYTES: usize = 4096;
 /// Refuses numbers of servers that cannot begin a cluster.
 pub(super) fn check(server: &ServerBlock) -> anyhow::Result<()> {
     match server.bootstrap_expect.unwrap_or(1) {
-        0 => bail!("server.bootstrap_expect is 0: give 1 to {MAX_EXPECT}; a server that is to join a cluster leaves it out"),
+        0 => bail!("server.bootstrap_expect is 0: use 1 to {MAX_EXPECT}, or omit it to join an existing cluster"),
         1 if !server.bootstrap_secret_file.is_empty() => {
             bail!(
-                "server.bootstrap_secret_file is for servers that begin a cluster together: give all of them a bootstrap_expect of 2 or more"
+                "server.bootstrap_secret_file is for servers that bootstrap a cluster together: set bootstrap_expect to 2 or more on all \
+                 of them"
             )
         }
         expect if expect > MAX_EXPECT => {
             bail!(
-                "server.bootstrap_expect is {expect}, but at most {MAX_EXPECT} servers begin a cluster: let more join it later, with tokens"
+                "server.bootstrap_expect is {expect}, but at most {MAX_EXPECT} servers can bootstrap a cluster: add more later with join \
+                 tokens"
             )
         }
         _ => Ok(()),
@@ -40,7 +42,7 @@ pub(super) fn secret(server: &ServerBlock) -> anyhow::Result<Option<BootstrapSec
     let is_credential = std::env::var_os(CREDENTIALS_DIRECTORY).is_some_and(|folder| path.parent() == Some(Path::new(&folder)));
     let others = if is_credential { 0o037 } else { 0o077 };
     if path.metadata().with_context(what)?.mode() & others != 0 {
-        bail!("{} can be read by others than its owner: chmod 0600 it, and make a new secret if somebody may have read it", what());
+        bail!("{} is readable by other users: chmod 0600 it, and generate a new secret if it may have been exposed", what());
     }
     let bytes = Zeroizing::new(crate::files::read_bounded(path, MAX_SECRET_BYTES).with_context(what)?);
     if bytes.trim_ascii().is_empty() {

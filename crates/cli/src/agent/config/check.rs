@@ -16,17 +16,17 @@ pub(super) const MAX_CDI_FOLDERS: usize = 8;
 /// Refuses what the server part cannot do.
 pub(super) fn server(server: &ServerBlock) -> anyhow::Result<()> {
     if server.num_schedulers == Some(0) {
-        bail!("server.num_schedulers is 0: nothing would ever be placed; leave it out for one worker a core");
+        bail!("server.num_schedulers is 0: nothing would be scheduled; omit it for one worker per core");
     }
     if let Some(short) = server.root_key_rotation_threshold.filter(|t| *t < MIN_ROTATION_THRESHOLD) {
-        bail!("server.root_key_rotation_threshold {short} is too short: take at least {MIN_ROTATION_THRESHOLD}");
+        bail!("server.root_key_rotation_threshold {short} is too short: use at least {MIN_ROTATION_THRESHOLD}");
     }
     if let Some(wrong) = server.root_key_gc_threshold.filter(|t| *t < Nanos::ZERO) {
-        bail!("server.root_key_gc_threshold {wrong} is no time to wait: take 0s or more");
+        bail!("server.root_key_gc_threshold {wrong} is negative: use 0s or more");
     }
     let most = u16::from(Timings::MAX_FACTOR);
     if let Some(factor) = server.raft_multiplier.filter(|factor| !(1..=most).contains(factor)) {
-        bail!("server.raft_multiplier is {factor}: take 1 for a network of one place, and up to {most} for slower ones");
+        bail!("server.raft_multiplier is {factor}: use 1 for a local network, and up to {most} for slower ones");
     }
     Ok(())
 }
@@ -35,7 +35,7 @@ pub(super) fn server(server: &ServerBlock) -> anyhow::Result<()> {
 pub(super) fn autopilot(autopilot: &AutopilotBlock, timings: &Timings) -> anyhow::Result<()> {
     let heartbeat = timings.heartbeat;
     if let Some(contact) = autopilot.last_contact_threshold.filter(|contact| contact.to_std() <= heartbeat) {
-        bail!("autopilot.last_contact_threshold {contact} is too short: servers hear from each other every {heartbeat:?}, so take more");
+        bail!("autopilot.last_contact_threshold {contact} is too short: it must exceed the Raft heartbeat interval of {heartbeat:?}");
     }
     Ok(())
 }
@@ -69,10 +69,13 @@ fn chroot_env(view: &BTreeMap<String, String>) -> anyhow::Result<()> {
     }
     let seen = |path: &&String| Some(path.trim_end_matches('/')).filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
     if let Some(path) = view.values().find(|path| TASKS_OWN.contains(&seen(path).as_str())) {
-        bail!("client.chroot_env: each task has a {path:?} of its own; name what tasks need in it");
+        bail!("client.chroot_env: each task has its own {path:?}; list only the paths inside it that tasks need");
     }
     if view.values().any(|path| seen(&path) == "/etc") {
-        bail!("client.chroot_env: \"/etc\" has the machine's keys and passwords; name what tasks need of it, as \"/etc/ssl/certs\"");
+        bail!(
+            "client.chroot_env: \"/etc\" contains the machine's keys and passwords; list only the paths that tasks need, such as \
+            \"/etc/ssl/certs\""
+        );
     }
     Ok(())
 }
@@ -83,20 +86,22 @@ pub(super) fn client(client: &ClientBlock) -> anyhow::Result<()> {
         bail!("client.cdi_spec_dirs: {folder:?} must be an absolute path");
     }
     if client.cdi_spec_dirs.as_ref().is_some_and(|folders| folders.len() > MAX_CDI_FOLDERS) {
-        bail!("client.cdi_spec_dirs names more than {MAX_CDI_FOLDERS} folders: put the files into fewer");
+        bail!("client.cdi_spec_dirs names more than {MAX_CDI_FOLDERS} directories: put the files into fewer");
     }
     chroot_env(&client.chroot_env)?;
     if let Some(percent) = client.gc_disk_usage_threshold.filter(|percent| *percent > 100) {
-        bail!("client.gc_disk_usage_threshold {percent}: take 0 to 100 percent; with 100 nothing goes before the servers forget it");
+        bail!(
+            "client.gc_disk_usage_threshold {percent}: use 0 to 100 percent; 100 keeps allocations until the servers garbage-collect them"
+        );
     }
     if let Some(wrong) = client.max_kill_timeout.filter(|most| *most <= Nanos::ZERO) {
-        bail!("client.max_kill_timeout {wrong}: take more than 0s, or no task could end by itself; leave it out for 30s");
+        bail!("client.max_kill_timeout {wrong}: use more than 0s so that tasks can shut down gracefully; the default is 30s");
     }
     let deadline = client.drain_on_shutdown.as_ref().and_then(|drain| drain.deadline);
     if let Some(deadline) = deadline.filter(|deadline| !(Nanos(1)..=MAX_DRAIN_DEADLINE).contains(deadline)) {
         bail!(
-            "client.drain_on_shutdown.deadline {deadline}: take more than 0s, and at most {MAX_DRAIN_DEADLINE}: systemd powers off after half an hour, \
-             whatever is still there"
+            "client.drain_on_shutdown.deadline {deadline}: use more than 0s and at most {MAX_DRAIN_DEADLINE}: systemd forces a power-off \
+             after 30 minutes"
         );
     }
     let list = &client.reserved.reserved_ports;
@@ -112,13 +117,16 @@ pub(super) fn client(client: &ClientBlock) -> anyhow::Result<()> {
         ("disk_total_mb", client.disk_total_mb),
     ] {
         if value.is_some_and(|v| v <= 0) {
-            bail!("client.{name} must be more than 0; leave it out for what the machine has");
+            bail!("client.{name} must be more than 0; omit it to use the detected value");
         }
     }
     let first = client.min_dynamic_port.unwrap_or(network::DEFAULT_MIN_DYNAMIC_PORT);
     let last = client.max_dynamic_port.unwrap_or(network::DEFAULT_MAX_DYNAMIC_PORT);
     if first == 0 || first > last {
-        bail!("client.min_dynamic_port {first} and client.max_dynamic_port {last} leave no port: take 1 to 65535, the smaller first");
+        bail!(
+            "client.min_dynamic_port {first} and client.max_dynamic_port {last} are not a valid range: use 1 to 65535, with min at most \
+            max"
+        );
     }
     Ok(())
 }
@@ -127,7 +135,7 @@ pub(super) fn client(client: &ClientBlock) -> anyhow::Result<()> {
 pub(super) fn plugins(plugins: &BTreeMap<String, PluginBlock>) -> anyhow::Result<()> {
     match plugins.iter().find(|(name, _)| name.as_str() != "raw_exec") {
         Some((name, _)) if ["docker", "podman", "oci"].contains(&name.as_str()) => {
-            bail!("not supported yet: plugin {name:?}; what is to be said about images stands in client.images")
+            bail!("not supported yet: plugin {name:?}; configure container images in client.images")
         }
         Some((name, _)) => bail!("not supported yet: plugin {name:?}; only raw_exec has settings"),
         None => Ok(()),
@@ -141,7 +149,7 @@ pub(super) fn path(option: &str, text: &str) -> anyhow::Result<Option<PathBuf>> 
     }
     let path = PathBuf::from(text);
     if !path.is_absolute() {
-        bail!("{option} {text:?} must be absolute: begin it with /");
+        bail!("{option} {text:?} must be absolute: start it with /");
     }
     Ok(Some(path))
 }

@@ -14,7 +14,7 @@ const MAX_NAME_BYTES: usize = 64;
 /// What a client is told about them. Whether they answer is found out while it runs.
 pub(super) fn configured(blocks: &BTreeMap<String, DriverBlock>) -> anyhow::Result<Vec<ExternalDriver>> {
     if blocks.len() > MAX_DRIVERS {
-        bail!("client.driver: there are {} drivers, and at most {MAX_DRIVERS} are possible", blocks.len());
+        bail!("client.driver: there are {} drivers, and at most {MAX_DRIVERS} are allowed", blocks.len());
     }
     blocks.iter().map(|(name, block)| configured_one(name, block)).collect()
 }
@@ -22,10 +22,10 @@ pub(super) fn configured(blocks: &BTreeMap<String, DriverBlock>) -> anyhow::Resu
 fn configured_one(name: &str, DriverBlock { socket }: &DriverBlock) -> anyhow::Result<ExternalDriver> {
     let plain = name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-');
     if name.is_empty() || name.len() > MAX_NAME_BYTES || !plain {
-        bail!("client.driver {name:?}: take a name of 1 to {MAX_NAME_BYTES} letters, digits, '_' and '-'");
+        bail!("client.driver {name:?}: use a name of 1 to {MAX_NAME_BYTES} letters, digits, '_' and '-'");
     }
     if OWN_DRIVERS.contains(&name) {
-        bail!("client.driver {name:?}: floe has a driver of this name itself; take another one");
+        bail!("client.driver {name:?}: this is the name of a built-in driver; choose another");
     }
     if !Path::new(socket).is_absolute() || socket.contains('\0') {
         bail!("client.driver {name:?}: socket {socket:?} must be the absolute path of the socket at which the driver listens");

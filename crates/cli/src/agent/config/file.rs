@@ -404,11 +404,11 @@ fn files_of(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
-    let entries = std::fs::read_dir(path).with_context(|| format!("read configuration folder {}", path.display()))?;
+    let entries = std::fs::read_dir(path).with_context(|| format!("read configuration directory {}", path.display()))?;
     let mut files: Vec<PathBuf> = entries.filter_map(|e| Some(e.ok()?.path())).filter(|p| p.is_file() && wanted(p)).collect();
     files.sort();
     if files.is_empty() {
-        bail!("configuration folder {} has no .hcl or .json file", path.display());
+        bail!("configuration directory {} has no .hcl or .json file", path.display());
     }
     Ok(files)
 }

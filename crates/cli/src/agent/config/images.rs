@@ -33,7 +33,7 @@ pub(super) fn settings(block: &ImagesBlock) -> anyhow::Result<ImageSettings> {
 fn registry(block: &RegistryBlock) -> anyhow::Result<RegistrySettings> {
     let credentials = match (block.username.as_str(), block.password_file.as_str()) {
         ("", "") => None,
-        ("", _) | (_, "") => bail!("give both username and password_file, or none"),
+        ("", _) | (_, "") => bail!("set both username and password_file, or neither"),
         (name, file) => Some(Credentials { username: name.to_owned(), password: password(file)? }),
     };
     Ok(RegistrySettings {
@@ -51,7 +51,7 @@ fn password(path: &str) -> anyhow::Result<String> {
     let is_credential = std::env::var_os(CREDENTIALS_DIRECTORY).is_some_and(|folder| Path::new(path).parent() == Some(Path::new(&folder)));
     let others = if is_credential { 0o037 } else { 0o077 };
     if Path::new(path).metadata().with_context(what)?.mode() & others != 0 {
-        bail!("{} can be read by others than its owner: chmod 0600 it, and change the password if somebody may have read it", what());
+        bail!("{} is readable by other users: chmod 0600 it, and change the password if it may have been exposed", what());
     }
     let bytes = crate::files::read_bounded(Path::new(path), MAX_PASSWORD_BYTES).with_context(what)?;
     let password = std::str::from_utf8(&bytes).with_context(what)?.trim_end_matches(['\r', '\n']);

@@ -51,7 +51,7 @@ pub(super) fn configs(blocks: &BTreeMap<String, Value>, is_server: bool) -> anyh
         bail!("{}", refusal(other));
     }
     if !blocks.is_empty() && !is_server {
-        bail!("keyring is for servers: enable the server part (server {{ enabled = true }}), or leave it out");
+        bail!("keyring is for servers: enable the server (server {{ enabled = true }}), or remove it");
     }
     let credentials = std::env::var_os(CREDENTIALS).map(PathBuf::from);
     let mut found = Vec::new();
@@ -97,7 +97,7 @@ fn credential(block: &CredentialBlock, directory: Option<PathBuf>) -> anyhow::Re
 
 fn age(block: &AgeBlock) -> anyhow::Result<KekConfig> {
     if block.recipients.is_empty() && block.identity_file.is_empty() {
-        bail!("recipients is missing: name the public keys (age1...) to wrap for");
+        bail!("recipients is missing: list the public keys (age1...) to encrypt to");
     }
     let identity_file = check::path("identity_file", &block.identity_file)?;
     Ok(KekConfig { active: active(block.active), provider: Provider::Age { recipients: block.recipients.clone(), identity_file } })
@@ -134,11 +134,13 @@ fn path(option: &str, text: &str) -> anyhow::Result<PathBuf> {
 /// Why a kind is refused, with what there is instead.
 fn refusal(kind: &str) -> String {
     match kind {
-        "aead" => "keyring \"aead\" would keep the key beside what it wraps, which protects nothing: use keyring \"file\" (floe server keyring-key)".to_owned(),
+        "aead" => "keyring \"aead\" would store the key next to the data it encrypts, which protects nothing: use keyring \"file\" (floe \
+            server keyring-key)"
+            .to_owned(),
         "awskms" | "azurekeyvault" | "gcpckms" => format!(
             "not supported yet: keyring {kind:?}; use keyring \"transit\", or keyring \"credential\" with a key that the machine's TPM seals (systemd-creds)"
         ),
-        _ => format!("keyring {kind:?} is no kind of key: there are {}", KINDS.join(", ")),
+        _ => format!("keyring {kind:?} is not a known provider: use one of {}", KINDS.join(", ")),
     }
 }
 
@@ -198,8 +200,8 @@ mod tests {
             ("keyring \"awskms\" {\n kms_key_id = \"x\"\n}", "not supported yet: keyring \"awskms\"; use keyring \"transit\""),
             ("keyring \"azurekeyvault\" {}", "not supported yet"),
             ("keyring \"gcpckms\" {}", "not supported yet"),
-            ("keyring \"vault\" {}", "there are file, credential, age, transit"),
-            ("keyring {\n path = \"/k\"\n}", "\"path\" is no kind of key"),
+            ("keyring \"vault\" {}", "use one of file, credential, age, transit"),
+            ("keyring {\n path = \"/k\"\n}", "\"path\" is not a known provider"),
         ] {
             assert!(why(block).contains(expected), "{block}: {}", why(block));
         }

@@ -23,12 +23,12 @@ const SERVER_KEYS: &[&str] = &["address", "headers", "token_file", "username", "
 /// The forwarders that the blocks ask for.
 pub(super) fn forwarders(blocks: &BTreeMap<String, LogForwardBlock>) -> anyhow::Result<BTreeMap<String, LogForwarder>> {
     if blocks.len() > MAX_FORWARDERS {
-        bail!("client.log_forward: there are {} forwarders, and at most {MAX_FORWARDERS} are possible", blocks.len());
+        bail!("client.log_forward: there are {} forwarders, and at most {MAX_FORWARDERS} are allowed", blocks.len());
     }
     let one = |(name, block): (&String, &LogForwardBlock)| {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
         if name.is_empty() || name.len() > 64 || !name.chars().all(is_plain) {
-            bail!("client.log_forward {name:?}: take a name of 1 to 64 letters, digits, - and _");
+            bail!("client.log_forward {name:?}: use a name of 1 to 64 letters, digits, - and _");
         }
         Ok((name.clone(), forwarder(block).with_context(|| format!("client.log_forward {name:?}"))?))
     };
@@ -41,8 +41,8 @@ fn forwarder(block: &LogForwardBlock) -> anyhow::Result<LogForwarder> {
         "file" => (FILE_KEYS, file(block)),
         "loki" => (SERVER_KEYS, server(block, "/loki/api/v1/push").map(LogSink::Loki)),
         "otlp" => (SERVER_KEYS, server(block, "/v1/logs").map(LogSink::Otlp)),
-        "" => bail!("type is missing: take journald, file, loki or otlp"),
-        other => bail!("not supported yet: type {other:?}; take journald, file, loki or otlp"),
+        "" => bail!("type is missing: use journald, file, loki or otlp"),
+        other => bail!("not supported yet: type {other:?}; use journald, file, loki or otlp"),
     };
     refuse_what_is_for_others(block, keys)?;
     Ok(LogForwarder { sink: sink?, labels: labels(&block.labels)? })
@@ -54,7 +54,7 @@ fn refuse_what_is_for_others(block: &LogForwardBlock, keys: &[&str]) -> anyhow::
     let is_for_others = |key: &&String| given.get(*key) != default.get(*key) && !keys.contains(&key.as_str());
     let of_all = |key: &&String| !["type", "labels"].contains(&key.as_str());
     match given.as_object().and_then(|given| given.keys().filter(of_all).find(is_for_others)) {
-        Some(key) => bail!("{key} means nothing for type {:?}: take it out", block.kind),
+        Some(key) => bail!("{key} does not apply to type {:?}: remove it", block.kind),
         None => Ok(()),
     }
 }
@@ -62,12 +62,12 @@ fn refuse_what_is_for_others(block: &LogForwardBlock, keys: &[&str]) -> anyhow::
 fn file(block: &LogForwardBlock) -> anyhow::Result<LogSink> {
     let (files, size) = (block.max_files.unwrap_or(5), block.max_file_size.unwrap_or(100));
     if !(1..=1_000).contains(&files) {
-        bail!("max_files is {files}: take 1 to 1000");
+        bail!("max_files is {files}: use 1 to 1000");
     }
     if !(1..=1 << 20).contains(&size) {
-        bail!("max_file_size is {size}: take 1 or more megabytes");
+        bail!("max_file_size is {size}: use 1 or more megabytes");
     }
-    let path = check::path("path", &block.path)?.context("path is missing: name the file that is to hold the lines")?;
+    let path = check::path("path", &block.path)?.context("path is missing: set the output file")?;
     Ok(LogSink::File { path, max_files: files, max_file_bytes: size << 20 })
 }
 
@@ -76,23 +76,23 @@ fn server(block: &LogForwardBlock, path_of_api: &str) -> anyhow::Result<LogServe
         "" => 1 << 20,
         text => bytes(text)
             .and_then(|bytes| usize::try_from(bytes).ok())
-            .with_context(|| format!("batch_size {text:?} must be such as \"1MiB\""))?,
+            .with_context(|| format!("batch_size {text:?} must be a size such as \"1MiB\""))?,
     };
     if !BATCH_BYTES.contains(&batch) {
-        bail!("batch_size {:?}: take 64KiB to 16MiB", block.batch_size);
+        bail!("batch_size {:?}: use 64KiB to 16MiB", block.batch_size);
     }
     let wait = block.batch_wait.unwrap_or(Nanos::from_secs(1));
     if !(Nanos::ZERO..=MAX_BATCH_WAIT).contains(&wait) {
-        bail!("batch_wait {wait}: take at most {MAX_BATCH_WAIT}");
+        bail!("batch_wait {wait}: use at most {MAX_BATCH_WAIT}");
     }
     let credentials = credentials(block)?;
     for (name, value) in &block.headers {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
         if name.is_empty() || !name.chars().all(is_plain) || !value.chars().all(|c| c == ' ' || c.is_ascii_graphic()) {
-            bail!("headers: {name:?} = {value:?} cannot be a header");
+            bail!("headers: {name:?} = {value:?} is not a valid HTTP header");
         }
         if name.eq_ignore_ascii_case("authorization") {
-            bail!("headers: secrets do not belong into the configuration: write the token into a file, and name that as token_file");
+            bail!("headers: secrets are not allowed in the configuration: write the token to a file and set token_file");
         }
     }
     Ok(LogServer {
@@ -110,7 +110,7 @@ fn credentials(block: &LogForwardBlock) -> anyhow::Result<Option<LogCredentials>
         (None, "", None) => Ok(None),
         (Some(token), "", None) => Ok(Some(LogCredentials::Token(token))),
         (None, username, Some(file)) if !username.is_empty() => Ok(Some(LogCredentials::Password { username: username.to_owned(), file })),
-        _ => bail!("give token_file, or both username and password_file, or none of them"),
+        _ => bail!("set token_file, or both username and password_file, or none of them"),
     }
 }
 
@@ -122,7 +122,7 @@ fn url(address: &str, path_of_api: &str, has_secret: bool) -> anyhow::Result<Str
     }
     // Before anything repeats it.
     if address.contains('@') {
-        bail!("address has a user or a password in it: name them as username and password_file");
+        bail!("address contains a username or password: use username and password_file instead");
     }
     let address = address.trim_end_matches('/').trim_end_matches(path_of_api);
     let rest = address.strip_prefix("https://").or_else(|| address.strip_prefix("http://"));
@@ -130,12 +130,12 @@ fn url(address: &str, path_of_api: &str, has_secret: bool) -> anyhow::Result<Str
     let Some(host) =
         rest.map(|rest| rest.split('/').next().unwrap_or(rest)).filter(|host| !host.is_empty() && address.chars().all(is_plain))
     else {
-        bail!("address {address:?} is none: {example}");
+        bail!("address {address:?} is invalid: {example}");
     };
     let bare = host.rsplit_once(':').map_or(host, |(name, port)| if port.parse::<u16>().is_ok() { name } else { host });
     let is_here = bare == "localhost" || bare.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     if has_secret && !address.starts_with("https://") && !is_here {
-        bail!("address {address:?} is not encrypted: everybody on the way could read the secret; take https://, or no secret");
+        bail!("address {address:?} is not encrypted: credentials would be sent in plaintext; use https://, or remove them");
     }
     Ok(format!("{address}{path_of_api}"))
 }
@@ -143,15 +143,15 @@ fn url(address: &str, path_of_api: &str, has_secret: bool) -> anyhow::Result<Str
 /// Labels become names of fields and columns elsewhere.
 fn labels(labels: &BTreeMap<String, String>) -> anyhow::Result<BTreeMap<String, String>> {
     if labels.len() > MAX_LABELS {
-        bail!("labels: there are {}, and at most {MAX_LABELS} are possible", labels.len());
+        bail!("labels: there are {}, and at most {MAX_LABELS} are allowed", labels.len());
     }
     for (name, value) in labels {
         let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
         if !name.starts_with(|c: char| c.is_ascii_lowercase()) || name.len() > 50 || !name.chars().all(is_plain) {
-            bail!("labels: {name:?} must be a lower-case letter, and up to 49 more, digits and _");
+            bail!("labels: {name:?} must be a lower-case letter followed by up to 49 lower-case letters, digits or _");
         }
         if RESERVED_LABELS.contains(&name.as_str()) {
-            bail!("labels: every line has a {name:?} already: take another name");
+            bail!("labels: {name:?} is a built-in label: use another name");
         }
         if value.is_empty() || value.len() > 256 {
             bail!("labels: {name:?} needs a value of 1 to 256 bytes");
@@ -193,12 +193,12 @@ mod tests {
     #[test]
     fn mistakes_say_what_to_do() {
         for (text, expected) in [
-            ("", "client.log_forward \"x\": type is missing: take journald"),
+            ("", "client.log_forward \"x\": type is missing: use journald"),
             ("type = \"syslog\"", "not supported yet: type \"syslog\""),
-            ("type = \"journald\"\npath = \"/x\"", "path means nothing for type \"journald\""),
+            ("type = \"journald\"\npath = \"/x\"", "path does not apply to type \"journald\""),
             ("type = \"file\"", "path is missing"),
-            ("type = \"file\"\npath = \"x\"", "begin it with /"),
-            ("type = \"file\"\npath = \"/x\"\nmax_files = 0", "take 1 to 1000"),
+            ("type = \"file\"\npath = \"x\"", "start it with /"),
+            ("type = \"file\"\npath = \"/x\"\nmax_files = 0", "use 1 to 1000"),
             ("type = \"file\"\npath = \"/x\"\nmax_file_size = 0", "1 or more megabytes"),
             ("type = \"loki\"", "address is missing"),
             ("type = \"loki\"\naddress = \"loki:3100\"", "write https://HOST:PORT"),
@@ -206,9 +206,9 @@ mod tests {
             ("type = \"loki\"\naddress = \"http://x\"\ntoken_file = \"/t\"", "is not encrypted"),
             ("type = \"loki\"\naddress = \"https://x\"\nusername = \"me\"", "both username and password_file"),
             ("type = \"loki\"\naddress = \"https://x\"\nheaders { Authorization = \"Bearer x\" }", "token_file"),
-            ("type = \"loki\"\naddress = \"https://x\"\nbatch_size = \"1KiB\"", "take 64KiB to 16MiB"),
+            ("type = \"loki\"\naddress = \"https://x\"\nbatch_size = \"1KiB\"", "use 64KiB to 16MiB"),
             ("type = \"loki\"\naddress = \"https://x\"\nbatch_wait = \"61s\"", "at most 1m0s"),
-            ("type = \"journald\"\nlabels { job = \"a\" }", "take another name"),
+            ("type = \"journald\"\nlabels { job = \"a\" }", "use another name"),
             ("type = \"journald\"\nlabels { Site = \"a\" }", "lower-case"),
             ("type = \"journald\"\nlabel = 1", "client.log_forward"),
         ] {

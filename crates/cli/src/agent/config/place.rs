@@ -57,9 +57,9 @@ fn parse(text: &str) -> anyhow::Result<Place> {
     }
     if let Some((address, bits)) = text.split_once('/') {
         let (address, bits): (IpAddr, u32) =
-            (address.parse().context("is no network: write ADDRESS/BITS")?, bits.parse().context("is no network")?);
+            (address.parse().context("is not a CIDR network: write ADDRESS/BITS")?, bits.parse().context("is not a CIDR network")?);
         if bits > width(address) {
-            bail!("is no network: {address} has {} bits", width(address));
+            bail!("is not a CIDR network: {address} has {} bits", width(address));
         }
         return Ok(Place::Network { address, bits });
     }
@@ -105,7 +105,7 @@ fn find(place: &Place, all: &[(String, IpAddr)]) -> Result<IpAddr, String> {
         }
         several => {
             let names = several.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-            Err(format!("this machine has several such addresses: {names}; name the one that is meant"))
+            Err(format!("this machine has several matching addresses: {names}; specify one"))
         }
     }
 }
@@ -123,7 +123,7 @@ fn is_link_local(ip: IpAddr) -> bool {
 }
 
 fn interfaces() -> anyhow::Result<Vec<(String, IpAddr)>> {
-    let all = getifaddrs().context("look at this machine's interfaces")?;
+    let all = getifaddrs().context("list network interfaces")?;
     let address = |address: &nix::sys::socket::SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|a| IpAddr::V4(a.ip()));
         v4.or_else(|| address.as_sockaddr_in6().map(|a| IpAddr::V6(a.ip())))
@@ -175,7 +175,7 @@ mod tests {
     fn what_is_not_there_or_not_one_is_said() {
         for (text, words) in [
             ("10.8.0.0/16", "no such address; it has 127.0.0.1 (lo)"),
-            ("10.9.0.0/24", "several such addresses: 10.9.0.1, 10.9.0.2"),
+            ("10.9.0.0/24", "several matching addresses: 10.9.0.1, 10.9.0.2"),
             ("0.0.0.0/0", "several"),
             ("{{ GetInterfaceIP \"two\" }}", "several"),
             ("{{ GetInterfaceIP \"ll\" }}", "no such address"),
@@ -183,7 +183,7 @@ mod tests {
             ("{{ GetPrivateIP }}", "not supported yet: {{ GetPrivateIP }}"),
             ("{{ GetInterfaceIP }}", "not supported yet"),
             ("10.0.0.0/33", "has 32 bits"),
-            ("10.0.0/8", "is no network"),
+            ("10.0.0/8", "is not a CIDR network"),
             ("here", "is not an IP address"),
         ] {
             let said = found(text).unwrap_err();

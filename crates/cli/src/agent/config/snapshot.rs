@@ -19,26 +19,27 @@ pub(super) fn check(snapshot: &SnapshotBlock, is_server: bool) -> anyhow::Result
         return Ok(());
     }
     if !is_server {
-        bail!("snapshot is for servers: enable the server part (server {{ enabled = true }}), or leave it out");
+        bail!("snapshot is for servers: enable the server (server {{ enabled = true }}), or remove it");
     }
     let path = &snapshot.local_storage.path;
     if path.is_empty() && snapshot.aws_storage == AwsStorageBlock::default() {
-        bail!(
-            "snapshot.local_storage.path is missing: name the folder that is to hold the snapshots, or a bucket (snapshot.aws_storage.s3_bucket)"
-        );
+        bail!("snapshot.local_storage.path is missing: set a snapshot directory, or a bucket (snapshot.aws_storage.s3_bucket)");
     }
     if !path.is_empty() && !Path::new(path).is_absolute() {
-        bail!("snapshot.local_storage.path {path:?} must be absolute: begin it with /");
+        bail!("snapshot.local_storage.path {path:?} must be absolute: start it with /");
     }
     if let Some(interval) = snapshot.interval.filter(|i| *i < MIN_INTERVAL) {
-        bail!("snapshot.interval {interval} is too short: take at least {MIN_INTERVAL}");
+        bail!("snapshot.interval {interval} is too short: use at least {MIN_INTERVAL}");
     }
     if snapshot.retain == Some(0) {
-        bail!("snapshot.retain is 0: nothing would be kept; take at least 1");
+        bail!("snapshot.retain is 0: nothing would be kept; use at least 1");
     }
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_' || c == '.';
     if !snapshot.prefix.chars().all(is_plain) || snapshot.prefix.starts_with('.') {
-        bail!("snapshot.prefix {:?} begins names of files: take letters, digits, -, _ and ., and no . at the beginning", snapshot.prefix);
+        bail!(
+            "snapshot.prefix {:?} is not a valid file name prefix: use letters, digits, -, _ and ., with no leading dot",
+            snapshot.prefix
+        );
     }
     bucket(&snapshot.aws_storage).map(drop)
 }
@@ -47,9 +48,7 @@ pub(super) fn check(snapshot: &SnapshotBlock, is_server: bool) -> anyhow::Result
 pub(super) fn key_in_the_open(unknown: &str) -> Option<String> {
     let name = unknown.strip_prefix("snapshot.aws_storage.")?;
     let name = ["access_key_id", "secret_access_key"].into_iter().find(|key| name.split(' ').next() == Some(*key))?;
-    Some(format!(
-        "keys do not belong into the configuration: write the {name} into a file, and name that as snapshot.aws_storage.{name}_file"
-    ))
+    Some(format!("credentials are not allowed in the configuration: write the {name} to a file and set snapshot.aws_storage.{name}_file"))
 }
 
 /// What a configuration that was checked asks for.
@@ -73,10 +72,13 @@ fn bucket(block: &AwsStorageBlock) -> anyhow::Result<Option<Config>> {
         return Ok(None);
     }
     if block.s3_bucket.is_empty() {
-        bail!("{BLOCK}.s3_bucket is missing: name the bucket that is to hold the snapshots");
+        bail!("{BLOCK}.s3_bucket is missing: set the bucket for snapshots");
     }
     if block.s3_region.is_empty() {
-        bail!("{BLOCK}.s3_region is missing: name the bucket's region; a store without regions says which name it takes, often us-east-1");
+        bail!(
+            "{BLOCK}.s3_region is missing: set the bucket's region; for an object store without regions, see its documentation (often \
+            us-east-1)"
+        );
     }
     let endpoint = match block.s3_endpoint.as_str() {
         "" => Endpoint::amazon(&block.s3_region),
@@ -85,7 +87,7 @@ fn bucket(block: &AwsStorageBlock) -> anyhow::Result<Option<Config>> {
     let slash = if block.s3_key_prefix.is_empty() || block.s3_key_prefix.ends_with('/') { "" } else { "/" };
     let ca_cert = Some(&block.ca_cert).filter(|path| !path.is_empty());
     if ca_cert.is_some_and(|path| !Path::new(path).is_absolute()) {
-        bail!("{BLOCK}.ca_cert {:?} must be absolute: begin it with /", block.ca_cert);
+        bail!("{BLOCK}.ca_cert {:?} must be absolute: start it with /", block.ca_cert);
     }
     let config = Config {
         bucket: block.s3_bucket.clone(),
@@ -95,7 +97,7 @@ fn bucket(block: &AwsStorageBlock) -> anyhow::Result<Option<Config>> {
         endpoint,
         key_prefix: format!("{}{slash}", block.s3_key_prefix),
         ca_cert: ca_cert.map(PathBuf::from),
-        credentials: credentials(block).with_context(|| format!("{BLOCK} names no keys"))?,
+        credentials: credentials(block).with_context(|| format!("{BLOCK} has no credentials"))?,
         tuning: Tuning::default(),
     };
     config.check().context(BLOCK)?;
@@ -108,7 +110,7 @@ fn credentials(block: &AwsStorageBlock) -> anyhow::Result<CredentialFiles> {
     match (one.is_empty(), id.is_empty(), secret.is_empty()) {
         (false, true, true) => Ok(CredentialFiles::One(credential(one)?)),
         (true, false, false) => Ok(CredentialFiles::Two { access_key_id: credential(id)?, secret_access_key: credential(secret)? }),
-        _ => bail!("give either credentials_file, or access_key_id_file and secret_access_key_file"),
+        _ => bail!("set either credentials_file, or access_key_id_file and secret_access_key_file"),
     }
 }
 
@@ -118,10 +120,11 @@ fn credential(path: &str) -> anyhow::Result<PathBuf> {
         return Ok(PathBuf::from(path));
     }
     if path.contains('/') {
-        bail!("{path:?} is neither absolute nor the name of a credential of the unit: begin it with /");
+        bail!("{path:?} is neither absolute nor a systemd credential name: start it with /");
     }
     let folder = env::var_os(CREDENTIALS_DIRECTORY);
-    let folder = folder
-        .with_context(|| format!("{path:?} is the name of a credential, and there are none: add LoadCredential={path}:FILE to the unit"))?;
+    let folder = folder.with_context(|| {
+        format!("{path:?} is a systemd credential name, but the unit has no credentials: add LoadCredential={path}:FILE to the unit")
+    })?;
     Ok(Path::new(&folder).join(path))
 }

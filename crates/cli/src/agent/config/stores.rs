@@ -29,7 +29,7 @@ pub(super) fn configured(
     for (store, settings) in vault.into_iter().chain(consul) {
         let block = store.block();
         if !is_client {
-            bail!("{block} is for clients, whose templates read it: enable the client part (client {{ enabled = true }}), or leave it out");
+            bail!("{block} is for clients, whose templates read it: enable the client (client {{ enabled = true }}), or remove it");
         }
         stores.insert(store, settings.with_context(|| block.to_owned())?);
     }
@@ -43,7 +43,7 @@ fn of_vault(block: &VaultBlock) -> anyhow::Result<StoreSettings> {
     }
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/".contains(c);
     if !namespace.chars().all(is_plain) {
-        bail!("namespace {namespace:?} is no name: take letters, digits, ., _, - and /");
+        bail!("namespace {namespace:?} is invalid: use letters, digits, ., _, - and /");
     }
     Ok(StoreSettings {
         address: store_address(address).map_err(anyhow::Error::msg)?,
@@ -78,7 +78,7 @@ fn folders(store: Store, paths: Option<&[String]>) -> anyhow::Result<Vec<String>
         return Ok(DEFAULT_PATHS.iter().filter(|(of, _)| *of == store).map(|(_, path)| (*path).to_owned()).collect());
     };
     if paths.len() > MAX_PATHS {
-        bail!("paths: there are {}, and at most {MAX_PATHS} are possible", paths.len());
+        bail!("paths: there are {}, and at most {MAX_PATHS} are allowed", paths.len());
     }
     paths.iter().map(|path| folder(path)).collect()
 }
@@ -89,14 +89,14 @@ fn folder(text: &str) -> anyhow::Result<String> {
     }
     let path = text.trim_matches('/');
     if path.contains('*') {
-        bail!("paths: {text:?}: leave out the *; a folder stands for itself and all that is below it, and \"/\" for everything");
+        bail!("paths: {text:?}: remove the *; a path matches itself and everything below it, and \"/\" matches everything");
     }
     for part in path.split('/') {
         if matches!(part, "" | "." | "..") || part.contains(char::is_control) {
-            bail!("paths: {text:?} is no folder; write one such as \"secret/data/{NAMESPACE_PART}/{JOB_PART}\"");
+            bail!("paths: {text:?} is not a valid path; use one such as \"secret/data/{NAMESPACE_PART}/{JOB_PART}\"");
         }
         if part.contains(['{', '}']) && ![NAMESPACE_PART, JOB_PART].contains(&part) {
-            bail!("paths: {text:?}: {part:?} stands for nothing; {NAMESPACE_PART} and {JOB_PART} do, as whole parts of a path");
+            bail!("paths: {text:?}: {part:?} is not a placeholder; use {NAMESPACE_PART} or {JOB_PART} as a whole path segment");
         }
     }
     Ok(path.to_owned())
@@ -105,7 +105,7 @@ fn folder(text: &str) -> anyhow::Result<String> {
 fn interval(wanted: Option<Nanos>) -> anyhow::Result<std::time::Duration> {
     let wanted = wanted.unwrap_or(POLL_INTERVAL);
     if !POLL_INTERVALS.contains(&wanted) {
-        bail!("poll_interval {wanted}: take {} to {}", POLL_INTERVALS.start(), POLL_INTERVALS.end());
+        bail!("poll_interval {wanted}: use {} to {}", POLL_INTERVALS.start(), POLL_INTERVALS.end());
     }
     Ok(wanted.to_std())
 }
@@ -115,7 +115,7 @@ pub(super) fn instead_of(unknown: &str) -> Option<String> {
     let key = unknown.split(' ').next()?;
     match key {
         "vault.token" | "consul.token" => {
-            Some(format!("secrets do not belong into the configuration: write the token into a file, and name that as {key}_file"))
+            Some(format!("secrets are not allowed in the configuration: write the token to a file and set {key}_file"))
         }
         "consul.ssl" => Some("not supported yet: consul.ssl; write address = \"https://HOST:PORT\"".to_owned()),
         _ => None,
@@ -189,23 +189,23 @@ mod tests {
     fn mistakes_name_the_option() {
         for (text, why) in [
             ("vault {}", "vault: address is missing"),
-            ("vault { address = \"http://vault:8200\" }", "is not encrypted: secrets would cross the network"),
-            ("vault { address = \"https://me:hunter2@vault\" }", "a user or a password"),
-            ("vault { token = \"hunter2\" }", "name that as vault.token_file"),
+            ("vault { address = \"http://vault:8200\" }", "is not encrypted: secrets would be sent in plaintext"),
+            ("vault { address = \"https://me:hunter2@vault\" }", "a username or password"),
+            ("vault { token = \"hunter2\" }", "set vault.token_file"),
             ("vault { tls_skip_verify = true }", "not supported yet: vault.tls_skip_verify"),
             ("vault { adress = \"x\" }", "did you mean address"),
             ("consul { address = \"consul:8500\" }", "is not encrypted"),
             ("consul { ssl = true }", "write address = \"https://HOST:PORT\""),
-            ("consul { token = \"x\" }", "name that as consul.token_file"),
+            ("consul { token = \"x\" }", "set consul.token_file"),
             ("consul { grpc_address = \"x\" }", "not supported yet: consul.grpc_address"),
             ("consul { token_file = \"t\" }", "consul: token_file \"t\" must be absolute"),
-            ("consul { poll_interval = \"999ms\" }", "take 1s to 1h"),
-            ("consul { poll_interval = \"61m\" }", "take 1s to 1h"),
-            ("consul { paths = [\"a/*\"] }", "leave out the *"),
-            ("consul { paths = [\"a/../b\"] }", "is no folder"),
-            ("consul { paths = [\"\"] }", "is no folder"),
-            ("consul { paths = [\"a/x-{{job}}\"] }", "stands for nothing"),
-            ("consul { paths = [\"{{group}}\"] }", "stands for nothing"),
+            ("consul { poll_interval = \"999ms\" }", "use 1s to 1h"),
+            ("consul { poll_interval = \"61m\" }", "use 1s to 1h"),
+            ("consul { paths = [\"a/*\"] }", "remove the *"),
+            ("consul { paths = [\"a/../b\"] }", "is not a valid path"),
+            ("consul { paths = [\"\"] }", "is not a valid path"),
+            ("consul { paths = [\"a/x-{{job}}\"] }", "is not a placeholder"),
+            ("consul { paths = [\"{{group}}\"] }", "is not a placeholder"),
         ] {
             let said = stores(text).unwrap_err();
             assert!(said.contains(why) && !said.contains("hunter2"), "{text}: {said}");

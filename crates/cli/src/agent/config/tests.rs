@@ -57,7 +57,7 @@ fn drivers_of_the_operator_have_names_of_their_own_and_a_socket() {
     let found = load("driver \"firecracker\" { socket = \"/run/fc.sock\" }").unwrap();
     assert_eq!((found[0].name.as_str(), found[0].socket.as_path()), ("firecracker", Path::new("/run/fc.sock")));
     for (block, why) in [
-        ("driver \"exec\" { socket = \"/a\" }", "floe has a driver of this name itself"),
+        ("driver \"exec\" { socket = \"/a\" }", "this is the name of a built-in driver"),
         ("driver \"a.b\" { socket = \"/a\" }", "letters, digits"),
         ("driver \"a\" {}", "must be the absolute path of the socket"),
         ("driver \"a\" { socket = \"run/a\" }", "must be the absolute path of the socket"),
@@ -82,7 +82,7 @@ fn what_is_said_about_artifacts_is_checked() {
     assert_eq!((found.limits.http_max_size, found.limits.git_timeout.as_secs()), (5_000_000, 300));
     assert_eq!((found.limits.decompression_file_count_limit, found.file_folders), (u64::MAX, vec!["/srv/a".into()]));
     assert!(load("http_max_size = \"much\"").unwrap_err().contains("such as \"100GB\""));
-    assert!(load("http_read_timeout = \"0s\"").unwrap_err().contains("longer than nothing"));
+    assert!(load("http_read_timeout = \"0s\"").unwrap_err().contains("greater than zero"));
     assert!(load("file_folders = [\"srv\"]").unwrap_err().contains("absolute path"));
     assert!(load("gcs_timeout = \"5m\"").unwrap_err().contains("not supported yet: client.artifact.gcs_timeout"));
     let folders = |count: usize| load(&format!("file_folders = {:?}", vec!["/srv"; count]));
@@ -164,7 +164,7 @@ fn what_is_said_about_images_is_checked() {
 #[test]
 fn mistakes_are_named() {
     let why = |files: &[(&str, &str)]| format!("{:#}", load(files, |_| {}).unwrap_err());
-    assert!(why(&[]).contains("nothing to do"));
+    assert!(why(&[]).contains("neither server nor client is enabled"));
     assert!(why(&[("a.hcl", "server { enabled = true }")]).contains("data_dir is missing"));
     let base = "data_dir = \"/a\"\nserver { enabled = true }\n";
     assert!(why(&[("a.hcl", &format!("{base}bind_addr = \"0.0.0.0\""))]).contains("advertise.rpc"));
@@ -184,14 +184,14 @@ fn what_the_agent_cannot_do_is_refused() {
     assert!(why("advertise_ip = \"here\"").contains("client.advertise_ip \"here\": is not an IP address"));
     assert!(why("reserved { reserved_ports = \"22,x\" }").contains("\"x\" is not a port"));
     assert!(why("memory_total_mb = 0").contains("memory_total_mb must be more than 0"));
-    assert!(why("min_dynamic_port = 32001").contains("leave no port"));
-    assert!(why("gc_disk_usage_threshold = 101").contains("take 0 to 100 percent"));
-    assert!(why("max_kill_timeout = \"0s\"").contains("take more than 0s"));
-    assert!(why("chroot_env = { \"/etc\" = \"/etc/\" }").contains("has the machine's keys"));
-    assert!(why("chroot_env = { \"/srv\" = \"/tmp\" }").contains("\"/tmp\" of its own"));
+    assert!(why("min_dynamic_port = 32001").contains("are not a valid range"));
+    assert!(why("gc_disk_usage_threshold = 101").contains("use 0 to 100 percent"));
+    assert!(why("max_kill_timeout = \"0s\"").contains("use more than 0s"));
+    assert!(why("chroot_env = { \"/etc\" = \"/etc/\" }").contains("contains the machine's keys"));
+    assert!(why("chroot_env = { \"/srv\" = \"/tmp\" }").contains("has its own \"/tmp\""));
     assert!(why("chroot_env = { \"usr\" = \"/usr\" }").contains("\"usr\" must be an absolute path"));
     assert!(why("cdi_spec_dirs = [\"cdi\"]").contains("\"cdi\" must be an absolute path"));
-    assert!(why(&format!("cdi_spec_dirs = {:?}", vec!["/a"; check::MAX_CDI_FOLDERS + 1])).contains("names more than 8 folders"));
+    assert!(why(&format!("cdi_spec_dirs = {:?}", vec!["/a"; check::MAX_CDI_FOLDERS + 1])).contains("names more than 8 directories"));
     let most =
         format!("data_dir = \"/a\"\nserver {{ enabled = true }}\nclient {{\ncdi_spec_dirs = {:?}\n}}", vec!["/a"; check::MAX_CDI_FOLDERS]);
     load(&[("a.hcl", &most)], |_| {}).unwrap();
@@ -203,7 +203,7 @@ fn what_the_agent_cannot_do_is_refused() {
     assert!(why("host_volume \"a\" {\n path = \"/a\"\n readonly = true\n }").contains("readonly"));
     assert!(why("host_volumes_dir = \"volumes\"").contains("client.host_volumes_dir \"volumes\" must be an absolute path"));
     assert!(why("host_volume_plugin_dir = \"/\"").contains("client.host_volume_plugin_dir \"/\" must be an absolute path"));
-    assert!(why("host_volumes_dir = \"/a/client\"").contains("is the agent's own: name a folder outside of data_dir"));
+    assert!(why("host_volumes_dir = \"/a/client\"").contains("is reserved for the agent: use a directory outside data_dir"));
     let volumes = |n: usize| (0..n).map(|i| format!("host_volume \"v{i}\" {{ path = \"/a\" }}\n")).collect::<String>();
     assert!(why(&volumes(volumes::MAX_HOST_VOLUMES + 1)).contains("at most 1024"));
     let most = format!("data_dir = \"/a\"\nserver {{ enabled = true }}\nclient {{\n{}\n}}", volumes(volumes::MAX_HOST_VOLUMES));
@@ -213,21 +213,21 @@ fn what_the_agent_cannot_do_is_refused() {
         format!("{:#}", load(&[("a.hcl", &text)], |_| {}).unwrap_err())
     };
     assert!(top("plugin \"docker\" {}").contains("not supported yet: plugin \"docker\""));
-    assert!(top("server { num_schedulers = 0 }").contains("nothing would ever be placed"));
-    assert!(top("server { root_key_rotation_threshold = \"59m\" }").contains("too short: take at least 1h"));
+    assert!(top("server { num_schedulers = 0 }").contains("nothing would be scheduled"));
+    assert!(top("server { root_key_rotation_threshold = \"59m\" }").contains("too short: use at least 1h"));
     assert!(top("server { root_key_gc_threshold = \"-1s\" }").contains("root_key_gc_threshold"));
     assert!(top("server { root_key_gc_interval = \"1m\" }").contains("not supported yet: server.root_key_gc_interval"));
-    assert!(top("server { raft_multiplier = 0 }").contains("take 1"));
+    assert!(top("server { raft_multiplier = 0 }").contains("use 1"));
     assert!(top("server { raft_multiplier = 11 }").contains("up to 10"));
-    assert!(top("autopilot { last_contact_threshold = \"100ms\" }").contains("every 100ms, so take more"));
-    assert!(top("server { raft_multiplier = 5 }\nautopilot { last_contact_threshold = \"200ms\" }").contains("every 500ms"));
+    assert!(top("autopilot { last_contact_threshold = \"100ms\" }").contains("it must exceed the Raft heartbeat interval of 100ms"));
+    assert!(top("server { raft_multiplier = 5 }\nautopilot { last_contact_threshold = \"200ms\" }").contains("interval of 500ms"));
     assert!(top("snapshot { retain = 3 }").contains("snapshot is for servers"));
     let snapshot = |text: &str| top(&format!("server {{ enabled = true }}\nsnapshot {{\n{text}\n}}"));
     assert!(snapshot("retain = 3").contains("snapshot.local_storage.path is missing"));
     let local = |text: &str| snapshot(&format!("local_storage {{ path = \"/x\" }}\n{text}"));
     assert!(local("retain = 0").contains("nothing would be kept"));
     assert!(local("interval = \"999ms\"").contains("too short"));
-    assert!(local("prefix = \"a/b\"").contains("begins names of files"));
+    assert!(local("prefix = \"a/b\"").contains("is not a valid file name prefix"));
     assert!(local("google_storage { bucket = \"x\" }").contains("not supported yet: snapshot.google_storage"));
     assert!(snapshot("local_storage { path = \"x\" }").contains("must be absolute"));
 }
@@ -266,11 +266,11 @@ fn a_bucket_that_cannot_be_reached_is_refused() {
     };
     assert!(why(&[("s3_bucket", "absent")]).contains("s3_bucket is missing"));
     assert!(why(&[("s3_region", "absent")]).contains("s3_region is missing"));
-    assert!(why(&[("s3_bucket", "A")]).contains("snapshot.aws_storage: \"A\" is not a name of a bucket"));
+    assert!(why(&[("s3_bucket", "A")]).contains("snapshot.aws_storage: \"A\" is not a valid bucket name"));
     assert!(why(&[("s3_endpoint", "http://10.0.0.1")]).contains("s3_endpoint: \"http://10.0.0.1\" is without TLS"));
-    assert!(why(&[("credentials_file", "absent")]).contains("give either credentials_file"));
-    assert!(why(&[("access_key_id_file", "/i")]).contains("give either credentials_file"));
-    assert!(why(&[("credentials_file", "a/b")]).contains("begin it with /"));
+    assert!(why(&[("credentials_file", "absent")]).contains("set either credentials_file"));
+    assert!(why(&[("access_key_id_file", "/i")]).contains("set either credentials_file"));
+    assert!(why(&[("credentials_file", "a/b")]).contains("start it with /"));
     assert!(why(&[("credentials_file", "s3")]).contains("LoadCredential=s3:FILE"));
     assert!(why(&[("ca_cert", "ca.pem")]).contains("ca_cert \"ca.pem\" must be absolute"));
     let open = why(&[("secret_access_key", "hunter2")]);
@@ -299,9 +299,9 @@ fn what_begins_a_cluster_is_checked_before_anything_is_started() {
     write(&floe_pki::BootstrapSecret::draw().text(), 0o600);
     let (good, most) = (load(2).unwrap(), load(7).unwrap());
     assert!(good.bootstrap_secret.is_some() && (good.bootstrap_expect, most.bootstrap_expect) == (2, 7));
-    assert!(why(0).contains("server.bootstrap_expect is 0: give 1 to 7"));
+    assert!(why(0).contains("server.bootstrap_expect is 0: use 1 to 7"));
     assert!(why(8).contains("at most 7 servers"));
-    assert!(why(1).contains("bootstrap_secret_file") && why(1).contains("bootstrap_expect of 2 or more"));
+    assert!(why(1).contains("bootstrap_secret_file") && why(1).contains("bootstrap_expect to 2 or more"));
     let plain = "data_dir = \"/a\"\nserver {\n enabled = true\n bootstrap_expect = 2\n}\ntls {\n rpc = false\n}";
     assert!(super::tests::load(&[("a.hcl", plain)], |_| {}).unwrap_err().to_string().contains("needs TLS"));
     write("\n", 0o600);

@@ -15,17 +15,17 @@ pub(super) const MAX_HOST_VOLUMES: usize = 1_024;
 /// What a client is told about volumes. Whether the folders are there is found out while it runs.
 pub(super) fn configured(blocks: &BTreeMap<String, HostVolumeBlock>) -> anyhow::Result<BTreeMap<String, HostVolume>> {
     if blocks.len() > MAX_HOST_VOLUMES {
-        bail!("client.host_volume: there are {} volumes, and at most {MAX_HOST_VOLUMES} are possible", blocks.len());
+        bail!("client.host_volume: there are {} volumes, and at most {MAX_HOST_VOLUMES} are allowed", blocks.len());
     }
     blocks.iter().map(|(name, block)| Ok((name.clone(), configured_one(name, block)?))).collect()
 }
 
 fn configured_one(name: &str, block: &HostVolumeBlock) -> anyhow::Result<HostVolume> {
     if name.is_empty() || name.len() > MAX_NAME_BYTES || name.chars().any(char::is_control) {
-        bail!("client.host_volume {name:?}: take a name of 1 to {MAX_NAME_BYTES} bytes, without control characters");
+        bail!("client.host_volume {name:?}: use a name of 1 to {MAX_NAME_BYTES} bytes, without control characters");
     }
     if block.path.is_empty() {
-        bail!("client.host_volume {name:?}: path is missing: name the folder");
+        bail!("client.host_volume {name:?}: path is missing: name the directory");
     }
     let path = absolute(&format!("client.host_volume {name:?}: path"), &block.path)?;
     Ok(HostVolume { path, read_only: block.read_only.unwrap_or(false) })
@@ -36,7 +36,10 @@ pub(super) fn made_in(text: &str, data: Option<&Path>) -> anyhow::Result<Option<
     let path = folder("client.host_volumes_dir", text)?;
     let is_inside = |path: &PathBuf| data.is_some_and(|data| path.starts_with(data) && *path != data.join("host_volumes"));
     if path.as_ref().is_some_and(is_inside) {
-        bail!("client.host_volumes_dir {text:?} is the agent's own: name a folder outside of data_dir, or leave it out for one in it");
+        bail!(
+            "client.host_volumes_dir {text:?} is reserved for the agent: use a directory outside data_dir, or omit it for the default \
+            inside data_dir"
+        );
     }
     Ok(path)
 }
@@ -50,7 +53,7 @@ fn absolute(what: &str, text: &str) -> anyhow::Result<PathBuf> {
     let path = Path::new(text);
     let is_plain = path.components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)));
     if !path.is_absolute() || !is_plain || path == Path::new("/") || text.contains('\0') {
-        bail!("{what} {text:?} must be an absolute path of a folder, without \"..\", and not /");
+        bail!("{what} {text:?} must be an absolute path of a directory, without \"..\", and not /");
     }
     // Without what means nothing: "//a/./b/" is /a/b.
     Ok(path.components().collect())

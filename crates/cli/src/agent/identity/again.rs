@@ -20,9 +20,9 @@ impl Heir {
     /// When there is no authority, it has ended, or the configured name cannot be certified.
     pub(crate) fn new(config: &AgentConfig, data: &Path, authorities: Vec<Authority>) -> anyhow::Result<Self> {
         let key = Keypair::generate();
-        let signer = authorities.first().context("there is no authority")?;
-        let request = Request::verify(&key.request(&name(config)?)).context("make this server's certificate")?;
-        let certificate = signer.issue(&request, Role::Server, now(), CERTIFICATE_LIFETIME).context("make this server's certificate")?;
+        let signer = authorities.first().context("there is no CA")?;
+        let request = Request::verify(&key.request(&name(config)?)).context("issue this server's certificate")?;
+        let certificate = signer.issue(&request, Role::Server, now(), CERTIFICATE_LIFETIME).context("issue this server's certificate")?;
         let mut record = Record {
             key: key.pkcs8().to_vec(),
             certificate: certificate.to_vec(),

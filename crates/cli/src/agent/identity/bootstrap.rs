@@ -62,24 +62,24 @@ pub(super) async fn wait(
     let expect = config.bootstrap_expect;
     let secret = config.bootstrap_secret.clone().with_context(|| {
         let file = Some(&config.file.server.bootstrap_secret_file).filter(|file| !file.is_empty());
-        let found = file.map_or_else(String::new, |file| format!(" ({file} is not there, or empty)"));
+        let found = file.map_or_else(String::new, |file| format!(" ({file} is missing or empty)"));
         format!(
-            "bootstrap_expect is more than 1, but there is no secret by which the servers know each other{found}: make one (floe server bootstrap-secret) \
-             and give the same to all of them in a file of mode 0600 (server.bootstrap_secret_file); to join a cluster that exists, give a token \
-             (join_token_file)"
+            "bootstrap_expect is more than 1, but there is no bootstrap secret{found}: generate one (floe server bootstrap-secret) and \
+             copy it to every initial server in a file of mode 0600 (server.bootstrap_secret_file); to join an existing cluster, use a \
+             token (join_token_file)"
         )
     })?;
     let own_address = config.advertised(meanwhile.rpc.address);
     let others: Vec<String> = config.retry_join.iter().filter(|address| **address != own_address).cloned().collect();
     if others.is_empty() {
-        bail!("bootstrap_expect is {expect}, but server.retry_join names no other server: name all of them there, on each of them");
+        bail!("bootstrap_expect is {expect}, but server.retry_join names no other server: list all initial servers on each of them");
     }
     let supports = (!record.supports.is_empty()).then(|| record.supports.parse()).transpose().context("identity file")?;
     let (own, told) = watch::channel(Founder { id: key.id(), expect, supports });
     let serving = serve_meanwhile(config, key, meanwhile, (secret.clone(), told))?;
     // The others may be started only after this one.
-    meanwhile.wait_for(&format!("waiting to begin a cluster of {expect} servers"))?;
-    tracing::info!(server = %key.id(), servers = others.join(", "), "waiting to begin a cluster of {expect} servers");
+    meanwhile.wait_for(&format!("waiting to bootstrap a cluster of {expect} servers"))?;
+    tracing::info!(server = %key.id(), servers = others.join(", "), "waiting to bootstrap a cluster of {expect} servers");
     if let Some(warning) = warn_of_even(usize::from(expect)) {
         tracing::warn!("bootstrap_expect: {warning}");
     }
@@ -97,10 +97,9 @@ fn serve_meanwhile(
     meanwhile: &Meanwhile<'_>,
     (secret, told): (BootstrapSecret, watch::Receiver<Founder<AgentId>>),
 ) -> anyhow::Result<Serving> {
-    let authority = Authority::create(ClusterId::draw(), now(), CERTIFICATE_LIFETIME).context("make a certificate for the meantime")?;
-    let request = Request::verify(&key.request(&name(config)?)).context("make a certificate for the meantime")?;
-    let certificate =
-        authority.issue(&request, Role::Server, now(), CERTIFICATE_LIFETIME).context("make a certificate for the meantime")?;
+    let authority = Authority::create(ClusterId::draw(), now(), CERTIFICATE_LIFETIME).context("issue a temporary certificate")?;
+    let request = Request::verify(&key.request(&name(config)?)).context("issue a temporary certificate")?;
+    let certificate = authority.issue(&request, Role::Server, now(), CERTIFICATE_LIFETIME).context("issue a temporary certificate")?;
     let trust = Trust::new(vec![authority.certificate().clone()])?;
     let credentials = Credentials::new(key.clone(), certificate, trust, Clock::new(now))?;
     let rpc = meanwhile.rpc.share().context("share the RPC port")?;
@@ -138,7 +137,7 @@ impl Waiting<'_> {
     async fn ask(&self, address: &str, own: AgentId) -> Result<(AgentId, Standing), String> {
         let (question, message) = seal_question(&self.secret, own)?;
         let request = hyper::Request::post(self.channels.uri(address, BOOTSTRAP)).body(Full::new(Bytes::from(message)));
-        let request = request.map_err(|e| format!("this is no address: {e}"))?;
+        let request = request.map_err(|e| format!("invalid address: {e}"))?;
         let response = self.channels.call(address, request, ANSWER).await.map_err(|error| match error {
             CallError::Connect { source, .. } => source.to_string(),
             other => other.to_string(),
@@ -168,8 +167,8 @@ fn interpret(
             tokens.insert(address.to_owned(), token);
             Seen::Member
         }
-        Ok((_, Standing::NotNow { why })) => Seen::Nothing(format!("it is in a cluster, and cannot let this server in at present: {why}")),
-        Ok((_, Standing::Refused { why })) => bail!("server {address} is in a cluster and does not let this one in: {why}"),
+        Ok((_, Standing::NotNow { why })) => Seen::Nothing(format!("it is in a cluster and cannot admit this server right now: {why}")),
+        Ok((_, Standing::Refused { why })) => bail!("server {address} is in a cluster and rejected the join request: {why}"),
     })
 }
 
@@ -190,7 +189,7 @@ impl<'a> Notice<'a> {
         let text = words(obstacles);
         if text != self.last {
             self.pause = SAY_AGAIN.0;
-            self.meanwhile.say(format!("this server is in no cluster yet: {text}"));
+            self.meanwhile.say(format!("this server has not joined a cluster yet: {text}"));
         } else if Instant::now() < self.next {
             return;
         }

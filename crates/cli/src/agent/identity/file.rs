@@ -103,7 +103,7 @@ impl IdentityFile {
             Err(error) => return Err(error).with_context(what),
         };
         if metadata.mode() & 0o077 != 0 {
-            bail!("{} can be read by others than its owner: chmod 0600 it, and think about who may have read the key", what());
+            bail!("{} is readable by other users: chmod 0600 it, and check whether the key was exposed", what());
         }
         let bytes = Zeroizing::new(crate::files::read_bounded(&self.path, MAX_BYTES).with_context(what)?);
         let damaged = || format!("{} is damaged: restore it, or remove it and join the cluster again with a token", what());
@@ -127,7 +127,7 @@ impl IdentityFile {
     /// Changes what the file holds.
     pub(super) fn edit(&self, change: impl FnOnce(&mut Record)) -> anyhow::Result<()> {
         let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut record = self.load()?.with_context(|| format!("identity file {} is gone", self.path.display()))?;
+        let mut record = self.load()?.with_context(|| format!("identity file {} is missing", self.path.display()))?;
         change(&mut record);
         self.save(&record)
     }

@@ -45,7 +45,7 @@ pub(super) async fn join(
     servers.extend(configured.iter().filter(|s| !first.contains(s) && **s != own).cloned());
     if servers.is_empty() {
         let setting = if config.server { "server.retry_join" } else { "client.servers" };
-        bail!("a join token is there, but no server to ask: name their RPC addresses (host:port) in {setting}");
+        bail!("a join token is set, but no server address: list the servers' RPC addresses (host:port) in {setting}");
     }
     let join =
         Join { token: token.text().to_string(), server: config.server, request: key.request(&name(config)?), version: CLUSTER_VERSION };
@@ -55,11 +55,11 @@ pub(super) async fn join(
         for server in &servers {
             match ask(&channels, server, &join).await? {
                 Answer::Joined(joined) => return Ok(take(key, *joined)),
-                Answer::Refused(why) => bail!("server {server} does not let this machine in: {why}"),
+                Answer::Refused(why) => bail!("server {server} rejected the join request: {why}"),
                 Answer::NotNow(why) => tracing::warn!(server, why, "not joined yet"),
             }
         }
-        meanwhile.wait_for(&format!("waiting to be let into the cluster by {}", servers.join(", ")))?;
+        meanwhile.wait_for(&format!("waiting to join the cluster through {}", servers.join(", ")))?;
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -76,7 +76,7 @@ fn take(key: &Keypair, joined: Joined) -> (Record, Vec<String>) {
 }
 
 async fn ask(channels: &Channels, server: &str, join: &Join) -> anyhow::Result<Answer> {
-    let body = Bytes::from(rmp_serde::to_vec_named(join).context("encode the request to join")?);
+    let body = Bytes::from(rmp_serde::to_vec_named(join).context("encode the join request")?);
     let request =
         Request::post(channels.uri(server, rpc::JOIN)).body(Full::new(body)).with_context(|| format!("server address {server:?}"))?;
     let response = match channels.call(server, request, ANSWER).await {
@@ -92,7 +92,7 @@ async fn ask(channels: &Channels, server: &str, join: &Join) -> anyhow::Result<A
     Ok(match status {
         StatusCode::OK => match rmp_serde::from_slice(&body) {
             Ok(joined) => Answer::Joined(Box::new(joined)),
-            Err(error) => Answer::Refused(format!("its answer cannot be understood ({error}): is it of a newer version?")),
+            Err(error) => Answer::Refused(format!("cannot decode its response ({error}): is it running a newer version?")),
         },
         status if status.is_client_error() => Answer::Refused(text()),
         _ => Answer::NotNow(text()),

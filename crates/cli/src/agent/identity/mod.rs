@@ -68,7 +68,7 @@ pub(super) async fn open(config: &AgentConfig, data: &Path, meanwhile: &Meanwhil
     let keys = record.keys().with_context(what)?;
     let signers = (!keys.is_empty()).then(|| signers(keys, &file));
     if is_new && record.is_founder {
-        tracing::info!(cluster = %credentials.me().cluster, server = %credentials.me().id, "this server makes a new cluster");
+        tracing::info!(cluster = %credentials.me().cluster, server = %credentials.me().id, "bootstrapping a new cluster");
     }
     Ok(Identity { credentials, signers, changing: tokio::sync::Mutex::default(), is_founder: record.is_founder, servers, file })
 }
@@ -103,8 +103,8 @@ async fn make(
             }
         }
         None if let Some(path) = &config.join_token_file => bail!(
-            "this machine is in no cluster yet, and the join token file {} is missing or empty: make a token on a server (floe server token{}) and put it \
-             there; to make a new cluster with this machine, leave join_token_file out",
+            "this machine has not joined a cluster yet, and the join token file {} is missing or empty: create a token on a server (floe \
+             server token{}) and put it there; to bootstrap a new cluster instead, remove join_token_file",
             path.display(),
             if config.server { " -server" } else { "" }
         ),
@@ -113,12 +113,13 @@ async fn make(
             Ok((found(config, &Keypair::generate())?, Vec::new()))
         }
         None if config.server => bail!(
-            "server.retry_join names servers to join, but there is no token: make one on one of them (floe server token) and give it here \
-             (join_token_file, or -join-token-file); to make a new cluster with this server, leave retry_join out at its first start, or let all \
-             servers begin it together (bootstrap_expect)"
+            "server.retry_join names servers to join, but there is no token: create one on one of them (floe server token) and set it here \
+             (join_token_file, or -join-token-file); to bootstrap a new cluster, omit retry_join on the first start, or bootstrap all \
+             servers together (bootstrap_expect)"
         ),
         None => bail!(
-            "this machine is in no cluster yet: make a token on a server (floe server token -client) and give it here (join_token_file, or -join-token-file)"
+            "this machine has not joined a cluster yet: create a token on a server (floe server token -client) and set it here \
+             (join_token_file, or -join-token-file)"
         ),
     }
 }
@@ -146,8 +147,8 @@ impl Begun {
 fn refuse_foreign_log(file: &IdentityFile) -> anyhow::Result<()> {
     if file.path().with_file_name("server").join("raft.redb").exists() {
         bail!(
-            "this data folder has a server's log, but not the identity that belongs to it: restore the file {}; if the log was made with TLS off, \
-             start with tls.rpc = false; for a new cluster take another folder",
+            "this data directory has a Raft log but no matching identity: restore the file {}; if the log was created with TLS off, start \
+             with tls.rpc = false; for a new cluster use another directory",
             file.path().display()
         );
     }
@@ -156,9 +157,9 @@ fn refuse_foreign_log(file: &IdentityFile) -> anyhow::Result<()> {
 
 /// A new cluster, with this machine as its first server.
 fn found(config: &AgentConfig, key: &Keypair) -> anyhow::Result<Record> {
-    let authority = Authority::create(ClusterId::draw(), now(), AUTHORITY_LIFETIME).context("make the cluster's authority")?;
-    let request = Request::verify(&key.request(&name(config)?)).context("make this server's certificate")?;
-    let certificate = authority.issue(&request, Role::Server, now(), CERTIFICATE_LIFETIME).context("make this server's certificate")?;
+    let authority = Authority::create(ClusterId::draw(), now(), AUTHORITY_LIFETIME).context("create the cluster CA")?;
+    let request = Request::verify(&key.request(&name(config)?)).context("issue this server's certificate")?;
+    let certificate = authority.issue(&request, Role::Server, now(), CERTIFICATE_LIFETIME).context("issue this server's certificate")?;
     Ok(Record {
         key: key.pkcs8().to_vec(),
         certificate: certificate.to_vec(),
@@ -176,7 +177,7 @@ impl Identity {
         if founders.is_empty() {
             return Ok(());
         }
-        let what = "write down which servers began the cluster";
+        let what = "record the initial servers";
         server.begin_founding(founders).await.context(what)?;
         self.file.edit(|record| record.founders.clear()).context(what)
     }

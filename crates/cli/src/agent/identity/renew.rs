@@ -27,7 +27,7 @@ pub(in crate::agent) async fn renew_in_time(identity: Arc<Identity>, servers: Se
         if now() >= identity.credentials.validity().renew_at() {
             match renew(&identity, &servers).await {
                 Ok(()) => tracing::info!(until = %identity.credentials.validity().not_after, "this machine's certificate is renewed"),
-                Err(error) => tracing::warn!(error = format!("{error:#}"), "this machine's certificate is not renewed yet"),
+                Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to renew this machine's certificate; retrying"),
             }
         }
         if stop.run_until_cancelled(tokio::time::sleep(LOOK_EVERY)).await.is_none() {
@@ -58,7 +58,7 @@ pub(in crate::agent) async fn follow_authorities(
             Some(Err(error)) => {
                 let text = format!("{error:#}");
                 if text != said {
-                    tracing::warn!(error = text, "the cluster's authorities are not known");
+                    tracing::warn!(error = text, "the cluster's CAs are not known");
                 }
                 said = text;
                 TRY_AGAIN
@@ -87,7 +87,7 @@ async fn follow(identity: &Identity, servers: &Servers, server: Option<&Server>)
 /// Trusts these authorities and no others, with a certificate of the first one.
 async fn adopt(identity: &Identity, servers: &Servers, server: Option<&Server>, wanted: &Authorities) -> anyhow::Result<()> {
     let credentials = &identity.credentials;
-    let signer = wanted.certificates.first().context("the servers name no authority")?;
+    let signer = wanted.certificates.first().context("the servers returned no CA")?;
     if let Some(server) = server {
         for certificate in &wanted.certificates {
             fetch_key(identity, servers.channels(), server, certificate).await?;
@@ -99,14 +99,15 @@ async fn adopt(identity: &Identity, servers: &Servers, server: Option<&Server>, 
         return Ok(());
     }
     let certificate = match is_signed {
-        true => CertificateDer::from(identity.file.load()?.context("the identity file is gone")?.certificate),
+        true => CertificateDer::from(identity.file.load()?.context("the identity file is missing")?.certificate),
         false => next_certificate(identity, servers, &wanted.certificates).await?,
     };
     if let Some(signers) = &identity.signers {
         signers.retain(&wanted.certificates);
     }
     take(identity, certificate, &wanted.certificates, |record| record.authorities_round = wanted.round)?;
-    tracing::info!(signer = %credentials.issuer(), trusted = wanted.certificates.len(), "this machine goes by the cluster's present authorities");
+    tracing::info!(signer = %credentials.issuer(), trusted = wanted.certificates.len(), "updated this machine to the cluster's current \
+        CAs");
     Ok(())
 }
 
@@ -119,7 +120,7 @@ async fn next_certificate(identity: &Identity, servers: &Servers, trusted: &[Vec
         let renewed: Renewed = ask(servers, rpc::RENEW, &Renew { request }).await?;
         return Ok(CertificateDer::from(renewed.certificate));
     };
-    let authority = trusted.first().and_then(|der| signers.find(der)).context("this server does not have the authority's key")?;
+    let authority = trusted.first().and_then(|der| signers.find(der)).context("this server does not have the CA key")?;
     Ok(authority.issue(&Request::verify(&request)?, me.role, now(), CERTIFICATE_LIFETIME)?)
 }
 
@@ -157,12 +158,12 @@ async fn fetch_key(identity: &Identity, channels: &Channels, server: &Server, ce
             Err(error) => why = format!("{error:#}"),
         }
     }
-    bail!("no server gives the key of authority {}: {why}", Fingerprint::of(certificate))
+    bail!("no server provided the key of CA {}: {why}", Fingerprint::of(certificate))
 }
 
 /// Asks the server that is asked first.
 async fn ask<A: DeserializeOwned>(servers: &Servers, path: &str, question: &impl Serialize) -> anyhow::Result<A> {
-    let server = servers.first().context("this agent knows no server")?;
+    let server = servers.first().context("this agent has no known servers")?;
     post(servers.channels(), &server, path, question).await.inspect_err(|_| servers.failed(&server))
 }
 

@@ -59,7 +59,7 @@ fn wants_terminal(args: &TalkArgs) -> anyhow::Result<bool> {
     let here = stdin().is_terminal() && stdout().is_terminal();
     let terminal = args.tty.unwrap_or(here && args.stdin);
     if terminal && !args.stdin {
-        bail!("-t needs -i: a terminal is typed at");
+        bail!("-t needs -i: a terminal requires standard input");
     }
     Ok(terminal)
 }
@@ -85,7 +85,7 @@ async fn show(mut from: ExecReceiver) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::from(u8::try_from(result.exit_code).unwrap_or(u8::MAX)));
         }
     }
-    bail!("the connection ended before the command did")
+    bail!("the connection closed before the command exited")
 }
 
 async fn print(output: Option<ExecData>, to: &mut (impl AsyncWrite + Unpin)) -> anyhow::Result<()> {
@@ -102,7 +102,7 @@ async fn print(output: Option<ExecData>, to: &mut (impl AsyncWrite + Unpin)) -> 
 
 /// Tells the command what is typed and how large the terminal is, until somebody lets go of it.
 async fn tell(mut to: ExecSender, mut input: mpsc::Receiver<Typed>, terminal: Option<&Raw>) -> anyhow::Result<()> {
-    let mut resized = signal(SignalKind::window_change()).context("listen for changes of the terminal's size")?;
+    let mut resized = signal(SignalKind::window_change()).context("watch for terminal resizes")?;
     let mut beat = tokio::time::interval(HEARTBEAT);
     let mut listens = true;
     let mut next = terminal.and_then(Raw::size);
@@ -198,7 +198,7 @@ struct Raw(Termios);
 
 impl Raw {
     fn enter() -> anyhow::Result<Self> {
-        let before = tcgetattr(stdin()).context("look at the terminal")?;
+        let before = tcgetattr(stdin()).context("read the terminal settings")?;
         let mut raw = before.clone();
         raw.make_raw();
         tcsetattr(stdin(), OptionalActions::Now, &raw).context("set the terminal up")?;

@@ -11,8 +11,7 @@ const AT_A_TIME: usize = 16;
 
 /// Asks an agent of it, one that is a server.
 pub(super) async fn running(client: &ApiClient) -> anyhow::Result<Running> {
-    let health =
-        operator::health_of(client).await.context("ask the servers how they are, which takes an agent that is a server, and a leader")?;
+    let health = operator::health_of(client).await.context("query server health (requires a server agent and a cluster leader)")?;
     let servers = health.servers.into_iter().map(|s| Server {
         version: Some(s.version).filter(|version| !version.is_empty()),
         id: s.id,

@@ -32,10 +32,15 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Inventory>> {
     for file in nix_files(path)? {
         match kind(&file) {
             Ok(Kind::Inventory) => found.push(one(&file)),
-            Ok(Kind::Other) => output::note(&format!("{}: left out: it has neither cluster nor hosts", file.display())),
-            Ok(Kind::Function) => output::note(&format!("{}: left out: it is a function; name the file to have it read", file.display())),
+            Ok(Kind::Other) => output::note(&format!("{}: skipped: it has neither cluster nor hosts", file.display())),
+            Ok(Kind::Function) => {
+                output::note(&format!("{}: skipped: it is a function; pass the file explicitly to read it", file.display()))
+            }
             Err(ReadError::NeedsNix(why)) => {
-                output::note(&format!("{}: left out: only Nix can tell what it is; name the file to have it read ({why})", file.display()));
+                output::note(&format!(
+                    "{}: skipped: only Nix can evaluate it; pass the file explicitly to read it ({why})",
+                    file.display()
+                ));
             }
             Err(ReadError::Wrong(why)) => found.push(Inventory { file: file.display().to_string(), checked: Err(anyhow!(why)) }),
         }
@@ -48,7 +53,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Inventory>> {
 
 /// The .nix files of a folder, by name; not those in folders of it, which hosts take their hardware from.
 fn nix_files(folder: &Path) -> anyhow::Result<Vec<std::path::PathBuf>> {
-    let listing = || format!("list folder {}", folder.display());
+    let listing = || format!("list directory {}", folder.display());
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).with_context(listing)? {
         let path = entry.with_context(listing)?.path();
@@ -56,7 +61,7 @@ fn nix_files(folder: &Path) -> anyhow::Result<Vec<std::path::PathBuf>> {
             files.push(path);
         }
         if files.len() > MAX_FILES {
-            bail!("folder {} has more than {MAX_FILES} .nix files; name the inventory", folder.display());
+            bail!("directory {} has more than {MAX_FILES} .nix files; name the inventory", folder.display());
         }
     }
     files.sort();
@@ -80,14 +85,14 @@ fn checked(file: &Path) -> anyhow::Result<Checked> {
         Err(ReadError::NeedsNix(why)) => why,
     };
     let data = nix::evaluate(file, &why)?;
-    output::note(&format!("{}: evaluated by nix eval, for floe's own evaluator does not have all of it: {why}", file.display()));
+    output::note(&format!("{}: evaluated by nix eval, because the built-in evaluator does not support it: {why}", file.display()));
     check_data(&data).map_err(|e| anyhow!("{}: {e}", file.display()))
 }
 
 /// The name of a file within its folder, and the folder.
 fn open(file: &Path) -> anyhow::Result<(String, Beside)> {
-    let name = file.file_name().and_then(|n| n.to_str()).with_context(|| format!("{} is no name of a file", file.display()))?;
-    let folder = Folder::of(file).with_context(|| format!("folder of {}", file.display()))?;
+    let name = file.file_name().and_then(|n| n.to_str()).with_context(|| format!("{} is not a file name", file.display()))?;
+    let folder = Folder::of(file).with_context(|| format!("directory of {}", file.display()))?;
     // Now, for what Nix would say of a file that cannot be read is said of another one.
     read_bounded(file, floe_nixlang::limits::DEFAULT_SOURCE_BYTES).with_context(|| format!("read inventory {}", file.display()))?;
     Ok((name.to_owned(), Beside(folder)))

@@ -53,7 +53,7 @@ fn one(args: &InventoryArgs) -> anyhow::Result<(String, Declared)> {
     let mut inventories = files::read(&args.path)?;
     if inventories.len() > 1 {
         let names: Vec<&str> = inventories.iter().map(|i| i.file.as_str()).collect();
-        bail!("{} holds {} inventories, and a cluster has one: name it ({})", args.path.display(), names.len(), names.join(", "));
+        bail!("{} contains {} inventories: specify one ({})", args.path.display(), names.len(), names.join(", "));
     }
     let Some(Inventory { file, checked }) = inventories.pop() else { bail!("{}: no inventory", args.path.display()) };
     match checked {
@@ -95,8 +95,8 @@ async fn from_running(global: &Global, file: &str, declared: &Declared) -> anyho
         Ok(running) => Ok(Some(floe_inventory::plan(declared, &running).with_context(|| format!("plan from the cluster to {file}"))?)),
         Err(error) if error.downcast_ref::<ApiError>().is_some_and(ApiError::is_nobody_there) => {
             output::warning(&format!(
-                "no agent answers at {}: this is the plan of a FIRST start. If the cluster runs already, do not follow it: ask an agent of it \
-                 (-address URL, or run this on one of its servers)",
+                "no agent is reachable at {}: this plan is for a NEW cluster. If the cluster is already running, do not follow it: query \
+                 one of its agents (-address URL, or run this on one of its servers)",
                 client.address()
             ));
             Ok(None)

@@ -10,7 +10,7 @@ use std::{
 /// The data of an inventory, as JSON. `why` says what floe's own evaluator lacks.
 pub(super) fn evaluate(file: &Path, why: &str) -> anyhow::Result<String> {
     let path = file.canonicalize().with_context(|| format!("find {}", file.display()))?;
-    let path = path.to_str().with_context(|| format!("{} is no text", path.display()))?;
+    let path = path.to_str().with_context(|| format!("{} is not valid UTF-8", path.display()))?;
     let mut nix = Command::new("nix");
     nix.args(["--extra-experimental-features", "nix-command", "eval", "--json", "--impure", "--expr", &expression(path)]);
     // What Nix says goes to whoever waits for it: it may be fetching something.
@@ -18,8 +18,8 @@ pub(super) fn evaluate(file: &Path, why: &str) -> anyhow::Result<String> {
     let mut child = match started {
         Ok(child) => child,
         Err(error) if error.kind() == ErrorKind::NotFound => bail!(
-            "{}: only Nix can evaluate this, and there is no nix here: {why}\nInstall it (https://nixos.org/download), or write the inventory as \
-             plain data: no nixpkgs, no arguments but lib, files as strings, everything in its folder",
+            "{}: only Nix can evaluate this, and nix is not installed: {why}\nInstall it (https://nixos.org/download), or write the \
+             inventory as plain data: no nixpkgs, no arguments except lib, files as strings, everything in its directory",
             file.display()
         ),
         Err(error) => return Err(error).context("start nix"),
@@ -33,9 +33,9 @@ pub(super) fn evaluate(file: &Path, why: &str) -> anyhow::Result<String> {
         let _ = child.kill();
     }
     let status = child.wait().context("wait for nix")?;
-    read.transpose().with_context(|| format!("read what nix made of {}", file.display()))?;
+    read.transpose().with_context(|| format!("read the nix output for {}", file.display()))?;
     if is_cut {
-        bail!("{}: nix made more than {} bytes of it", file.display(), floe_inventory::read::MAX_DATA_BYTES);
+        bail!("{}: the nix output has more than {} bytes", file.display(), floe_inventory::read::MAX_DATA_BYTES);
     }
     if !status.success() {
         bail!("{}: only Nix can evaluate this ({why}), and nix eval failed: see above ({status})", file.display());

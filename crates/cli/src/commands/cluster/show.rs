@@ -99,13 +99,13 @@ pub(super) fn checked_json(inventories: &[Inventory]) -> Value {
 
 pub(super) fn diff(file: &str, address: &str, declared: &Declared, differences: &[Difference]) {
     if differences.is_empty() {
-        return output::line(format!("The cluster at {address} is what {file} declares: {}", tolerance(declared)));
+        return output::line(format!("The cluster at {address} matches {file}: {}", tolerance(declared)));
     }
     let mut rows = vec![["Host", "What", "Declared", "Running"].map(output::bold).to_vec()];
     rows.extend(differences.iter().map(|d| vec![d.host.clone(), d.what.clone(), d.declared.clone(), d.running.clone()]));
     output::line(columns(&rows));
     let count = counted(differences.len(), "difference");
-    output::note(&format!("{count} between {file} and the cluster at {address}; floe cluster plan says how to get there"));
+    output::note(&format!("{count} between {file} and the cluster at {address}; floe cluster plan shows the steps to apply"));
 }
 
 pub(super) fn diff_json(file: &str, address: &str, differences: &[Difference]) -> Value {
@@ -114,7 +114,7 @@ pub(super) fn diff_json(file: &str, address: &str, differences: &[Difference]) -
 
 pub(super) fn plan(file: &str, is_first: bool, plan: &Plan) {
     if plan.steps.is_empty() {
-        return output::line(format!("The cluster is what {file} declares: there is nothing to do"));
+        return output::line(format!("The cluster matches {file}: there is nothing to do"));
     }
     let from = match (is_first, &plan.leader) {
         (true, _) => "nothing".to_owned(),
@@ -133,7 +133,7 @@ fn one_step(number: usize, step: &Step) {
     }
     step.commands.iter().for_each(|c| output::line(format!("       {c}")));
     if !step.wait.is_empty() {
-        output::line(format!("   Go on when {}", step.wait));
+        output::line(format!("   Continue when {}", step.wait));
     }
     if step.voters > 0 {
         let may_fail = if step.may_fail == 0 { "none".to_owned() } else { step.may_fail.to_string() };

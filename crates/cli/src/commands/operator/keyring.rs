@@ -50,7 +50,7 @@ fn show(keys: &[RootKeyMeta], verbose: bool) {
     }
     output::line(columns(&rows));
     for key in keys.iter().filter(|key| !key.closed.is_empty()) {
-        output::warning(&format!("the server that was asked cannot open {}: {}", output::id(&key.key_id, verbose), key.closed));
+        output::warning(&format!("the queried server cannot decrypt {}: {}", output::id(&key.key_id, verbose), key.closed));
     }
 }
 
@@ -62,7 +62,7 @@ async fn rotate(client: &ApiClient, args: &KeyringRotateArgs) -> anyhow::Result<
     if let Some(text) = &args.prepublish {
         let wait = Nanos::parse(text).with_context(|| format!("-prepublish {text:?}"))?;
         if wait <= Nanos::ZERO {
-            bail!("-prepublish {text:?} is no time to wait; leave it out to make the key active at once");
+            bail!("-prepublish {text:?} must be a positive duration; omit it to activate the key immediately");
         }
         query.push(("publish_time", output::now_nanos().saturating_add(wait.0).to_string()));
     }
@@ -70,7 +70,7 @@ async fn rotate(client: &ApiClient, args: &KeyringRotateArgs) -> anyhow::Result<
     show(&[made.key], args.verbose);
     if args.full {
         output::note(
-            "what is sealed with other keys is being sealed anew; those are \"rekeying\" until that is done (floe operator root keyring list)",
+            "re-encrypting data with the new key; older keys show as \"rekeying\" until that is done (floe operator root keyring list)",
         );
     }
     Ok(ExitCode::SUCCESS)
@@ -81,8 +81,8 @@ async fn remove(client: &ApiClient, id: &str, force: bool) -> anyhow::Result<Exi
     let found: Vec<&RootKeyMeta> = keys.iter().filter(|key| !id.is_empty() && key.key_id.starts_with(id)).collect();
     let key = match found.as_slice() {
         [key] => key,
-        [] => bail!("no root key begins with {id:?}; floe operator root keyring list shows those that are there"),
-        _ => bail!("{} root keys begin with {id:?}; give more of it (floe operator root keyring list -verbose)", found.len()),
+        [] => bail!("no root key matches prefix {id:?}; floe operator root keyring list shows all keys"),
+        _ => bail!("{} root keys match prefix {id:?}; use a longer prefix (floe operator root keyring list -verbose)", found.len()),
     };
     let query: &[(&str, String)] = if force { &[("force", "true".to_owned())] } else { &[] };
     client.delete(&format!("/v1/operator/keyring/key/{}", key.key_id), query).await?;

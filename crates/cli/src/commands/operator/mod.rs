@@ -44,7 +44,7 @@ fn warn_if_even(voters: usize) {
 async fn warn_of_members(client: &ApiClient) {
     match client.get::<RaftConfiguration>("/v1/operator/raft/configuration", &[]).await {
         Ok(raft) => warn_if_even(raft.value.servers.len()),
-        Err(error) => output::warning(&format!("who votes now could not be asked ({error}); see: floe operator raft list-peers")),
+        Err(error) => output::warning(&format!("failed to list the current voters ({error}); see: floe operator raft list-peers")),
     }
 }
 
@@ -56,7 +56,7 @@ fn query(args: &PeerArgs) -> Vec<(&'static str, String)> {
 pub(super) async fn remove_peer(client: &ApiClient, args: &PeerArgs) -> anyhow::Result<ExitCode> {
     let query = query(args);
     if query.is_empty() {
-        bail!("which server? give -peer-id or -peer-address; floe operator raft list-peers shows both");
+        bail!("specify the server with -peer-id or -peer-address; floe operator raft list-peers shows both");
     }
     client.delete("/v1/operator/raft/peer", &query).await?;
     output::line("Removed the server");
@@ -67,7 +67,7 @@ pub(super) async fn remove_peer(client: &ApiClient, args: &PeerArgs) -> anyhow::
 pub(super) async fn add_peer(client: &ApiClient, args: &AddPeerArgs) -> anyhow::Result<ExitCode> {
     let query = [("id", args.peer_id.clone()), ("address", args.peer_address.clone())];
     let _: serde_json::Value = client.put("/v1/operator/raft/peer", &query, &()).await?.value;
-    output::line("Took the server in again; it votes once it has caught up");
+    output::line("Re-added the server; it becomes a voter once it has caught up");
     warn_of_members(client).await;
     Ok(ExitCode::SUCCESS)
 }
@@ -75,7 +75,7 @@ pub(super) async fn add_peer(client: &ApiClient, args: &AddPeerArgs) -> anyhow::
 pub(super) async fn transfer(client: &ApiClient, args: &PeerArgs) -> anyhow::Result<ExitCode> {
     let done: LeadershipTransferResponse = client.put("/v1/operator/raft/transfer-leadership", &query(args), &()).await?.value;
     let leader = format!("{} ({} at {})", done.to.id, done.to.node, done.to.address);
-    output::line(if done.noop { format!("{leader} leads already") } else { format!("{leader} leads now") });
+    output::line(if done.noop { format!("{leader} is already the leader") } else { format!("{leader} is now the leader") });
     Ok(ExitCode::SUCCESS)
 }
 

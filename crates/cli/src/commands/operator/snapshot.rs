@@ -28,11 +28,11 @@ pub(in crate::commands) async fn save(client: &ApiClient, args: &SnapshotSaveArg
     let mut bytes = Vec::new();
     while let Some(piece) = pieces.try_next().await? {
         if bytes.len() + piece.len() > MAX_ARCHIVE_BYTES {
-            bail!("the agent sends more than {MAX_ARCHIVE_BYTES} bytes, which is no snapshot");
+            bail!("the agent sent more than {MAX_ARCHIVE_BYTES} bytes, which exceeds the snapshot size limit");
         }
         bytes.extend_from_slice(&piece);
     }
-    let archive = whole(&bytes).context("what the agent sent cannot be kept")?;
+    let archive = whole(&bytes).context("the agent sent an invalid snapshot")?;
     write_whole(&path, &bytes, args.overwrite)?;
     let m = &archive.metadata;
     output::line(format!("Snapshot written to {}: index {}, {} bytes, content {}", path.display(), m.index, bytes.len(), m.digest));
@@ -47,7 +47,7 @@ fn default_name() -> PathBuf {
 
 fn refuse_overwriting(path: &Path, overwrite: bool) -> anyhow::Result<()> {
     if !overwrite && path.exists() {
-        bail!("{} exists already; choose another name, or give -overwrite", path.display());
+        bail!("{} already exists; choose another name, or give -overwrite", path.display());
     }
     Ok(())
 }
@@ -116,10 +116,10 @@ pub(in crate::commands) fn inspect(path: &Path, json: bool) -> anyhow::Result<Ex
 /// Which keys are needed to go on from it, if any.
 fn show_keys(archive: &Archive) {
     let state = &archive.state;
-    let mut rows = vec![["Root Key", "State", "Seals", "Opened by any of"].map(output::bold).to_vec()];
+    let mut rows = vec![["Root Key", "State", "Encrypts", "Decryptable with"].map(output::bold).to_vec()];
     rows.extend(state.root_keys().map(|key| {
         let sealed = state.sealed_authorities().filter(|a| a.key.key == key.id).count();
-        let seals = if sealed > 0 { "the authority's key" } else { "nothing" };
+        let seals = if sealed > 0 { "the CA key" } else { "nothing" };
         let keks = key.wraps.iter().map(|wrap| wrap.kek.as_str()).collect::<Vec<_>>();
         vec![key.id.to_string(), key.state.name().to_owned(), seals.to_owned(), keks.join(", ")]
     }));
@@ -161,17 +161,17 @@ pub(in crate::commands) fn verify(path: &Path) -> anyhow::Result<ExitCode> {
     let m = &archive.metadata;
     if !archive.has_same_digest() {
         output::warning(&format!(
-            "its content has another digest here ({}): it was written by floe {}, and this is {}; the file is whole",
+            "its content digest differs in this build ({}): it was written by floe {}, and this is {}; the file is intact",
             archive.state.content_digest(),
             m.floe_version,
             crate::VERSION
         ));
     }
     if m.redacted {
-        output::warning("it is redacted: good for looking at, not for restoring");
+        output::warning("it is redacted: suitable for inspection, not for restoring");
     }
     let rows: u64 = m.counts.values().sum();
-    output::line(format!("{} is whole: index {}, {rows} rows, {bytes} bytes, content {}", path.display(), m.index, m.digest));
+    output::line(format!("{} is intact: index {}, {rows} rows, {bytes} bytes, content {}", path.display(), m.index, m.digest));
     Ok(ExitCode::SUCCESS)
 }
 

@@ -54,7 +54,7 @@ pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyh
 }
 
 fn check_type(kind: &str) -> anyhow::Result<()> {
-    if kind == HOST_VOLUME { Ok(()) } else { bail!("not supported yet: volumes of type {kind:?}: there are those of type \"host\"") }
+    if kind == HOST_VOLUME { Ok(()) } else { bail!("not supported yet: volumes of type {kind:?}: use type \"host\"") }
 }
 
 fn init(file: Option<&Path>, kind: &str, json: bool) -> anyhow::Result<()> {
@@ -62,7 +62,7 @@ fn init(file: Option<&Path>, kind: &str, json: bool) -> anyhow::Result<()> {
     let (name, text) = if json { ("volume.host.json", JSON) } else { ("volume.host.hcl", HCL) };
     let file = file.unwrap_or(Path::new(name));
     if file.exists() {
-        bail!("{} is there already: name another file, or remove it", file.display());
+        bail!("{} already exists: choose another file, or remove it", file.display());
     }
     write_whole(file, text.as_bytes(), false)?;
     output::line(format!("Example written to {}", file.display()));
@@ -127,7 +127,7 @@ fn state(state: HostVolumeState) -> String {
 
 fn list(found: &[HostVolumeStub], verbose: bool) {
     if found.is_empty() {
-        return output::line("No host volumes were made or registered; floe node status shows those of a node's configuration");
+        return output::line("No dynamic host volumes found; floe node status shows a node's static volumes");
     }
     let mut rows = vec![["ID", "Name", "Plugin ID", "Node ID", "Node Pool", "State"].map(output::bold).to_vec()];
     for v in found {
@@ -161,7 +161,7 @@ fn one(found: &HostVolumeDetails, verbose: bool) {
     output::line(columns(&rows));
     output::title("Allocations");
     if found.allocations.is_empty() {
-        return output::line("No allocation has it");
+        return output::line("No allocations use this volume");
     }
     let mut rows = vec![["ID", "Job ID", "Task Group", "Status"].map(output::bold).to_vec()];
     for a in &found.allocations {

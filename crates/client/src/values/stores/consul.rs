@@ -30,7 +30,7 @@ pub(super) async fn key(service: &Service, path: &str) -> Result<Found, Failure>
 pub(super) async fn tree(service: &Service, folder: &str) -> Result<Found, Failure> {
     let asked = format!("/v1/kv/{}/?recurse", encoded(folder));
     let Some(answer) = get(service, &asked, words, &right(folder)).await? else { return Ok(Found::Tree(Arc::default())) };
-    let strange = || Failure::Trouble("its answer is not what a Consul says: is this its address?".to_owned());
+    let strange = || Failure::Trouble("not a Consul response: check the address".to_owned());
     let pairs: Vec<Pair> = serde_json::from_slice(&answer.body).map_err(|_| strange())?;
     let mut below = StringMap::new();
     for Pair { key, value } in pairs {
@@ -49,7 +49,7 @@ fn right(path: &str) -> String {
 }
 
 fn text(path: &str, value: Vec<u8>) -> Result<String, Failure> {
-    String::from_utf8(value).map_err(|_| Failure::Trouble(format!("the value of {path} is no text")))
+    String::from_utf8(value).map_err(|_| Failure::Trouble(format!("the value of {path} is not valid UTF-8")))
 }
 
 /// It explains itself in plain words.

@@ -122,7 +122,7 @@ async fn secrets_are_those_of_the_engines_for_keys_and_values() {
     assert!(denied.contains("403: permission denied for ***") && denied.contains("\\\"read\\\" on secret/a"), "{denied}");
     fake.says("/v1/secret/a", 200, r#"{"data":"hunter2"#);
     let nonsense = why(look(&mut vault, secret("secret/a")).await);
-    assert!(nonsense.contains("not what a Vault says") && !nonsense.contains("hunter2"), "{nonsense}");
+    assert!(nonsense.contains("not a Vault response") && !nonsense.contains("hunter2"), "{nonsense}");
 }
 
 #[tokio::test]

@@ -38,8 +38,9 @@ pub(super) async fn secret(service: &Service, path: &str, is_known: bool) -> Res
         // Every token may ask for the engines that it may use. Some policies hide that.
         let right = format!("{right} or on sys/internal/ui/mounts/{path}");
         let answer = get(service, &asked, Answer::errors, &right).await?;
-        let mount = answer
-            .ok_or_else(|| Failure::Trouble("it does not say which engine has this path: is this the address of a Vault?".to_owned()))?;
+        let mount = answer.ok_or_else(|| {
+            Failure::Trouble("it did not report a secrets engine for this path: is this the address of a Vault?".to_owned())
+        })?;
         check(&read::<Mount>(&mount.body)?.data, path)?;
     }
     let Some(answer) = get(service, &format!("/v1/{}", encoded(path)), Answer::errors, &right).await? else { return Ok(Found::Absent) };
@@ -71,5 +72,5 @@ fn not_yet(path: &str, what: &str) -> String {
 
 fn read<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<Data<T>, Failure> {
     // Not the reader's words: they may quote what was read.
-    serde_json::from_slice(body).map_err(|_| Failure::Trouble("its answer is not what a Vault says: is this its address?".to_owned()))
+    serde_json::from_slice(body).map_err(|_| Failure::Trouble("not a Vault response: check the address".to_owned()))
 }

@@ -67,7 +67,7 @@ fn collections_in_expressions() {
     check(&[("max([1, 5, 3]...)", "5"), ("concat([[1], [2]]...)", "[1,2]")]);
     refuse(&[
         ("max(5...)", "... needs a list"),
-        ("[1][\"x\"]", "must be whole"),
+        ("[1][\"x\"]", "must be an integer"),
         ("{}.a", "no attribute a"),
         ("1.5.x", "attributes like x"),
     ]);
@@ -145,9 +145,9 @@ fn numbers() {
         ("signum(-9)", "-1"),
     ]);
     refuse(&[
-        ("parseint(\"x\", 10)", "no whole number"),
+        ("parseint(\"x\", 10)", "not an integer"),
         ("parseint(\"1\", 99)", "base must be"),
-        ("log(0, 2)", "no number"),
+        ("log(0, 2)", "not a number"),
         ("pow(10, 999)", "too large"),
     ]);
 }
@@ -193,7 +193,7 @@ fn lists_and_maps() {
         ("coalesce(null)", "all arguments are null"),
         ("zipmap([\"a\"], [])", "as many of both"),
         ("keys([1])", "expected a map"),
-        ("index([1], 2)", "does not hold"),
+        ("index([1], 2)", "does not contain"),
     ]);
 }
 
@@ -236,7 +236,7 @@ fn moments() {
         ("formatdate(\"''YYYY\", \"2018-01-02T23:12:01Z\")", r#""'2018""#),
     ]);
     refuse(&[
-        ("timeadd(\"yesterday\", \"1h\")", "is no moment"),
+        ("timeadd(\"yesterday\", \"1h\")", "is not a timestamp"),
         ("timeadd(\"2024-01-01T00:00:00Z\", \"1 week\")", "invalid duration"),
         ("formatdate(\"YYYYY\", \"2018-01-02T23:12:01Z\")", "unknown letters"),
         ("timestamp()", "not supported yet"),
@@ -258,12 +258,12 @@ fn addresses() {
     refuse(&[
         ("cidrhost(\"10.0.0.0/30\", 4)", "has no host 4"),
         ("cidrhost(\"10.0.0.0/30\", -5)", "has no host -5"),
-        ("cidrhost(\"10.0.0.0\", 1)", "is no address range"),
-        ("cidrhost(\"10.0.0.0/33\", 1)", "is no address range"),
+        ("cidrhost(\"10.0.0.0\", 1)", "is not a CIDR range"),
+        ("cidrhost(\"10.0.0.0/33\", 1)", "is not a CIDR range"),
         ("cidrsubnet(\"10.0.0.0/30\", 3, 0)", "do not fit"),
         ("cidrsubnet(\"10.0.0.0/24\", 2, 4)", "no subnet 4"),
-        ("cidrsubnets(\"10.0.0.0/24\", 1, 1, 1)", "no room for subnet 3"),
-        ("cidrsubnets(\"0.0.0.0/0\", 1, 1, 1)", "no room for subnet 3"),
+        ("cidrsubnets(\"10.0.0.0/24\", 1, 1, 1)", "no address space left for subnet 3"),
+        ("cidrsubnets(\"0.0.0.0/0\", 1, 1, 1)", "no address space left for subnet 3"),
         ("cidrnetmask(\"fd00::/64\")", "only IPv4"),
     ]);
 }
@@ -283,7 +283,7 @@ fn files() {
         ("dirname(\"a\")", r#"".""#),
     ]);
     refuse(&[
-        ("file(\"conf\")", "it is a folder"),
+        ("file(\"conf\")", "it is a directory"),
         ("file(\"binary\")", "not UTF-8"),
         ("file(\"/etc/passwd\")", "is refused"),
         ("file(\"conf/../../x\")", "is refused"),

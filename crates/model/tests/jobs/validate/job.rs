@@ -11,15 +11,15 @@ use serde_json::{Value, json};
 #[test]
 fn rules_of_the_job() {
     expect(&[
-        ("/ID", json!("my web"), "job: id \"my web\" must not hold spaces; write - instead"),
-        ("/Name", json!("a\u{7}"), "job: name \"a\\u{7}\" must not hold control characters; remove them"),
+        ("/ID", json!("my web"), "job: id \"my web\" must not contain spaces; write - instead"),
+        ("/Name", json!("a\u{7}"), "job: name \"a\\u{7}\" must not contain control characters; remove them"),
         ("/Priority", json!(101), "job: priority must be at most 100 (it is 101)"),
         ("/Priority", json!(-1), "job: priority must be at least 1 (it is -1)"),
-        ("/NodePool", json!("a b"), "job: node_pool \"a b\" may only hold letters, digits, - and _; rename it"),
+        ("/NodePool", json!("a b"), "job: node_pool \"a b\" may only contain letters, digits, - and _; rename it"),
         ("/Datacenters", json!([""]), "job: a datacenter is missing; give it a name"),
         ("/TaskGroups", json!([]), "job: a job needs at least one group; add a group with a task"),
         ("/Meta", json!({"": "x"}), "job: meta has a value without a name; name it"),
-        ("/UI", json!({"Links": [{"Label": "a"}]}), "ui -> link \"a\": url is missing; say where it leads"),
+        ("/UI", json!({"Links": [{"Label": "a"}]}), "ui -> link \"a\": url is missing; set the link target"),
         (
             "/Periodic",
             json!({"Spec": "@daily"}),
@@ -54,13 +54,13 @@ fn names_are_unique_among_siblings() {
     let group = job["TaskGroups"][0].clone();
     set(&mut job, "/TaskGroups/1", group.clone());
     set(&mut job, "/TaskGroups/2", group);
-    assert_eq!(problems(&canonical(job)), ["job: group \"front\" is there more than once; give each another name"]);
+    assert_eq!(problems(&canonical(job)), ["job: group \"front\" is defined more than once; use unique names"]);
     let tasks = json!([1, 2].map(|_| json!({"Name": "server", "Driver": "x", "Leader": true})));
     let found = problems(&changed(&[("/TaskGroups/0/Tasks", tasks)]));
     assert_eq!(
         found,
         [
-            "group \"front\": task \"server\" is there more than once; give each another name",
+            "group \"front\": task \"server\" is defined more than once; use unique names",
             "group \"front\": only one task may be the leader; remove leader from the others"
         ]
     );
@@ -96,20 +96,20 @@ fn rules_of_blocks_that_are_refused_anyway() {
     );
     row(
         &[volume(json!({"Type": "host", "Source": "s", "AccessMode": "single-node-reader-only"}))],
-        &[&format!("{at}: access_mode \"single-node-reader-only\" and read_only = false exclude each other; set read_only, too")],
+        &[&format!("{at}: access_mode \"single-node-reader-only\" and read_only = false are mutually exclusive; set read_only, too")],
     );
     let mut system = generate::ordinary(JobType::System);
     set(&mut system, "/TaskGroups/0/Volumes/v", json!({"Type": "host", "Source": "s", "PerAlloc": true}));
-    assert_eq!(problems(&canonical(system)), [format!("{at}: per_alloc is not for jobs of type system; remove it")]);
+    assert_eq!(problems(&canonical(system)), [format!("{at}: per_alloc is not allowed for jobs of type system; remove it")]);
 
-    let order = "group \"front\" -> scaling: min (1), count (5) and max (3) must not decrease in this order; change one";
+    let order = "group \"front\" -> scaling: min (1), count (5) and max (3) must satisfy min <= count <= max; change one";
     row(&[("/TaskGroups/0/Count", json!(5)), ("/TaskGroups/0/Scaling", json!({"Min": 1, "Max": 3}))], &[order]);
     row(&[("/TaskGroups/0/Count", json!(3)), ("/TaskGroups/0/Scaling", json!({"Min": 1, "Max": 3}))], &[]);
     let device = json!([{"Name": "gpu", "Count": 0}]);
     let want = "group \"front\" -> task \"server\" -> resources -> device \"gpu\": count must be at least 1 (it is 0); remove the device if none is needed";
     row(&[("/TaskGroups/0/Tasks/0/Resources/Devices", device)], &[want]);
     let actions = json!([{"Name": "a", "Command": "x"}, {"Name": "a", "Command": "x"}]);
-    let want = "group \"front\" -> task \"server\": action \"a\" is there more than once; give each another name";
+    let want = "group \"front\" -> task \"server\": action \"a\" is defined more than once; use unique names";
     row(&[("/TaskGroups/0/Tasks/0/Actions", actions)], &[want]);
     let batch = |pointer: &str, value: Value| {
         let mut job = generate::ordinary(JobType::Batch);
@@ -118,7 +118,7 @@ fn rules_of_blocks_that_are_refused_anyway() {
     };
     assert_eq!(batch("/Periodic", json!({"Spec": "a", "Specs": ["b"]})), ["periodic: cron and crons are both set; keep one of them"]);
     let twice = json!({"MetaRequired": ["a"], "MetaOptional": ["a"]});
-    assert_eq!(batch("/ParameterizedJob", twice), ["parameterized: metadata key \"a\" is there more than once; give each another name"]);
+    assert_eq!(batch("/ParameterizedJob", twice), ["parameterized: metadata key \"a\" is defined more than once; use unique names"]);
 }
 
 /// Names, counts and constraints of devices, each at its bound and past it.
@@ -141,7 +141,7 @@ fn rules_of_devices() {
         format!("{at} -> device \"nvidia/\": name must be \"type\", \"vendor/type\" or \"vendor/type/name\", for example \"nvidia/gpu\"");
     row(&[(POINTER, json!([{"Name": "nvidia/"}]))], &[&form]);
     let target = format!(
-        "{at} -> device \"gpu\": attribute \"${{attr.kernel.name}}\" is not of a device; use ${{device.model}}, ${{device.vendor}}, \
+        "{at} -> device \"gpu\": attribute \"${{attr.kernel.name}}\" is not a device attribute; use ${{device.model}}, ${{device.vendor}}, \
          ${{device.type}}, ${{device.ids}} or ${{device.attr.NAME}}"
     );
     let constraint = json!([{"LTarget": "${attr.kernel.name}", "Operand": "=", "RTarget": "linux"}]);

@@ -47,7 +47,7 @@ fn rules_of_networks() {
     row(
         "/TaskGroups/0/Networks/0/DynamicPorts/1",
         json!({"Label": "http"}),
-        "group \"front\": port \"http\" is there more than once; give each another name".into(),
+        "group \"front\": port \"http\" is defined more than once; use unique names".into(),
     );
     row(
         "/TaskGroups/0/Networks/0/ReservedPorts/1",
@@ -97,7 +97,7 @@ fn rules_of_services() {
     row(
         "/TaskGroups/0/Services/1",
         json!({"Name": "front", "PortLabel": "http"}),
-        format!("{s}: it is there more than once with port \"http\"; rename or remove one"),
+        format!("{s}: it is defined more than once with port \"http\"; rename or remove one"),
     );
     row(
         "/TaskGroups/0/Services/0/Checks",
@@ -144,7 +144,7 @@ fn rules_of_checks_depend_on_the_provider() {
     let none: [String; 0] = [];
     assert_eq!(check("consul", "", json!({"Type": "script", "Command": "/bin/true"})), none);
     assert_eq!(check("consul", "http", json!({"Type": "grpc"})), none);
-    assert_eq!(check("consul", "http", json!({"Type": "script"})), [format!("{at}: command is missing; name what is run")]);
+    assert_eq!(check("consul", "http", json!({"Type": "script"})), [format!("{at}: command is missing; set the command to run")]);
     assert_eq!(check("nomad", "", json!({"Type": "tcp"})), [format!("{at}: port is missing; set it here or in the service")]);
     assert_eq!(check("nomad", "", json!({"Type": "tcp", "PortLabel": "http"})), none);
     assert_eq!(check("nomad", "http", json!({})), [format!("{at}: type is missing; set it to \"http\" or \"tcp\"")]);

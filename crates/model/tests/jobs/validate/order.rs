@@ -60,7 +60,7 @@ fn waits_that_nothing_can_meet_are_refused() {
         "after \"dbb\": the group has no such task; did you mean \"db\"? name another task of the same group",
     );
     said(Service, &[(0, "After", wait("server", "started"))], "after \"server\": a task cannot wait for itself; remove it");
-    let again = "is started again whenever it ends; wait for \"started\" or \"healthy\"";
+    let again = "is restarted whenever it exits; wait for \"started\" or \"healthy\"";
     said(Service, &[(0, "After", wait("db", "exited"))], &format!("after \"db\": a main task of a service job {again}"));
     said(System, &[(0, "After", wait("db", "exited"))], &format!("after \"db\": a main task of a system job {again}"));
     let sidecar = [(0, "After", wait("db", "exited")), (1, "Lifecycle", hook("prestart", true))];
@@ -71,7 +71,7 @@ fn waits_that_nothing_can_meet_are_refused() {
     let last = [(0, "After", wait("db", "started")), (1, "Lifecycle", hook("poststop", false))];
     said(Service, &last, "after \"db\": poststop tasks run when all others have ended, so this would never start; remove it");
     let stop = [(0, "After", wait("db", "started")), (0, "Lifecycle", hook("poststop", false))];
-    said(Service, &stop, "after \"db\" says nothing new: poststop tasks run when all others have ended; remove it");
+    said(Service, &stop, "after \"db\" is redundant: poststop tasks run when all others have ended; remove it");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn hooks_have_their_rules() {
     let sidecar = [(1, "Lifecycle", hook("poststop", true))];
     assert_eq!(
         one(JobType::Service, &["db"], &sidecar),
-        " -> task \"db\": a poststop task runs when nothing is left to run beside; remove sidecar"
+        " -> task \"db\": a poststop task runs after all other tasks and cannot be a sidecar; remove sidecar"
     );
 }
 

@@ -92,12 +92,12 @@ fn rules_of_reschedule_update_and_the_other_policies() {
         (
             "/TaskGroups/0/Migrate",
             json!({"HealthCheck": "manual"}),
-            "group \"front\" -> migrate: health_check \"manual\" is not for migrate; use \"checks\" or \"task_states\"",
+            "group \"front\" -> migrate: health_check \"manual\" is not allowed for migrate; use \"checks\" or \"task_states\"",
         ),
         (
             "/TaskGroups/0/Disconnect",
             json!({"LostAfter": "1m", "StopOnClientAfter": "1m"}),
-            "group \"front\" -> disconnect: lost_after and stop_on_client_after exclude each other; keep one of them",
+            "group \"front\" -> disconnect: lost_after and stop_on_client_after are mutually exclusive; keep one of them",
         ),
         (
             "/TaskGroups/0/MaxRunDuration",
@@ -149,10 +149,10 @@ fn policies_keep_to_their_types() {
         of(JobType::System, "/TaskGroups/0/Migrate", json!({})),
         "group \"front\" -> migrate: migrate is only for jobs of type service (this is system)",
     );
-    some(of(JobType::System, "/Reschedule", json!({})), "reschedule is not for jobs of type system");
-    some(of(JobType::Sysbatch, "/TaskGroups/0/ReschedulePolicy", json!({})), "reschedule is not for jobs of type sysbatch");
-    some(of(JobType::System, "/Affinities", json!([{"LTarget": "a", "RTarget": "b"}])), "affinity is not for jobs of type system");
-    some(of(JobType::Sysbatch, "/TaskGroups/0/Spreads", json!([{"Attribute": "a"}])), "spread is not for jobs of type sysbatch");
+    some(of(JobType::System, "/Reschedule", json!({})), "reschedule is not allowed for jobs of type system");
+    some(of(JobType::Sysbatch, "/TaskGroups/0/ReschedulePolicy", json!({})), "reschedule is not allowed for jobs of type sysbatch");
+    some(of(JobType::System, "/Affinities", json!([{"LTarget": "a", "RTarget": "b"}])), "affinity is not allowed for jobs of type system");
+    some(of(JobType::Sysbatch, "/TaskGroups/0/Spreads", json!([{"Attribute": "a"}])), "spread is not allowed for jobs of type sysbatch");
     some(of(JobType::System, "/TaskGroups/0/Count", json!(2)), "count must be at most 1 in a job of type system (it is 2)");
     some(
         of(JobType::System, "/TaskGroups/0/Disconnect", json!({"StopOnClientAfter": "1m"})),
@@ -160,7 +160,7 @@ fn policies_keep_to_their_types() {
     );
     assert_eq!(of(JobType::Batch, "/TaskGroups/0/MaxRunDuration", json!("1h")), Vec::<String>::new());
     assert_eq!(of(JobType::Batch, "/Periodic", json!({"Spec": "@daily"})), Vec::<String>::new());
-    assert_eq!(of(JobType::Batch, "/Periodic", json!({})), ["periodic: a time is missing; set cron or crons"]);
+    assert_eq!(of(JobType::Batch, "/Periodic", json!({})), ["periodic: the schedule is missing; set cron or crons"]);
     assert_eq!(
         of(JobType::Batch, "/ParameterizedJob", json!({"Payload": "optionl"})),
         ["parameterized: payload \"optionl\" is unknown; did you mean \"optional\"? use one of: optional, required, forbidden"]

@@ -20,7 +20,7 @@ fn rules_of_tasks() {
     row(
         "/TaskGroups/0/Tasks/0/Name",
         json!("a/b"),
-        "group \"front\" -> task \"a/b\": name \"a/b\" must not hold / or \\: it names a directory; write - instead".into(),
+        "group \"front\" -> task \"a/b\": name \"a/b\" must not contain / or \\: it names a directory; write - instead".into(),
     );
     row("/TaskGroups/0/Tasks/0/Name", json!(""), "group \"front\" -> task 1: name is missing; give it a name".into());
     row("/TaskGroups/0/Tasks/0/KillTimeout", json!("-1s"), format!("{t}: kill_timeout must be at least 0s (it is -1s)"));
@@ -32,14 +32,14 @@ fn rules_of_tasks() {
     row(
         "/TaskGroups/0/Tasks/0/KillSignal",
         json!("SIGTREM"),
-        format!("{t}: kill_signal \"SIGTREM\" is not a signal of Linux; did you mean \"SIGTERM\"?"),
+        format!("{t}: kill_signal \"SIGTREM\" is not a Linux signal; did you mean \"SIGTERM\"?"),
     );
     row(
         "/TaskGroups/0/Tasks/0/KillSignal",
         json!("hup"),
-        format!("{t}: kill_signal \"HUP\" is not a signal of Linux; did you mean \"SIGHUP\"?"),
+        format!("{t}: kill_signal \"HUP\" is not a Linux signal; did you mean \"SIGHUP\"?"),
     );
-    row("/TaskGroups/0/Tasks/0/Env", json!({"A=B": "x"}), format!("{t}: env \"A=B\" must hold no NUL, and no = in its name; remove it"));
+    row("/TaskGroups/0/Tasks/0/Env", json!({"A=B": "x"}), format!("{t}: env \"A=B\" must not contain NUL, or = in its name; remove it"));
     row(
         "/TaskGroups/0/Tasks/0/LogConfig",
         json!({"MaxFiles": 30}),
@@ -73,7 +73,7 @@ fn rules_of_tasks() {
     row(
         "/TaskGroups/0/Tasks/0/Resources",
         json!({"CPU": 100, "Cores": 1}),
-        format!("{t} -> resources: cpu (100 MHz) and cores (1) exclude each other; keep one of them"),
+        format!("{t} -> resources: cpu (100 MHz) and cores (1) are mutually exclusive; keep one of them"),
     );
     row(
         "/TaskGroups/0/Tasks/0/Resources",
@@ -90,8 +90,8 @@ fn rules_of_tasks() {
     let mounts = |mounts: Value| problems(&changed(&[volume.clone(), ("/TaskGroups/0/Tasks/0/VolumeMounts", mounts)]));
     let at = format!("{t} -> volume_mount \"v\": destination");
     assert_eq!(mounts(json!([mount("/a"), mount("b"), mount("${meta.x}/../..")])), Vec::<String>::new());
-    assert_eq!(mounts(json!([mount("")])), [format!("{at} is missing; say where the task sees the volume")]);
-    assert_eq!(mounts(json!([mount("/proc/x")])), [format!("{at} \"/proc/x\" is the kernel's; choose another")]);
+    assert_eq!(mounts(json!([mount("")])), [format!("{at} is missing; set the mount path inside the task")]);
+    assert_eq!(mounts(json!([mount("/proc/x")])), [format!("{at} \"/proc/x\" is a kernel file system; choose another")]);
     assert_eq!(mounts(json!([mount("/a"), mount("a/")])), [format!("{at} \"a/\" has a volume already; choose another")]);
     let odd = json!([{"Volume": "v", "Destination": "/v", "PropagationMode": "privat"}]);
     let words = "propagation_mode \"privat\" is unknown; did you mean \"private\"? use one of: private, host-to-task, bidirectional";
@@ -119,9 +119,9 @@ fn rules_of_the_drivers() {
         row(driver, json!({"command": null}), "command is missing; name the program to run, for example \"/bin/sleep\"");
         row(driver, json!({"command": ""}), "command is empty; name the program to run, for example \"/bin/sleep\"");
         row(driver, json!({"command": 7}), "command must be text (it is a number); rewrite it");
-        row(driver, json!({"command": "x", "args": "y"}), "args must be a list of texts (it is text); rewrite it");
+        row(driver, json!({"command": "x", "args": "y"}), "args must be a list of strings (it is text); rewrite it");
         row(driver, json!({"command": "x", "args": ["y", 8080]}), "args: item 2 must be text (it is a number); put it in quotes");
-        row(driver, json!({"command": "x", "args": ["a\u{0}"]}), "args: \"a\\0\" must not hold NUL; remove it");
+        row(driver, json!({"command": "x", "args": ["a\u{0}"]}), "args: \"a\\0\" must not contain NUL; remove it");
         row(driver, json!({"command": "x", "agrs": []}), &format!("\"agrs\" is unknown to driver \"{driver}\"; did you mean \"args\"?"));
     }
     row(
@@ -158,7 +158,7 @@ fn rules_of_the_drivers() {
         row(
             driver,
             json!({"image": "x", "shm_size": -1}),
-            "shm_size must be a number of bytes, or a text such as \"64m\" (it is a number); rewrite it",
+            "shm_size must be a number of bytes, or a string such as \"64m\" (it is a number); rewrite it",
         );
         row(driver, json!({"image": "x", "auth": ["y"]}), "auth must be a block, or at most 1000 of them (it is a list); rewrite it");
         row(driver, json!({"image": "x", "sysctl": [{"a": 1}]}), "sysctl: \"a\" must be text (it is a number); put it in quotes");
@@ -175,11 +175,11 @@ fn rules_of_the_drivers_that_run_programs_of_the_node() {
     };
     let row = |driver: &str, config: Value, want: &str| assert_eq!(found(driver, config), [format!("{at}{want}")]);
     row("java", json!({}), "jar_path is missing; name a jar, for example \"local/app.jar\", or a class and its class_path");
-    row("java", json!({"jar_path": "x", "jvm_options": "-Xmx1g"}), "jvm_options must be a list of texts (it is text); rewrite it");
+    row("java", json!({"jar_path": "x", "jvm_options": "-Xmx1g"}), "jvm_options must be a list of strings (it is text); rewrite it");
     row("java", json!({"class": "x", "clas_path": "y"}), "\"clas_path\" is unknown to driver \"java\"; did you mean \"class_path\"?");
     row("java", json!({"class": "x", "ipc_mode": "own"}), "ipc_mode \"own\" is unknown; use one of: private, host");
     row("wasm", json!({}), "module is missing; name a module or component, for example \"local/app.wasm\", or an image of one");
-    row("wasm", json!({ "module": "a", "image": "b" }), "module and image are both there, and only one can be run; remove one of them");
+    row("wasm", json!({ "module": "a", "image": "b" }), "module and image are mutually exclusive; remove one of them");
     row("wasm", json!({"module": "x", "arg": []}), "\"arg\" is unknown to driver \"wasm\"; did you mean \"args\"?");
     row("qemu", json!({}), "image_path is missing; name the image of a disk, for example \"local/disk.qcow2\"");
     row("qemu", json!({"image_path": "x", "accelerator": "xen"}), "accelerator \"xen\" is unknown; use one of: tcg, kvm");
@@ -215,7 +215,7 @@ fn an_image_may_have_no_less_memory_than_it_reserves() {
 fn a_driver_that_resembles_one_of_floes_is_pointed_out() {
     let warnings = |driver: &str| validate(&changed(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver))])).unwrap().0;
     let found = warnings("dokcer");
-    assert!(found.len() == 1 && found[0].contains("driver \"dokcer\" is none of floe's; did you mean \"docker\"?"), "{found:?}");
+    assert!(found.len() == 1 && found[0].contains("driver \"dokcer\" is not built in; did you mean \"docker\"?"), "{found:?}");
     for driver in ["firecracker", "x", "lxc"] {
         assert_eq!(warnings(driver), Vec::<String>::new(), "{driver}");
     }
@@ -233,13 +233,13 @@ fn rules_of_artifacts() {
         ("GetterSource", json!("x"), "no known scheme"),
         ("GetterOptions", json!({"checksum": "md5:x"}), "hexadecimal digits"),
         ("GetterMode", json!("folder"), "mode"),
-        ("GetterHeaders", json!({"a b": "x"}), "one header's name"),
-        ("GetterHeaders", json!({"a": "x\ny"}), "one line"),
-        ("RelativeDest", json!("local/../../x"), "leads out of the task's directory"),
+        ("GetterHeaders", json!({"a b": "x"}), "a valid header name"),
+        ("GetterHeaders", json!({"a": "x\ny"}), "single-line value"),
+        ("RelativeDest", json!("local/../../x"), "escapes the task's directory"),
         ("RelativeDest", json!("bin/"), "write for example \"local/bin\""),
-        ("RelativeDest", json!("/srv/x"), "in no folder that the task sees"),
-        ("RelativeDest", json!("private/x"), "in no folder that the task sees"),
-        ("RelativeDest", json!("local/a/../b"), "in no folder that the task sees"),
+        ("RelativeDest", json!("/srv/x"), "not in a directory visible to the task"),
+        ("RelativeDest", json!("private/x"), "not in a directory visible to the task"),
+        ("RelativeDest", json!("local/a/../b"), "not in a directory visible to the task"),
     ] {
         let found = with(field, value.clone());
         assert!(found.contains(want), "{field} = {value}: {found}");
@@ -272,12 +272,12 @@ fn rules_of_templates() {
     row(
         "DestPath",
         json!("local/../../a"),
-        " -> template \"local/../../a\": destination \"local/../../a\" leads out of the task's directory; remove the ..",
+        " -> template \"local/../../a\": destination \"local/../../a\" escapes the task's directory; remove the ..",
     );
     row(
         "DestPath",
         json!("${NOMAD_TASK_DIR}/../../a"),
-        " -> template \"${NOMAD_TASK_DIR}/../../a\": destination \"${NOMAD_TASK_DIR}/../../a\" leads out of the task's directory; remove the ..",
+        " -> template \"${NOMAD_TASK_DIR}/../../a\": destination \"${NOMAD_TASK_DIR}/../../a\" escapes the task's directory; remove the ..",
     );
     row("DestPath", json!("local/"), " -> template \"local/\": destination \"local/\" is not a file; add the file's name");
     row("EmbeddedTmpl", json!(""), " -> template \"local/a.conf\": the text is missing; set data or source");
@@ -288,19 +288,19 @@ fn rules_of_templates() {
         assert_eq!(found, [format!("{task} -> template \"local/a.conf\": source {want}")], "{path}");
     };
     source("/etc/x", "\"/etc/x\" must be relative to the task's directory; a task that runs before this one can write it to alloc/");
-    source("local/../../x", "\"local/../../x\" leads out of the task's directory; remove the ..");
+    source("local/../../x", "\"local/../../x\" escapes the task's directory; remove the ..");
     row("Perms", json!("0999"), " -> template \"local/a.conf\": perms \"0999\" is not octal permissions; write for example \"0644\"");
     row("Perms", json!("10000"), " -> template \"local/a.conf\": perms \"10000\" is not octal permissions; write for example \"0644\"");
     row(
         "ChangeSignal",
         json!("SIGHUPP"),
-        " -> template \"local/a.conf\": change_signal \"SIGHUPP\" is not a signal of Linux; did you mean \"SIGHUP\"?",
+        " -> template \"local/a.conf\": change_signal \"SIGHUPP\" is not a Linux signal; did you mean \"SIGHUP\"?",
     );
     row("ChangeMode", json!("script"), " -> template \"local/a.conf\": change_script is missing; add it, or choose another change_mode");
     row(
         "ChangeScript",
         json!({"Command": "/bin/true"}),
-        " -> template \"local/a.conf\": change_script is run with change_mode \"script\" alone; set that, or remove the block",
+        " -> template \"local/a.conf\": change_script requires change_mode \"script\"; set that, or remove the block",
     );
     row("Splay", json!("-1s"), " -> template \"local/a.conf\": splay must be at least 0s (it is -1s)");
     row("Uid", json!(-2), " -> template \"local/a.conf\": uid must be at least 0 (it is -2)");
@@ -314,10 +314,7 @@ fn rules_of_templates() {
         )]
     );
     let twice = changed(&[("/TaskGroups/0/Tasks/0/Templates/1", json!({"DestPath": "./local//a.conf", "EmbeddedTmpl": "y"}))]);
-    assert_eq!(
-        problems(&twice),
-        [format!("{task}: template destination \"local/a.conf\" is there more than once; give each another name")]
-    );
+    assert_eq!(problems(&twice), [format!("{task}: template destination \"local/a.conf\" is defined more than once; use unique names")]);
     for (field, value) in [
         ("DestPath", json!("${NOMAD_SECRETS_DIR}/a")),
         ("DestPath", json!("secrets/../local/a")),

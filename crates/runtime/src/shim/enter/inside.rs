@@ -84,7 +84,7 @@ impl Program {
         reset_signals();
         let what = || "become the task's user";
         match (&plan.rights, &self.identity) {
-            (Some(rights), _) => rights.take().doing(|| "take the task's rights")?,
+            (Some(rights), _) => rights.take().doing(|| "assume the task's privileges")?,
             (None, Some(identity)) => {
                 let groups: Vec<Gid> = identity.groups.iter().map(|group| Gid::from_raw(*group)).collect();
                 let (uid, gid) = (Uid::from_raw(identity.uid), Gid::from_raw(identity.gid));
@@ -93,12 +93,12 @@ impl Program {
             (None, None) => {}
         }
         if plan.spec.no_new_privs {
-            nix::sys::prctl::set_no_new_privs().doing(|| "give up new privileges")?;
+            nix::sys::prctl::set_no_new_privs().doing(|| "set no_new_privs")?;
         }
         self.streams(plan)?;
         chdir(&self.work_dir).doing(|| format!("change to {}", self.work_dir.display()))?;
         // After the change of user, which forgets it.
-        nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).doing(|| "tie the program to its guide")?;
+        nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).doing(|| "tie the program to its supervisor")?;
         match &self.filter {
             Some(filter) => filter.load().doing(|| "load the system call filter"),
             None => Ok(()),

@@ -72,10 +72,7 @@ fn serve(dir: &Path, control: &UnixStream) -> Result<(), StartError> {
     let ended = || StartError::Exec("the task has ended".to_owned());
     let mut spec: TaskSpec = records::read(&dir.join(TASK))?.ok_or_else(ended)?;
     if let Some(task) = &spec.external {
-        return Err(StartError::Exec(format!(
-            "not supported yet: commands in tasks of driver {:?}, which alone knows where they run",
-            task.driver.name
-        )));
+        return Err(StartError::Exec(format!("not supported yet: exec in tasks of the external driver {:?}", task.driver.name)));
     }
     let started: records::Started = records::read(&dir.join(records::STARTED))?.ok_or_else(ended)?;
     let handle = TaskHandle::load(dir)?.ok_or_else(ended)?;
@@ -113,7 +110,7 @@ fn find(spec: &TaskSpec, started: &records::Started) -> Result<Option<(OwnedFd, 
     if spec.driver == Driver::RawExec {
         return Ok(Some((program, None)));
     }
-    let what = || "find the task's first process";
+    let what = || "find the task's init process";
     let is_init = spec.image.as_ref().is_some_and(|image| image.is_init);
     let init = if is_init { task.pid } else { parent_of(task.pid).doing(what)? };
     // Among the node's processes a task can end its first one, and belongs to its shim then, which has all rights.
@@ -121,7 +118,7 @@ fn find(spec: &TaskSpec, started: &records::Started) -> Result<Option<(OwnedFd, 
         return Ok(None);
     }
     let target = pidfd_open(init).doing(what)?;
-    let rights = Rights::of(init, spec.first_id()).doing(|| "read the task's rights");
+    let rights = Rights::of(init, spec.first_id()).doing(|| "read the task's privileges");
     // As long as the program lives its first process does, so this was that one and no later process of its number.
     match (task.is_running(), target) {
         (true, Some(target)) => Ok(Some((target, Some(rights?)))),
@@ -158,21 +155,21 @@ fn run(parts: Parts, control: &UnixStream, session: &Cgroup) -> Result<Option<i3
     let plan = Plan { spec, request, rights, target, session, control, stdin, failure, status };
     let helper = getpid();
     // SAFETY: a shim has one thread, so the child may allocate and take locks, and it leaves only by `_exit`.
-    let guide = match unsafe { fork() }.doing(|| "fork the guide")? {
+    let guide = match unsafe { fork() }.doing(|| "fork the exec supervisor")? {
         ForkResult::Child => guide(plan, helper),
         ForkResult::Parent { child } => child,
     };
     drop(plan);
     // The helper's copies would keep the program's streams open.
     let nothing = File::options().read(true).write(true).open("/dev/null").doing(|| "open /dev/null")?;
-    dup2_stdin(&nothing).and_then(|()| dup2_stdout(&nothing)).and_then(|()| dup2_stderr(&nothing)).doing(|| "let go of the streams")?;
+    dup2_stdin(&nothing).and_then(|()| dup2_stdout(&nothing)).and_then(|()| dup2_stderr(&nothing)).doing(|| "close the streams")?;
     let mut words = String::new();
     File::from(failure_read).read_to_string(&mut words).doing(|| "wait for the program to start")?;
     if !words.is_empty() {
         return Err(StartError::Exec(words));
     }
-    (&*control).write_all(&[STARTED]).doing(|| "say that it runs")?;
-    let guide = pidfd_open(guide.as_raw()).doing(|| "watch the guide")?;
+    (&*control).write_all(&[STARTED]).doing(|| "report that the program started")?;
+    let guide = pidfd_open(guide.as_raw()).doing(|| "watch the exec supervisor")?;
     if !wait_end(control, guide.as_ref())? {
         return Ok(None);
     }
@@ -228,10 +225,10 @@ fn go(plan: &Plan<'_>, helper: nix::unistd::Pid) -> Result<nix::unistd::Pid, Sta
     plan.session.join_parents_beside(getpid().as_raw().unsigned_abs())?;
     super::set_oom_score(&plan.spec.resources.oom_score_adj.to_string());
     if let Some(rights) = &plan.rights {
-        rights.take_limits().doing(|| "take the task's limits over")?;
+        rights.take_limits().doing(|| "apply the task's limits")?;
     }
     // Nothing in the task may look into this copy of the agent's program.
-    nix::sys::prctl::set_dumpable(false).doing(|| "close the guide to others")?;
+    nix::sys::prctl::set_dumpable(false).doing(|| "protect the exec supervisor from other processes")?;
     // A task's files are looked up as it sees them, so from here on.
     let mut namespaces = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET;
     if container {
@@ -242,7 +239,7 @@ fn go(plan: &Plan<'_>, helper: nix::unistd::Pid) -> Result<nix::unistd::Pid, Sta
     }
     setns(plan.target.as_fd(), namespaces).doing(|| "enter the task's namespaces")?;
     // After the change of credentials, which forgets it.
-    nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).doing(|| "tie the guide to its helper")?;
+    nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).doing(|| "tie the exec supervisor to its helper")?;
     if getppid() != helper {
         return Err(StartError::Exec("the helper has ended".to_owned()));
     }

@@ -29,7 +29,7 @@ pub(super) fn make(container: bool) -> io::Result<Terminal> {
     let is_multiplexer = (libc::major(device), libc::minor(device)) == MULTIPLEXER;
     let is_devpts = !container || fstatfs(&outer)?.filesystem_type().0 == DEVPTS;
     if !is_multiplexer || !is_devpts {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{path} is no multiplexer of terminals")));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{path} is not a pseudoterminal multiplexer")));
     }
     let unlocked: libc::c_int = 0;
     // SAFETY: the descriptor is a terminal's outer end, the number lives during the call, and a descriptor that is returned is ours alone.

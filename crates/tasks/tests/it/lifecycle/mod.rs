@@ -137,7 +137,7 @@ fn each_hook_has_its_moment() {
     assert_eq!(life.prepared(), "start init, start proxy");
     assert_eq!(
         life.machine.task_states()["web"].events.last().unwrap().display_message,
-        "Folders and network are ready; waits for the prestart tasks"
+        "Directories and network are ready; waiting for the prestart tasks"
     );
     assert_eq!(life.started("init"), "");
     assert_eq!(life.status(), AllocClientStatus::Running);
@@ -390,7 +390,7 @@ fn a_wait_for_a_start_for_health_and_for_an_end() {
     let mut life = Life::of(&alloc(JobType::Service, tasks));
     assert_eq!(life.prepared(), "start db");
     let note = life.machine.task_states()["web"].events.last().unwrap().display_message.clone();
-    assert_eq!(note, "Folders and network are ready; waits for task \"db\" to be healthy");
+    assert_eq!(note, "Directories and network are ready; waiting for task \"db\" to be healthy");
     assert_eq!(life.started("db"), "start watch");
     life.started("watch");
     life.now = 8;
