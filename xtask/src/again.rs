@@ -11,6 +11,13 @@ use crate::layers::{Kind, kind_of};
 /// How many tests may be flaky in one run.
 const MOST: usize = 3;
 
+/// Tests that detect lost writes or non-linearizable histories, by package and name prefix. Such a bug rarely shows twice, so a retry would hide it.
+const NEVER_RETRIED: &[(&str, &[&str])] = &[
+    ("floe-store", &[""]),
+    ("floe-consensus", &[""]),
+    ("floe", &["durability::", "histories::", "grow::", "rolling::", "recover::", "folders::"]),
+];
+
 /// Tests of one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Again {
@@ -36,6 +43,9 @@ pub(crate) fn plan(log: &str) -> Result<Vec<Again>, String> {
                 return Err(format!("{shown} ended without saying which test failed"));
             }
             let target = with_a_clock(shown).ok_or_else(|| format!("{shown} failed, whose tests have no clock"))?;
+            if let Some(test) = tests.iter().find(|test| checks_durability(shown, test)) {
+                return Err(format!("{test} checks durability or linearizability"));
+            }
             all.push(Again { target, tests });
         }
     }
@@ -54,6 +64,11 @@ fn with_a_clock(target: &str) -> Option<String> {
     }
 }
 
+fn checks_durability(target: &str, test: &str) -> bool {
+    let package = target.split_whitespace().nth(1);
+    NEVER_RETRIED.iter().any(|(name, prefixes)| package == Some(name) && prefixes.iter().any(|prefix| test.starts_with(prefix)))
+}
+
 /// Whether this output of `cargo test` says that the test ran and passed.
 pub(crate) fn has_passed(output: &str, test: &str) -> bool {
     let wanted = format!("test {test} ... ok");
@@ -70,7 +85,7 @@ test one ... ok
 test two ... FAILED
 test three - should panic ... ok
 test result: FAILED. 2 passed; 1 failed
-error: test failed, to rerun pass `-p floe-consensus --test recover`
+error: test failed, to rerun pass `-p floe-server --test recover`
      Running tests/snapshots.rs (target/debug/deps/snapshots-fb)
 test two ... ok
 ";
@@ -102,6 +117,16 @@ test two ... ok
         }
         let mixed = failing("floe", "--test e2e", 1) + &failing("floe-model", "--lib", 1);
         assert!(plan(&mixed).is_err());
+    }
+
+    #[test]
+    fn a_lost_write_is_not_retried() {
+        assert!(plan(&failing("floe-store", "--test it", 1)).is_err());
+        assert!(plan(&failing("floe-consensus", "--test consensus", 1)).is_err());
+        for (module, is_retried) in [("durability", false), ("histories", false), ("logs", true)] {
+            let log = failing("floe", "--test e2e", 1).replace("t0", &format!("{module}::t0"));
+            assert_eq!(plan(&log).is_ok(), is_retried, "{module}");
+        }
     }
 
     #[test]

@@ -129,7 +129,7 @@ fn run_all(always: u64, next: impl Fn() -> Option<u64> + Sync) -> Ran {
 fn every_seed_is_well() {
     let always = number("FLOE_SIM_SEEDS").unwrap_or(SEEDS);
     let first = number("FLOE_SIM_FIRST").unwrap_or(FIRST);
-    let end = number("FLOE_SIM_SECONDS").map(|seconds| Instant::now() + Duration::from_secs(seconds));
+    let end = std::sync::LazyLock::new(|| number("FLOE_SIM_SECONDS").map(|seconds| Instant::now() + Duration::from_secs(seconds)));
     let taken = AtomicU64::new(0);
     let next = || {
         let nth = taken.fetch_add(1, Ordering::Relaxed);
@@ -144,8 +144,7 @@ fn every_seed_is_well() {
     unsteady.iter().for_each(|text| eprintln!("not the same when it was run again, so nothing follows from it for floe: {text}"));
     if let Some(report) = failed {
         if report.seed > always {
-            // `./dev test` looks for this line: what it shows may be older than the last change.
-            eprintln!("NEW SEED: {} failed, which was not run before: mend what it shows, and add it to FAILED_BEFORE", report.seed);
+            eprintln!("new seed {} failed: fix the bug, which may predate the last change, and add it to FAILED_BEFORE", report.seed);
         }
         panic!("{report}");
     }
