@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `layers` | do the crates depend on each other as ARCHITECTURE.md allows, and do the pure ones stay pure? |
 //! | `deps` | do the dependencies keep to deny.toml: licences, sources, duplicates, who may use what? |
+//! | `formats [ROOT]` | is every change to a stored type recorded in formats/, with a version gate? |
 //! | `again LOG [CARGO ARGS]` | do the tests that failed in this output of `cargo test` pass alone, if they may be flaky? |
 //!
 //! Every check is a function from what was read (`cargo metadata`, source text, deny.toml) to a list of violations. Reading and printing
@@ -13,12 +14,15 @@
 
 mod again;
 mod deps;
+mod formats;
 mod headers;
 mod layers;
 mod metadata;
 mod purity;
 mod scan;
+mod schema;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
@@ -27,7 +31,7 @@ use anyhow::{Context, Result, bail};
 use crate::layers::Kind;
 use crate::metadata::Graph;
 
-const USAGE: &str = "usage: cargo run -p xtask -- layers | deps | again LOG [CARGO ARGS]";
+const USAGE: &str = "usage: cargo run -p xtask -- layers | deps | formats [ROOT] | again LOG [CARGO ARGS]";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -52,6 +56,8 @@ fn run(args: &[&str]) -> Result<Vec<String>> {
     match args {
         ["layers"] => check_layers(&root),
         ["deps"] => check_deps(&root),
+        ["formats"] => check_formats(&root),
+        ["formats", root] => check_formats(Path::new(root)),
         ["again", log, cargo_args @ ..] => run_again(&root, Path::new(log), cargo_args),
         ["-h" | "--help" | "help"] => {
             println!("{USAGE}");
@@ -89,6 +95,20 @@ fn check_deps(root: &Path) -> Result<Vec<String>> {
     let policy = deps::Policy::parse(&text)?;
     println!("deps: {} packages; known vulnerabilities (advisories) are not looked up here, `cargo deny check` does", graph.packages.len());
     Ok(deps::check(&policy, &graph))
+}
+
+fn check_formats(root: &Path) -> Result<Vec<String>> {
+    let sources = read_sources(&root.join("crates"))?.into_iter();
+    let sources = sources.map(|(path, text)| (path.strip_prefix("crates").unwrap_or(&path).display().to_string(), text)).collect();
+    let mut records = BTreeMap::new();
+    for entry in std::fs::read_dir(root.join("formats")).context("list formats")? {
+        let entry = entry?;
+        if let Some(version) = entry.file_name().to_string_lossy().strip_suffix(".schema") {
+            let version = version.parse().with_context(|| format!("formats/{version}.schema is not named after a cluster version"))?;
+            records.insert(version, std::fs::read_to_string(entry.path())?);
+        }
+    }
+    Ok(formats::check(&formats::Current::read(&sources)?, &records))
 }
 
 /// Runs failed tests once more, one after the other, and names those that passed: they are flaky.

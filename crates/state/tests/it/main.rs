@@ -11,6 +11,7 @@ mod encode;
 mod host_volumes;
 mod index;
 mod keyring;
+mod replay;
 mod requests;
 mod restore;
 mod scaling;

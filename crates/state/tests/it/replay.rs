@@ -1,0 +1,34 @@
+//! Logs recorded by a released build must replay to the same state, or servers diverge during an upgrade.
+//!
+//! When this fails, gate the change to `apply` on the cluster version. Never record the fixture again; see `formats/README.md`.
+
+use floe_state::{Digest, Entry, Outcome, State, digest::FORM};
+use std::io::Read;
+
+const RECORDED: &[u8] = include_bytes!("../../../../formats/12.logs.gz");
+
+/// A log index, its entry, and the outcome and state digest that the released build computed.
+type Step = (u64, Entry, Outcome, Digest);
+/// A name, the digest form, the steps from an empty state, and the snapshot after the last one.
+type Log<'a> = (&'a str, &'a str, Vec<Step>, &'a [u8]);
+
+#[test]
+fn released_logs_replay_to_the_same_state() {
+    let mut bytes = Vec::new();
+    flate2::read::GzDecoder::new(RECORDED).read_to_end(&mut bytes).unwrap();
+    let logs: Vec<Log<'_>> = rmp_serde::from_slice(&bytes).unwrap();
+    assert!(!logs.is_empty());
+    for (name, form, steps, snapshot) in logs {
+        let mut state = State::default();
+        for (index, entry, outcome, digest) in steps {
+            assert_eq!(state.apply(index, &entry).outcome, outcome, "{name}, entry {index} ({entry})");
+            // Servers only compare digests of the same form.
+            if form == FORM {
+                assert_eq!(state.digest(), digest, "{name}, entry {index} ({entry}): apply changed, or a row's encoding did without FORM");
+            }
+        }
+        let released = State::decode(snapshot).unwrap();
+        assert_eq!(state.table_digests(), released.table_digests(), "{name}");
+        assert_eq!(state.digest(), released.digest(), "{name}");
+    }
+}

@@ -1,0 +1,133 @@
+//! Checks that every change to a stored type is recorded in `formats/`, under a new cluster version and with a test of its gate.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result};
+
+use crate::schema::Types;
+
+/// Raft entries and rows.
+const REPLICATED: &[&str] = &["state::Entry", "state::State", "consensus/src/server_id.rs"];
+/// Records that only one machine reads: client state, shim records, images, log cursors and identity files.
+const LOCAL: &[&str] = &[
+    "client::Change",
+    "store/src/local/mod.rs",
+    "runtime/src/records.rs",
+    "runtime/src/spec.rs",
+    "runtime/src/shim/external.rs",
+    "images/src/store.rs",
+    "forward/src/table.rs",
+    "cli/src/agent/identity/file.rs",
+    "cli/src/agent/departure.rs",
+];
+
+/// What the source says today.
+#[derive(Debug)]
+pub(crate) struct Current {
+    /// Fields and variants, each prefixed with `raft` or `local`.
+    members: BTreeSet<String>,
+    cluster_version: u32,
+    tests: BTreeSet<String>,
+}
+
+impl Current {
+    /// `sources` has all Rust files, by their paths relative to `crates/`.
+    pub(crate) fn read(sources: &BTreeMap<String, String>) -> Result<Self> {
+        let mut types = Types::default();
+        for (path, text) in sources.iter().filter(|(path, _)| path.contains("/src/")) {
+            types.add(path, text)?;
+        }
+        let replicated = types.reachable(REPLICATED, &["model"])?;
+        let local = types.reachable(LOCAL, &["model", "network", "runtime"])?;
+        let constant = |name: &str| {
+            let value = sources.values().find_map(|text| text.split_once(&format!("pub const {name} = "))?.1.split(';').next());
+            value.with_context(|| format!("find the constant {name}"))
+        };
+        let members = (replicated.iter().map(|member| format!("raft {member}")))
+            .chain(local.difference(&replicated).map(|member| format!("local {member}")))
+            .chain([format!("FORM {}", constant("FORM: &str")?)]);
+        let tests = sources.values().flat_map(|text| text.split("#[test]").skip(1).chain(text.split("#[tokio::test").skip(1)));
+        let tests = tests.filter_map(|rest| Some(rest.split_once("fn ")?.1.split_once('(')?.0.to_owned()));
+        Ok(Self { members: members.collect(), cluster_version: constant("CLUSTER_VERSION: u32")?.parse()?, tests: tests.collect() })
+    }
+}
+
+/// `records` has the text of each `VERSION.schema`. The first is a whole schema, and the others are changes to it.
+pub(crate) fn check(current: &Current, records: &BTreeMap<u32, String>) -> Vec<String> {
+    let mut violations = Vec::new();
+    let mut recorded = BTreeSet::new();
+    for (nth, (version, text)) in records.iter().enumerate() {
+        let older_types: BTreeSet<_> = recorded.iter().map(|member: &String| type_of(member).to_owned()).collect();
+        let mut has_test = nth == 0;
+        for line in text.lines().filter(|line| !line.starts_with('#')) {
+            let problem = match line.split_once(' ') {
+                None if line.is_empty() => {
+                    has_test = nth == 0;
+                    None
+                }
+                Some(("test", name)) => {
+                    has_test = true;
+                    (!current.tests.contains(name)).then_some("there is no such test")
+                }
+                Some((sign @ ("+" | "-"), member)) => {
+                    let is_change = if sign == "+" { recorded.insert(member.to_owned()) } else { recorded.remove(member) };
+                    let is_replicated = member.starts_with("raft ");
+                    let is_new_field = sign == "+" && member.contains(": ") && older_types.contains(type_of(member));
+                    let changes_digests = is_replicated && is_new_field && !member.contains("skip_serializing_if");
+                    [
+                        (!is_change, "this changes nothing"),
+                        (!has_test, "name the test of its version gate or migration above it, as `test NAME`"),
+                        (is_replicated && *version > current.cluster_version, "raise CLUSTER_VERSION"),
+                        (changes_digests && !text.contains("\n+ FORM "), "skip the field when it is empty, or raise FORM"),
+                    ]
+                    .into_iter()
+                    .find_map(|(applies, problem)| applies.then_some(problem))
+                }
+                _ => Some("expected `test NAME`, `+ MEMBER` or `- MEMBER`"),
+            };
+            violations.extend(problem.map(|problem| format!("formats/{version}.schema: {line}: {problem}")));
+        }
+    }
+    if recorded != current.members {
+        violations.push("stored types have changed: gate the change, then record these lines as formats/README.md describes".to_owned());
+        violations.extend(recorded.difference(&current.members).map(|member| format!("- {member}")));
+        violations.extend(current.members.difference(&recorded).map(|member| format!("+ {member}")));
+    }
+    violations
+}
+
+/// The struct or struct variant that a member belongs to.
+fn type_of(member: &str) -> &str {
+    member.split_once(" { ").map_or_else(|| member.split(' ').nth(1).unwrap_or_default(), |(variant, _)| variant)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OLD: &str = "raft model::Job id: Id";
+    const SKIPPED: &str = "raft model::Job new: bool #[serde(skip_serializing_if=\"not\")]";
+    const ALWAYS: &str = "raft model::Job new: bool";
+
+    fn violations(members: &[&str], cluster_version: u32, changes: &str) -> String {
+        let current = Current { members: members.iter().map(|&m| m.to_owned()).collect(), cluster_version, tests: ["gate".into()].into() };
+        check(&current, &[(12, format!("+ {OLD}")), (13, changes.to_owned())].into()).join("\n")
+    }
+
+    #[test]
+    fn a_change_needs_a_record_a_version_and_a_test() {
+        assert_eq!(violations(&[OLD], 12, ""), "");
+        assert!(violations(&[], 13, "").ends_with(&format!("- {OLD}")));
+        assert!(violations(&[OLD, SKIPPED], 13, "").ends_with(&format!("+ {SKIPPED}")));
+        assert!(violations(&[OLD, SKIPPED], 13, &format!("test gate\n\n+ {SKIPPED}")).contains("name the test"));
+        assert!(violations(&[OLD, SKIPPED], 13, &format!("test other\n+ {SKIPPED}")).contains("no such test"));
+        assert!(violations(&[OLD, SKIPPED], 12, &format!("test gate\n+ {SKIPPED}")).contains("raise CLUSTER_VERSION"));
+        assert_eq!(violations(&[OLD, SKIPPED], 13, &format!("test gate\n+ {SKIPPED}")), "");
+    }
+
+    #[test]
+    fn a_field_that_is_always_written_needs_a_new_digest_form() {
+        assert!(violations(&[OLD, ALWAYS], 13, &format!("test gate\n+ {ALWAYS}")).contains("raise FORM"));
+        assert_eq!(violations(&[OLD, ALWAYS, "FORM 6"], 13, &format!("test gate\n+ {ALWAYS}\n+ FORM 6")), "");
+    }
+}

@@ -1,0 +1,185 @@
+//! Extracts the serialized shape of stored types from source text: one line for each field or variant.
+//!
+//! It reads tokens, so it also sees private types and those declared in `wire!` and `words!`. A type name is looked up in its own file, then
+//! in its crate, then in the crates given to it. The bodies of manual `Serialize` implementations are not seen.
+
+use std::collections::BTreeSet;
+use std::str::FromStr;
+
+use anyhow::{Result, anyhow, ensure};
+use proc_macro2::{Delimiter, TokenStream, TokenTree};
+
+/// A struct, enum or type alias.
+#[derive(Debug)]
+struct Definition {
+    /// Relative to `crates/`.
+    file: String,
+    name: String,
+    is_serialized: bool,
+    members: Vec<String>,
+    mentions: BTreeSet<String>,
+}
+
+impl Definition {
+    fn krate(&self) -> &str {
+        self.file.split('/').next().unwrap_or_default()
+    }
+}
+
+/// The type definitions of some source files.
+#[derive(Debug, Default)]
+pub(crate) struct Types(Vec<Definition>);
+
+impl Types {
+    /// Adds the definitions of one file, whose path is relative to `crates/`.
+    pub(crate) fn add(&mut self, file: &str, source: &str) -> Result<()> {
+        let stream = TokenStream::from_str(source).map_err(|error| anyhow!("{file}: {error}"))?;
+        self.walk(file, source, stream, false);
+        Ok(())
+    }
+
+    fn walk(&mut self, file: &str, source: &str, stream: TokenStream, in_macro: bool) {
+        let tokens: Vec<TokenTree> = stream.into_iter().collect();
+        for item in tokens.split_inclusive(|token| is_punct(token, ';') || braces(token).is_some()) {
+            let keyword = item.iter().position(|token| ["struct", "enum", "type"].iter().any(|word| is_ident(token, word)));
+            if let Some((head, [keyword, TokenTree::Ident(name), body @ ..])) = keyword.map(|at| item.split_at(at)) {
+                let is_serialized = in_macro
+                    || is_ident(keyword, "type")
+                    || identifiers(head).contains("Serialize")
+                    || source.contains(&format!("Serialize for {name} "));
+                let mut members = body.last().and_then(braces).map_or_else(|| vec![render(body)], split_members);
+                members.push(render(head));
+                members.retain(|member| !member.is_empty());
+                let mentions = if is_ident(keyword, "enum") { payload_identifiers(body) } else { identifiers(body) };
+                self.0.push(Definition { file: file.to_owned(), name: name.to_string(), is_serialized, members, mentions });
+            } else if let [.., bang, TokenTree::Group(arguments)] = item
+                && is_punct(bang, '!')
+            {
+                self.walk(file, source, arguments.stream(), true);
+            }
+        }
+    }
+
+    /// The members of all types reachable from `roots`. A root is `crate::Type`, or a file, which stands for all its serialized types.
+    pub(crate) fn reachable(&self, roots: &[&str], crates: &[&str]) -> Result<BTreeSet<String>> {
+        let mut open = Vec::new();
+        for root in roots {
+            let before = open.len();
+            open.extend(self.0.iter().filter(|d| (d.file == *root && d.is_serialized) || format!("{}::{}", d.krate(), d.name) == *root));
+            ensure!(open.len() > before, "{root} is gone: update the roots in xtask/src/formats.rs");
+        }
+        let (mut seen, mut lines) = (BTreeSet::new(), BTreeSet::new());
+        while let Some(next) = open.pop() {
+            if seen.insert((&next.file, &next.name)) {
+                lines.extend(next.members.iter().map(|member| format!("{}::{} {member}", next.krate(), next.name)));
+                open.extend(next.mentions.iter().flat_map(|name| self.resolve(next, name, crates)));
+            }
+        }
+        Ok(lines)
+    }
+
+    fn resolve(&self, from: &Definition, name: &str, crates: &[&str]) -> Vec<&Definition> {
+        let visible = |d: &&Definition| d.is_serialized && d.name == name && (d.krate() == from.krate() || crates.contains(&d.krate()));
+        let distance = |d: &Definition| (d.krate() != from.krate(), d.file != from.file);
+        let nearest = self.0.iter().filter(visible).map(distance).min();
+        self.0.iter().filter(visible).filter(|d| Some(distance(d)) == nearest).collect()
+    }
+}
+
+fn is_punct(token: &TokenTree, wanted: char) -> bool {
+    matches!(token, TokenTree::Punct(punct) if punct.as_char() == wanted)
+}
+
+fn is_ident(token: &TokenTree, wanted: &str) -> bool {
+    matches!(token, TokenTree::Ident(ident) if ident == wanted)
+}
+
+fn braces(token: &TokenTree) -> Option<Vec<TokenTree>> {
+    matches!(token, TokenTree::Group(group) if group.delimiter() == Delimiter::Brace).then(|| inside(token))
+}
+
+fn inside(token: &TokenTree) -> Vec<TokenTree> {
+    if let TokenTree::Group(group) = token { group.stream().into_iter().collect() } else { Vec::new() }
+}
+
+fn identifiers(tokens: &[TokenTree]) -> BTreeSet<String> {
+    let of = |token: &TokenTree| if let TokenTree::Ident(ident) = token { [ident.to_string()].into() } else { identifiers(&inside(token)) };
+    tokens.iter().flat_map(of).collect()
+}
+
+/// The identifiers in an enum's body without the names of its variants, which are not types.
+fn payload_identifiers(body: &[TokenTree]) -> BTreeSet<String> {
+    body.iter().flat_map(inside).flat_map(|token| identifiers(&inside(&token))).collect()
+}
+
+/// One line for each field or variant, and for each field of a struct variant.
+fn split_members(body: Vec<TokenTree>) -> Vec<String> {
+    let mut depth = 0;
+    let members = body.split(|token| {
+        depth += i32::from(is_punct(token, '<')) - i32::from(is_punct(token, '>'));
+        depth == 0 && is_punct(token, ',')
+    });
+    let lines = |member: &[TokenTree]| match member.split_last().and_then(|(last, head)| Some((braces(last)?, render(head)))) {
+        Some((fields, variant)) => split_members(fields).iter().map(|field| format!("{variant} {{ {field} }}")).collect(),
+        None => vec![render(member)],
+    };
+    members.filter(|member| !member.is_empty()).flat_map(lines).collect()
+}
+
+/// The tokens without visibility, module paths, or attributes that do not affect serialization.
+fn render(mut tokens: &[TokenTree]) -> String {
+    let (mut text, mut attributes) = (String::new(), String::new());
+    loop {
+        tokens = match tokens {
+            [] => return format!("{}{attributes}", text.trim_end_matches([',', ';', ' '])).trim().to_owned(),
+            [hash, bang, _, rest @ ..] if is_punct(hash, '#') && is_punct(bang, '!') => rest,
+            [hash, attribute, rest @ ..] if is_punct(hash, '#') => {
+                let attribute = inside(attribute);
+                if attribute.first().is_some_and(|name| is_ident(name, "serde") || is_ident(name, "default")) {
+                    attributes += &format!(" #[{}]", render(&attribute));
+                }
+                rest
+            }
+            [word, scope, rest @ ..] if is_ident(word, "pub") && ["crate", "super"].contains(&render(&inside(scope)).as_str()) => rest,
+            [word, rest @ ..] if is_ident(word, "pub") => rest,
+            [TokenTree::Ident(_), one, two, rest @ ..] if is_punct(one, ':') && is_punct(two, ':') => rest,
+            [token, rest @ ..] => {
+                text += &match token {
+                    TokenTree::Group(group) if group.delimiter() == Delimiter::Bracket => format!("[{}]", render(&inside(token))),
+                    TokenTree::Group(_) => format!("({})", render(&inside(token))),
+                    TokenTree::Ident(_) if text.ends_with('"') => format!(" {token}"),
+                    _ if is_punct(token, ':') || is_punct(token, ',') => format!("{token} "),
+                    _ => token.to_string(),
+                };
+                rest
+            }
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn stored_members_are_found_across_crates_and_macros() {
+        let mut types = Types::default();
+        let state = r#"//! Docs.
+            #[derive(Serialize)] #[serde(tag = "t")]
+            pub(crate) enum Command { /** Docs. */ Put { job: Box<model::Job>, #[serde(default)] at: Map<u8, u8>, }, Unrelated }
+            #[derive(Serialize)] struct Unrelated { a: u8 }"#;
+        types.add("state/src/a.rs", state).unwrap();
+        types.add("model/src/a.rs", r#"wire! { pub struct Job { "Type" kind: Kind } } words! { pub enum Kind { A = "a" } }"#).unwrap();
+        let expected = [
+            r#"model::Job "Type" kind: Kind"#,
+            r#"model::Kind A="a""#,
+            r#"state::Command #[serde(tag="t")]"#,
+            "state::Command Put { at: Map<u8, u8> #[serde(default)] }",
+            "state::Command Put { job: Box<Job> }",
+            "state::Command Unrelated",
+        ];
+        assert_eq!(Vec::from_iter(types.reachable(&["state::Command"], &["model"]).unwrap()), expected);
+        assert!(types.reachable(&["state::Renamed"], &[]).is_err());
+    }
+}
