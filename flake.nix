@@ -14,14 +14,17 @@
       forSystems = f: lib.genAttrs systems (system: f nixpkgs.legacyPackages.${system});
       ours = import ./nix/lib { inherit self nixpkgs; };
       # The inventories that come along, each as the configurations of its hosts.
-      clusters = builtins.mapAttrs (_: inventory: ours.mkCluster { inherit inventory; }) {
-        single = ./hosts/single.nix;
-        trio = ./hosts/trio.nix;
-        hetzner = ./hosts/hetzner.nix;
-        places = ./hosts/places.nix;
-      };
+      hostsOf =
+        inventory:
+        let
+          evaluate = _: (ours.mkCluster { inherit inventory; }).nixosConfigurations;
+        in
+        builtins.mapAttrs (
+          name: _: detach [ "config" "system" "build" "toplevel" ] (_: (evaluate { }).${name})
+        ) (evaluate { });
+      detach = import ./nix/detach.nix;
       # What runs on machines: here on those of tests/lanes, and on NixOS in those of its own test driver.
-      scenarios = import ./nixos-tests { inherit self; };
+      scenarios = _: import ./nixos-tests { inherit self; };
       # A module with this flake's floe, unless somebody names another one.
       withPackage = file: {
         imports = [
@@ -35,12 +38,12 @@
           )
         ];
       };
-      # This flake beside our stand-in for nixpkgs.
-      standIn = (import ./nix/stub/flake.nix).outputs { };
-      beside = (import ./flake.nix).outputs {
-        self = beside;
-        nixpkgs = standIn;
-      };
+      welcomeText = ''
+        1. In `flake.nix`, set `floe.url` to your clone of floe or to its Git URL.
+        2. Put your SSH key in `common.nix` and your hosts in `hosts.nix`.
+        3. Follow `floe cluster plan -fresh hosts.nix`.
+      '';
+      stubbed = import ./nix/tests/stubbed.nix;
     in
     {
       lib = ours;
@@ -68,19 +71,23 @@
         hetzner = ./modules/hetzner.nix;
       };
 
-      nixosConfigurations = lib.foldl' (all: cluster: all // cluster.nixosConfigurations) { } (
-        builtins.attrValues clusters
-      );
+      nixosConfigurations = lib.foldl' (all: inventory: all // hostsOf inventory) { } [
+        ./hosts/single.nix
+        ./hosts/trio.nix
+        ./hosts/hetzner.nix
+        ./hosts/places.nix
+      ];
 
       checks = forSystems (
         pkgs:
-        builtins.mapAttrs (_: pkgs.testers.runNixOSTest) scenarios
+        builtins.mapAttrs (name: _: import ./nix/vm-test.nix pkgs (_: (scenarios { }).${name})) (
+          scenarios { }
+        )
         // {
           modules =
             import ./nix/tests {
               inherit pkgs;
-              self = beside;
-              nixpkgs = standIn;
+              inherit (stubbed) self nixpkgs;
             }
             // {
               # The same with the nixpkgs of this flake: some ninety machines, which take 15 GB.
@@ -127,7 +134,7 @@
             # A page on port 8080 until Ctrl-C, in a container of its own; nothing is left afterwards.
             text = ''
               if [ "$(id -u)" != 0 ]; then
-                echo "the demo makes a container and a network, which needs root: sudo nix run .#demo" >&2
+                echo "the demo creates a container and a network, which requires root: sudo nix run .#demo" >&2
                 exit 1
               fi
               exec floe up ${./nix}/demo.nix -var busybox=${lib.getExe' pkgs.busybox "busybox"} "$@"
@@ -140,19 +147,21 @@
           };
         in
         {
-          default = app floe "floe's command line and agent";
-          demo = app demo "a node on this machine with one job on it, until Ctrl-C";
+          default = app floe "The floe CLI and agent";
+          demo = app demo "Run a local node with one job until Ctrl-C";
         }
       );
 
       templates = {
         default = {
           path = ./templates/default;
-          description = "a cluster: an inventory, and the configuration of its machines";
+          description = "A cluster inventory and the configuration of its hosts";
+          inherit welcomeText;
         };
         hetzner = {
           path = ./templates/hetzner;
-          description = "a cluster at Hetzner, with disks that disko makes";
+          description = "A cluster at Hetzner, with disks partitioned by disko";
+          inherit welcomeText;
         };
       };
     };

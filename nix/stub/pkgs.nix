@@ -19,6 +19,12 @@ let
     // (args.passthru or { });
   self = {
     inherit lib system;
+    extend =
+      overlay:
+      let
+        final = self // overlay final self;
+      in
+      final;
     stdenv = {
       hostPlatform = {
         inherit system;
@@ -88,7 +94,12 @@ let
         meta = env.meta or { };
       };
     writeText = name: text: fake name { inputs = [ text ]; };
-    writeTextDir = name: text: fake name { inputs = [ text ]; passthru.files.${name} = text; };
+    writeTextDir =
+      name: text:
+      fake name {
+        inputs = [ text ];
+        passthru.files.${name} = text;
+      };
     writeShellApplication =
       {
         name,
@@ -105,6 +116,8 @@ let
         name,
         nodes,
         testScript,
+        # Not evaluated: nix/vm-test.nix uses it only to save memory in the real module system.
+        extraBaseModules ? { },
       }:
       let
         before = node: builtins.filter (other: other < node) (builtins.attrNames nodes);
@@ -175,6 +188,9 @@ let
     "cargo"
     "clippy"
     "deadnix"
+    "gitMinimal"
+    "hello"
+    "openssh"
     "libseccomp"
     "nix"
     "nixfmt"
