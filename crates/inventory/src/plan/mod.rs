@@ -216,7 +216,7 @@ impl Planner<'_> {
             return;
         }
         let hosts: Vec<&Host> = there.iter().map(|p| p.host).collect();
-        let words = words::tunnels(&hosts);
+        let words = words::tunnels(self.declared, &hosts);
         self.push(Action::Tunnels { hosts: hosts.iter().map(|h| h.name.clone()).collect() }, words);
     }
 

@@ -43,6 +43,15 @@ fn bring(file: &str, host: &Host, path: &str) -> String {
     format!("ssh {} 'mkdir -p {folder}; umask 077; cat > {path}' < {file}", host.target())
 }
 
+/// Where the operator keeps secrets. Never the working directory: that is the flake, which Nix copies into the world-readable store.
+fn secrets_directory(declared: &Declared) -> String {
+    format!("~/.floe-secrets/{}", declared.cluster.name)
+}
+
+fn create_secrets_directory(declared: &Declared) -> String {
+    format!("install -d -m 700 {}    # outside the flake, which Nix copies to the world-readable store", secrets_directory(declared))
+}
+
 fn is_ready(host: &Host) -> String {
     format!("`floe node status` shows {} as ready", host.name)
 }
@@ -50,21 +59,27 @@ fn is_ready(host: &Host) -> String {
 pub(super) fn secrets(declared: &Declared, servers: &[&Host]) -> Words {
     let mut commands = Vec::new();
     let mut make = Vec::new();
+    let directory = secrets_directory(declared);
     if let Some(path) = declared.cluster.bootstrap_secret_file.as_ref().filter(|_| servers.len() > 1) {
-        make.push("(umask 077; floe server bootstrap-secret > bootstrap-secret)".to_owned());
-        commands.extend(servers.iter().map(|host| bring("bootstrap-secret", host, path)));
+        let file = format!("{directory}/bootstrap-secret");
+        make.push(format!("(umask 077; floe server bootstrap-secret > {file})"));
+        commands.extend(servers.iter().map(|host| bring(&file, host, path)));
     }
     if let Some(path) = &declared.cluster.keyring_key_file {
-        make.push("floe server keyring-key -out keyring-key".to_owned());
-        commands.extend(servers.iter().map(|host| bring("keyring-key", host, path)));
+        let file = format!("{directory}/keyring-key");
+        make.push(format!("floe server keyring-key -out {file}"));
+        commands.extend(servers.iter().map(|host| bring(&file, host, path)));
         if path.starts_with("/run/") {
             commands.push(
                 "# /run is empty after a reboot, and each start needs the keyring's key: have sops-nix or agenix put it there".to_owned(),
             );
         }
     }
+    if !make.is_empty() {
+        make.insert(0, create_secrets_directory(declared));
+    }
     make.append(&mut commands);
-    make.extend(servers.iter().filter_map(|h| tunnel_key(h)));
+    make.extend(servers.iter().filter_map(|h| tunnel_key(declared, h)));
     Words {
         title: "Generate the shared secrets and copy them to each server".to_owned(),
         why: "use a secure channel: ssh, or deploy them to these paths with sops-nix or agenix".to_owned(),
@@ -104,14 +119,14 @@ pub(super) fn start(host: &Host, server: Option<&Server>) -> Words {
     }
 }
 
-pub(super) fn tunnels(there: &[&Host]) -> Words {
+pub(super) fn tunnels(declared: &Declared, there: &[&Host]) -> Words {
     let first = ["# cluster.wireguard.prepare = true;".to_owned()];
     Words {
         title: "Create the WireGuard tunnels before floe uses them".to_owned(),
         why: "a host that moves to the tunnels must reach the others there; no agent restarts. If this is already done, continue with the \
             next step"
             .to_owned(),
-        commands: there.iter().filter_map(|h| tunnel_key(h)).chain(first).chain(there.iter().map(|h| rebuild(h))).collect(),
+        commands: there.iter().filter_map(|h| tunnel_key(declared, h)).chain(first).chain(there.iter().map(|h| rebuild(h))).collect(),
         wait: "the hosts reach each other through the tunnels (ping); then remove `prepare`".to_owned(),
     }
 }
@@ -194,16 +209,16 @@ pub(super) fn remove_server(member: &Member, comes_back: Option<&Host>) -> Words
 
 /// The commands that let a machine in, with its token at the place where its agent looks for it.
 fn token(declared: &Declared, host: &Host, flags: &str) -> Vec<String> {
-    let file = format!("{}.token", host.name);
+    let file = format!("{}/{}.token", secrets_directory(declared), host.name);
     let make = format!("(umask 077; floe server token{flags} > {file})    # on a server; valid for one hour");
     let path = declared.cluster.join_token_file.as_deref().unwrap_or("/PATH/OF/services.floe.joinTokenFile");
-    [make, bring(&file, host, path)].into_iter().chain(tunnel_key(host)).collect()
+    [create_secrets_directory(declared), make, bring(&file, host, path)].into_iter().chain(tunnel_key(declared, host)).collect()
 }
 
 /// How a host gets its end of the tunnels, whose public key the inventory has.
-fn tunnel_key(host: &Host) -> Option<String> {
+fn tunnel_key(declared: &Declared, host: &Host) -> Option<String> {
     let path = &host.wireguard.as_ref()?.private_key_file;
-    let file = format!("{}.wireguard-key", host.name);
+    let file = format!("{}/{}.wireguard-key", secrets_directory(declared), host.name);
     Some(format!("{}    # its private key (wg genkey), if it is not there yet", bring(&file, host, path)))
 }
 

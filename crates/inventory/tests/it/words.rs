@@ -118,3 +118,23 @@ fn every_kind_of_change_reads_as_written_down() {
     }
     compare("plans.txt", &said);
 }
+
+/// The commands run in the flake's directory, which Nix copies into the world-readable store.
+#[test]
+fn secrets_stay_out_of_the_flake_and_server_keys_stay_off_clients() {
+    let mut cluster = tunnelled(&[("a", 1, Role::Server), ("b", 2, Role::Server), ("c", 3, Role::Server), ("work", 9, Role::Client)]);
+    cluster.cluster.keyring_key_file = Some("/etc/floe/keyring-key".to_owned());
+    let directory = format!("~/.floe-secrets/{}/", cluster.cluster.name);
+    let mut on_client = Vec::new();
+    for command in first_start(&cluster).steps.iter().flat_map(|step| &step.commands) {
+        // What is quoted runs on the remote host.
+        let words: Vec<&str> = command.rsplit('\'').next().unwrap().split(' ').collect();
+        for pair in words.windows(2).filter(|pair| [">", "<", "-out"].contains(&pair[0])) {
+            let file = pair[1].strip_prefix(&directory).unwrap_or_else(|| panic!("{command}"));
+            if command.contains("@10.0.0.9 ") {
+                on_client.push(file.to_owned());
+            }
+        }
+    }
+    assert_eq!(on_client, ["work.token", "work.wireguard-key"]);
+}
