@@ -2,12 +2,7 @@
 //!
 //! Later entries win: the cluster's own variables, then `meta`, then the job's `env`, then templates with `env = true`.
 
-use floe_model::{
-    Allocation, Job, Node, StringMap, Task, TaskGroup, canonical,
-    network::{NetworkMode, PortMapping},
-    node::core_list,
-    resources::AllocatedTaskResources,
-};
+use floe_model::{Allocation, Job, Node, StringMap, Task, TaskGroup, canonical, node::core_list, resources::AllocatedTaskResources};
 
 /// How long an interpolated text may become, so that a reference to a reference cannot blow up.
 pub const MAX_INTERPOLATED_BYTES: usize = 256 * 1024;
@@ -54,6 +49,15 @@ fn clean(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '_' }).collect()
 }
 
+/// The name under which Nomad exports a variable: it cleans only those with these prefixes, and keeps their dots.
+fn nomad_name(name: &str) -> String {
+    const CLEANED: [&str; 5] = ["NOMAD_ADDR_", "NOMAD_IP_", "NOMAD_PORT_", "NOMAD_HOST_PORT_", "NOMAD_META_"];
+    if !CLEANED.iter().any(|prefix| name.starts_with(prefix)) {
+        return name.replace(['=', '\0'], "_");
+    }
+    name.bytes().map(|b| if b.is_ascii_alphanumeric() || b == b'.' { char::from(b) } else { '_' }).collect()
+}
+
 impl TaskEnv {
     /// The environment of a task.
     pub fn new(source: Source<'_>, paths: &Paths) -> Self {
@@ -63,13 +67,13 @@ impl TaskEnv {
         env.limits(source);
         env.ports(source);
         for (key, value) in canonical::combined_meta(source.job, source.group, source.task) {
-            let value = env.interpolate(&value);
-            env.vars.insert(format!("NOMAD_META_{}", clean(&key)), value.clone());
-            env.vars.insert(format!("NOMAD_META_{}", clean(&key).to_uppercase()), value);
+            let value = env.substitute(&value);
+            env.set_labelled("META", &key.to_uppercase(), &value);
+            env.set_labelled("META", &env.substitute(&key), &value);
         }
         env.set("PATH", source.path);
         for (key, value) in &source.task.env {
-            let value = env.interpolate(value);
+            let value = env.substitute(value);
             env.vars.insert(key.clone(), value);
         }
         env
@@ -80,8 +84,15 @@ impl TaskEnv {
         self.node.clone().into_iter().chain(self.vars.clone()).collect()
     }
 
+    /// An empty value sets nothing: a group's environment has no task name and no directories.
     fn set(&mut self, key: &str, value: impl Into<String>) {
-        self.vars.insert(key.to_owned(), value.into());
+        self.vars.extend(Some(value.into()).filter(|value| !value.is_empty()).map(|value| (key.to_owned(), value)));
+    }
+
+    /// Sets `NOMAD_<kind>_<label>` under Nomad's name for it, and under one that a shell can read.
+    fn set_labelled(&mut self, kind: &str, label: &str, value: &str) {
+        let name = format!("NOMAD_{kind}_{label}");
+        self.vars.extend([nomad_name(&name), clean(&name)].map(|name| (name, value.to_owned())));
     }
 
     fn identity(&mut self, s: Source<'_>) {
@@ -110,43 +121,37 @@ impl TaskEnv {
     fn limits(&mut self, s: Source<'_>) {
         let none = AllocatedTaskResources::default();
         let held = s.alloc.allocated_resources.tasks.get(&s.task.name).unwrap_or(&none);
-        self.set("NOMAD_CPU_LIMIT", held.cpu.cpu_shares.to_string());
-        if !held.cpu.reserved_cores.is_empty() {
-            self.set("NOMAD_CPU_CORES", core_list(&held.cpu.reserved_cores));
+        for (name, limit) in [
+            ("NOMAD_CPU_LIMIT", held.cpu.cpu_shares),
+            ("NOMAD_MEMORY_LIMIT", held.memory.memory_mb),
+            ("NOMAD_MEMORY_MAX_LIMIT", held.memory.memory_max_mb),
+        ] {
+            if limit != 0 {
+                self.set(name, limit.to_string());
+            }
         }
-        self.set("NOMAD_MEMORY_LIMIT", held.memory.memory_mb.to_string());
-        if held.memory.memory_max_mb > 0 {
-            self.set("NOMAD_MEMORY_MAX_LIMIT", held.memory.memory_max_mb.to_string());
-        }
+        self.set("NOMAD_CPU_CORES", core_list(&held.cpu.reserved_cores));
         if !s.node.cgroup_parent.is_empty() {
             self.set("NOMAD_PARENT_CGROUP", s.node.cgroup_parent.as_str());
         }
     }
 
+    /// `IP` and `ADDR` are the node's side of a port in every network mode; `PORT` is what the task binds.
     fn ports(&mut self, s: Source<'_>) {
-        let bridged = s.group.network().is_some_and(|n| !matches!(n.network_mode(), NetworkMode::Host));
-        let inside_address = s.alloc.network_status.as_ref().map(|n| n.address.clone()).unwrap_or_default();
-        let interface = s.alloc.network_status.as_ref().map(|n| n.interface_name.clone()).unwrap_or_default();
+        let own_network = s.alloc.network_status.as_ref().filter(|network| !network.address.is_empty());
         for port in &s.alloc.allocated_resources.shared.ports {
-            let label = clean(&port.label);
-            let inside = inside_port(port, bridged);
-            let address = if bridged { inside_address.as_str() } else { port.host_ip.as_str() };
-            self.endpoint(&format!("NOMAD_{{}}_{label}"), address, inside);
-            self.endpoint(&format!("NOMAD_HOST_{{}}_{label}"), &port.host_ip, port.value);
-            let family = if address.contains(':') { "IPv6" } else { "IPv4" };
-            self.set(&format!("NOMAD_{family}_{label}"), address);
-            if bridged {
-                self.endpoint(&format!("NOMAD_ALLOC_{{}}_{label}"), address, inside);
-                self.set(&format!("NOMAD_ALLOC_INTERFACE_{label}"), interface.as_str());
+            let mut set = |kinds: &[&str], value: &str| kinds.iter().for_each(|kind| self.set_labelled(kind, &port.label, value));
+            let inside = if port.to > 0 { port.to } else { port.value };
+            set(&["IP", "HOST_IP", if port.host_ip.contains(':') { "IPv6" } else { "IPv4" }], &port.host_ip);
+            set(&["ADDR", "HOST_ADDR"], &host_and_port(&port.host_ip, port.value));
+            set(&["HOST_PORT"], &port.value.to_string());
+            set(&["PORT", "ALLOC_PORT"], &inside.to_string());
+            if let Some(network) = own_network {
+                set(&["ALLOC_IP"], &network.address);
+                set(&["ALLOC_ADDR"], &host_and_port(&network.address, inside));
+                set(&["ALLOC_INTERFACE"], &network.interface_name);
             }
         }
-    }
-
-    fn endpoint(&mut self, pattern: &str, address: &str, port: i64) {
-        let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
-        self.set(&pattern.replace("{}", "IP"), address);
-        self.set(&pattern.replace("{}", "PORT"), port.to_string());
-        self.set(&pattern.replace("{}", "ADDR"), format!("{host}:{port}"));
     }
 
     /// Adds variables that a template gave; they win over all others.
@@ -159,30 +164,52 @@ impl TaskEnv {
         &self.vars
     }
 
-    /// The port that the task is to bind for this label of the group's network.
+    /// The port at which traffic for this label arrives in the task's network. Nothing is mapped in the node's network, whatever `to` is.
     pub fn port(&self, label: &str) -> Option<&str> {
-        self.vars.get(&format!("NOMAD_PORT_{}", clean(label))).map(String::as_str)
+        let get = |kind: &str| self.vars.get(&clean(&format!("NOMAD_{kind}_{label}"))).map(String::as_str);
+        get("HOST_PORT").filter(|_| get("ALLOC_IP").is_none()).or_else(|| get("PORT"))
     }
 
-    /// What `name` stands for: a variable, or `node.*`, `attr.*`, `meta.*` of the node.
+    /// What `name` stands for: a variable (also as `env.X`), or `node.*`, `attr.*`, `meta.*` of the node. `a["b"]` is `a.b`.
     pub fn lookup(&self, name: &str) -> Option<&str> {
-        let name = name.trim();
-        if let Some(key) = name.strip_prefix("env[").and_then(|n| n.strip_suffix(']')) {
-            return self.vars.get(key.trim_matches('"')).map(String::as_str);
+        let name = name.trim().replace("[\"", ".").replace("\"]", "");
+        let variable = |name: &str| self.vars.get(name).or_else(|| self.vars.get(&nomad_name(name)));
+        let prefixed = || match name.split_once('.')? {
+            ("env", rest) => variable(rest),
+            ("node", rest) => self.node.get(rest),
+            _ => None,
+        };
+        variable(&name).or_else(|| self.node.get(&name)).or_else(prefixed).map(String::as_str)
+    }
+
+    /// Expands a string of a driver's `config`: as [`TaskEnv::substitute`], but `$${` is a literal `${` and `%%{` a literal `%{`.
+    /// Nomad evaluates that block, and no other, as an HCL template on the client.
+    pub fn interpolate(&self, text: &str) -> String {
+        let mut out = String::with_capacity(text.len());
+        for (n, part) in text.replace("%%{", "%{").split("$${").enumerate() {
+            if n > 0 {
+                out.push_str("${");
+            }
+            self.substitute_into(&mut out, part);
         }
-        self.vars.get(name).or_else(|| self.node.get(name)).map(String::as_str)
+        out
     }
 
     /// Replaces each `${name}` by what it stands for; one that is unknown stays as it is. The result of a replacement is not looked at
     /// again, and what is longer than [`MAX_INTERPOLATED_BYTES`] is returned without further replacements.
-    pub fn interpolate(&self, text: &str) -> String {
+    pub fn substitute(&self, text: &str) -> String {
         let mut out = String::with_capacity(text.len());
+        self.substitute_into(&mut out, text);
+        out
+    }
+
+    fn substitute_into(&self, out: &mut String, text: &str) {
         let mut rest = text;
         while let Some(start) = rest.find("${") {
             let (before, tail) = rest.split_at(start);
             out.push_str(before);
             let body = tail.strip_prefix("${").unwrap_or("");
-            let end = body.find('}');
+            let end = body.find(['{', '}']).filter(|end| body.as_bytes().get(*end) == Some(&b'}'));
             let value = end.and_then(|end| body.get(..end)).and_then(|name| self.lookup(name));
             match (end, value) {
                 (Some(end), Some(value)) if out.len() + value.len() <= MAX_INTERPOLATED_BYTES => {
@@ -196,13 +223,12 @@ impl TaskEnv {
             }
         }
         out.push_str(rest);
-        out
     }
 }
 
-/// The port to bind: what `to` says, or the host's number.
-fn inside_port(port: &PortMapping, bridged: bool) -> i64 {
-    if bridged && port.to > 0 { port.to } else { port.value }
+/// `host:port`, with an IPv6 address in brackets.
+pub fn host_and_port(host: &str, port: i64) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 fn node_values(node: &Node, region: &str) -> StringMap {
@@ -226,7 +252,10 @@ fn node_values(node: &Node, region: &str) -> StringMap {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::*;
-    use floe_model::{alloc::AllocNetworkStatus, network::NetworkResource};
+    use floe_model::{
+        alloc::AllocNetworkStatus,
+        network::{NetworkResource, PortMapping},
+    };
 
     fn env(mode: &str) -> TaskEnv {
         let task = Task {
@@ -246,7 +275,7 @@ mod tests {
             Allocation { id: "0123456789ab".into(), name: "a/b.web[3]".to_owned(), namespace: "default".into(), ..Allocation::default() };
         alloc.allocated_resources.shared.ports =
             vec![PortMapping { label: "web-ui".to_owned(), value: 20_001, to: 80, host_ip: "10.0.0.1".to_owned() }];
-        alloc.network_status = Some(AllocNetworkStatus {
+        alloc.network_status = (mode == "bridge").then(|| AllocNetworkStatus {
             interface_name: "eth0".to_owned(),
             address: "172.26.64.2".to_owned(),
             ..AllocNetworkStatus::default()
@@ -262,20 +291,32 @@ mod tests {
     fn a_bridged_task_is_told_both_sides_of_its_ports() {
         let e = env("bridge");
         let get = |k: &str| e.vars()[k].as_str();
-        assert_eq!((get("NOMAD_IP_web_ui"), get("NOMAD_PORT_web_ui"), get("NOMAD_ADDR_web_ui")), ("172.26.64.2", "80", "172.26.64.2:80"));
+        assert_eq!((get("NOMAD_IP_web_ui"), get("NOMAD_PORT_web_ui"), get("NOMAD_ADDR_web_ui")), ("10.0.0.1", "80", "10.0.0.1:20001"));
+        assert_eq!((get("NOMAD_ALLOC_ADDR_web-ui"), get("NOMAD_ALLOC_ADDR_web_ui")), ("172.26.64.2:80", "172.26.64.2:80"));
         assert_eq!((e.port("web-ui"), e.port("other")), (Some("80"), None));
         assert_eq!(get("NOMAD_HOST_ADDR_web_ui"), "10.0.0.1:20001");
-        assert_eq!((get("NOMAD_ALLOC_INTERFACE_web_ui"), get("NOMAD_IPv4_web_ui")), ("eth0", "172.26.64.2"));
+        assert_eq!((get("NOMAD_ALLOC_INTERFACE_web_ui"), get("NOMAD_IPv4_web_ui")), ("eth0", "10.0.0.1"));
         assert_eq!((get("NOMAD_ALLOC_INDEX"), get("NOMAD_SHORT_ALLOC_ID"), get("NOMAD_JOB_ID")), ("3", "01234567", "a/b"));
         assert_eq!((get("NOMAD_META_team_name"), get("NOMAD_META_TEAM_NAME")), ("blue", "blue"));
         assert_eq!(get("GREETING"), "hi from n1 on 80, linux ${unknown}");
     }
 
     #[test]
-    fn a_task_in_the_hosts_network_binds_the_hosts_port() {
+    fn host_mode_exports_to_but_maps_nothing() {
         let e = env("host");
         assert_eq!(e.vars()["NOMAD_ADDR_web_ui"], "10.0.0.1:20001");
         assert!(!e.vars().contains_key("NOMAD_ALLOC_ADDR_web_ui"));
+        assert_eq!(e.substitute("${NOMAD_PORT_web-ui} ${NOMAD_ALLOC_PORT_web-ui} ${NOMAD_HOST_PORT_web-ui}"), "80 80 20001");
+        assert_eq!(e.port("web-ui"), Some("20001"));
+    }
+
+    #[test]
+    fn only_driver_configuration_has_escapes() {
+        let e = env("host");
+        let text = "$${NOMAD_DC} $${x:-${NOMAD_DC}} $$ %%{a} 100%%";
+        assert_eq!(e.interpolate(text), "${NOMAD_DC} ${x:-dc1} $$ %{a} 100%%");
+        assert_eq!(e.substitute(text), "$dc1 $${x:-dc1} $$ %%{a} 100%%");
+        assert_eq!(e.interpolate(r#"${env.NOMAD_DC} ${node.attr.kernel.name} ${attr["kernel"].name}"#), "dc1 linux linux");
     }
 
     #[test]

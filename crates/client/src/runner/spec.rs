@@ -65,7 +65,7 @@ pub(super) struct Outline<'a> {
     pub(super) env: TaskEnv,
     pub(super) task: &'a Task,
     group: &'a TaskGroup,
-    seen: Paths,
+    pub(super) seen: Paths,
 }
 
 /// See [`Outline`].
@@ -113,6 +113,13 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
     spec.allocs_mount = Some(shared.paths.allocs().to_owned());
     spec.volumes = volumes::of_task(&shared.host_volumes.borrow().clone(), alloc, (group, task), &env)?;
     spec.resources = limits(shared, alloc, task);
+    // In a host-mode group, only some containers may be in the allocation's namespace.
+    let is_isolated = floe_model::container_network::is_isolated(group, task);
+    let netns = netns.filter(|_| is_isolated);
+    if !is_isolated && matches!(spec.driver, Driver::Exec | Driver::Image) {
+        let assigned = alloc.allocated_resources.shared.ports.iter().filter_map(|port| u16::try_from(port.value).ok());
+        spec.low_ports = assigned.filter(|port| *port < 1024).collect();
+    }
     if spec.external.is_none() {
         let confinement = Confinement::read(&task.config, &env)?;
         confinement.check(shared.config.host_namespaces)?;
@@ -136,6 +143,9 @@ impl Draft {
     pub(super) fn complete(mut self) -> Result<TaskSpec, String> {
         configure(&mut self.spec, &self.task, &self.env)?;
         self.spec.env.clone_from(self.env.vars());
+        if [EXEC, RAW_EXEC, java::NAME].contains(&self.task.driver.as_str()) {
+            super::login::add_variables(&mut self.spec);
+        }
         Ok(self.connected())
     }
 
@@ -147,9 +157,13 @@ impl Draft {
         if spec.driver == Driver::RawExec || (spec.driver == Driver::External && network == Network::OfNode) {
             return spec;
         }
-        let hostname = group.network().map(|n| env.interpolate(&n.hostname)).filter(|name| !name.is_empty());
+        let hostname = group.network().map(|n| env.substitute(&n.hostname)).filter(|name| !name.is_empty());
         spec.hostname = spec.hostname.or(hostname);
-        let dns = dns.or_else(|| group.network()?.dns.clone()).or_else(|| (network == Network::Own).then(DnsConfig::default));
+        let mut of_group = group.network().and_then(|network| network.dns.clone());
+        for value in of_group.iter_mut().flat_map(|dns| [&mut dns.servers, &mut dns.searches, &mut dns.options]).flatten() {
+            *value = env.substitute(value);
+        }
+        let dns = dns.or(of_group).or_else(|| (network == Network::Own).then(DnsConfig::default));
         spec.resolv_conf = dns.map(|dns| names::resolv_conf(&dns, network));
         let further = spec.hosts.take().unwrap_or_default();
         spec.hosts = names::hosts(network, (&address, &spec.seen_hostname()), &further);
