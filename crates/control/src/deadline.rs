@@ -16,6 +16,7 @@ pub fn expired(view: &State, now: Timestamp) -> Vec<Command> {
             let late = d
                 .task_groups
                 .values()
+                .filter(|g| g.progress_deadline.0 > 0)
                 .any(|g| g.healthy_allocs < g.desired_total && !g.require_progress_by.is_never() && g.require_progress_by <= now);
             // Without a deadline the first unhealthy allocation decides.
             let unhealthy = d.task_groups.values().any(|g| g.progress_deadline.0 == 0 && g.unhealthy_allocs > 0);
@@ -34,7 +35,7 @@ pub fn next_moment(view: &State) -> Option<Timestamp> {
     let active = view.deployments().filter(|d| d.status == DeploymentStatus::Running);
     active
         .flat_map(|d| d.task_groups.values())
-        .filter(|g| g.healthy_allocs < g.desired_total)
+        .filter(|g| g.progress_deadline.0 > 0 && g.healthy_allocs < g.desired_total)
         .map(|g| g.require_progress_by)
         .filter(|t| !t.is_never())
         .min()

@@ -12,7 +12,7 @@ mod volume;
 pub(crate) use group::asks_consul;
 
 use crate::{
-    Job, JobType,
+    Job,
     canonical::default_update,
     group::{HealthCheck, UpdateStrategy},
     ids::{DEFAULT_NAMESPACE, DEFAULT_REGION},
@@ -84,17 +84,13 @@ pub fn unsupported(job: &Job) -> Vec<String> {
     r.refuse_if(!consul_namespace.is_empty(), "consul_namespace", "");
     r.refuse_if(!vault_namespace.is_empty(), "vault_namespace", "");
     for (i, g) in task_groups.iter().enumerate() {
-        r.within(labelled("group", &g.name, i), |r| group::group(r, job.job_type, g));
+        r.within(labelled("group", &g.name, i), |r| group::group(r, g));
     }
     report.into_lines()
 }
 
 /// An update strategy after the job's was merged into it.
-fn update(report: &mut Report, job_type: JobType, u: &UpdateStrategy) {
-    if job_type == JobType::System {
-        report.refuse_if(*u != default_update(), "its settings", "jobs of type system are updated node by node; remove the block");
-        return;
-    }
+fn update(report: &mut Report, u: &UpdateStrategy) {
     let UpdateStrategy {
         max_parallel: _,
         min_healthy_time: _,

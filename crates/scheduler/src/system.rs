@@ -1,5 +1,7 @@
 //! System and sysbatch jobs: one allocation of each group on every node that is meant for it.
 
+mod rollout;
+
 use crate::{
     Request,
     draft::{self, Draft},
@@ -13,6 +15,7 @@ use floe_model::{
     AllocClientStatus, AllocId, Allocation, EvalTrigger, Job, JobType, NodeId, TaskGroup, change::needs_replacement, ids::alloc_name,
 };
 use floe_state::{ids::IdSource, plan::Stop};
+use rollout::{Rollout, is_suspect};
 use std::{collections::BTreeMap, sync::Arc};
 
 struct Run<'a, 'i> {
@@ -25,6 +28,8 @@ struct Run<'a, 'i> {
     room: usize,
     /// True when some had to wait for the next batch.
     held_back: bool,
+    /// Without one, batches follow each other after `stagger` whatever their health.
+    rollout: Option<Rollout<'a>>,
 }
 
 /// What the allocations of a group on one node come to.
@@ -40,7 +45,7 @@ enum Present<'a> {
 /// Decides for a system or sysbatch job that is to run.
 pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>, ids: &mut IdSource) -> Draft {
     let room = batch_room(request, job);
-    let mut run = Run { request, job, placer, ids, draft: Draft::default(), room, held_back: false };
+    let mut run = Run { request, job, placer, ids, draft: Draft::default(), room, held_back: false, rollout: Rollout::of(request, job) };
     let mut by_group: BTreeMap<&str, Vec<&Arc<Allocation>>> = BTreeMap::new();
     for alloc in request.view.allocs_of_job(&job.key()) {
         by_group.entry(&alloc.task_group).or_default().push(alloc);
@@ -74,6 +79,9 @@ fn batches(job: &Job) -> Option<(usize, floe_model::Nanos)> {
 impl<'a> Run<'a, '_> {
     fn group(&mut self, position: usize, group: &'a TaskGroup, allocs: &[&'a Arc<Allocation>]) {
         self.draft.queued.entry(group.name.clone()).or_default();
+        if let Some(rollout) = &self.rollout {
+            self.room = rollout.batch_size(group, allocs.iter().map(|alloc| &***alloc));
+        }
         let mut by_node: BTreeMap<&NodeId, Vec<&Allocation>> = BTreeMap::new();
         for alloc in allocs {
             by_node.entry(&alloc.node_id).or_default().push(alloc);
@@ -87,13 +95,23 @@ impl<'a> Run<'a, '_> {
         if group.count() == 0 {
             return;
         }
+        let mut outdated = Vec::new();
         for i in 0..self.placer.candidates().len {
             let Some(node) = self.placer.candidates().get(i) else { break };
             match present.remove(&node.id) {
                 Some(Present::Stays) => {}
-                Some(Present::Replace(alloc, why)) => self.replace(i, position, group, alloc, &why),
-                Some(Present::Gone(previous)) => _ = self.place(i, position, group, previous, Step::Place),
-                None => _ = self.place(i, position, group, AllocId::default(), Step::Place),
+                Some(Present::Replace(alloc, why)) => outdated.push((i, alloc, why)),
+                Some(Present::Gone(previous)) => self.fill(i, position, group, previous),
+                None => self.fill(i, position, group, AllocId::default()),
+            }
+        }
+        // Broken allocations go first, so that a second bad version takes down no further node.
+        outdated.sort_by_key(|(_, alloc, _)| !is_suspect(alloc));
+        for (i, alloc, why) in outdated {
+            if !self.replace(i, position, group, alloc, &why)
+                && let Some(rollout) = &mut self.rollout
+            {
+                rollout.defer(group);
             }
         }
         // What is to be replaced on a node that takes no new work is left alone.
@@ -134,7 +152,11 @@ impl<'a> Run<'a, '_> {
         // not at once: its own restart policy has given up just now.
         let rests = match self.job.job_type {
             JobType::Sysbatch => ended && !newest.is_server_terminal(),
-            _ => newest.client_status == AllocClientStatus::Failed && self.request.eval.triggered_by == EvalTrigger::RetryFailedAlloc,
+            _ => {
+                let follows_failure =
+                    matches!(self.request.eval.triggered_by, EvalTrigger::RetryFailedAlloc | EvalTrigger::DeploymentWatcher);
+                newest.client_status == AllocClientStatus::Failed && follows_failure
+            }
         };
         if current && rests {
             self.draft.explanation.count(&group.name, Step::Ignore, 1);
@@ -146,7 +168,7 @@ impl<'a> Run<'a, '_> {
 
     fn running(&mut self, position: usize, group: &TaskGroup, alloc: &'a Allocation) -> Option<Present<'a>> {
         let node = self.request.view.node(&alloc.node_id)?;
-        if is_current(alloc, self.job) {
+        if is_current(alloc, self.job) && !self.rollout.as_ref().is_some_and(|rollout| rollout.is_retry) {
             self.draft.explanation.count(&group.name, Step::Ignore, 1);
             return Some(Present::Stays);
         }
@@ -180,6 +202,23 @@ impl<'a> Run<'a, '_> {
         };
         self.placer.board.update(updated);
         self.draft.explanation.count(&group.name, Step::InPlace, 1);
+        if is_suspect(alloc) {
+            self.count_in_batch();
+        }
+    }
+
+    /// Places an allocation on a node that has none.
+    fn fill(&mut self, candidate: usize, position: usize, group: &TaskGroup, previous: AllocId) {
+        if self.place(candidate, position, group, previous, Step::Place) {
+            self.count_in_batch();
+        }
+    }
+
+    /// An allocation that has yet to prove healthy counts against `max_parallel`, though it replaces nothing.
+    fn count_in_batch(&mut self) {
+        if self.rollout.is_some() {
+            self.room = self.room.saturating_sub(1);
+        }
     }
 
     fn stop(&mut self, alloc: &Allocation, why: &str) {
@@ -195,19 +234,22 @@ impl<'a> Run<'a, '_> {
         self.draft.explanation.because(&alloc.task_group, why, 1);
     }
 
-    fn replace(&mut self, candidate: usize, position: usize, group: &TaskGroup, alloc: &Allocation, why: &str) {
+    /// Returns whether the allocation was replaced.
+    fn replace(&mut self, candidate: usize, position: usize, group: &TaskGroup, alloc: &Allocation, why: &str) -> bool {
         if self.room == 0 {
             self.held_back = true;
             self.draft.explanation.count(&group.name, Step::Ignore, 1);
             self.draft.explanation.because(&group.name, "wait for the next batch", 1);
-            return;
+            return false;
         }
         self.placer.stop(alloc, Stop { id: alloc.id.clone(), description: words::REPLACED.to_owned(), ..Stop::default() });
         if self.place(candidate, position, group, alloc.id.clone(), Step::Destructive) {
             self.room = self.room.saturating_sub(1);
             self.draft.explanation.because(&group.name, why, 1);
+            true
         } else {
             self.placer.undo_stop(alloc);
+            false
         }
     }
 
@@ -233,7 +275,7 @@ impl<'a> Run<'a, '_> {
     }
 
     fn finish(mut self) -> Draft {
-        let more = self.held_back && self.room == 0;
+        let more = self.rollout.is_none() && self.held_back && self.room == 0;
         let waiting = batch_room(self.request, self.job) == 0;
         if let Some((_, stagger)) = batches(self.job).filter(|_| more && !waiting) {
             let at = self.request.now.plus(stagger);
@@ -242,6 +284,9 @@ impl<'a> Run<'a, '_> {
         }
         let mut draft = self.draft;
         (draft.stops, draft.placements) = self.placer.board.finish();
+        if let Some(rollout) = self.rollout {
+            rollout.finish(&mut draft, self.request.eval.priority, self.ids);
+        }
         draft
     }
 }

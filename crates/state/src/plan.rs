@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 /// canceled or answered otherwise; another one of the job may be at work already, and both would place.
 pub const ENDED_CHANGES_NOTHING: u32 = 3;
 
+/// From this cluster version on, system jobs have deployments, and a plan may change the desired totals of an active one.
+pub const SYSTEM_DEPLOYMENTS: u32 = 13;
+
 /// A proposal to change allocations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -23,7 +26,7 @@ pub struct Plan {
     pub stops: Vec<Stop>,
     /// New allocations, and existing ones (same id) to be updated in place. Their `job` field is empty.
     pub placements: Vec<Allocation>,
-    /// A deployment to begin.
+    /// A deployment to begin, or an existing one with new desired totals.
     pub deployment: Option<Deployment>,
     /// Deployments to end.
     pub deployment_updates: Vec<DeploymentUpdate>,

@@ -3,7 +3,7 @@
 use crate::output::{self, Progress};
 use floe_api::{ApiClient, types::AllocationListStub};
 use floe_model::{
-    AllocClientStatus, AllocDesiredStatus, Deployment, EvalStatus, Evaluation, JobType, Nanos,
+    AllocClientStatus, AllocDesiredStatus, Deployment, EvalStatus, EvalTrigger, Evaluation, Job, JobType, Nanos,
     alloc::{TaskPhase, event},
     deployment::DeploymentStatus,
     ids,
@@ -39,7 +39,16 @@ impl<'a> Monitor<'a> {
 
     /// Follows the evaluation to its end, and what came of it until it runs.
     pub(super) async fn follow(&mut self, eval_id: &str) -> anyhow::Result<Came> {
-        let eval = self.evaluation(eval_id).await?;
+        let job = self.client.job(&self.job).await?;
+        let mut eval = self.evaluation(eval_id).await?;
+        let since = eval.create_index;
+        // The leader cancels an evaluation when a newer one of the job will do its work.
+        while eval.status == EvalStatus::Canceled {
+            let evals = self.client.job_evaluations(&self.job).await?;
+            let newer = evals.iter().filter(|e| e.create_index > eval.create_index && e.wait_until.is_never());
+            let Some(next) = newer.min_by_key(|e| (e.status == EvalStatus::Canceled, e.create_index)) else { break };
+            eval = self.evaluation(next.id.as_str()).await?;
+        }
         if eval.status == EvalStatus::Failed {
             self.progress.failed(&format!("evaluation {} failed: {}", self.id(eval_id), eval.status_description));
             return Ok(Came::Short);
@@ -57,7 +66,7 @@ impl<'a> Monitor<'a> {
         if !eval.blocked_eval.is_empty() {
             self.progress.say(&format!("  evaluation {} is waiting for capacity", self.id(eval.blocked_eval.as_str())));
         }
-        let ran = self.allocations(&eval).await?;
+        let ran = self.allocations(&job, since, &eval).await?;
         Ok(if came == Came::Up { ran } else { came })
     }
 
@@ -73,24 +82,60 @@ impl<'a> Monitor<'a> {
         }
     }
 
-    /// Follows the allocations of the job's present version until all run (and are healthy, in a deployment) or one is given up.
-    async fn allocations(&mut self, eval: &Evaluation) -> anyhow::Result<Came> {
+    /// Follows the allocations of this version of the job until all run (and are healthy, in a deployment) or one is given up.
+    /// `since` is the index of the submission.
+    async fn allocations(&mut self, job: &Job, since: u64, eval: &Evaluation) -> anyhow::Result<Came> {
         let mut index = 0;
         loop {
+            let has_next_batch = self.has_next_batch(job).await?;
             let answer = self.client.job_allocations(&self.job, index, LOOK).await?;
             index = answer.index;
-            let mine: Vec<&AllocationListStub> =
-                answer.value.iter().filter(|a| a.eval_id == eval.id || a.desired_status == AllocDesiredStatus::Run).collect();
-            for alloc in &mine {
-                self.say_news(alloc);
+            let (mine, others): (Vec<_>, Vec<_>) =
+                answer.value.iter().partition(|a| a.job_version == job.version && a.create_index >= job.create_index);
+            for alloc in mine.iter().filter(|a| a.create_index >= since || a.eval_id == eval.id) {
+                self.say_news(alloc, since);
             }
             // One that went well before says nothing of what comes now.
-            let is_past = |d: &Deployment| d.status == DeploymentStatus::Successful && d.create_index < eval.create_index;
-            let deployment = self.client.job_deployment(&self.job).await?.filter(|d| !is_past(d));
-            if let Some(came) = self.verdict(&mine, deployment.as_ref()) {
-                return Ok(came);
+            let is_past = |d: &Deployment| d.status == DeploymentStatus::Successful && d.modify_index < since;
+            let is_mine = |d: &Deployment| d.job_version == job.version && d.job_create_index == job.create_index;
+            let deployment = self.client.job_deployment(&self.job).await?.filter(|d| is_mine(d) && !is_past(d));
+            if deployment.is_none() && self.is_superseded(job).await? {
+                return Ok(Came::Short);
+            }
+            match self.verdict(&mine, deployment.as_ref()) {
+                Some(Came::Up) if deployment.is_none() && has_next_batch => {}
+                Some(Came::Up) if deployment.is_none() => return Ok(self.summarize(&mine, &others)),
+                Some(came) => return Ok(came),
+                None => {}
             }
         }
+    }
+
+    /// Reports it if the job has changed again since the submission.
+    async fn is_superseded(&mut self, job: &Job) -> anyhow::Result<bool> {
+        let latest = self.client.job(&self.job).await?;
+        let is_superseded = (latest.create_index, latest.version) != (job.create_index, job.version);
+        if is_superseded {
+            self.progress.failed(&format!("job version {} was superseded by version {}", job.version, latest.version));
+        }
+        Ok(is_superseded)
+    }
+
+    /// Servers without deployments for system jobs update them on a timer.
+    async fn has_next_batch(&self, job: &Job) -> anyhow::Result<bool> {
+        let is_next = |e: &Evaluation| e.triggered_by == EvalTrigger::RollingUpdate && !e.is_terminal();
+        Ok(job.job_type == JobType::System && self.client.job_evaluations(&self.job).await?.iter().any(is_next))
+    }
+
+    /// Reports what a submission without a deployment left alone. It failed if only older versions run.
+    fn summarize(&mut self, mine: &[&AllocationListStub], others: &[&AllocationListStub]) -> Came {
+        let outdated = others.iter().filter(|a| a.desired_status == AllocDesiredStatus::Run && !a.client_status.is_terminal()).count();
+        if outdated > 0 {
+            self.progress.failed(&format!("allocations still on an older version: {outdated}; see floe job status {}", self.job));
+        } else if self.said.is_empty() {
+            self.progress.say("  no allocation was placed or updated");
+        }
+        if outdated > 0 && mine.is_empty() { Came::Short } else { Came::Up }
     }
 
     fn verdict(&mut self, allocs: &[&AllocationListStub], deployment: Option<&Deployment>) -> Option<Came> {
@@ -108,7 +153,9 @@ impl<'a> Monitor<'a> {
             self.progress.waiting("waiting for allocations to become healthy");
             return None;
         }
-        let wanted: Vec<_> = allocs.iter().filter(|a| a.desired_status == AllocDesiredStatus::Run).collect();
+        // A failure counts until the allocation is replaced. One that this submission placed counts even while it waits for that.
+        let is_wanted = |a: &AllocationListStub| a.desired_status == AllocDesiredStatus::Run || self.said.contains_key(a.id.as_str());
+        let wanted: Vec<_> = allocs.iter().filter(|a| is_wanted(a) && a.next_allocation.is_empty()).collect();
         if let Some(failed) = wanted.iter().find(|a| a.client_status == AllocClientStatus::Failed) {
             self.progress.failed(&format!("allocation {} failed: {}", self.id(failed.id.as_str()), failed.client_description));
             return Some(Came::Short);
@@ -118,11 +165,12 @@ impl<'a> Monitor<'a> {
     }
 
     /// Says what is new of an allocation: placed, its folders and network ready, started, and what went wrong.
-    fn say_news(&mut self, alloc: &AllocationListStub) {
+    fn say_news(&mut self, alloc: &AllocationListStub, since: u64) {
         let id = self.id(alloc.id.as_str());
         let said = self.said.entry(alloc.id.to_string()).or_default();
         let mut news = Vec::new();
-        if said.insert("placed".to_owned()) {
+        let is_first_look = said.insert("placed".to_owned());
+        if is_first_look {
             news.push((true, format!("placed: allocation {id} ({}) on node {}", alloc.name, alloc.node_name)));
         }
         for (task, state) in &alloc.task_states {
@@ -145,6 +193,10 @@ impl<'a> Monitor<'a> {
                     news.push((well, words));
                 }
             }
+        }
+        // Its events so far belong to an earlier submission.
+        if is_first_look && alloc.create_index < since {
+            news = vec![(true, format!("updated in place: allocation {id} ({}) on node {}", alloc.name, alloc.node_name))];
         }
         for (well, words) in news {
             if well { self.progress.done(&words) } else { self.progress.failed(&words) }

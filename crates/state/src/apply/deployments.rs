@@ -1,7 +1,10 @@
 //! Deployments: counting health, ending.
 
 use super::writer::Writer;
-use crate::command::{Outcome, Refusal};
+use crate::{
+    command::{Outcome, Refusal},
+    plan::SYSTEM_DEPLOYMENTS,
+};
 use floe_model::{Allocation, Deployment, DeploymentId, EvalTrigger, JobKey, deployment::DeploymentStatus};
 
 impl Writer<'_> {
@@ -24,18 +27,47 @@ impl Writer<'_> {
             let since = new.deployment_status.as_ref().map_or(self.now, |s| s.timestamp);
             group.require_progress_by = group.require_progress_by.max(since.plus(group.progress_deadline));
         }
+        let (id, key) = (deployment.id.clone(), deployment.job_key());
+        if !self.put_progress(deployment) && has_verdict {
+            self.continue_deployment(&key, id);
+        }
+    }
+
+    /// Begins a plan's deployment. An existing one takes only the desired totals: its health counts may be newer than the plan.
+    pub(super) fn plan_deployment(&mut self, planned: &Deployment) {
+        let Some(present) = self.state.deployment(&planned.id).filter(|_| self.state.cluster_version() >= SYSTEM_DEPLOYMENTS) else {
+            return self.put_deployment(Deployment { create_index: 0, ..planned.clone() });
+        };
+        if !present.is_active() {
+            // It ended without the nodes that the plan adds, and no health report will wake the scheduler for them.
+            return self.continue_deployment(&planned.job_key(), planned.id.clone());
+        }
+        let mut deployment = (**present).clone();
+        for (name, group) in &mut deployment.task_groups {
+            group.desired_total = planned.task_groups.get(name).map_or(group.desired_total, |planned| planned.desired_total);
+        }
+        self.put_progress(deployment);
+    }
+
+    fn continue_deployment(&mut self, key: &JobKey, id: DeploymentId) {
+        if let Some(job) = self.state.job(key).cloned() {
+            self.new_eval(&job, EvalTrigger::DeploymentWatcher, |e| e.deployment_id = id);
+        }
+    }
+
+    /// Writes an active deployment with new counts. Returns whether they complete it.
+    fn put_progress(&mut self, mut deployment: Deployment) -> bool {
         let complete = deployment.is_complete();
         if complete {
             deployment.status = DeploymentStatus::Successful;
             "Deployment completed successfully".clone_into(&mut deployment.status_description);
         }
-        let (id, key, version) = (deployment.id.clone(), deployment.job_key(), deployment.job_version);
+        let (key, version) = (deployment.job_key(), deployment.job_version);
         self.put_deployment(deployment);
         if complete {
             self.mark_stable(&key, version);
-        } else if let Some(job) = self.state.job(&key).filter(|_| has_verdict).cloned() {
-            self.new_eval(&job, EvalTrigger::DeploymentWatcher, |e| e.deployment_id = id);
         }
+        complete
     }
 
     fn mark_stable(&mut self, key: &JobKey, version: u64) {
@@ -74,5 +106,5 @@ fn verdict(alloc: &Allocation) -> Option<bool> {
 
 /// One while it is healthy and neither stopped nor ended: its successor is healthy in its place, not beside it.
 fn healthy_now(alloc: &Allocation) -> i64 {
-    i64::from(alloc.is_healthy() && !alloc.is_terminal())
+    i64::from(alloc.is_healthy() && !alloc.is_terminal() && alloc.client_status != floe_model::AllocClientStatus::Unknown)
 }

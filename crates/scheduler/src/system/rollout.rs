@@ -1,0 +1,123 @@
+//! Deployments of system jobs.
+//!
+//! They differ from those of service jobs in two ways. The desired total follows the nodes, which come and go during an update. And the first
+//! unhealthy allocation fails the deployment, because no other node can take it over. Registering the job again retries a failed deployment.
+
+use crate::{
+    Request,
+    draft::Draft,
+    reconcile::rollout::{self, Standing},
+};
+use floe_model::{AllocClientStatus, Allocation, Deployment, EvalTrigger, Job, JobType, TaskGroup, deployment::DeploymentStatus};
+use floe_state::{
+    State,
+    ids::IdSource,
+    plan::{DeploymentUpdate, SYSTEM_DEPLOYMENTS},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+const UNHEALTHY: &str = "Failed due to unhealthy allocations";
+
+/// The deployment of a system job during one evaluation.
+pub(super) struct Rollout<'a> {
+    view: &'a State,
+    job: &'a Job,
+    standing: Standing<'a>,
+    /// The job was registered again after its deployment failed, so all its allocations join a new one.
+    pub(super) is_retry: bool,
+    /// By group: the outdated allocations that this evaluation could not replace.
+    remaining: BTreeMap<String, usize>,
+}
+
+impl<'a> Rollout<'a> {
+    /// `None` for a sysbatch job, and while a server cannot continue such a deployment.
+    pub(super) fn of(request: &Request<'a>, job: &'a Job) -> Option<Self> {
+        let Request { view, eval, .. } = *request;
+        if job.job_type != JobType::System || view.cluster_version() < SYSTEM_DEPLOYMENTS {
+            return None;
+        }
+        let mut rollout = Rollout { view, job, standing: Standing::of(view, job), is_retry: false, remaining: BTreeMap::new() };
+        let is_broken = |alloc: &Allocation| alloc.is_unhealthy() || alloc.client_status == AllocClientStatus::Failed;
+        match rollout.standing {
+            Standing::Active(deployment) if rollout.members(deployment).into_iter().any(is_broken) => {
+                rollout.standing = Standing::Failed(deployment);
+            }
+            Standing::Failed(deployment)
+                if eval.triggered_by == EvalTrigger::JobRegister && eval.create_index > deployment.modify_index =>
+            {
+                (rollout.standing, rollout.is_retry) = (Standing::None, true);
+            }
+            _ => {}
+        }
+        Some(rollout)
+    }
+
+    /// The allocations of a deployment that the servers have not stopped.
+    fn members(&self, deployment: &Deployment) -> Vec<&'a Allocation> {
+        let key = self.job.key();
+        self.view.allocs_of_job(&key).filter(|a| a.deployment_id == deployment.id && !a.is_server_terminal()).map(|a| &**a).collect()
+    }
+
+    /// How many of a group's allocations may be replaced now.
+    pub(super) fn batch_size<'b>(&self, group: &TaskGroup, allocs: impl Iterator<Item = &'b Allocation>) -> usize {
+        max_parallel(group).map_or(usize::MAX, |most| rollout::room(&self.standing, most, allocs.filter(|a| counts(a))))
+    }
+
+    /// Notes an outdated allocation that the deployment still has to replace.
+    pub(super) fn defer(&mut self, group: &TaskGroup) {
+        *self.remaining.entry(group.name.clone()).or_default() += 1;
+    }
+
+    /// Begins, resizes or fails the deployment, and adds the plan's placements to it.
+    pub(super) fn finish(self, draft: &mut Draft, eval_priority: i64, ids: &mut IdSource) {
+        draft.deployment_updates = rollout::outdated(self.view, &self.job.key(), Some(self.job));
+        let mut deployment = match self.standing {
+            Standing::Active(deployment) | Standing::Paused(deployment) => deployment.clone(),
+            Standing::None if self.begins(draft) => rollout::begin(ids.next_uuid().into(), self.job, eval_priority),
+            Standing::Failed(deployment) if deployment.is_active() => {
+                let (id, description) = (deployment.id.clone(), UNHEALTHY.to_owned());
+                draft.deployment_updates.push(DeploymentUpdate { id, status: DeploymentStatus::Failed, description });
+                return;
+            }
+            Standing::None | Standing::Failed(_) => return,
+        };
+        let changed: BTreeSet<_> = draft.stops.iter().map(|s| &s.id).chain(draft.placements.iter().map(|p| &p.id)).collect();
+        let mut members = self.members(&deployment);
+        members.retain(|alloc| counts(alloc) && !changed.contains(&alloc.id));
+        for group in self.job.task_groups.iter().filter(|group| max_parallel(group).is_some()) {
+            let mut total = members.iter().filter(|a| a.task_group == group.name).count() + self.remaining.get(&group.name).unwrap_or(&0);
+            for placement in draft.placements.iter_mut().filter(|p| p.task_group == group.name) {
+                (placement.deployment_id, placement.deployment_status) = (deployment.id.clone(), None);
+                total += 1;
+            }
+            let state = deployment.task_groups.entry(group.name.clone()).or_insert_with(|| rollout::group_state(group));
+            state.desired_total = i64::try_from(total).unwrap_or(i64::MAX);
+        }
+        draft.deployment_id = deployment.id.clone();
+        draft.deployment = Some(deployment).filter(|deployment| self.standing.active() != Some(deployment));
+    }
+
+    /// A deployment begins with a version's first placement and with each update; not when a node joins a job that is up to date.
+    fn begins(&self, draft: &Draft) -> bool {
+        let is_current = |alloc: &Allocation| crate::reconcile::is_current(alloc, self.job);
+        let is_first = self.is_retry || !self.view.allocs_of_job(&self.job.key()).any(|alloc| is_current(alloc));
+        let is_outdated = |id| self.view.alloc(id).is_some_and(|old| !old.is_terminal() && !is_current(old));
+        let mut placements = draft.placements.iter().filter(|p| self.job.group(&p.task_group).and_then(max_parallel).is_some());
+        placements.any(|p| is_first || !self.remaining.is_empty() || is_outdated(&p.id) || is_outdated(&p.previous_allocation))
+    }
+}
+
+/// Whether an allocation is healthy or can still become so. One on a disconnected node must not hold up the others.
+fn counts(alloc: &Allocation) -> bool {
+    !alloc.is_terminal() && alloc.client_status != AllocClientStatus::Unknown
+}
+
+/// `None` when the group is updated all at once, without a deployment.
+fn max_parallel(group: &TaskGroup) -> Option<usize> {
+    usize::try_from(group.update.as_ref()?.max_parallel?).ok().filter(|most| *most > 0)
+}
+
+/// Whether an allocation may be out of service: its deployment never found it healthy, or it does not run.
+pub(super) fn is_suspect(alloc: &Allocation) -> bool {
+    alloc.client_status != AllocClientStatus::Running || (!alloc.deployment_id.is_empty() && !alloc.is_healthy())
+}
