@@ -498,7 +498,9 @@ impl ApiClient {
     /// # Errors
     /// As [`ApiClient::get`].
     pub async fn restart_tasks(&self, alloc: &str, request: AllocRestartRequest) -> Result<(), ApiError> {
-        self.put::<serde_json::Value>(&format!("/v1/client/allocation/{}/restart", escape(alloc)), &[], &request).await.map(drop)
+        let path = format!("/v1/client/allocation/{}/restart", escape(alloc));
+        let timeout = crate::node::RESTART_WAIT + ANSWER_TIMEOUT;
+        self.send(Method::PUT, &path, &[], Some(Body::json(&path, &request)?), Some(timeout)).await.map(drop)
     }
 
     /// Sends a signal to tasks of an allocation: to this one, or to all that run.

@@ -83,6 +83,9 @@ pub enum TaskAction {
     Signal(String),
 }
 
+/// How long a restart request waits for the old processes to exit. It is below the timeout of a forwarded request.
+pub const RESTART_WAIT: std::time::Duration = std::time::Duration::from_secs(5 * 60);
+
 /// See [`NodeApi::act`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActRequest {

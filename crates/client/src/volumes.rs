@@ -6,11 +6,13 @@
 
 mod folders;
 mod make;
+mod manifest;
 mod mkdir;
 mod plugin;
 
 pub(crate) use folders::Folders;
 pub(crate) use make::{Maker, make, remove};
+pub(crate) use manifest::Manifest;
 pub(crate) use plugin::first_look as first_look_at_plugins;
 
 use crate::{clock, config::HostVolume, db::words};
@@ -178,7 +180,7 @@ pub(crate) fn of_task(
     for mount in &task.volume_mounts {
         let request =
             group.volumes.get(&mount.volume).ok_or_else(|| format!("volume_mount {:?}: the group has no such volume", mount.volume))?;
-        let volume = volume(offered, alloc, request, mount, &env.interpolate(&mount.destination));
+        let volume = volume(offered, alloc, request, mount, &env.substitute(&mount.destination));
         volumes.push(volume.map_err(|why| format!("volume_mount {:?}: {why}", mount.volume))?);
     }
     volumes.sort_by(|a, b| a.destination.cmp(&b.destination));

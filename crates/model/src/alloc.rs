@@ -58,6 +58,9 @@ wire! {
         "NextAllocation" next_allocation: AllocId,
         "RescheduleTracker" reschedule_tracker: Option<RescheduleTracker>,
         "NetworkStatus" network_status: Option<AllocNetworkStatus>,
+        /// The interpolated fields of its services, as its client reported them.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        "ServiceValues" service_values: crate::service::ServiceValues,
         "PreemptedAllocations" preempted_allocations: Vec<AllocId>,
         "PreemptedByAllocation" preempted_by_allocation: AllocId,
         "CreateIndex" create_index: u64,
@@ -102,6 +105,9 @@ wire! {
         "ForceReschedule" force_reschedule: Option<bool>,
         "NoShutdownDelay" no_shutdown_delay: Option<bool>,
         "MigrateDisablePlacement" migrate_disable_placement: Option<bool>,
+        /// floe's own: it was lost with its node, and runs on if the node returns before it is replaced.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "Adopt" adopt: bool,
     }
 
     /// The health of an allocation within its deployment.
@@ -212,7 +218,14 @@ pub mod event {
     pub const FETCHED: &str = "Fetched";
 }
 
+/// Marks the "Restart Signaled" events of a restart that takes down all main tasks, and so deregisters the group's services.
+pub const GROUP_RESTART_DETAIL: &str = "group_restart";
+
 impl TaskState {
+    /// The event of a requested restart that has not yet led to a new process.
+    pub fn pending_restart(&self) -> Option<&TaskEvent> {
+        self.events.iter().rev().take_while(|e| e.event_type != event::STARTED).find(|e| e.event_type == event::RESTART_SIGNALED)
+    }
     /// Notes that something happened, forgetting the oldest beyond [`MAX_TASK_EVENTS`].
     pub fn push_event(&mut self, event: TaskEvent) {
         self.events.push(event);
@@ -304,6 +317,9 @@ pub struct AllocUpdate {
     pub deployment_status: Option<AllocDeploymentStatus>,
     /// Its network, once made.
     pub network_status: Option<AllocNetworkStatus>,
+    /// The interpolated fields of its services.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub service_values: crate::service::ServiceValues,
 }
 
 /// The delay before the replacement number `attempts` (from zero) under a policy's function.

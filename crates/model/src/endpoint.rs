@@ -2,6 +2,7 @@
 
 use crate::{
     Allocation, Node, TaskGroup,
+    host_network::current_address,
     network::{NetworkMode, PortMapping},
     service::Service,
 };
@@ -21,6 +22,24 @@ pub fn endpoint(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Se
     };
     let address = if service.address.is_empty() { address } else { service.address.clone() };
     (if address.is_empty() { node_address(node) } else { address }, port)
+}
+
+/// The allocation with its ports on the node's current addresses; `None` when they already are.
+pub fn readdressed(alloc: &Allocation, node: &Node) -> Option<Allocation> {
+    let ports = &alloc.allocated_resources.shared.ports;
+    if ports.iter().all(|port| current_address(alloc, node, port) == port.host_ip) {
+        return None;
+    }
+    let mut moved = alloc.clone();
+    let shared = &mut moved.allocated_resources.shared;
+    shared.ports =
+        ports.iter().map(|port| PortMapping { host_ip: current_address(alloc, node, port).to_owned(), ..port.clone() }).collect();
+    for network in &mut shared.networks {
+        if let Some(port) = ports.iter().find(|port| port.host_ip == network.ip) {
+            current_address(alloc, node, port).clone_into(&mut network.ip);
+        }
+    }
+    Some(moved)
 }
 
 /// The address that a node advertises.

@@ -1,5 +1,9 @@
 //! Services: what a job announces, and the registrations that others find.
 
+mod interpolation;
+
+pub use interpolation::ServiceValues;
+
 use crate::{AllocId, JobId, Namespace, NodeId, StringMap, consul::ConsulConnect, task::WorkloadIdentity, time::Nanos};
 use std::collections::BTreeMap;
 

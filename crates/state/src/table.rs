@@ -90,6 +90,7 @@ impl Row for Allocation {
             next_allocation,
             reschedule_tracker,
             network_status,
+            service_values,
             preempted_allocations,
             preempted_by_allocation,
             create_index,
@@ -104,7 +105,9 @@ impl Row for Allocation {
         let found = (client_status, client_description, task_states, network_status);
         let rollout = (deployment_id, deployment_status, followup_eval_id, previous_allocation, next_allocation, reschedule_tracker);
         let changed = (create_index, modify_index, alloc_modify_index, create_time, modify_time);
-        Digest::of(&(key, who, allocated_resources, metrics, wanted, found, rollout, changed))
+        let row = (key, who, allocated_resources, metrics, wanted, found, rollout, changed);
+        // Without values the digest is the one that older servers compute.
+        if service_values.is_empty() { Digest::of(&row) } else { Digest::of(&(row, service_values)) }
     }
 }
 

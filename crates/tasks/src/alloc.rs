@@ -46,7 +46,7 @@ mod recover;
 use crate::{
     checks::{Check, CheckResult, Checks},
     events,
-    task::{Exit, TaskMachine, TaskStep},
+    task::{Exit, RestartScope, TaskMachine, TaskStep},
 };
 use end::{Cause, End};
 use floe_model::{
@@ -125,6 +125,15 @@ pub enum Input {
     Restart {
         /// The task.
         task: String,
+        /// Why, for the events.
+        reason: String,
+    },
+    /// An operator restarts these tasks. If that leaves no main task running, the group's services are deregistered meanwhile.
+    ///
+    /// [`Input::Restart`] never does that: a template that lists its own group's service would restart its task without end.
+    RestartTasks {
+        /// The tasks.
+        tasks: Vec<String>,
         /// Why, for the events.
         reason: String,
     },
@@ -300,6 +309,10 @@ impl AllocMachine {
         self.watch.as_ref()?.verdict()
     }
 
+    /// Takes the checks from a copy of the group whose services are interpolated. Unchanged checks keep their results.
+    pub fn set_checks(&mut self, group: &floe_model::TaskGroup) {
+        self.checks = self.checks.retuned(group);
+    }
     /// The checks that are to be made at present, again and again.
     pub fn checks_to_make(&self) -> Vec<Arc<Check>> {
         self.checks.results().map(|(check, _)| check).filter(|check| is_made(check, &self.order, &self.tasks)).cloned().collect()
@@ -389,12 +402,19 @@ impl AllocMachine {
                 return self.ended(&task, now, |t| t.start_failed(events::download_failed(now, &error), fatal, now, jitter));
             }
             Input::Exited { task, exit } => return self.ended(&task, now, |t| t.exited(&exit, now, jitter)),
-            Input::Restart { task, reason } if self.end.is_none() => return self.one(&task, |t| t.restart(&reason, now)),
+            Input::Restart { task, reason } if self.end.is_none() => {
+                return self.one(&task, |t| t.restart(&reason, RestartScope::Task, now));
+            }
+            Input::RestartTasks { tasks, reason } if self.end.is_none() => {
+                let scope = self.restart_scope(&tasks);
+                return tasks.iter().flat_map(|name| self.one(name, |t| t.restart(&reason, scope, now))).collect();
+            }
             Input::RestartAll(reason) if self.can_begin_again() => {
                 let names: Vec<String> = self.tasks.keys().cloned().collect();
-                return names.iter().flat_map(|name| self.one(name, |t| t.restart_in_order(&reason, now))).collect();
+                let scope = self.restart_scope(&names);
+                return names.iter().flat_map(|name| self.one(name, |t| t.restart_in_order(&reason, scope, now))).collect();
             }
-            Input::Restart { .. } | Input::RestartAll(_) => {}
+            Input::Restart { .. } | Input::RestartTasks { .. } | Input::RestartAll(_) => {}
             Input::Checked { check, result } => return self.checked(&check, result, now),
             Input::Signaled { task, signal, reason } => self.note(&task, events::signaling(now, &signal, &reason)),
             Input::Template { task, message } => self.note(&task, events::template(now, &message)),
@@ -440,6 +460,12 @@ impl AllocMachine {
             Some(why) if self.end.is_none() => checked.iter().flat_map(|name| self.one(name, |t| t.restart_unhealthy(&why, now))).collect(),
             _ => Vec::new(),
         }
+    }
+
+    fn restart_scope(&self, restarted: &[String]) -> RestartScope {
+        let mut serving = self.order.work(&self.tasks).filter(|(_, task)| task.is_running()).peekable();
+        let is_whole = serving.peek().is_some() && serving.all(|(name, _)| restarted.contains(name));
+        if is_whole { RestartScope::Group(self.shutdown_delay) } else { RestartScope::Task }
     }
 
     fn note(&mut self, task: &str, event: TaskEvent) {

@@ -12,7 +12,7 @@
 //! | running | `stop`, with a shutdown delay | delaying | wake at the delay's end |
 //! | starting, running; delaying when its moment came, or nobody waits for it any more | `stop` | stopping | signal, wake at the kill timeout |
 //! | stopping | its moment came | stopping (forced) | kill |
-//! | running | `restart` | restarting | signal, wake at the kill timeout |
+//! | running | `restart` | restarting | after the shutdown delay: signal, wake at the kill timeout |
 //! | restarting | its moment came | restarting (forced) | kill |
 //! | restarting | exited | starting, whatever the restart policy says | start |
 //! | restarting | `stop` | stopping | wake at the kill timeout |
@@ -29,7 +29,10 @@ use crate::{
     events,
     restart::{OnSuccess, Tracker, Verdict},
 };
-use floe_model::{JobType, Nanos, Task, TaskEvent, TaskState, Timestamp, alloc::TaskPhase};
+use floe_model::{
+    JobType, Nanos, Task, TaskEvent, TaskState, Timestamp,
+    alloc::{GROUP_RESTART_DETAIL, TaskPhase},
+};
 pub use recover::Recovered;
 
 /// How a task ended.
@@ -85,11 +88,22 @@ enum Phase {
     },
     /// `counts` where the restart policy decides what comes after its end.
     Restarting {
+        /// Set during the shutdown delay, which ends then.
+        signal_at: Option<Timestamp>,
         kill_at: Timestamp,
         forced: bool,
         counts: bool,
     },
     Dead,
+}
+
+/// How much of its group a restart takes down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestartScope {
+    /// The group's services stay registered.
+    Task,
+    /// All main tasks restart: the group's services are deregistered, and this shutdown delay passes before the task's own.
+    Group(Nanos),
 }
 
 /// See the module.
@@ -303,13 +317,21 @@ impl TaskMachine {
 
     /// Somebody wants it started anew, which its restart policy does not count. One that waits for its next start has it now; one that has not
     /// begun, is about to start, or is to stop is left alone.
-    pub fn restart(&mut self, why: &str, now: Timestamp) -> Vec<TaskStep> {
+    pub fn restart(&mut self, why: &str, scope: RestartScope, now: Timestamp) -> Vec<TaskStep> {
         match self.phase {
             Phase::Running => {
-                let kill_at = now.plus(self.kill_timeout);
-                self.state.push_event(events::restart_signaled(now, why));
-                self.phase = Phase::Restarting { kill_at, forced: false, counts: false };
-                vec![TaskStep::Signal, TaskStep::WakeAt(kill_at)]
+                let (mut event, mut signal_at) = (events::restart_signaled(now, why), now.plus(self.shutdown_delay));
+                if let RestartScope::Group(delay) = scope {
+                    event.details.insert(GROUP_RESTART_DETAIL.to_owned(), "true".to_owned());
+                    signal_at = signal_at.plus(delay);
+                }
+                self.state.push_event(event);
+                if signal_at > now {
+                    self.state.push_event(events::waiting_for_shutdown_delay(now, signal_at.since(now), why));
+                }
+                let kill_at = signal_at.plus(self.kill_timeout);
+                self.phase = Phase::Restarting { signal_at: Some(signal_at), kill_at, forced: false, counts: false };
+                self.tick(now)
             }
             // That it starts again was counted and said when it ended.
             Phase::Backoff { .. } => {
@@ -321,10 +343,10 @@ impl TaskMachine {
     }
 
     /// As [`TaskMachine::restart`], when the whole group begins again: also one that has ended, and each when its gate opens.
-    pub fn restart_in_order(&mut self, why: &str, now: Timestamp) -> Vec<TaskStep> {
+    pub fn restart_in_order(&mut self, why: &str, scope: RestartScope, now: Timestamp) -> Vec<TaskStep> {
         self.keeps_order = !matches!(self.phase, Phase::Waiting | Phase::Starting);
         if !self.is_dead() {
-            return self.restart(why, now);
+            return self.restart(why, scope, now);
         }
         self.state.push_event(events::restart_signaled(now, why));
         self.state.finished_at = Timestamp::default();
@@ -338,7 +360,7 @@ impl TaskMachine {
         }
         let kill_at = now.plus(self.kill_timeout);
         self.state.push_event(events::counted(events::restart_signaled(now, why)));
-        self.phase = Phase::Restarting { kill_at, forced: false, counts: true };
+        self.phase = Phase::Restarting { signal_at: None, kill_at, forced: false, counts: true };
         vec![TaskStep::Signal, TaskStep::WakeAt(kill_at)]
     }
 
@@ -368,6 +390,10 @@ impl TaskMachine {
                 vec![TaskStep::WakeAt(until)]
             }
             Phase::Starting | Phase::Running => self.kill(why, now),
+            Phase::Restarting { signal_at: Some(until), .. } => {
+                self.phase = Phase::Delaying { until, why: why.to_owned() };
+                self.tick(now)
+            }
             // It was signalled already.
             Phase::Restarting { kill_at, forced, .. } => {
                 self.state.push_event(events::killing(now, self.kill_timeout, why));
@@ -385,7 +411,7 @@ impl TaskMachine {
     /// It is to stop without its delay, also where that has begun.
     pub fn skip_shutdown_delay(&mut self, now: Timestamp) -> Vec<TaskStep> {
         self.shutdown_delay = Nanos::ZERO;
-        if let Phase::Delaying { until, .. } = &mut self.phase {
+        if let Phase::Delaying { until, .. } | Phase::Restarting { signal_at: Some(until), .. } = &mut self.phase {
             *until = now;
         }
         self.tick(now)
@@ -406,13 +432,20 @@ impl TaskMachine {
                 let why = why.clone();
                 self.kill(&why, now)
             }
-            Phase::Backoff { until } | Phase::Delaying { until, .. } => vec![TaskStep::WakeAt(*until)],
+            Phase::Restarting { signal_at: Some(until), counts, .. } if *until <= now => {
+                let kill_at = now.plus(self.kill_timeout);
+                self.phase = Phase::Restarting { signal_at: None, kill_at, forced: false, counts: *counts };
+                vec![TaskStep::Signal, TaskStep::WakeAt(kill_at)]
+            }
+            Phase::Backoff { until } | Phase::Delaying { until, .. } | Phase::Restarting { signal_at: Some(until), .. } => {
+                vec![TaskStep::WakeAt(*until)]
+            }
             Phase::Stopping { kill_at, forced: false } if *kill_at <= now => {
                 self.phase = Phase::Stopping { kill_at: *kill_at, forced: true };
                 vec![TaskStep::Kill]
             }
-            Phase::Restarting { kill_at, forced: false, counts } if *kill_at <= now => {
-                self.phase = Phase::Restarting { kill_at: *kill_at, forced: true, counts: *counts };
+            Phase::Restarting { kill_at, forced: false, counts, .. } if *kill_at <= now => {
+                self.phase = Phase::Restarting { signal_at: None, kill_at: *kill_at, forced: true, counts: *counts };
                 vec![TaskStep::Kill]
             }
             Phase::Stopping { kill_at, forced: false } | Phase::Restarting { kill_at, forced: false, .. } => {

@@ -14,8 +14,8 @@ use crate::{
 use anyhow::{Context, bail};
 use floe_api::{ApiClient, Rows, types::AllocationListStub};
 use floe_model::{Allocation, Nanos, TaskState, network::PortMapping, node::core_list, resources::AllocatedDeviceResource};
-use futures::StreamExt;
-use std::process::ExitCode;
+use futures::{StreamExt, TryStreamExt};
+use std::{io::Write, process::ExitCode};
 
 /// Lines that `-tail` shows where nothing is said.
 const TAIL_LINES: usize = 10;
@@ -31,7 +31,7 @@ pub(super) async fn status(client: &ApiClient, args: &AllocStatusArgs) -> anyhow
         return Ok(ExitCode::SUCCESS);
     }
     head(&alloc, args.verbose);
-    ports(&alloc);
+    ports(client, &alloc).await;
     for (task, state) in &alloc.task_states {
         show_task(&alloc, task, state, args.short);
     }
@@ -98,7 +98,7 @@ fn head(alloc: &Allocation, verbose: bool) {
     output::line(pairs(&rows));
 }
 
-fn ports(alloc: &Allocation) {
+async fn ports(client: &ApiClient, alloc: &Allocation) {
     let ports = &alloc.allocated_resources.shared.ports;
     if let Some(network) = alloc.network_status.as_ref().filter(|n| !n.address.is_empty()) {
         output::line(format!("\nAllocation address: {}", network.address));
@@ -106,8 +106,14 @@ fn ports(alloc: &Allocation) {
     if ports.is_empty() {
         return;
     }
-    let mut rows = vec![["Label", "Address", "To"].map(output::bold).to_vec()];
-    rows.extend(ports.iter().map(|p| vec![p.label.clone(), address(p), if p.to > 0 { p.to.to_string() } else { "-".to_owned() }]));
+    // A token may read allocations without being allowed to read nodes.
+    let node = client.node(alloc.node_id.as_str()).await.ok();
+    let mut rows = vec![["Label", "Address", "To", "Host Network", "Listens On"].map(output::bold).to_vec()];
+    for port in ports {
+        let to = if port.to > 0 { port.to.to_string() } else { "-".to_owned() };
+        let network = floe_model::host_network::name_of(alloc, port).to_owned();
+        rows.push(vec![port.label.clone(), address(port), to, network, super::network_status::listens_on(alloc, node.as_ref(), port)]);
+    }
     output::title("Allocation Addresses");
     output::line(columns(&rows));
 }
@@ -176,14 +182,24 @@ pub(super) async fn logs(client: &ApiClient, args: &AllocLogsArgs) -> anyhow::Re
         None => only_task(client, &alloc).await?,
     };
     let tail = args.tail.then(|| args.bytes.unwrap_or_else(|| args.lines.unwrap_or(TAIL_LINES) as u64 * BYTES_PER_LINE));
-    let query = [
-        ("task", task),
-        ("type", if args.stderr { "stderr" } else { "stdout" }.to_owned()),
-        ("follow", args.follow.to_string()),
-        ("origin", if tail.is_some() { "end" } else { "start" }.to_owned()),
-        ("offset", tail.unwrap_or(0).to_string()),
-    ];
-    let mut pieces = std::pin::pin!(client.logs(alloc.id.as_str(), &query).await?);
+    let query = |stream: &str| {
+        [
+            ("task", task.clone()),
+            ("type", stream.to_owned()),
+            ("follow", args.follow.to_string()),
+            ("origin", if tail.is_some() { "end" } else { "start" }.to_owned()),
+            ("offset", tail.unwrap_or(0).to_string()),
+        ]
+    };
+    let pieces = client.logs(alloc.id.as_str(), &query(if args.stderr { "stderr" } else { "stdout" })).await?;
+    if args.follow && !(args.stdout || args.stderr || args.tail) {
+        let errors = client.logs(alloc.id.as_str(), &query("stderr")).await?;
+        // A closed standard error does not end standard output.
+        let errors = errors.map_ok(|piece| drop(std::io::stderr().write_all(&piece)));
+        futures::stream::select(pieces.map_ok(|piece| output::raw(&piece)), errors).try_collect::<()>().await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let mut pieces = std::pin::pin!(pieces);
     let mut lines = (args.tail && args.bytes.is_none()).then(|| args.lines.unwrap_or(TAIL_LINES));
     while let Some(piece) = pieces.next().await {
         let piece = piece?;

@@ -1,7 +1,7 @@
 //! What somebody wants of tasks that run: a start anew, or a signal.
 
 use super::{Event, Runner, RunnerHandle, task_names};
-use floe_api::node::{ActError, ActRequest, TaskAction};
+use floe_api::node::{ActError, ActRequest, RESTART_WAIT, TaskAction};
 use floe_runtime::Signal;
 use floe_tasks::Input;
 use tokio::sync::oneshot;
@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 const REASON: &str = "User requested task to restart";
 
 impl RunnerHandle {
-    /// Asks for something of tasks that run; the answer comes when it was begun.
+    /// Asks for something of tasks that run; a restart returns when the old processes have exited.
     pub(crate) async fn act(&self, request: ActRequest) -> Result<(), ActError> {
         let over = ActError::NotRunning(format!("allocation {:?} is terminal", request.alloc.as_str()));
         let (reply, answer) = oneshot::channel();
@@ -22,7 +22,7 @@ impl RunnerHandle {
 }
 
 impl Runner {
-    /// Begins it, and says so when it is begun: a restart takes as long as its task needs to end.
+    /// Begins the action without blocking the runner.
     pub(super) fn act_on(&mut self, request: ActRequest, reply: oneshot::Sender<Result<(), ActError>>) {
         let tasks = match self.meant(&request) {
             Ok(tasks) => tasks,
@@ -30,21 +30,32 @@ impl Runner {
         };
         match request.action {
             TaskAction::Restart => {
-                tasks.into_iter().for_each(|task| self.tell(Input::Restart { task, reason: REASON.to_owned() }));
-                drop(reply.send(Ok(())));
+                self.reply_after_exit(&tasks, reply);
+                self.tell(Input::RestartTasks { tasks, reason: REASON.to_owned() });
             }
             TaskAction::RestartAll if !self.machine.can_begin_again() => {
                 drop(reply.send(Err(ActError::NotRunning("a task is starting or stopping; try again shortly".to_owned()))));
             }
             TaskAction::RestartAll => {
+                self.reply_after_exit(&tasks, reply);
                 self.tell(Input::RestartAll(REASON.to_owned()));
-                drop(reply.send(Ok(())));
             }
             TaskAction::Signal(name) => match name.parse::<Signal>() {
                 Ok(signal) if !name.is_empty() => self.send_signal(tasks, signal, reply),
                 _ => drop(reply.send(Err(ActError::InvalidSignal(name)))),
             },
         }
+    }
+
+    /// Replies when the current processes of these tasks have exited, so that a caller who restarts allocations in batches keeps the others up.
+    fn reply_after_exit(&mut self, tasks: &[String], reply: oneshot::Sender<Result<(), ActError>>) {
+        let running = tasks.iter().filter(|task| self.running.contains_key(*task));
+        let exits: Vec<_> = running.map(|task| self.awaited_exits.entry(task.clone()).or_default().clone().cancelled_owned()).collect();
+        tokio::spawn(async move {
+            // The restart continues after the timeout.
+            let _ = tokio::time::timeout(RESTART_WAIT, futures::future::join_all(exits)).await;
+            drop(reply.send(Ok(())));
+        });
     }
 
     /// The tasks that are meant, of those that run; for a restart also of those that wait for one.

@@ -158,10 +158,10 @@ fn name_of(artifact: &TaskArtifact) -> String {
 
 /// What the helper is asked for.
 fn ask(number: usize, artifact: &TaskArtifact, env: &TaskEnv) -> Artifact {
-    let texts = |map: &StringMap| map.iter().map(|(k, v)| (k.clone(), env.interpolate(v))).collect();
+    let texts = |map: &StringMap| map.iter().map(|(k, v)| (k.clone(), env.substitute(v))).collect();
     Artifact {
         number,
-        source: env.interpolate(&artifact.getter_source),
+        source: env.substitute(&artifact.getter_source),
         options: texts(&artifact.getter_options),
         headers: texts(&artifact.getter_headers),
         shape: match artifact.getter_mode.as_str() {
@@ -189,7 +189,7 @@ impl Missing {
     fn of(number: usize, artifact: &TaskArtifact, draft: &Draft, private: &Path) -> Result<Missing, String> {
         let env = &draft.env;
         let name = name_of(artifact);
-        let destination = env.interpolate(&artifact.relative_dest);
+        let destination = env.substitute(&artifact.relative_dest);
         let folders = &draft.stencil.folders;
         let (folder, relative) = folders.place(&destination);
         let parts = place::parts(&relative).map_err(|e| format!("{name}: destination {e}"))?;
@@ -358,14 +358,15 @@ impl Helper {
         // For git, which is where the agent finds it, or among the programs of a NixOS machine.
         let path = format!("{}:{EXEC_PATH}:{NIXOS_PATH}", std::env::var("PATH").unwrap_or_default());
         spec.env.insert("PATH".to_owned(), path);
+        spec.env.extend(floe_https::Proxies::from_env().child_environment());
         spec.allocs_mount = Some(self.shared.paths.allocs().to_owned());
         spec.cgroup_parent.clone_from(&self.shared.config.cgroup_parent);
         spec.resources = Resources { memory_bytes: MEMORY_BYTES, pids: PIDS, ..Resources::default() };
         let show = |source: &Path, destination: &str| Bind {
             source: source.to_owned(),
-            below: None,
             destination: destination.into(),
             read_only: true,
+            ..Bind::default()
         };
         spec.binds.push(show(&program(&self.shared.config.exe), PROGRAM));
         let folders = self.order.folders.iter().enumerate().filter(|(_, folder)| Path::new(folder).is_dir());

@@ -4,16 +4,11 @@ use super::{Event, Runner, send};
 use crate::clock;
 use bytes::Bytes;
 use floe_model::{Allocation, Nanos, Node, endpoint::endpoint, service::Service};
-use floe_tasks::{Check, CheckResult, Input};
+use floe_tasks::{Check, CheckResult, Input, env::host_and_port};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Request, client::conn::http1, header};
 use hyper_util::rt::TokioIo;
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
 use tokio::{net::TcpStream, sync::mpsc, time::timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -43,7 +38,7 @@ impl Runner {
     }
 
     /// The allocation with the address that it has here, which the servers may not know yet.
-    fn alloc_as_seen(&self) -> Allocation {
+    pub(super) fn alloc_as_seen(&self) -> Allocation {
         let mut alloc = (*self.alloc).clone();
         alloc.network_status = self.network_status().or(alloc.network_status);
         alloc
@@ -58,7 +53,7 @@ impl Runner {
 }
 
 /// Where the check goes: to where the service is reached, or to its own port.
-fn target(alloc: &Allocation, node: &Node, check: &Check) -> Result<SocketAddr, String> {
+fn target(alloc: &Allocation, node: &Node, check: &Check) -> Result<String, String> {
     let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group)).ok_or("the allocation has no group")?;
     let mut service: Service = check.service.clone();
     for (own, of_service) in [(&check.check.port_label, &mut service.port_label), (&check.check.address_mode, &mut service.address_mode)] {
@@ -68,15 +63,14 @@ fn target(alloc: &Allocation, node: &Node, check: &Check) -> Result<SocketAddr, 
     }
     let (address, port) = endpoint(alloc, node, group, &service);
     let port = u16::try_from(port).ok().filter(|p| *p > 0).ok_or_else(|| format!("service {:?} has no port", service.name))?;
-    let ip: IpAddr = address.parse().map_err(|_| format!("the address {address:?} of service {:?} is not an IP address", service.name))?;
-    Ok(SocketAddr::new(ip, port))
+    Ok(host_and_port(&address, port.into()))
 }
 
-async fn make(check: Arc<Check>, target: Result<SocketAddr, String>, events: mpsc::Sender<Event>) {
+async fn make(check: Arc<Check>, target: Result<String, String>, events: mpsc::Sender<Event>) {
     let [interval, patience] = [check.check.interval, check.check.timeout].map(|span| span.max(SHORTEST).to_std());
     loop {
         let answer = match &target {
-            Ok(to) => timeout(patience, ask(&check, *to)).await.unwrap_or_else(|_| Err(format!("no response in {patience:?}"))),
+            Ok(to) => timeout(patience, ask(&check, to)).await.unwrap_or_else(|_| Err(format!("no response in {patience:?}"))),
             Err(why) => Err(why.clone()),
         };
         let (is_passing, status_code, output) = match answer {
@@ -90,7 +84,7 @@ async fn make(check: Arc<Check>, target: Result<SocketAddr, String>, events: mps
 }
 
 /// Asks once: the HTTP status (zero for TCP), and what was answered.
-async fn ask(check: &Check, to: SocketAddr) -> Result<(u16, String), String> {
+async fn ask(check: &Check, to: &str) -> Result<(u16, String), String> {
     let stream = TcpStream::connect(to).await.map_err(|e| format!("{to}: {e}"))?;
     if check.check.check_type != "http" {
         return Ok((0, format!("{to} accepts connections")));
@@ -117,13 +111,13 @@ async fn exchange(mut sender: http1::SendRequest<Full<Bytes>>, request: Request<
     Ok((status, String::from_utf8_lossy(kept).into_owned()))
 }
 
-fn request(check: &Check, to: SocketAddr) -> Result<Request<Full<Bytes>>, String> {
+fn request(check: &Check, to: &str) -> Result<Request<Full<Bytes>>, String> {
     let check = &check.check;
     let path = format!("/{}", check.path.trim_start_matches('/'));
     let mut request = Request::builder().method(check.method.as_str()).uri(path);
     let has_host = check.header.keys().any(|name| name.eq_ignore_ascii_case("host"));
     if !has_host {
-        request = request.header(header::HOST, to.to_string());
+        request = request.header(header::HOST, to);
     }
     for (name, values) in &check.header {
         for value in values {

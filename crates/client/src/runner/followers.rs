@@ -89,7 +89,8 @@ impl Runner {
 
     /// Something is new about the templates of a task.
     pub(super) fn hear_of_templates(&mut self, task: String, news: News) {
-        let acts = matches!(news, News::Changed { .. });
+        let may_fail = |script: &ChangeScript| script.fail_on_error == Some(true);
+        let acts = matches!(&news, News::Changed { restart, scripts, .. } if *restart || scripts.iter().any(may_fail));
         match news {
             News::Told(message) => self.tell(Input::Template { task, message }),
             News::Rendered(record) => _ = self.followers.rendered.insert(task, record),

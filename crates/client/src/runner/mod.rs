@@ -13,6 +13,7 @@ mod followers;
 mod image;
 mod launch;
 mod limits;
+mod login;
 mod mounts;
 mod names;
 mod packages;
@@ -20,6 +21,7 @@ mod prepare;
 mod render;
 mod rolling;
 mod script;
+mod services;
 mod spec;
 mod templates;
 
@@ -44,7 +46,7 @@ use floe_api::node::{ActError, ActRequest};
 use floe_forward::Forwarders;
 use floe_images::Images;
 use floe_model::alloc::AllocUpdate;
-use floe_model::{AllocId, Allocation, Nanos, Node, Timestamp, alloc::AllocNetworkStatus};
+use floe_model::{AllocId, Allocation, Nanos, Node, Timestamp, alloc::AllocNetworkStatus, endpoint::readdressed};
 use floe_network::{Attachment, Network};
 use floe_runtime::{Signal, TaskProcess};
 use floe_tasks::{AllocMachine, CheckResult, Exit, Input, Recovered, Step};
@@ -178,6 +180,9 @@ pub(crate) struct Runner {
     starting: BTreeMap<String, CancellationToken>,
     /// The checks that are being made.
     probes: Probes,
+    services: services::ServiceEnv,
+    /// By task: cancelled when its process exits, which a restart request waits for.
+    awaited_exits: BTreeMap<String, CancellationToken>,
     followers: Followers,
     /// Whether all is well with it.
     well: watch::Sender<bool>,
@@ -213,6 +218,7 @@ impl Runner {
         let (ended, ended_rx) = watch::channel(false);
         let (tidies, tidies_rx) = watch::channel(false);
         let handle = RunnerHandle { events: events.clone(), ended: ended_rx, tidies: tidies_rx };
+        let alloc = readdressed(&alloc, &shared.node()).map_or(alloc, Arc::new);
         let runner = Runner {
             shared,
             alloc,
@@ -221,6 +227,8 @@ impl Runner {
             running: BTreeMap::new(),
             starting: BTreeMap::new(),
             probes: Probes::default(),
+            services: services::ServiceEnv::default(),
+            awaited_exits: BTreeMap::new(),
             followers: Followers::default(),
             well: watch::Sender::new(false),
             turn: None,
@@ -275,41 +283,54 @@ impl Runner {
     }
 
     async fn run(mut self, steps: Vec<Step>) {
+        let mut node = self.shared.node.subscribe();
+        self.interpolate_services();
         self.act(steps);
         self.report();
         if self.machine.is_preparing() {
             self.prepare();
         }
         while !self.machine.is_gone() {
-            let event = match self.wake {
-                Some(moment) => tokio::select! {
-                    event = self.inbox.recv() => event,
-                    () = tokio::time::sleep_until(clock::instant(moment)) => {
-                        self.wake = None;
-                        self.tell(Input::Tick);
-                        continue;
-                    }
-                },
-                None => self.inbox.recv().await,
-            };
-            // The runner holds a sender itself, so the channel never closes.
-            if let Some(event) = event {
-                self.hear(event);
+            let wake = futures::future::OptionFuture::from(self.wake.map(|moment| tokio::time::sleep_until(clock::instant(moment))));
+            tokio::select! {
+                // The runner holds a sender itself, so the channel never closes.
+                Some(event) = self.inbox.recv() => self.hear(event),
+                Ok(()) = node.changed() => self.node_changed(),
+                Some(()) = wake => {
+                    self.wake = None;
+                    self.tell(Input::Tick);
+                }
             }
         }
         crash::point("stop: over");
         self.ended.send_replace(true);
     }
 
+    /// Services and checks follow the node's addresses, attributes and metadata.
+    fn node_changed(&mut self) {
+        if let Some(moved) = readdressed(&self.alloc, &self.shared.node()) {
+            self.alloc = Arc::new(moved);
+            self.probes = Probes::default();
+        }
+        if self.interpolate_services() {
+            self.report();
+        }
+        self.follow_checks();
+    }
+
     fn hear(&mut self, event: Event) {
         match event {
             Event::Updated(alloc) => {
+                let alloc = readdressed(&alloc, &self.shared.node()).map_or(alloc, Arc::new);
                 self.alloc = alloc.clone();
                 // What is remembered counts as prepared. One that is remembered as it was before gets this news again.
                 if self.preparing.is_none() {
                     self.shared.db.write_soon(vec![Change::Allocation(alloc.clone())]);
                 }
-                self.tell(Input::Updated(Box::new(limits::within(&alloc, self.shared.config.max_kill_timeout))));
+                let allowed = Box::new(limits::within(&alloc, self.shared.config.max_kill_timeout));
+                let steps = self.machine.handle(Input::Updated(allowed), clock::now(), jitter());
+                self.interpolate_services();
+                self.act(steps);
                 self.report();
             }
             Event::SkipShutdownDelay => self.tell(Input::SkipShutdownDelay),
@@ -344,6 +365,7 @@ impl Runner {
             }
             Event::Started(task, process, at) => {
                 self.watch(task.clone(), process);
+                self.reload_service_env(&task);
                 crash::point("start: the task runs");
                 self.tell(Input::Started { task, at });
                 crash::point("start: that is told");
@@ -357,6 +379,7 @@ impl Runner {
             Event::DownloadFailed { task, error, fatal } => self.tell(Input::DownloadFailed { task, error, fatal }),
             Event::Ended(task, exit) => {
                 self.running.remove(&task);
+                self.awaited_exits.remove(&task).iter().for_each(CancellationToken::cancel);
                 self.followers.end(&task);
                 if self.shared.cores.leave(&self.alloc.id, &task) {
                     let shared = self.shared.clone();
@@ -481,6 +504,7 @@ impl Runner {
             task_states: self.machine.task_states(),
             deployment_status: self.machine.health(),
             network_status: self.network_status(),
+            service_values: self.services.values.clone(),
         };
         self.shared.db.write_soon(vec![Change::Status(report.clone())]);
         self.shared.reporter.report(report);

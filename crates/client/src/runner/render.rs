@@ -47,6 +47,8 @@ pub(super) enum When {
     Start(Files),
     /// While it runs: only what nobody is told of is written.
     Running,
+    /// While it runs, without its turn: changes that cannot stop it are written.
+    Reloading,
     /// While it runs, when it may act on what changed.
     Acting,
 }
@@ -99,7 +101,7 @@ impl Stencil {
 
     /// A script that a template asks for, with the task's variables filled in.
     pub(super) fn script(&self, script: &ChangeScript) -> ChangeScript {
-        let fill = |word: &String| self.env.interpolate(word);
+        let fill = |word: &String| self.env.substitute(word);
         ChangeScript { command: fill(&script.command), args: script.args.iter().map(fill).collect(), ..script.clone() }
     }
 
@@ -121,7 +123,7 @@ impl Stencil {
             let Err(LaunchError { words, fatal }) = self.one(place, template, found, when, &mut pass) else { continue };
             let words = format!("template {:?}: {words}", template.dest_path);
             match when {
-                When::Running | When::Acting => pass.failures.push(words),
+                When::Running | When::Reloading | When::Acting => pass.failures.push(words),
                 // It may lack what one that waits writes, or adds to the environment.
                 When::Start(_) if !pass.missing.is_empty() => {}
                 When::Start(_) => return Err(LaunchError { words, fatal }),
@@ -155,25 +157,34 @@ impl Stencil {
             pass.missing.extend(rendered.missing);
             return Ok(());
         };
-        let digest = digest(&text);
+        if is_env && rendered.binary.is_some() {
+            return Err("the output is not UTF-8, which env = true requires".to_owned().into());
+        }
+        let bytes = rendered.binary.as_deref().unwrap_or(text.as_bytes());
+        let digest = digest(bytes);
         let before = pass.record.get(&template.dest_path);
         let is_new = before != Some(&digest);
         let write = match when {
             When::Start(Files::Anew) => is_new,
             When::Start(Files::Keep) if self.is_lost(template) => is_new,
             When::Start(Files::Keep) => is_new && before.is_some() && !is_once,
-            When::Running | When::Acting => is_new && reads_cluster && !is_once,
+            When::Running | When::Reloading | When::Acting => is_new && reads_cluster && !is_once,
         };
-        if write && when == When::Running && template.change_mode != Some(ChangeMode::Noop) {
-            pass.due.push(place);
-            return Ok(());
-        }
+        let must_wait = match when {
+            When::Running => template.change_mode != Some(ChangeMode::Noop),
+            When::Reloading => super::rolling::is_disruptive(template),
+            When::Start(_) | When::Acting => false,
+        };
         if is_env {
             pass.env.extend(floe_template::parse_env_file(&text)?);
         }
+        if write && must_wait {
+            pass.due.push(place);
+            return Ok(());
+        }
         if write {
-            let path = self.env.interpolate(&template.dest_path);
-            let written = self.folders.write(&path, text.as_bytes(), attributes(template));
+            let path = self.env.substitute(&template.dest_path);
+            let written = self.folders.write(&path, bytes, attributes(template));
             written.map_err(|e| LaunchError { words: e.to_string(), fatal: !e.wants_room() })?;
             crash::point("start: a template is written");
             if !when.is_start() {
@@ -188,7 +199,7 @@ impl Stencil {
 
     /// Whether the file that an earlier start wrote is gone.
     fn is_lost(&self, template: &Template) -> bool {
-        self.secrets_are_new && self.folders.is_secret(&self.env.interpolate(&template.dest_path))
+        self.secrets_are_new && self.folders.is_secret(&self.env.substitute(&template.dest_path))
     }
 
     /// What is known of the files before a start, without those that are gone.
@@ -204,7 +215,7 @@ impl Stencil {
         let source = if template.source_path.is_empty() {
             template.embedded_tmpl.clone()
         } else {
-            let path = self.env.interpolate(&template.source_path);
+            let path = self.env.substitute(&template.source_path);
             let source = self.folders.read(&path, MAX_SOURCE_BYTES).map_err(|e| e.to_string())?;
             source.ok_or_else(|| format!("source {path:?} does not exist"))?
         };
@@ -238,7 +249,7 @@ fn attributes(template: &Template) -> Attributes {
     Attributes { mode, uid: id(template.uid), gid: id(template.gid) }
 }
 
-fn digest(text: &str) -> String {
+fn digest(text: impl AsRef<[u8]>) -> String {
     Sha256::digest(text).iter().map(|b| format!("{b:02x}")).collect()
 }
 

@@ -4,12 +4,24 @@
 use super::{Event, Runner, followers::News, send};
 use crate::link::{Link, LinkError};
 use floe_api::rpc::TURN_EVERY_MS;
-use floe_model::{AllocId, Allocation, JobType};
+use floe_model::{
+    AllocId, Allocation, JobType,
+    task::{ChangeMode, Template},
+};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 const EVERY: Duration = Duration::from_millis(TURN_EVERY_MS);
+
+/// Whether a change of this template can stop its task. Reloads never wait for a turn: a proxy would keep dead upstreams meanwhile.
+pub(super) fn is_disruptive(template: &Template) -> bool {
+    match template.change_mode.unwrap_or_default() {
+        ChangeMode::Restart => true,
+        ChangeMode::Script => template.change_script.as_ref().is_some_and(|script| script.fail_on_error == Some(true)),
+        ChangeMode::Signal | ChangeMode::Noop => false,
+    }
+}
 
 /// Whether the allocation has others to wait for.
 pub(super) fn takes_turns(alloc: &Allocation) -> bool {

@@ -1,7 +1,8 @@
 //! Templates that read the cluster: a start waits for what they read, and they are rendered again when that changes.
 //!
 //! While a task runs, one follower renders its templates: after a change it waits until the values rest (`wait`), for a random part of the `splay`,
-//! and for the allocation's turn ([`rolling`]); then it writes what differs, and tells the runner what is to be done. What is missing, fails or cannot
+//! and, if the change can stop the task, for the allocation's turn ([`rolling`]).
+//! Then it writes what differs, and tells the runner what is to be done. What is missing, fails or cannot
 //! be asked for leaves the last good file, and is told once. What was rendered is remembered after it was acted on: an agent that dies in between acts again.
 
 use super::{
@@ -160,14 +161,17 @@ impl Templates {
                 && !due.is_empty()
             {
                 let splay = self.stencil.of(due).map(splay).max().unwrap_or_default();
-                if !self.may_act(*due_since.get_or_insert_with(|| Instant::now() + splay)).await {
+                let reloads = self.takes_turns && !self.stencil.of(due).all(rolling::is_disruptive);
+                let when = if reloads { When::Reloading } else { When::Acting };
+                if !self.may_act(*due_since.get_or_insert_with(|| Instant::now() + splay), when).await {
                     continue;
                 }
-                pass = self.look(When::Acting).await;
+                pass = self.look(when).await;
                 self.warn(&pass, &mut told).await;
             }
             due_since = None;
             let has_failed = pass.as_ref().map_or(true, |pass| !pass.failures.is_empty());
+            let awaits_turn = pass.as_ref().is_ok_and(|pass| !pass.due.is_empty());
             if let Ok(pass) = pass
                 && !pass.changed.is_empty()
             {
@@ -179,7 +183,7 @@ impl Templates {
                 return;
             }
             // A disk that was full takes the file later.
-            let again = if has_failed { TRY_AGAIN } else { Duration::MAX };
+            let again = if has_failed || awaits_turn { TRY_AGAIN } else { Duration::MAX };
             if tokio::time::timeout(again, self.reading.changed()).await.is_ok() {
                 self.settle().await;
             }
@@ -202,9 +206,9 @@ impl Templates {
     }
 
     /// Waits for this moment and then for the allocation's turn. False when more changed first.
-    async fn may_act(&mut self, from: Instant) -> bool {
+    async fn may_act(&mut self, from: Instant, when: When) -> bool {
         let turn = rolling::wait(self.shared.link.clone(), self.alloc.clone(), self.task.clone(), self.events.clone());
-        let takes_turns = self.takes_turns;
+        let takes_turns = self.takes_turns && when == When::Acting;
         let waited = async {
             tokio::time::sleep_until(from).await;
             if takes_turns {

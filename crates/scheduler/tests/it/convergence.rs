@@ -138,6 +138,10 @@ proptest! {
     #[test]
     fn random_histories_converge(seed in any::<u64>(), events in prop::collection::vec(any_event(), 1..50), last in 10..14u8) {
         let mut w = World::with_nodes(3).seeded(seed);
+        // System jobs have deployments only when all servers are current.
+        if seed.is_multiple_of(2) {
+            w = w.of_today();
+        }
         for event in &events {
             happen(&mut w, event);
             w.settle();

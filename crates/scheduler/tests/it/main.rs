@@ -5,9 +5,12 @@ mod support;
 
 mod convergence;
 mod devices;
+mod disconnect;
 mod drain;
 mod golden;
 mod preview;
 mod properties;
+mod registrations;
 mod rolling;
+mod system_updates;
 mod volumes;

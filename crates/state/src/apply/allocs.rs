@@ -6,20 +6,32 @@ use crate::{
     restore::ENDED_AFTER_A_PLAN,
 };
 use floe_model::{AllocClientStatus, AllocId, Allocation, EvalTrigger, alloc::AllocDeploymentStatus};
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 impl Writer<'_> {
     /// Takes over what clients say. Reports of unknown allocations, of other nodes' allocations and of ended ones change nothing.
     pub(super) fn update_allocs(&mut self, updates: &[AllocUpdate]) -> Result<Outcome, Refusal> {
         let mut ended_badly = BTreeSet::new();
         let mut touched = BTreeSet::new();
+        let mut reconnected = BTreeMap::new();
         for update in updates {
             let Some(old) = self.state.alloc(&update.id).cloned() else { continue };
             if old.node_id != update.node_id || old.client_status.is_terminal() {
                 continue;
             }
-            let alloc = self.merge_update(&old, update);
+            let mut alloc = self.merge_update(&old, update);
             let key = alloc.job_key();
+            if old.client_status == AllocClientStatus::Unknown && self.state.cluster_version() >= crate::disconnect::DISCONNECTS {
+                if self.state.is_unreachable(&old.node_id) {
+                    // The node repeats its reports after it has registered again.
+                    continue;
+                }
+                alloc = self.reconcile_reported(alloc);
+                reconnected.insert(key.clone(), old.node_id.clone());
+            }
             let is_failed = alloc.client_status == AllocClientStatus::Failed || self.ended_unseen(&old, &alloc);
             if is_failed && !alloc.is_server_terminal() {
                 ended_badly.insert(key.clone());
@@ -34,6 +46,7 @@ impl Writer<'_> {
                 evals.push(self.new_eval(&job, EvalTrigger::RetryFailedAlloc, |_| {}));
             }
         }
+        evals.extend(reconnected.iter().filter_map(|(key, node)| self.eval_for_node(key, node, EvalTrigger::Reconnect)));
         for key in &touched {
             self.refresh_job_status(key);
         }
@@ -53,6 +66,9 @@ impl Writer<'_> {
         alloc.client_status = update.client_status;
         alloc.client_description.clone_from(&update.client_description);
         alloc.task_states.clone_from(&update.task_states);
+        if self.state.cluster_version() >= super::services::DYNAMIC_SERVICES {
+            alloc.service_values.clone_from(&update.service_values);
+        }
         if update.network_status.is_some() {
             alloc.network_status.clone_from(&update.network_status);
         }

@@ -3,6 +3,7 @@
 use super::writer::Writer;
 use crate::{
     command::{NodeStatusUpdate, Outcome, Refusal},
+    disconnect::DISCONNECTS,
     fit::DEVICES_ARE_HELD,
 };
 use floe_model::{AllocClientStatus, Allocation, EvalId, EvalTrigger, Job, JobKey, JobType, Node, NodeId, NodeStatus, node::NodeEvent};
@@ -24,6 +25,8 @@ impl Writer<'_> {
         // All else that a running agent says of its node is what it found when it started.
         let other_devices = self.state.cluster_version() >= DEVICES_ARE_HELD
             && old.as_ref().is_some_and(|o| o.node_resources.devices != node.node_resources.devices);
+        let other_networks = self.state.cluster_version() >= super::services::DYNAMIC_SERVICES
+            && old.as_ref().is_some_and(|o| floe_model::host_network::changed(o, &node));
         match &old {
             None => {
                 node.create_index = self.index;
@@ -43,11 +46,21 @@ impl Writer<'_> {
             }
         }
         node.status = NodeStatus::Ready;
+        node.restarting = false;
         node.status_description.clear();
         node.status_updated_at = self.now.0 / NANOS_PER_SEC;
         let id = node.id.clone();
         self.put_node(node);
-        Ok(Outcome::Evals(if returns || other_devices { self.eval_node(&id) } else { Vec::new() }))
+        let reconnects = returns && self.state.cluster_version() >= DISCONNECTS;
+        if reconnects {
+            self.reconnect_allocs(&id);
+        }
+        self.follow_node_address(&id);
+        if reconnects {
+            return Ok(Outcome::Evals(self.eval_node_as(&id, EvalTrigger::Reconnect)));
+        }
+        self.adopt_volumes(&id);
+        Ok(Outcome::Evals(if returns || other_devices || other_networks { self.eval_node(&id) } else { Vec::new() }))
     }
 
     pub(super) fn update_node_status(&mut self, updates: &[NodeStatusUpdate]) -> Result<Outcome, Refusal> {
@@ -59,14 +72,16 @@ impl Writer<'_> {
             }
             let mut node = (**node).clone();
             node.status = update.status;
+            node.restarting = false;
             node.status_updated_at = self.now.0 / NANOS_PER_SEC;
             let event = self.node_event(&update.message, "Heartbeat");
             node.push_event(event);
             let id = node.id.clone();
             self.put_node(node);
-            if update.status == NodeStatus::Down {
+            if update.status.is_unreachable() {
                 self.remove_services_of_node(&id);
                 self.lose_stopped(&id);
+                evals.extend(self.disconnect_allocs(&id, update.status));
             }
             evals.extend(self.eval_node(&id));
         }
@@ -76,7 +91,7 @@ impl Writer<'_> {
     pub(super) fn delete_nodes(&mut self, ids: &[NodeId]) -> Result<Outcome, Refusal> {
         for id in ids {
             let node = self.state.node(id).ok_or_else(|| Refusal::NodeNotFound(id.clone()))?;
-            if node.status != NodeStatus::Down {
+            if !node.status.is_unreachable() {
                 return Err(Refusal::NodeNotDown(id.clone()));
             }
         }
@@ -100,21 +115,26 @@ impl Writer<'_> {
 
     /// An evaluation for each job that has something on the node, and for each system job, which may want something there.
     pub(super) fn eval_node(&mut self, id: &NodeId) -> Vec<EvalId> {
-        let mut jobs: BTreeMap<JobKey, Arc<Job>> = BTreeMap::new();
+        self.eval_node_as(id, EvalTrigger::NodeUpdate)
+    }
+
+    /// `trigger` is for the jobs that have something on the node.
+    fn eval_node_as(&mut self, id: &NodeId, trigger: EvalTrigger) -> Vec<EvalId> {
+        let mut jobs: BTreeMap<JobKey, (Arc<Job>, EvalTrigger)> = BTreeMap::new();
         for alloc in self.state.allocs_of_node(id).filter(|a| !a.is_terminal()) {
             let key = alloc.job_key();
             // A purged job has no row any more; its allocation still knows it.
             if let Some(job) = self.state.job(&key).cloned().or_else(|| alloc.job.clone()) {
-                jobs.insert(key, job);
+                jobs.insert(key, (job, trigger));
             }
         }
         for job in self.state.jobs().filter(|j| matches!(j.job_type, JobType::System | JobType::Sysbatch) && !j.stop) {
-            jobs.entry(job.key()).or_insert_with(|| job.clone());
+            jobs.entry(job.key()).or_insert_with(|| (job.clone(), EvalTrigger::NodeUpdate));
         }
         let index = self.index;
         jobs.into_values()
-            .map(|job| {
-                self.new_eval(&job, EvalTrigger::NodeUpdate, |e| {
+            .map(|(job, trigger)| {
+                self.new_eval(&job, trigger, |e| {
                     e.node_id = id.clone();
                     e.node_modify_index = index;
                 })

@@ -8,7 +8,7 @@ use crate::{
     plan::{ENDED_CHANGES_NOTHING, Plan, Stop},
 };
 use floe_model::{
-    AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, JobKey, Node, NodeId, NodeStatus, deployment::DeploymentStatus,
+    AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, JobKey, Node, NodeId, deployment::DeploymentStatus,
     host_volume::used_by,
 };
 use std::{
@@ -34,6 +34,9 @@ impl Writer<'_> {
         if self.state.cluster_version() >= ENDED_CHANGES_NOTHING && self.state.eval(&plan.eval_id).is_some_and(|eval| eval.is_terminal()) {
             return Ok(Outcome::Plan { rejected: plan.placements.iter().map(|p| p.node_id.clone()).collect() });
         }
+        if let Some(node) = self.reconnected_since(plan) {
+            return Ok(Outcome::Plan { rejected: vec![node] });
+        }
         let rejected = self.rejected_nodes(plan);
         if plan.all_at_once && !rejected.is_empty() {
             return Ok(Outcome::Plan { rejected });
@@ -45,9 +48,7 @@ impl Writer<'_> {
             touched.extend(self.apply_stop(stop));
         }
         if let Some(deployment) = &plan.deployment {
-            let mut deployment = deployment.clone();
-            deployment.create_index = 0;
-            self.put_deployment(deployment);
+            self.plan_deployment(deployment);
         }
         for update in &plan.deployment_updates {
             self.end_deployment(update.id.as_str(), update.status, &update.description);
@@ -129,12 +130,13 @@ impl Writer<'_> {
 
     fn apply_stop(&mut self, stop: &Stop) -> Option<JobKey> {
         let mut alloc = (**self.state.alloc(&stop.id)?).clone();
+        alloc.desired_transition.adopt |= stop.client_status == Some(AllocClientStatus::Lost) && self.is_worth_adopting(&alloc);
         alloc.desired_status = AllocDesiredStatus::Stop;
         alloc.desired_description.clone_from(&stop.description);
         alloc.alloc_modify_index = self.index;
         if let Some(status) = stop.client_status {
             alloc.client_status = status;
-        } else if !alloc.client_status.is_terminal() && self.state.node(&alloc.node_id).is_none_or(|n| n.status == NodeStatus::Down) {
+        } else if !alloc.client_status.is_terminal() && self.state.is_unreachable(&alloc.node_id) {
             // The plan is older than the node's silence.
             alloc.client_status = AllocClientStatus::Lost;
         }
@@ -148,7 +150,7 @@ impl Writer<'_> {
 
     /// Writes a new allocation, or a new version of one that runs; what the client said of it stays.
     fn apply_placement(&mut self, placement: &Allocation, job: Option<&Arc<Job>>) -> JobKey {
-        let mut alloc = placement.clone();
+        let mut alloc = self.at_current_address(placement);
         alloc.job = job.cloned();
         alloc.alloc_modify_index = self.index;
         let mut fresh_in_deployment = true;
@@ -160,6 +162,7 @@ impl Writer<'_> {
             alloc.client_description.clone_from(&old.client_description);
             alloc.task_states.clone_from(&old.task_states);
             alloc.network_status.clone_from(&old.network_status);
+            alloc.service_values.clone_from(&old.service_values);
             if alloc.job.is_none() {
                 alloc.job.clone_from(&old.job);
             }

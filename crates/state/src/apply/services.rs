@@ -7,19 +7,46 @@ use super::writer::{Writer, service_key};
 use crate::{command::TASKS_IN_ORDER, succession::MAX_SUCCESSORS};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, Node, NodeId, NodeStatus, ServiceRegistration, TaskGroup, TaskState,
-    alloc::TaskPhase,
-    endpoint::endpoint,
+    alloc::{GROUP_RESTART_DETAIL, TaskPhase},
+    endpoint::{endpoint, readdressed},
     service::{PROVIDER_NATIVE, Service},
 };
 use std::collections::BTreeMap;
 
+/// From this cluster version on, registrations are interpolated, follow their node's address, and are removed during a requested restart.
+pub(super) const DYNAMIC_SERVICES: u32 = 13;
+
 impl Writer<'_> {
+    /// Moves the ports and services of a node's allocations to the addresses that it has just registered.
+    pub(super) fn follow_node_address(&mut self, id: &NodeId) {
+        let Some(node) = self.state.node(id).filter(|_| self.state.cluster_version() >= DYNAMIC_SERVICES).cloned() else { return };
+        let live: Vec<_> = self.state.allocs_of_node(id).filter(|alloc| !alloc.client_status.is_terminal()).cloned().collect();
+        for alloc in live {
+            match readdressed(&alloc, &node) {
+                Some(moved) => self.put_alloc(moved),
+                // A service without a port label is at the node's own address. Services that were removed wait for the client's report.
+                None if self.state.services_of_alloc(&alloc.id).next().is_some() => self.sync_services(&alloc),
+                None => {}
+            }
+        }
+    }
+
+    /// A placement on its node's current addresses, which may be newer than the plan.
+    pub(super) fn at_current_address(&self, placement: &Allocation) -> Allocation {
+        let node = self.state.node(&placement.node_id).filter(|_| self.state.cluster_version() >= DYNAMIC_SERVICES);
+        node.and_then(|node| readdressed(placement, node)).unwrap_or_else(|| placement.clone())
+    }
+
     /// Brings the registrations of an allocation in line with what it is now.
     pub(super) fn sync_services(&mut self, alloc: &Allocation) {
-        let in_order = self.state.cluster_version() >= TASKS_IN_ORDER;
+        let version = self.state.cluster_version();
         let is_wanted = alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc);
         let node = self.state.node(&alloc.node_id).filter(|_| is_wanted);
-        let wanted = node.map(|node| wanted(alloc, node, in_order)).unwrap_or_default();
+        let Wanted { by_id: wanted, lacks_values } = node.map(|node| wanted(alloc, node, version)).unwrap_or_default();
+        // After an in-place update the old registrations stay until the client reports the new values. An older client never reports any.
+        if lacks_values && version >= DYNAMIC_SERVICES && (alloc.alloc_modify_index == self.index || !alloc.service_values.is_empty()) {
+            return;
+        }
         let present: Vec<_> = self.state.services_of_alloc(&alloc.id).cloned().collect();
         for old in &present {
             if !wanted.contains_key(&old.id) {
@@ -71,24 +98,42 @@ impl Writer<'_> {
     }
 }
 
-/// The registrations that an allocation that is wanted should have, by id.
-fn wanted(alloc: &Allocation, node: &Node, in_order: bool) -> BTreeMap<String, ServiceRegistration> {
-    let mut wanted = BTreeMap::new();
+#[derive(Default)]
+struct Wanted {
+    by_id: BTreeMap<String, ServiceRegistration>,
+    /// A field refers to a variable, and the client has not reported its value.
+    lacks_values: bool,
+}
+
+/// The registrations that an allocation that is wanted should have.
+fn wanted(alloc: &Allocation, node: &Node, version: u32) -> Wanted {
+    let mut wanted = Wanted::default();
     let runs = alloc.client_status == AllocClientStatus::Running;
-    let Some(job) = alloc.job.as_deref().filter(|_| runs && node.status != NodeStatus::Down) else { return wanted };
+    let Some(job) = alloc.job.as_deref().filter(|_| runs && !matches!(node.status, NodeStatus::Down | NodeStatus::Disconnected)) else {
+        return wanted;
+    };
     let Some(group) = job.group(&alloc.task_group) else { return wanted };
-    let mut add = |owner: &str, service: &Service| {
-        if let Some(registration) = registration(alloc, node, job, group, owner, service) {
-            wanted.insert(registration.id.clone(), registration);
+    let mut add = |task: &str, owner: &str, service: &Service| {
+        let mut service = service.clone();
+        service.interpolate(|field| {
+            let value = alloc.service_values.get(task).and_then(|values| values.get(field));
+            wanted.lacks_values |= value.is_none();
+            value.map_or(field, String::as_str).to_owned()
+        });
+        if let Some(registration) = registration(alloc, node, job, group, owner, &service) {
+            wanted.by_id.insert(registration.id.clone(), registration);
         }
     };
-    for service in group.services.iter().filter(|_| !in_order || serves(alloc, group)) {
-        add(&format!("group-{}", group.name), service);
+    let is_restarting = |state: &TaskState| version >= DYNAMIC_SERVICES && state.pending_restart().is_some();
+    let mut restarts = alloc.task_states.values().filter_map(TaskState::pending_restart);
+    let is_group_restarting = version >= DYNAMIC_SERVICES && restarts.any(|event| event.details.contains_key(GROUP_RESTART_DETAIL));
+    for service in group.services.iter().filter(|_| !is_group_restarting && (version < TASKS_IN_ORDER || serves(alloc, group))) {
+        add("", &format!("group-{}", group.name), service);
     }
     for task in &group.tasks {
-        if alloc.task_states.get(&task.name).is_some_and(|s| s.state == TaskPhase::Running) {
+        if alloc.task_states.get(&task.name).is_some_and(|s| s.state == TaskPhase::Running && !is_restarting(s)) {
             for service in &task.services {
-                add(&task.name, service);
+                add(&task.name, &task.name, service);
             }
         }
     }

@@ -49,7 +49,7 @@ impl TaskMachine {
             self.phase = Phase::Backoff { until };
         } else if found != Recovered::NotStarted {
             let kill_at = now.plus(self.kill_timeout);
-            let restarting = |counts| Phase::Restarting { kill_at, forced: false, counts };
+            let restarting = |counts| Phase::Restarting { signal_at: None, kill_at, forced: false, counts };
             self.phase = self.restart_asked().map_or(Phase::Running, restarting);
         }
         match found {

@@ -94,6 +94,42 @@ fn a_service_starts_runs_and_is_stopped_in_order() {
     assert!(m.is_gone());
 }
 
+/// Two running main tasks with a shutdown delay of 8 s, in a group with one of 2 s.
+fn delaying() -> AllocMachine {
+    let mut alloc = alloc(&["a", "b"], JobType::Service, 0);
+    let group = &mut Arc::make_mut(alloc.job.as_mut().unwrap()).task_groups[0];
+    group.shutdown_delay = Some(Nanos::from_secs(2));
+    group.tasks.iter_mut().for_each(|task| task.shutdown_delay = Nanos::from_secs(8));
+    let mut m = AllocMachine::new(&alloc, at(0));
+    for input in [Input::Prepared, started("a", 0), started("b", 0)] {
+        m.handle(input, at(0), 0);
+    }
+    m
+}
+
+#[test]
+fn a_restart_waits_for_the_group_delay_only_when_all_main_tasks_go_down() {
+    let of = |tasks: &[&str]| Input::RestartTasks { tasks: tasks.iter().map(|t| (*t).to_owned()).collect(), reason: String::new() };
+    let (signal, kill) = (Step::Signal("a".to_owned()), Step::Kill("a".to_owned()));
+    for (input, delay) in [(restart("a"), 8), (of(&["a"]), 8), (of(&["a", "b"]), 10), (Input::RestartAll(String::new()), 10)] {
+        let mut m = delaying();
+        assert_eq!(m.handle(input, at(0), 0)[0], Step::WakeAt(at(delay)));
+        assert_eq!(m.handle(Input::Tick, at(delay - 1), 0)[0], Step::WakeAt(at(delay)));
+        assert_eq!(m.handle(Input::Tick, at(delay), 0)[0], signal);
+        assert_eq!(m.handle(Input::Tick, at(delay + 3), 0)[0], kill);
+    }
+}
+
+#[test]
+fn a_stop_during_the_delay_of_a_restart_still_signals_the_task() {
+    let mut m = delaying();
+    m.handle(restart("a"), at(0), 0);
+    m.handle(stop(), at(1), 0);
+    m.handle(Input::Tick, at(3), 0);
+    assert_eq!(m.handle(Input::Tick, at(8), 0)[0], Step::Signal("a".to_owned()));
+    assert!(!m.handle(exited("a", 0, 9), at(9), 0).contains(&start("a")));
+}
+
 fn restart(task: &str) -> Input {
     Input::Restart { task: task.to_owned(), reason: "User requested task to restart".to_owned() }
 }

@@ -1,0 +1,6 @@
+//! Accepted jobs behave as written.
+
+mod environment;
+mod restarts;
+mod services;
+mod submissions;

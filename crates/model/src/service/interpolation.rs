@@ -1,0 +1,44 @@
+//! Runtime variables in services and checks.
+//!
+//! Only the client knows a task's environment, while registrations are derived from the replicated state. So the client reports what each field
+//! with a `${...}` expands to, and the state looks the results up. Check fields are never reported: their headers may hold credentials.
+
+use super::{Service, ServiceCheck};
+use crate::StringMap;
+use std::collections::BTreeMap;
+
+/// By task name (empty for the group): service fields as the job has them, and their interpolated values.
+pub type ServiceValues = BTreeMap<String, StringMap>;
+
+/// Replaces each field that refers to a variable.
+fn replace<'a>(fields: impl IntoIterator<Item = &'a mut String>, expand: &mut impl FnMut(&str) -> String) {
+    for field in fields.into_iter().filter(|field| field.contains("${")) {
+        *field = expand(field);
+    }
+}
+
+impl Service {
+    /// Expands the registered fields that refer to variables. Checks are left as they are.
+    pub fn interpolate(&mut self, mut expand: impl FnMut(&str) -> String) {
+        replace([&mut self.name, &mut self.port_label, &mut self.address].into_iter().chain(&mut self.tags), &mut expand);
+    }
+
+    /// Whether the service or one of its checks refers to a variable.
+    pub fn has_variables(&self) -> bool {
+        let mut blanked = self.clone();
+        blanked.interpolate(|_| String::new());
+        blanked.checks.iter_mut().for_each(|check| check.interpolate(|_| String::new()));
+        blanked != *self
+    }
+}
+
+impl ServiceCheck {
+    /// Expands the fields that refer to variables. As in Nomad, `body` is sent as written.
+    pub fn interpolate(&mut self, mut expand: impl FnMut(&str) -> String) {
+        replace([&mut self.name, &mut self.path, &mut self.port_label, &mut self.method, &mut self.notes], &mut expand);
+        for (mut name, mut values) in std::mem::take(&mut self.header) {
+            replace(values.iter_mut().chain([&mut name]), &mut expand);
+            self.header.entry(name).or_default().extend(values);
+        }
+    }
+}
