@@ -12,6 +12,7 @@
 //! | [`RAFT_CALLS`] | such calls, one after the other, for the server in [`TARGET_HEADER`] | their answers |
 //! | [`REGISTER`] | [`RegisterNode`] | [`Lease`] |
 //! | [`HEARTBEAT`] | [`Heartbeat`] | [`Lease`] |
+//! | [`RESTARTING`] | [`Heartbeat`] | empty |
 //! | [`REPORT`] | [`Report`] | empty |
 //! | [`TURN`] | [`AskTurn`] | [`Turn`] |
 //! | [`DISK`] | [`FetchDisk`] | an archive of folders, as a stream; 409 while there is none yet |
@@ -56,6 +57,8 @@ pub const FORWARDED_HEADER: &str = "x-floe-forwarded";
 pub const REGISTER: &str = "/rpc/v1/node/register";
 /// A node is alive.
 pub const HEARTBEAT: &str = "/rpc/v1/node/heartbeat";
+/// A node's agent stops, leaves its tasks running, and asks for the restart grace.
+pub const RESTARTING: &str = "/rpc/v1/node/restarting";
 /// A node says what became of its allocations.
 pub const REPORT: &str = "/rpc/v1/node/report";
 /// A node asks what it should run.

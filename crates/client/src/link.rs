@@ -19,6 +19,14 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_RETRY: Duration = Duration::from_millis(250);
 /// The longest wait after a failure.
 const MAX_RETRY: Duration = Duration::from_secs(15);
+/// How long a server may take to answer a heartbeat before the next is tried: two stalled servers fit into a lease and its grace.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest wait after a failed heartbeat. A new leader waits only seconds for each node.
+const MAX_LEASE_RETRY: Duration = Duration::from_secs(1);
+/// One in this many consecutive failed heartbeats is logged, after one for each server.
+const LOG_EVERY: usize = 15;
+/// How long a stopping agent tries to announce its restart.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stream may be silent before it counts as dead.
 const SILENCE: Duration = Duration::from_millis(KEEPALIVE_MS * 3);
 /// How many frames may wait for the keeper; at the bound the stream waits.
@@ -95,10 +103,16 @@ impl Link {
         Err(LinkError::Refused { what, server, status, message: String::from_utf8_lossy(&message).into_owned() })
     }
 
-    async fn call<T: DeserializeOwned>(&self, what: &'static str, path: &str, body: &impl Serialize) -> Result<T, LinkError> {
-        let (server, response) = self.post(what, path, body).await?;
+    async fn call<T: DeserializeOwned>(
+        &self,
+        what: &'static str,
+        path: &str,
+        body: &impl Serialize,
+        timeout: Duration,
+    ) -> Result<T, LinkError> {
+        let (server, response) = self.post_within(what, path, body, timeout).await?;
         let nonsense = |cause: String| LinkError::Nonsense { what, server: server.clone(), cause };
-        let bytes = read_body(response.into_body(), floe_api::MAX_RPC_FRAME_BYTES, ANSWER_TIMEOUT).await;
+        let bytes = read_body(response.into_body(), floe_api::MAX_RPC_FRAME_BYTES, timeout).await;
         rmp_serde::from_slice(&bytes.map_err(|e| nonsense(words(&e)))?).map_err(|e| nonsense(e.to_string()))
     }
 
@@ -116,7 +130,7 @@ impl Link {
     /// Whether an allocation may act on what changed for all of its group, or still may; see [`rpc::AskTurn`].
     pub(crate) async fn turn(&self, alloc: &AllocId, is_well: Option<bool>) -> Result<rpc::Turn, LinkError> {
         let asked = rpc::AskTurn { node_id: self.node_id.clone(), alloc: alloc.clone(), is_well };
-        self.call("request a rolling change slot", rpc::TURN, &asked).await
+        self.call("request a rolling change slot", rpc::TURN, &asked, ANSWER_TIMEOUT).await
     }
 
     /// What the allocation before this one kept on its node, as it comes.
@@ -130,6 +144,20 @@ impl Link {
         self.post("report allocations", rpc::REPORT, &report).await.map(|_| ())
     }
 
+    /// Asks for the restart grace, trying each server once.
+    pub(crate) async fn announce_restart(&self) {
+        let body = Heartbeat { node_id: self.node_id.clone() };
+        let end = tokio::time::Instant::now() + ANNOUNCE_TIMEOUT;
+        for untried in (0..self.servers.all().len()).rev() {
+            let timeout = end.saturating_duration_since(tokio::time::Instant::now()).min(LEASE_TIMEOUT);
+            let Err(error) = self.post_within("announce the restart", rpc::RESTARTING, &body, timeout).await else { return };
+            if untried == 0 || tokio::time::Instant::now() >= end {
+                tracing::warn!(%error, "no restart grace: this node's allocations may be replaced while the agent is stopped");
+                return;
+            }
+        }
+    }
+
     /// The registrar: registers the node, again whenever it changes or a server does not know it, and keeps its lease. `registered` tells the
     /// others. `leased` says until when the node's lease holds, counted from before the call: servers never take it for down earlier.
     pub(crate) async fn keep_lease(
@@ -141,16 +169,25 @@ impl Link {
     ) {
         let mut retry = FIRST_RETRY;
         let mut told = None;
+        let mut failures = 0_usize;
         loop {
             let present = node.borrow_and_update().clone();
             let known = *registered.borrow() && told.as_ref().is_some_and(|told| Arc::ptr_eq(told, &present));
             let began = clock::now();
+            let servers = self.servers.all().len();
+            // When every server has failed once, the network or the leader's disk may just be slow.
+            let timeout = match servers {
+                0 | 1 => ANSWER_TIMEOUT,
+                _ if failures < servers => LEASE_TIMEOUT,
+                _ => ANSWER_TIMEOUT / 2,
+            };
             let lease: Result<Lease, LinkError> = if known {
-                self.call("send a heartbeat", rpc::HEARTBEAT, &Heartbeat { node_id: self.node_id.clone() }).await
+                self.call("send a heartbeat", rpc::HEARTBEAT, &Heartbeat { node_id: self.node_id.clone() }, timeout).await
             } else {
-                self.call("register the node", rpc::REGISTER, &RegisterNode { node: (*present).clone() }).await
+                self.call("register the node", rpc::REGISTER, &RegisterNode { node: (*present).clone() }, timeout).await
             };
             if let Ok(lease) = &lease {
+                failures = 0;
                 leased.send_replace(began.plus(Nanos::from_millis(i64::try_from(lease.ttl_ms).unwrap_or(i64::MAX))));
             }
             let wait = match lease {
@@ -173,8 +210,11 @@ impl Link {
                     Duration::from_millis(lease.ttl_ms / 2)
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "failed to contact the servers");
-                    next_wait(&mut retry)
+                    if failures <= servers || failures.is_multiple_of(LOG_EVERY) {
+                        tracing::warn!(%error, "failed to contact the servers");
+                    }
+                    failures += 1;
+                    next_wait(&mut retry).min(MAX_LEASE_RETRY)
                 }
             };
             let changed = async {

@@ -73,8 +73,8 @@ pub enum StartError {
     Unfit(String),
     /// The data folder is another node's.
     #[error(
-        "start the client: its state is of node {known}, but the key of this machine is of node {given}: bring back the key that belongs to the data \
-         folder, or remove the folder's client part (its tasks are then placed anew)"
+        "start the client: its state belongs to node {known}, but this machine's identity is {given}: restore the matching identity file, or stop \
+         the agent and run `floe operator reset -data-dir DIR`"
     )]
     OtherNode {
         /// Whose state it is.
@@ -177,9 +177,11 @@ impl Client {
             std::fs::DirBuilder::new().recursive(true).create(dir).map_err(io)?;
         }
         let state = LocalState::open(folder)?;
+        crate::recovery::prepare(&state, folder.path(), config.node_id.as_ref()).await?;
         let mut memory = remember(&state, config.node_id.as_ref())?;
         let db = Db::start(state).map_err(|source| StartError::Io { what: "start the client state thread".to_owned(), source })?;
         reap(&paths, &memory).await;
+        crate::recovery::stop_orphans(&paths, &config.cgroup_parent, memory.users()).await;
         secrets::forget_all(&paths, memory.allocs.iter().filter(|a| memory.is_over(a)).map(|a| a.id.clone()).collect()).await;
         let (network, no_bridge, broken) = open_network(&config, &memory).await;
         let users = memory.users();
@@ -194,6 +196,7 @@ impl Client {
             now: clock::now(),
         };
         let mut node = fingerprint::node(&config, &memory.identity.node_id, &found);
+        crate::networking::fingerprint(&config, network.as_ref(), no_bridge.as_deref(), &mut node).await;
         let metadata = Metadata::new(config.meta.clone(), std::mem::take(&mut memory.said));
         node.meta = metadata.now().meta;
         let drivers = drivers::first_look(&mut node).await;
@@ -281,6 +284,7 @@ impl Client {
             cut_off: BTreeSet::new(),
         };
         tasks.spawn(keeper.run(stop.clone()));
+        tasks.spawn(crate::networking::monitor(shared.clone(), registry.clone(), stop.clone()));
         tasks.spawn(disk::keep_watch(shared.clone(), registry.clone(), stop.clone()));
         tasks.spawn(disk::keep_room(shared.clone(), registry.clone(), stop.clone()));
         if let Ok(images) = &shared.images {
@@ -342,6 +346,14 @@ impl Client {
         self.inner.tasks.wait().await;
         tokio::join!(self.last_words(), self.inner.shared.forwarders.stop());
         self.give_up_secrets().await;
+    }
+
+    /// Asks the servers for the restart grace, if tasks still run here. For after [`Client::leave`], when heartbeats have ended.
+    pub async fn announce_restart(&self) {
+        let has_tasks = self.inner.registry.read().values().any(|e| !e.runner.has_ended());
+        if has_tasks {
+            self.inner.shared.link.announce_restart().await;
+        }
     }
 
     /// Ends all tasks, then the agent's part, and removes the bridge, the table and every namespace.
@@ -497,11 +509,9 @@ async fn reap(paths: &NodePaths, memory: &Memory) {
 async fn open_network(config: &ClientConfig, memory: &Memory) -> (Option<Network>, Option<String>, BTreeSet<String>) {
     let live: BTreeSet<&AllocId> = memory.allocs.iter().filter(|a| !memory.is_over(a)).map(|a| &a.id).collect();
     let known: Vec<Attachment> = memory.networks.iter().filter(|(id, _)| live.contains(id)).map(|(_, a)| a.clone()).collect();
+    let known = crate::networking::restrict_wildcards(known, config);
     match Network::open(config.network.clone(), &known).await {
         Ok((network, report)) => {
-            for warning in &report.warnings {
-                tracing::warn!("{warning}");
-            }
             let broken = report.broken.iter().map(|b| b.id.clone()).collect();
             (Some(network), None, broken)
         }
@@ -626,19 +636,19 @@ impl NodeApi for Client {
         let uptime = clock::now().since(self.inner.started).as_millis() / 1000;
         let sample = |name, help, value: f64| Sample { name, help, labels: Vec::new(), value };
         let mut samples = vec![
-            sample("nomad_client_uptime", "seconds since the client started", uptime as f64),
-            sample("nomad_client_allocations_running", "allocations that run", count(AllocClientStatus::Running)),
+            sample("nomad_client_uptime", "Seconds since the client started", uptime as f64),
+            sample("nomad_client_allocations_running", "Allocations that have not finished", count(AllocClientStatus::Running)),
             sample(
                 "nomad_client_allocations_terminal",
-                "allocations that have ended and are remembered",
+                "Terminal allocations that are not yet garbage-collected",
                 count(AllocClientStatus::Complete),
             ),
-            sample("nomad_client_allocated_cpu", "megahertz that allocations hold", held.cpu_mhz as f64),
-            sample("nomad_client_allocated_memory", "mebibytes of memory that allocations hold", held.memory_mb as f64),
-            sample("nomad_client_allocated_disk", "mebibytes of disk that allocations hold", held.disk_mb as f64),
-            sample("nomad_client_unallocated_cpu", "megahertz that are free", free.cpu_mhz as f64),
-            sample("nomad_client_unallocated_memory", "mebibytes of memory that are free", free.memory_mb as f64),
-            sample("nomad_client_unallocated_disk", "mebibytes of disk that are free", free.disk_mb as f64),
+            sample("nomad_client_allocated_cpu", "Allocated CPU in MHz", held.cpu_mhz as f64),
+            sample("nomad_client_allocated_memory", "Allocated memory in MiB", held.memory_mb as f64),
+            sample("nomad_client_allocated_disk", "Allocated disk in MiB", held.disk_mb as f64),
+            sample("nomad_client_unallocated_cpu", "Unallocated CPU in MHz", free.cpu_mhz as f64),
+            sample("nomad_client_unallocated_memory", "Unallocated memory in MiB", free.memory_mb as f64),
+            sample("nomad_client_unallocated_disk", "Unallocated disk in MiB", free.disk_mb as f64),
         ];
         samples.extend(self.inner.shared.forwarders.status().into_iter().flat_map(forward::samples));
         samples

@@ -76,7 +76,7 @@ fn turns(view: &State, key: &JobKey, name: &str, now: Timestamp) -> Vec<AllocId>
     let mut may_go = Vec::new();
     for alloc in live.iter().filter(drains) {
         // Who does not serve is not missed.
-        if alloc.is_unhealthy() {
+        if alloc.is_unhealthy() || alloc.client_status == AllocClientStatus::Unknown {
             may_go.push(alloc.id.clone());
         } else if room > 0 {
             room -= 1;
@@ -93,5 +93,6 @@ fn wanted(group: &TaskGroup) -> usize {
 /// Whether an allocation is known to be well. A client of an older build says so only in a deployment: then time tells.
 fn serves(alloc: &Allocation, patience: Nanos, now: Timestamp) -> bool {
     let is_old = alloc.deployment_id.is_empty() && Timestamp(alloc.create_time).plus(patience) <= now;
-    alloc.is_healthy() || (!alloc.is_unhealthy() && is_old && alloc.client_status == AllocClientStatus::Running)
+    let is_known = alloc.client_status != AllocClientStatus::Unknown;
+    (is_known && alloc.is_healthy()) || (!alloc.is_unhealthy() && is_old && alloc.client_status == AllocClientStatus::Running)
 }

@@ -90,6 +90,10 @@ fn evals_and_allocs(view: &State, now: Timestamp, keep: Thresholds) -> (Vec<Eval
             continue;
         }
         let own: Vec<_> = view.allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == eval.id).collect();
+        // A node that returns stops what the servers have forgotten.
+        if own.iter().any(|a| now < Timestamp(a.modify_time).plus(keep.nodes) && view.would_adopt(a)) {
+            continue;
+        }
         if own.iter().all(|a| a.client_status.is_terminal() && Timestamp(a.modify_time).plus(threshold) <= now && !view.is_data_awaited(a))
         {
             evals.push(eval.id.clone());

@@ -16,6 +16,8 @@ pub const GRACE: Nanos = Nanos::from_secs(5);
 /// The first time to live under a new leader. Servers keep no heartbeats in the state, so this is what a node that died together with the
 /// leader costs: no more than one that died alone, at worst.
 pub const FAILOVER_TTL: Nanos = Nanos::from_secs(13);
+/// How much longer a node may be silent after its agent stopped cleanly. It covers a slow `nixos-rebuild switch`; the tasks run meanwhile.
+pub const RESTART_GRACE: Nanos = Nanos::from_mins(2);
 
 /// Timing, from configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,11 +26,13 @@ pub struct Timing {
     pub min_ttl: Nanos,
     /// See [`GRACE`].
     pub grace: Nanos,
+    /// See [`RESTART_GRACE`].
+    pub restart_grace: Nanos,
 }
 
 impl Default for Timing {
     fn default() -> Self {
-        Timing { min_ttl: MIN_TTL, grace: GRACE }
+        Timing { min_ttl: MIN_TTL, grace: GRACE, restart_grace: RESTART_GRACE }
     }
 }
 
@@ -38,6 +42,8 @@ pub struct Heartbeats {
     timing: Timing,
     deadlines: BTreeMap<NodeId, Timestamp>,
     order: BTreeSet<(Timestamp, NodeId)>,
+    /// The nodes that were granted the restart grace since their last heartbeat.
+    restarting: BTreeSet<NodeId>,
 }
 
 impl Heartbeats {
@@ -56,12 +62,35 @@ impl Heartbeats {
 
     /// A node was heard of and told to come back within `ttl`.
     pub fn heard(&mut self, node: &NodeId, ttl: Nanos, now: Timestamp) {
+        self.restarting.remove(node);
         self.set(node, now.plus(ttl).plus(self.timing.grace));
     }
 
     /// A new leader gives a node time to find it.
     pub fn expect(&mut self, node: &NodeId, now: Timestamp) {
-        self.set(node, now.plus(FAILOVER_TTL.max(self.timing.grace)));
+        // A node sends its next heartbeat up to one base TTL after the last.
+        self.set(node, now.plus(FAILOVER_TTL.max(self.timing.min_ttl.saturating_add(self.timing.grace))));
+    }
+
+    /// Whether the node has a deadline.
+    pub fn watches(&self, node: &NodeId) -> bool {
+        self.deadlines.contains_key(node)
+    }
+
+    /// Gives a silent node the restart grace. False when it has had it already.
+    pub fn grant_restart_grace(&mut self, node: &NodeId, now: Timestamp) -> bool {
+        let is_granted = self.restarting.insert(node.clone());
+        if is_granted {
+            self.set(node, now.plus(self.timing.restart_grace));
+        }
+        is_granted
+    }
+
+    /// Moves every deadline before `moment` to it.
+    pub fn postpone(&mut self, moment: Timestamp) {
+        while let Some((_, node)) = self.order.first().filter(|(deadline, _)| *deadline < moment).cloned() {
+            self.set(&node, moment);
+        }
     }
 
     fn set(&mut self, node: &NodeId, deadline: Timestamp) {
@@ -73,6 +102,7 @@ impl Heartbeats {
 
     /// Stops watching a node.
     pub fn forget(&mut self, node: &NodeId) {
+        self.restarting.remove(node);
         if let Some(old) = self.deadlines.remove(node) {
             self.order.remove(&(old, node.clone()));
         }
@@ -145,6 +175,16 @@ mod tests {
         h.heard(&"a".into(), Nanos::from_secs(10), at(0));
         assert!(h.tick(at(5)).is_empty());
         assert_eq!(h.tick(at(20)).len(), 1);
+    }
+
+    #[test]
+    fn a_new_leader_respects_a_long_ttl_and_postponing_shortens_nothing() {
+        let mut h = Heartbeats::new(Timing { min_ttl: Nanos::from_secs(60), ..Timing::default() });
+        h.expect(&"a".into(), at(0));
+        h.postpone(at(10));
+        assert_eq!(h.next_moment(), Some(at(65)));
+        h.postpone(at(70));
+        assert_eq!(h.next_moment(), Some(at(70)));
     }
 
     #[test]

@@ -9,6 +9,8 @@
 //! | [`broker::Broker`] | evaluations, acks, nacks, time | the next evaluation for a worker, one per job at a time |
 //! | [`blocked::Blocked`] | evaluations that found no room, changes of capacity | evaluations to look at again |
 //! | [`heartbeat::Heartbeats`] | heartbeats, time | nodes that were silent too long |
+//! | [`absence`] | heartbeat deadlines, a view, time | nodes that are disconnected or down |
+//! | [`stall::ListeningClock`] | monotonic time | the time without the leader's own stalls |
 //! | [`deadline::expired`] | a view, time | deployments that made no progress |
 //! | [`drain::steps`] | a view, time | whose turn it is to leave a node that drains, and which nodes are empty |
 //! | [`rolling::Rolling`] | allocations that want to act on a change, time | whose turn it is |
@@ -21,6 +23,7 @@
 //! | [`snapshots::Schedule`] | the names of backups, time | when the next is due, which old ones go |
 #![forbid(unsafe_code)]
 
+pub mod absence;
 pub mod autopilot;
 pub mod autoscaler;
 pub mod blocked;
@@ -34,6 +37,7 @@ pub mod keyring;
 pub mod rolling;
 pub mod rotation;
 pub mod snapshots;
+pub mod stall;
 
 pub use autopilot::Autopilot;
 pub use autoscaler::Autoscaler;

@@ -107,7 +107,8 @@ fn is_missed(alloc: &Allocation, beside: &Allocation, update: &UpdateStrategy, n
         AllocClientStatus::Failed | AllocClientStatus::Lost => {
             alloc.next_allocation.is_empty() && alloc.job_version() >= beside.job_version()
         }
-        AllocClientStatus::Pending | AllocClientStatus::Unknown => true,
+        AllocClientStatus::Unknown => alloc.next_allocation.is_empty(),
+        AllocClientStatus::Pending => true,
         AllocClientStatus::Running => {
             let is_new = now < Timestamp(alloc.create_time).plus(update.healthy_deadline.unwrap_or_default());
             is_new && !alloc.is_healthy() && !alloc.is_unhealthy()

@@ -85,6 +85,7 @@ fn group_defaults(group: &mut TaskGroup, from: &FromJob<'_>) {
     for (label, volume) in &mut group.volumes {
         fill_text(&mut volume.name, label);
     }
+    crate::disconnect::upgrade_legacy_fields(group);
     group.disconnect.iter_mut().for_each(block::disconnect);
     ephemeral_disk(group.ephemeral_disk.get_or_insert_default());
     group.update = policy::update(from.job_type, group.update.as_ref(), from.update);

@@ -50,6 +50,9 @@ wire! {
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
         "NodeMaxAllocs" node_max_allocs: i64,
+        /// floe's own: its agent stopped cleanly, left its tasks running, and is within its restart grace.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "Restarting" restarting: bool,
     }
 
     /// What a node has.

@@ -9,6 +9,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How often the servers are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// After a longer gap between two looks this server was stalled, and the others' silence says nothing about them.
+const STALL: Duration = Duration::from_secs(5);
 
 /// What the leader knows of the servers' health; nothing on any other server.
 pub(crate) type LatestHealth = watch::Receiver<Option<Health<String>>>;
@@ -23,7 +25,14 @@ async fn run(consensus: Consensus, config: Config, tell: watch::Sender<Option<He
     let mut autopilot = Autopilot::new(config.clone());
     let mut tick = tokio::time::interval(LOOK_EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    while stop.run_until_cancelled(tick.tick()).await.is_some() {
+    loop {
+        let waiting = tokio::time::Instant::now();
+        if stop.run_until_cancelled(tick.tick()).await.is_none() {
+            return;
+        }
+        if waiting.elapsed() > STALL {
+            autopilot = Autopilot::new(config.clone());
+        }
         let Some(observation) = observe(&consensus) else {
             // What another leader saw meanwhile is not known here.
             autopilot = Autopilot::new(config.clone());

@@ -5,7 +5,7 @@ use crate::{
     server::{Server, ServerError},
 };
 use floe_api::rpc::{Desired, Lease, Report};
-use floe_model::{AllocId, Node, NodeId, NodeStatus, Timestamp};
+use floe_model::{AllocId, Node, NodeId, Timestamp};
 use floe_state::{Command, State};
 use std::collections::BTreeMap;
 
@@ -15,6 +15,7 @@ pub(crate) fn check(mut node: Node) -> Result<Node, String> {
     if let Some((field, _)) = missing.into_iter().find(|(_, empty)| *empty) {
         return Err(format!("register node: {field} is missing"));
     }
+    node.restarting = false;
     if node.node_pool.is_empty() {
         floe_model::ids::DEFAULT_NODE_POOL.clone_into(&mut node.node_pool);
     }
@@ -28,7 +29,13 @@ impl Server {
     /// When it was not written.
     pub async fn register(&self, node: Node) -> Result<Option<Lease>, ServerError> {
         let id = node.id.clone();
+        let before = self.view().node(&id).filter(|n| n.status.is_unreachable()).cloned();
+        // It counts as a heartbeat however long the write takes.
+        self.leader().heard(id.clone()).await;
         self.propose(Command::RegisterNode { node: Box::new(node) }).await?;
+        if let Some(before) = before {
+            tracing::info!(node = %id, name = before.name, "node reconnected; it was {}", before.status);
+        }
         Ok(self.lease(id, false).await)
     }
 
@@ -38,7 +45,8 @@ impl Server {
         // A node that counts as down must register again, so that what it can do now is known and its jobs are looked at. So must one whose row came
         // back with a restore: it may be older than the node, and so may be what is known of its allocations.
         let restored = view.restored().index;
-        let known = view.node(&id).is_some_and(|n| n.status != NodeStatus::Down && (restored == 0 || n.modify_index > restored));
+        let known =
+            view.node(&id).is_some_and(|n| !n.status.is_unreachable() && !n.restarting && (restored == 0 || n.modify_index > restored));
         self.lease(id, !known).await
     }
 
@@ -71,7 +79,7 @@ impl Told {
     }
 
     /// What the node does not know yet; `None` when it knows everything. It hears that an allocation is to stop when that need not wait any more
-    /// ([`State::may_run_on`]).
+    /// ([`State::may_run_on`]), and of a lost one only once it cannot be adopted: the stream may reach a node before it has registered again.
     pub fn news(&mut self, state: &State, node: &NodeId, now: Timestamp) -> Option<Desired> {
         if state.index() < self.not_before {
             return None;
@@ -79,7 +87,8 @@ impl Told {
         let mut desired = Desired { index: state.index(), ..Desired::default() };
         for alloc in state.allocs_of_node(node) {
             let known = self.known.get(&alloc.id);
-            let index = known.filter(|_| state.may_run_on(alloc, now)).map_or(alloc.alloc_modify_index, |index| *index);
+            let index =
+                known.filter(|_| alloc.is_adoptable() || state.may_run_on(alloc, now)).map_or(alloc.alloc_modify_index, |index| *index);
             if known != Some(&index) {
                 desired.changed.push((**alloc).clone());
             }

@@ -9,7 +9,7 @@ use crate::{
 use floe_consensus::Consensus;
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, EvalStatus, Job, JobKey, JobType, Namespace, Nanos, NodeId, NodeStatus, Task, TaskGroup,
-    group::{DelayFunction, ReschedulePolicy},
+    group::{DelayFunction, DisconnectStrategy, ReschedulePolicy},
     resources::Resources,
 };
 use floe_state::{Command, State, command::RegisterJob};
@@ -39,6 +39,8 @@ fn job(number: u64, count: u64) -> Command {
         count: Some(i64::try_from(count).unwrap_or(0)),
         tasks: vec![task],
         reschedule_policy: Some(again),
+        // Some silences are shorter than this, and some longer.
+        disconnect: (number == 0).then(|| DisconnectStrategy { lost_after: Some(Nanos::from_secs(8)), ..DisconnectStrategy::default() }),
         ..TaskGroup::default()
     };
     let JobKey { namespace, id } = key(number);

@@ -3,6 +3,7 @@
 use crate::{
     acl::{ACL, AclChange, AclRefusal},
     digest::Digest,
+    disconnect::{self, DISCONNECTS},
     drain::{DRAINS, DrainChange, DrainRefusal},
     host_volumes::{self, HOST_VOLUMES, HostVolumeChange, HostVolumeRefusal},
     keyring::{KeyringChange, KeyringRefusal},
@@ -36,7 +37,8 @@ use std::collections::BTreeSet;
 /// | 10 | [`crate::fit::CORES_ARE_HELD`] |
 /// | 11 | [`ACL`]; [`SCALING`] |
 /// | 12 | stops without shutdown delays |
-pub const CLUSTER_VERSION: u32 = 12;
+/// | 13 | [`DISCONNECTS`]; [`crate::plan::SYSTEM_DEPLOYMENTS`]; host networks |
+pub const CLUSTER_VERSION: u32 = 13;
 
 /// From this version of commands on, jobs may hold tasks that wait `after` others, which older servers would drop from the job, and the services of a
 /// group are listed while its main tasks do their work.
@@ -240,6 +242,16 @@ pub enum Command {
     Acl(Box<AclChange>),
     /// How many allocations a group of a job is to have.
     ScaleJob(Box<ScaleJob>),
+    /// A node's agent stopped and left its tasks running. It is in the log so that a new leader grants the restart grace too.
+    MarkRestarting {
+        /// The node.
+        node: NodeId,
+    },
+    /// A `lost_after` has passed on a disconnected node.
+    ExpireDisconnected {
+        /// The node.
+        node: NodeId,
+    },
 }
 
 /// See [`Command::ReportDigest`].
@@ -262,6 +274,8 @@ impl Command {
     pub fn since(&self) -> u32 {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
+            Command::MarkRestarting { .. } | Command::ExpireDisconnected { .. } => DISCONNECTS,
+            Command::RegisterJob(r) if disconnect::is_asked_for(&r.job) => DISCONNECTS,
             Command::Acl(_) => ACL,
             Command::ScaleJob(_) => SCALING,
             Command::HostVolume(_) => HOST_VOLUMES,
@@ -339,6 +353,8 @@ impl Command {
             Command::HostVolume(change) => change.name(),
             Command::Acl(change) => change.name(),
             Command::ScaleJob(_) => "scale-job",
+            Command::MarkRestarting { .. } => "mark-restarting",
+            Command::ExpireDisconnected { .. } => "expire-disconnected",
         }
     }
 }
@@ -461,8 +477,8 @@ pub enum Refusal {
     JoinTokenUsed(String),
     /// A machine that was removed for good.
     #[error(
-        "{0} was removed from the cluster for good: remove its data folder, and let it join as a new one, with a token (floe server token); a server \
-         can also be taken in again as it is (floe operator raft add-peer)"
+        "{0} was removed from the cluster for good: to rejoin, stop its agent and run `floe operator reset -data-dir DIR` there; a server \
+         can also be added back with its current state (floe operator raft add-peer)"
     )]
     AgentRefused(String),
     /// More removed machines than anybody has.

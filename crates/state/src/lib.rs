@@ -27,6 +27,7 @@
 //! | [`variables`] | variables: small secrets under paths |
 //! | [`host_volumes`] | folders of nodes that are made through the API, and which allocation may have which |
 //! | [`drain`] | nodes that take no new work, and whose work goes elsewhere |
+//! | [`disconnect`] | allocations of nodes that miss their heartbeats |
 //! | [`succession`] | what goes on until its successor has what it runs |
 //! | [`tokens`] | join tokens |
 //! | [`acl`] | policies and tokens of access control |
@@ -42,6 +43,7 @@ pub mod authorities;
 pub mod command;
 pub mod content;
 pub mod digest;
+pub mod disconnect;
 pub mod drain;
 pub mod encode;
 pub mod fit;

@@ -253,11 +253,12 @@ fn is_system(alloc: &Allocation) -> bool {
 }
 
 /// Whether systemd is shutting the machine down, or starting it again. Where there is none, nobody knows.
-async fn machine_goes_down() -> bool {
+pub(super) async fn machine_goes_down() -> bool {
     let mut ask = Command::new("systemctl");
     ask.arg("is-system-running").kill_on_drop(true);
     match tokio::time::timeout(ANSWER, ask.output()).await {
         Ok(Ok(output)) => output.stdout.trim_ascii() == b"stopping",
+        Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => false,
         Ok(Err(error)) => {
             tracing::warn!(%error, "systemctl did not report whether the machine is shutting down; not draining");
             false

@@ -87,7 +87,7 @@ pub(crate) fn title(text: &str) {
 pub(crate) fn status(word: &str) -> String {
     let style = match word {
         "running" | "ready" | "complete" | "successful" | "healthy" | "eligible" => GREEN,
-        "pending" | "blocked" | "initializing" | "starting" | "unknown" => YELLOW,
+        "pending" | "blocked" | "initializing" | "starting" | "unknown" | "disconnected" => YELLOW,
         "failed" | "lost" | "down" | "dead" | "unhealthy" | "cancelled" | "canceled" | "ineligible" => RED,
         _ => return word.to_owned(),
     };

@@ -34,7 +34,7 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
         shutdown_delay,
         max_run_duration,
         scaling,
-        // Refused by `support`; replaced by `disconnect`.
+        // Moved into `disconnect`, unless they contradict it.
         stop_after_client_disconnect: _,
         max_client_disconnect: _,
         prevent_reschedule_on_lost: _,
@@ -53,6 +53,9 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
     update.iter().for_each(|u| report.within("update", |r| policy::update(r, job_type, u)));
     migrate.iter().for_each(|m| report.within("migrate", |r| policy::migrate(r, job_type, m)));
     disconnect.iter().for_each(|d| report.within("disconnect", |r| policy::disconnect(r, job_type, d)));
+    for (old, new) in crate::disconnect::legacy_conflicts(group) {
+        report.say(format_args!("{old} contradicts disconnect.{new}, which replaces it; remove {old}"));
+    }
     ephemeral_disk.iter().for_each(|d| report.within("ephemeral_disk", |r| disk(r, d)));
     names::environment(report, "meta", meta);
     report.span("shutdown_delay", *shutdown_delay, Nanos::ZERO);

@@ -149,7 +149,7 @@ pub(super) fn disconnect(report: &mut Report, job_type: JobType, d: &DisconnectS
     let DisconnectStrategy { lost_after, stop_on_client_after, replace: _, reconcile } = d;
     report.span("lost_after", *lost_after, Nanos::ZERO);
     report.span("stop_on_client_after", *stop_on_client_after, Nanos::ZERO);
-    if lost_after.is_some() && stop_on_client_after.is_some() {
+    if lost_after.is_some_and(|span| span != Nanos::ZERO) && stop_on_client_after.is_some() {
         report.say("lost_after and stop_on_client_after are mutually exclusive; keep one of them");
     }
     if stop_on_client_after.is_some() && job_type.is_system() {

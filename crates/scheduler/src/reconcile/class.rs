@@ -5,7 +5,10 @@ use super::{
     retry::{Retry, retry},
 };
 use crate::words;
-use floe_model::{AllocClientStatus, Allocation, JobType, Nanos, NodeStatus, Timestamp};
+use floe_model::{
+    AllocClientStatus, Allocation, JobType, Nanos, NodeStatus, Timestamp,
+    disconnect::{Policy, Replace},
+};
 
 /// See the table of the module above.
 #[derive(Debug, PartialEq, Eq)]
@@ -17,6 +20,8 @@ pub(super) enum Class {
     Lost(&'static str),
     /// Its node is down, and ends it by itself before then.
     LostLater(Timestamp),
+    Disconnected,
+    Awaited,
     FailedNow(Nanos),
     FailedLater(Timestamp),
     FailedKept,
@@ -47,15 +52,21 @@ fn classify_running(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
             Some(at) => Class::LostLater(at),
             None => Class::Lost(why),
         },
+        None if alloc.client_status == AllocClientStatus::Unknown && !alloc.next_allocation.is_empty() => Class::Gone,
+        None if inputs.view.is_unreachable(&alloc.node_id) => match Policy::of(alloc).replace {
+            Replace::Immediately => Class::Disconnected,
+            Replace::WhenLost | Replace::Never => Class::Awaited,
+        },
         None if alloc.desired_transition.migrate == Some(true) => Class::Moving,
         None => Class::Live,
     }
 }
 
-/// Why nobody can say what became of the allocation; `None` when its node answers.
+/// Why nobody can say what became of the allocation; `None` when its node answers, or it is kept as `unknown` and no operator stopped it.
 pub(crate) fn lost(view: &floe_state::State, alloc: &Allocation) -> Option<&'static str> {
     match view.node(&alloc.node_id).map(|n| n.status) {
         None => Some(words::NODE_GONE),
+        Some(_) if alloc.client_status == AllocClientStatus::Unknown && alloc.desired_transition.migrate != Some(true) => None,
         Some(NodeStatus::Down | NodeStatus::Disconnected) => Some(words::NODE_DOWN),
         Some(NodeStatus::Ready | NodeStatus::Initializing) => None,
     }
@@ -98,7 +109,7 @@ pub(super) fn worth(alloc: &Allocation) -> u8 {
         AllocClientStatus::Failed => 0,
         _ if alloc.desired_transition.migrate == Some(true) => 1,
         _ if alloc.is_unhealthy() => 2,
-        AllocClientStatus::Pending => 3,
+        AllocClientStatus::Pending | AllocClientStatus::Unknown => 3,
         _ => 4,
     }
 }

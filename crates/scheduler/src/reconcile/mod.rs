@@ -8,6 +8,8 @@
 //! | moving | a user (or a drain) wants it elsewhere | stopped and placed again |
 //! | lost | its node is down or gone | stopped as lost and placed again |
 //! | lost later | as above, but the node ends it by itself (`stop_on_client_after`) | waited for, then lost |
+//! | disconnected | it is `unknown`, and may be replaced meanwhile | placed again without being stopped; then it counts as gone |
+//! | awaited | it is `unknown`, and may not | it keeps its index |
 //! | failed | the client gave up | replaced now, later, or never, by the group's policy |
 
 mod class;
@@ -71,6 +73,7 @@ pub(crate) struct Needs<'a> {
 struct Slots<'a> {
     live: Vec<&'a Allocation>,
     done: Vec<&'a Allocation>,
+    awaited: Vec<&'a Allocation>,
     moving: Vec<&'a Allocation>,
     lost_later: Vec<(&'a Allocation, Timestamp)>,
     failed_now: Vec<(&'a Allocation, Nanos)>,
@@ -82,17 +85,18 @@ struct Slots<'a> {
 impl<'a> Slots<'a> {
     fn len(&self) -> usize {
         let failed = self.failed_now.len() + self.failed_later.len() + self.failed_kept.len();
-        self.live.len() + self.done.len() + self.moving.len() + self.lost_later.len() + failed
+        self.live.len() + self.done.len() + self.awaited.len() + self.moving.len() + self.lost_later.len() + failed
     }
 
     fn iter(&self) -> impl Iterator<Item = &'a Allocation> {
         let failed = self.failed_now.iter().map(|(a, _)| *a).chain(self.failed_later.iter().map(|(a, _)| *a));
         let failed = failed.chain(self.lost_later.iter().map(|(a, _)| *a));
-        self.live.iter().chain(&self.done).chain(&self.moving).chain(&self.failed_kept).copied().chain(failed)
+        self.live.iter().chain(&self.done).chain(&self.awaited).chain(&self.moving).chain(&self.failed_kept).copied().chain(failed)
     }
 
     fn remove(&mut self, gone: &BTreeSet<&AllocId>) {
         self.live.retain(|a| !gone.contains(&a.id));
+        self.awaited.retain(|a| !gone.contains(&a.id));
         self.moving.retain(|a| !gone.contains(&a.id));
         self.lost_later.retain(|(a, _)| !gone.contains(&a.id));
         self.failed_kept.retain(|a| !gone.contains(&a.id));
@@ -111,6 +115,7 @@ pub(crate) fn reconcile<'a>(
     let mut needs = Needs { had_current: allocs.iter().any(|a| is_current(a, inputs.job)), ..Needs::default() };
     let mut orphans: BTreeMap<u32, &Allocation> = BTreeMap::new();
     let mut slots = Slots::default();
+    let mut vacant: Vec<&Allocation> = Vec::new();
     let superseded = superseded(allocs);
     for alloc in allocs {
         if superseded.contains(&alloc.id) {
@@ -123,13 +128,18 @@ pub(crate) fn reconcile<'a>(
             Class::Moving => slots.moving.push(alloc),
             Class::Lost(why) => needs.lost.push((alloc, why)),
             Class::LostLater(at) => slots.lost_later.push((alloc, at)),
+            Class::Disconnected => vacant.push(alloc),
+            Class::Awaited => slots.awaited.push(alloc),
             Class::FailedNow(delay) => slots.failed_now.push((alloc, delay)),
             Class::FailedLater(at) => slots.failed_later.push((alloc, at)),
             Class::FailedKept => slots.failed_kept.push(alloc),
         }
     }
     remove_surplus(inputs, &mut slots, &mut needs);
-    fill(inputs, &slots, orphans, &mut needs);
+    needs.lost.sort_by_key(|(a, _)| (a.index(), a.id.clone()));
+    vacant.extend(needs.lost.iter().map(|(a, _)| *a).filter(|a| a.next_allocation.is_empty()));
+    vacant.sort_by_key(|a| (a.index(), a.id.clone()));
+    fill(inputs, &slots, &vacant, orphans, &mut needs);
     updates::plan(inputs, slots, stays, &mut needs);
     needs
 }
@@ -146,7 +156,9 @@ fn superseded<'a>(allocs: &[&'a Arc<Allocation>]) -> BTreeSet<&'a AllocId> {
         return BTreeSet::new();
     }
     let mut newest: BTreeMap<Option<u32>, u64> = BTreeMap::new();
-    for alloc in allocs {
+    // A replacement that gave way to a reconnected allocation is newer than it, but does not have its index.
+    let ids: BTreeSet<&AllocId> = waiting.iter().map(|a| &a.id).collect();
+    for alloc in allocs.iter().filter(|a| !ids.contains(&a.next_allocation)) {
         let index = newest.entry(alloc.index()).or_default();
         *index = (*index).max(alloc.create_index);
     }
@@ -181,14 +193,19 @@ fn remove_surplus<'a>(inputs: &Inputs<'a>, slots: &mut Slots<'a>, needs: &mut Ne
     needs.surplus = order.into_iter().filter(|a| !a.is_server_terminal()).collect();
 }
 
-/// Finds indexes for what is missing: successors of the lost first, then new ones.
-fn fill<'a>(inputs: &Inputs<'a>, slots: &Slots<'a>, mut orphans: BTreeMap<u32, &'a Allocation>, needs: &mut Needs<'a>) {
+/// Finds indexes for what is missing: successors of the lost and disconnected (`vacant`) first, then new ones.
+fn fill<'a>(
+    inputs: &Inputs<'a>,
+    slots: &Slots<'a>,
+    vacant: &[&'a Allocation],
+    mut orphans: BTreeMap<u32, &'a Allocation>,
+    needs: &mut Needs<'a>,
+) {
     let count = inputs.group.count();
     let mut missing = (count as usize).saturating_sub(slots.len());
     let mut names = Names::new(slots.iter().filter_map(Allocation::index));
     let may_grow = inputs.standing.may_go_on();
-    needs.lost.sort_by_key(|(a, _)| (a.index(), a.id.clone()));
-    for (alloc, _) in needs.lost.iter().take(missing) {
+    for alloc in vacant.iter().take(missing) {
         needs.place.push((names.take(alloc.index(), count), Some(alloc)));
     }
     missing -= needs.place.len();

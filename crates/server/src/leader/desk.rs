@@ -5,20 +5,19 @@ use crate::server::ServerConfig;
 use floe_api::rpc::{AskTurn, Turn};
 use floe_consensus::planted::{self, Bug};
 use floe_control::{
-    Blocked, Broker, Delivery, Heartbeats, Rolling,
+    Blocked, Broker, Delivery, Heartbeats, Rolling, absence,
     broker::{self, GivenUp},
     deadline, drain, garbage,
+    heartbeat::FAILOVER_TTL,
+    stall::{ListeningClock, ProgressGrace},
 };
 use floe_model::{EvalId, EvalStatus, Evaluation, JobType, Nanos, NodeId, NodeStatus, Timestamp};
-use floe_state::{Change, Command, Effects, State, command::NodeStatusUpdate};
+use floe_state::{Change, Command, Effects, State};
 use std::{collections::VecDeque, sync::Arc};
 use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
 };
-
-/// What is said of a node that was silent too long.
-const SILENT: &str = "Node heartbeat missed";
 
 pub(super) struct Desk {
     config: ServerConfig,
@@ -29,8 +28,14 @@ pub(super) struct Desk {
     idle_workers: VecDeque<(&'static [JobType], oneshot::Sender<Delivery>)>,
     commands: mpsc::Sender<Command>,
     nodes: usize,
-    /// When this desk began, on both clocks: see [`Desk::steady`].
-    began: (Timestamp, Instant),
+    /// When this desk began: see [`Desk::steady`].
+    began: Instant,
+    clock: ListeningClock,
+    /// The stall that `progress` has yet to make up for.
+    stalled: Option<Nanos>,
+    progress: ProgressGrace,
+    /// When nodes have had time to reach this leader, after its election or its last stall.
+    reachable_at: Timestamp,
     /// Spreads heartbeats; any cheap sequence will do.
     jitter: u16,
 }
@@ -46,16 +51,26 @@ impl Desk {
             idle_workers: VecDeque::new(),
             commands,
             nodes: 0,
-            began: (now, Instant::now()),
+            began: Instant::now(),
+            clock: ListeningClock::new(now),
+            stalled: None,
+            progress: ProgressGrace::default(),
+            reachable_at: now.plus(FAILOVER_TTL),
             jitter: 0,
         }
     }
 
     /// The time by a clock that nobody sets. Nodes and workers are waited for by this one: when the machine's clock is
-    /// put ahead, they have not been silent.
-    fn steady(&self) -> Timestamp {
-        let (stamp, instant) = self.began;
-        stamp.plus(Nanos::from_std(instant.elapsed()))
+    /// put ahead, they have not been silent. Nor have they while this server was stalled.
+    fn steady(&mut self) -> Timestamp {
+        if let Some(stall) = self.clock.advance(Nanos::from_std(self.began.elapsed())) {
+            tracing::warn!(duration_ms = stall.as_millis(), "the leader was stalled; extending heartbeat deadlines");
+            // Clients have timed out meanwhile, and need time to reconnect.
+            self.reachable_at = self.reachable_at.max(self.clock.now().plus(stall.min(FAILOVER_TTL)));
+            self.heartbeats.postpone(self.reachable_at);
+            self.stalled = Some(self.stalled.unwrap_or_default().saturating_add(stall));
+        }
+        self.clock.now()
     }
 
     /// Starts over from the state: this server has just become the leader, or missed entries, or all of them are other ones after a restore.
@@ -70,7 +85,9 @@ impl Desk {
             self.take(eval.clone(), now);
         }
         let steady = self.steady();
-        for node in view.nodes().filter(|n| n.status != NodeStatus::Down && !planted::is_on(Bug::NewDeskExpectsNobody)) {
+        // How long the cluster had no leader is not known.
+        self.progress.grant(view, Nanos::MAX, steady);
+        for node in view.nodes().filter(|n| !n.status.is_unreachable() && !planted::is_on(Bug::NewDeskExpectsNobody)) {
             self.heartbeats.expect(&node.id, steady);
         }
         self.nodes = view.nodes().count();
@@ -89,8 +106,10 @@ impl Desk {
                 Change::Node(id) => {
                     let status = state.node(id).map(|n| n.status);
                     room |= status == Some(NodeStatus::Ready);
-                    if status.is_none_or(|s| s == NodeStatus::Down) {
+                    if status.is_none_or(NodeStatus::is_unreachable) {
                         self.heartbeats.forget(id);
+                    } else if !self.heartbeats.watches(id) {
+                        self.heartbeats.expect(id, self.clock.now());
                     }
                     self.nodes = state.nodes().count();
                 }
@@ -147,7 +166,8 @@ impl Desk {
                 self.broker.ack(&eval, token);
             }
             Request::Nack { eval, token } => {
-                self.broker.nack(&eval, token, self.steady());
+                let steady = self.steady();
+                self.broker.nack(&eval, token, steady);
             }
             Request::IsOutstanding { eval, token, reply } => {
                 let _ = reply.send(self.broker.is_outstanding(&eval, token));
@@ -229,15 +249,36 @@ impl Desk {
         if !evals.is_empty() {
             self.propose(Command::UpdateEvals { evals });
         }
-        let silent = self.heartbeats.tick(steady);
-        if !silent.is_empty() {
-            let down = |id| NodeStatusUpdate { id, status: NodeStatus::Down, message: SILENT.to_owned() };
-            self.propose(Command::UpdateNodeStatus { updates: silent.into_iter().map(down).collect() });
+        self.check_nodes(view, now);
+        if let Some(stall) = self.stalled.take() {
+            self.progress.grant(view, stall, steady);
         }
         for command in deadline::expired(view, now).into_iter().chain(drain::steps(view, now)) {
-            self.propose(command);
+            if !self.progress.defers(&command, steady) {
+                self.propose(command);
+            }
         }
         self.deliver();
+    }
+
+    /// Marks nodes as disconnected or down.
+    fn check_nodes(&mut self, view: &State, now: Timestamp) {
+        let steady = self.clock.now();
+        let name = |id: &NodeId| view.node(id).map_or("", |node| node.name.as_str());
+        let updates = absence::missed(&mut self.heartbeats, view, steady);
+        for update in &updates {
+            tracing::warn!(node = %update.id, name = name(&update.id), "node missed its heartbeat; marking it {}", update.status);
+        }
+        if !updates.is_empty() {
+            self.propose(Command::UpdateNodeStatus { updates });
+        }
+        if steady < self.reachable_at {
+            return;
+        }
+        for (node, status) in absence::expired(view, now) {
+            tracing::warn!(%node, name = name(&node), "node did not reconnect within lost_after; it is {status}");
+            self.propose(Command::ExpireDisconnected { node });
+        }
     }
 
     /// Forgets what is over.

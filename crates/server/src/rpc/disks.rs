@@ -33,6 +33,9 @@ pub(super) async fn of_previous(
     }
     let gone = || (StatusCode::NOT_FOUND, format!("allocation {:?} no longer exists", alloc.previous_allocation.as_str()));
     let previous = view.data_giver(alloc).ok_or_else(gone)?;
+    if previous.client_status == floe_model::AllocClientStatus::Unknown && view.is_unreachable(&previous.node_id) {
+        return Err((StatusCode::GONE, format!("cannot reach node {}, which is disconnected", previous.node_name)));
+    }
     if !previous.client_status.is_terminal() {
         return Err(not_yet(format!("allocation {} has not ended", previous.id)));
     }
@@ -44,7 +47,9 @@ pub(super) async fn of_previous(
     let path = format!("{}{}", rpc::DISK_HERE, previous.id);
     match proxy::to_agent(&agent, node, &path, None).await {
         // Nobody is to wait for it.
-        Err(_) if node.status == NodeStatus::Down => Err((StatusCode::GONE, format!("cannot reach node {}, which is down", node.name))),
+        Err(_) if matches!(node.status, NodeStatus::Down | NodeStatus::Disconnected) => {
+            Err((StatusCode::GONE, format!("cannot reach node {}, which is {}", node.name, node.status)))
+        }
         answer => Ok(answer.unwrap_or_else(IntoResponse::into_response)),
     }
 }

@@ -15,7 +15,7 @@ use axum::{
 use floe_api::rpc::{self, AskTurn, Heartbeat, KEEPALIVE_MS, Lease, MAX_REPORTED, RegisterNode, Report, WatchDesired};
 use floe_model::NodeId;
 use floe_rpc::Caller;
-use floe_state::State;
+use floe_state::{Command, State};
 use futures::stream;
 use std::time::Duration;
 
@@ -57,6 +57,17 @@ pub(super) async fn heartbeat(
         return members.to_leader(rpc::HEARTBEAT, &headers, body).await;
     }
     leased(server.hear(id).await)
+}
+
+pub(super) async fn restarting(
+    Shared(members): Shared<Members>,
+    Extension(caller): Extension<Caller>,
+    body: Bytes,
+) -> Result<Response, Failure> {
+    let node = decode::<Heartbeat>(&body)?.node_id;
+    speaks_for(&caller, &node)?;
+    members.server.propose(Command::MarkRestarting { node }).await.map_err(unavailable)?;
+    Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 fn leased(lease: Option<Lease>) -> Result<Response, Failure> {

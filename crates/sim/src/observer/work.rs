@@ -1,7 +1,7 @@
 //! What the leader's desk wrote.
 
 use crate::{invariant::Invariant, nodes::NODE_SHARES, world::World};
-use floe_model::{AllocDesiredStatus, Allocation};
+use floe_model::{AllocClientStatus, AllocDesiredStatus, Allocation};
 use floe_state::{Command, State, plan::Plan};
 use std::collections::BTreeSet;
 
@@ -43,7 +43,9 @@ fn look_at_plan(world: &World, state: &State, plan: &Plan) {
     let Some(job) = &plan.job else { return };
     let lives = |alloc: &&std::sync::Arc<Allocation>| alloc.desired_status == AllocDesiredStatus::Run && !alloc.client_status.is_terminal();
     let mut names = BTreeSet::new();
-    for alloc in state.allocs_of_job(&job.key()).filter(lives) {
+    // `disconnect` keeps an unknown allocation beside its replacement until its node reports it.
+    let is_replaced = |alloc: &Allocation| alloc.client_status == AllocClientStatus::Unknown && !alloc.next_allocation.is_empty();
+    for alloc in state.allocs_of_job(&job.key()).filter(lives).filter(|alloc| !is_replaced(alloc)) {
         if !names.insert(alloc.name.clone()) {
             world.violated(Invariant::OneAllocationAName, format!("{} is wanted twice after a plan for {}", alloc.name, plan.eval_id));
         }

@@ -6,6 +6,16 @@ use floe_model::JobType;
 use serde_json::{Value, json};
 
 #[test]
+fn an_older_spelling_may_repeat_the_disconnect_block_but_not_contradict_it() {
+    let found = |old: &str| {
+        problems(&changed(&[("/TaskGroups/0/Disconnect", json!({"LostAfter": "1h"})), ("/TaskGroups/0/MaxClientDisconnect", json!(old))]))
+    };
+    assert!(found("1h").is_empty());
+    let message = "max_client_disconnect contradicts disconnect.lost_after, which replaces it; remove max_client_disconnect";
+    assert_eq!(found("2h"), [format!("group \"front\": {message}")]);
+}
+
+#[test]
 fn rules_of_groups_and_restarts() {
     expect(&[
         ("/TaskGroups/0/Tasks", json!([]), "group \"front\": a group needs at least one main task; add a task"),

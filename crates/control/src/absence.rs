@@ -1,0 +1,62 @@
+//! What the leader writes about nodes that miss their heartbeats. See [`floe_state::disconnect`] for what follows from it.
+
+use crate::Heartbeats;
+use floe_model::{Nanos, Node, NodeId, NodeStatus, Timestamp};
+use floe_state::{State, command::NodeStatusUpdate, disconnect::absence};
+
+/// The node event for a missed heartbeat.
+const MISSED: &str = "Node heartbeat missed";
+
+/// The new status of each node whose heartbeat deadline and restart grace have passed.
+pub fn missed(heartbeats: &mut Heartbeats, view: &State, now: Timestamp) -> Vec<NodeStatusUpdate> {
+    let mut updates = Vec::new();
+    for id in heartbeats.tick(now) {
+        let Some(node) = view.node(&id).filter(|node| !node.status.is_unreachable()) else { continue };
+        if node.restarting && heartbeats.grant_restart_grace(&id, now) {
+            continue;
+        }
+        // The write may fail, so the node is watched until the state shows it.
+        heartbeats.expect(&id, now);
+        updates.push(NodeStatusUpdate { status: view.status_after(&id, Nanos::ZERO), id, message: MISSED.to_owned() });
+    }
+    updates
+}
+
+/// The disconnected nodes on which a `lost_after` has passed, with the status that they get. `now` is wall-clock time.
+pub fn expired(view: &State, now: Timestamp) -> Vec<(NodeId, NodeStatus)> {
+    let due = |node: &Node| {
+        let absence = absence(node, now);
+        let status = view.status_after(&node.id, absence);
+        (status == NodeStatus::Down || !view.expired_allocs(&node.id, absence).is_empty()).then(|| (node.id.clone(), status))
+    };
+    view.nodes().filter(|node| node.status == NodeStatus::Disconnected).filter_map(|node| due(node)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use floe_state::{Command, Entry, Stamp};
+
+    /// The seconds at which a new leader reports node `n`, if no report is ever written.
+    fn reported_at(restarting: bool) -> Vec<i64> {
+        let at = |seconds| Timestamp(1).plus(Nanos::from_secs(seconds));
+        let mut state = State::default();
+        let register = Command::RegisterNode { node: Box::new(Node { id: "n".into(), ..Node::default() }) };
+        for command in [register].into_iter().chain(restarting.then(|| Command::MarkRestarting { node: "n".into() })) {
+            state.apply(state.index() + 1, &Entry { stamp: Stamp::default(), command });
+        }
+        let mut heartbeats = Heartbeats::default();
+        heartbeats.expect(&"n".into(), at(0));
+        (0..500).filter(|s| !missed(&mut heartbeats, &state, at(*s)).is_empty()).take(2).collect()
+    }
+
+    #[test]
+    fn a_missed_heartbeat_is_reported_until_it_is_written() {
+        assert_eq!(reported_at(false), [13, 26]);
+    }
+
+    #[test]
+    fn a_restarting_node_gets_its_grace_once() {
+        assert_eq!(reported_at(true), [133, 146]);
+    }
+}

@@ -1,0 +1,103 @@
+//! A clock that stands still while the leader cannot listen, for deadlines that wait for a message.
+//!
+//! The leader reads it several times a second. A longer gap between two readings means that the process was stopped, swapped out or
+//! starved, and that messages may be waiting in its sockets.
+
+use floe_model::{DeploymentId, Nanos, Timestamp, deployment::DeploymentStatus};
+use floe_state::{Command, State};
+use std::collections::BTreeMap;
+
+/// A longer gap between two readings is a stall.
+pub const STALL: Nanos = Nanos::from_secs(1);
+
+/// See the module.
+#[derive(Debug)]
+pub struct ListeningClock {
+    now: Timestamp,
+    elapsed: Nanos,
+}
+
+impl ListeningClock {
+    /// A clock that shows `now`.
+    pub fn new(now: Timestamp) -> Self {
+        ListeningClock { now, elapsed: Nanos::ZERO }
+    }
+
+    /// The time at the last reading.
+    pub fn now(&self) -> Timestamp {
+        self.now
+    }
+
+    /// Takes the monotonic time since [`ListeningClock::new`]. Returns the length of the stall that has just ended, if any.
+    pub fn advance(&mut self, elapsed: Nanos) -> Option<Nanos> {
+        let gap = Nanos(elapsed.0.saturating_sub(self.elapsed.0));
+        self.elapsed = elapsed;
+        if gap > STALL {
+            return Some(gap);
+        }
+        self.now = self.now.plus(gap);
+        None
+    }
+}
+
+/// Extra time for deployments that could not progress without a leader. Their deadlines are wall-clock times in the state.
+#[derive(Debug, Default)]
+pub struct ProgressGrace {
+    until: BTreeMap<DeploymentId, Timestamp>,
+}
+
+impl ProgressGrace {
+    /// Gives each running deployment `span` from `now`, but no more than its progress deadline.
+    pub fn grant(&mut self, view: &State, span: Nanos, now: Timestamp) {
+        self.until.retain(|_, until| *until > now);
+        for deployment in view.deployments().filter(|d| d.status == DeploymentStatus::Running) {
+            let longest = deployment.task_groups.values().map(|g| g.progress_deadline).max().unwrap_or_default();
+            let until = self.until.entry(deployment.id.clone()).or_insert(now);
+            *until = (*until).max(now.plus(span.min(longest)));
+        }
+    }
+
+    /// Whether `command` fails a deployment for a lack of progress during its grace.
+    pub fn defers(&self, command: &Command, now: Timestamp) -> bool {
+        let Command::UpdateDeployment { id, description, .. } = command else { return false };
+        description == crate::deadline::NO_PROGRESS && self.until.get(id).is_some_and(|until| now < *until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use floe_model::{Deployment, deployment::DeploymentState};
+    use floe_state::{Entry, Plan, Stamp};
+
+    fn at(seconds: i64) -> Timestamp {
+        Timestamp(1).plus(Nanos::from_secs(seconds))
+    }
+
+    #[test]
+    fn a_stall_is_reported_and_does_not_count() {
+        let mut clock = ListeningClock::new(at(0));
+        let stalls = [1, 26, 27].map(|seconds| clock.advance(Nanos::from_secs(seconds)));
+        assert_eq!((stalls, clock.now()), ([None, Some(Nanos::from_secs(25)), None], at(2)));
+    }
+
+    #[test]
+    fn an_overdue_deployment_gets_one_progress_deadline_under_a_new_leader() {
+        let group = DeploymentState {
+            desired_total: 1,
+            progress_deadline: Nanos::from_secs(60),
+            require_progress_by: at(60),
+            ..Default::default()
+        };
+        let task_groups = [("g".to_owned(), group)].into();
+        let deployment = Deployment { id: "d".into(), status: DeploymentStatus::Running, task_groups, ..Deployment::default() };
+        let command = Command::Plan(Box::new(Plan { deployment: Some(deployment), ..Plan::default() }));
+        let mut state = State::default();
+        state.apply(1, &Entry { stamp: Stamp::default(), command });
+        let mut grace = ProgressGrace::default();
+        grace.grant(&state, Nanos::MAX, at(100));
+        grace.grant(&state, Nanos::from_secs(2), at(101));
+        let fails = |now| crate::deadline::expired(&state, now).iter().any(|command| !grace.defers(command, now));
+        assert_eq!([fails(at(159)), fails(at(160))], [false, true]);
+    }
+}

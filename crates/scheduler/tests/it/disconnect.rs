@@ -1,0 +1,271 @@
+//! Nodes that miss their heartbeats and return: `disconnect`, and the adoption of lost allocations.
+
+use crate::support::{World, changed, job, key, node, service};
+use floe_model::{
+    AllocClientStatus::{Complete, Failed, Running, Unknown},
+    Allocation, Job, JobType, Nanos, Node,
+    group::{Affinity, DisconnectStrategy},
+    node::HostVolumeInfo,
+    volume::VolumeRequest,
+};
+use floe_state::{Command, Outcome, State, command::RegisterJob, ids::IdSource};
+use std::{collections::BTreeSet, sync::Arc};
+
+fn machine(i: usize) -> Node {
+    Node { host_volumes: [("data".to_owned(), HostVolumeInfo::default())].into(), ..node(i) }
+}
+
+fn with(mut job: Job, lost_after: i64, replace: bool, reconcile: &str) -> Job {
+    let (lost_after, replace) = (Some(Nanos::from_secs(lost_after)), Some(replace));
+    job.task_groups[0].disconnect = Some(DisconnectStrategy { lost_after, replace, reconcile: reconcile.to_owned(), ..Default::default() });
+    job
+}
+
+fn with_volume(mut job: Job, read_only: bool) -> Job {
+    let request = VolumeRequest { volume_type: "host".to_owned(), source: "data".to_owned(), read_only, ..VolumeRequest::default() };
+    job.task_groups[0].volumes.insert("v".to_owned(), request);
+    job
+}
+
+fn preferring(mut job: Job, node: &str) -> Job {
+    let (l_target, r_target) = ("${node.unique.name}".to_owned(), node.to_owned());
+    job.affinities.push(Affinity { l_target, r_target, operand: "=".to_owned(), weight: Some(100) });
+    job
+}
+
+/// Schedules, and lets the reachable nodes start and stop what they are told to. Tasks start when their allocation is created.
+fn converge(w: &mut World) {
+    for _ in 0..8 {
+        w.settle();
+        w.wake();
+        let is_open = |a: &&Arc<Allocation>| !a.client_status.is_terminal() && !w.state.is_unreachable(&a.node_id);
+        for alloc in w.state.allocs().filter(is_open).cloned().collect::<Vec<_>>() {
+            let task = floe_model::TaskState { started_at: floe_model::Timestamp(alloc.create_time), ..Default::default() };
+            let health = floe_model::alloc::AllocDeploymentStatus { healthy: Some(true), timestamp: w.now, ..Default::default() };
+            let update = floe_model::alloc::AllocUpdate {
+                id: alloc.id.clone(),
+                node_id: alloc.node_id.clone(),
+                client_status: if alloc.is_server_terminal() { Complete } else { Running },
+                task_states: [("task".to_owned(), task)].into(),
+                deployment_status: Some(health),
+                ..Default::default()
+            };
+            w.run(Command::UpdateAllocs { updates: vec![update] });
+        }
+    }
+}
+
+fn silence(w: &mut World, node: &str) {
+    if !w.state.is_unreachable(&node.into()) {
+        w.node_status(node, w.state.status_after(&node.into(), Nanos::ZERO));
+    }
+}
+
+/// The job runs on `n1`, which has just missed its heartbeat.
+fn silenced(mut w: World, job: &Job, nodes: usize) -> World {
+    w.add(machine(1));
+    w.register(job);
+    converge(&mut w);
+    (2..=nodes).for_each(|i| w.add(machine(i)));
+    w.wait(10);
+    silence(&mut w, "n1");
+    w
+}
+
+fn cut_off(job: &Job, nodes: usize) -> World {
+    let mut w = silenced(World::default().of_today(), job, nodes);
+    converge(&mut w);
+    w
+}
+
+/// The status of `n1`, and all allocations, oldest first.
+fn shown(w: &World) -> String {
+    let mut allocs: Vec<_> = w.state.allocs().collect();
+    allocs.sort_by_key(|a| a.create_index);
+    let rows: Vec<String> = allocs.iter().map(|a| format!("{} {}/{}", a.node_id, a.desired_status, a.client_status)).collect();
+    format!("{}: {}", w.state.node(&"n1".into()).map_or("purged", |n| n.status.as_str()), rows.join(", "))
+}
+
+fn after(w: &mut World, seconds: i64) -> String {
+    w.wait(seconds);
+    w.run(Command::ExpireDisconnected { node: "n1".into() });
+    converge(w);
+    shown(w)
+}
+
+fn reconnected(w: &mut World) -> String {
+    // A server that starts from a snapshot knows as much.
+    w.state = State::decode(&w.state.encode()).unwrap();
+    w.add(machine(1));
+    converge(w);
+    shown(w)
+}
+
+const BOTH: &str = "disconnected: n1 run/unknown, n2 run/running";
+const ORIGINAL: &str = "ready: n1 run/running, n2 stop/complete";
+const REPLACEMENT: &str = "ready: n1 stop/complete, n2 run/running";
+const REPLACED: &str = "down: n1 stop/lost, n2 run/running";
+
+#[test]
+fn every_job_type_keeps_an_allocation_that_nothing_replaced() {
+    for kind in JobType::ALL {
+        let plain = job("web", *kind, 1);
+        let patient = with(plain.clone(), 60, true, "");
+        for (job, away, status) in
+            [(&plain, 0, "down: n1 stop/lost"), (&patient, 59, "disconnected: n1 run/unknown"), (&patient, 61, "down: n1 stop/lost")]
+        {
+            let mut w = cut_off(job, 1);
+            assert_eq!(after(&mut w, away), status, "{kind}");
+            assert_eq!(reconnected(&mut w), "ready: n1 run/running", "{kind}");
+            assert!(w.state.evals().all(|e| e.is_terminal()), "{}", w.log);
+        }
+    }
+}
+
+#[test]
+fn a_replaced_or_stopped_allocation_is_not_adopted() {
+    assert_eq!(reconnected(&mut cut_off(&service(1), 2)), "ready: n1 stop/lost, n2 run/running");
+    let mut w = cut_off(&service(1), 1);
+    w.deregister("web", false);
+    assert_eq!(reconnected(&mut w), "ready: n1 stop/lost");
+    assert!(w.state.allocs().all(|a| !a.is_adoptable()), "its node is told to stop it");
+}
+
+#[test]
+fn reconcile_chooses_between_original_and_replacement() {
+    for kind in [JobType::Service, JobType::Batch] {
+        for (strategy, best, expected) in [
+            ("keep_original", "node-2", ORIGINAL),
+            ("keep_replacement", "node-1", REPLACEMENT),
+            ("longest_running", "node-2", ORIGINAL),
+            ("best_score", "node-1", ORIGINAL),
+            ("best_score", "node-2", REPLACEMENT),
+        ] {
+            let mut w = cut_off(&with(preferring(job("web", kind, 1), best), 60, true, strategy), 2);
+            assert_eq!(shown(&w), BOTH);
+            assert_eq!(reconnected(&mut w), expected, "{kind} {strategy} {best}");
+        }
+    }
+}
+
+#[test]
+fn the_outcome_of_either_copy_and_a_newer_version_outrank_the_strategy() {
+    let batch = |strategy| with(job("web", JobType::Batch, 1), 60, true, strategy);
+    let mut w = cut_off(&batch("keep_original"), 2);
+    w.report("web.g[0]", Complete);
+    assert_eq!(reconnected(&mut w), "ready: n1 stop/complete, n2 run/complete");
+
+    let mut w = cut_off(&batch("keep_replacement"), 2);
+    w.report("web.g[0]", Failed);
+    assert_eq!(reconnected(&mut w), "ready: n1 run/running, n2 stop/failed");
+
+    let mut w = cut_off(&batch("keep_original"), 2);
+    w.add(machine(1));
+    let original = w.state.allocs().find(|a| a.client_status == Unknown).unwrap().clone();
+    w.report_alloc(&original, Failed, None);
+    assert_eq!(after(&mut w, 60), "ready: n1 run/failed, n2 run/running");
+
+    let mut w = cut_off(&batch("keep_original"), 2);
+    w.register(&changed(&batch("keep_original"), "2"));
+    converge(&mut w);
+    assert_eq!(reconnected(&mut w), "ready: n1 stop/complete, n2 stop/complete, n2 run/running");
+}
+
+#[test]
+fn lost_after_ends_the_wait() {
+    let mut w = cut_off(&with(service(1), 60, true, "keep_original"), 2);
+    assert_eq!([after(&mut w, 59), after(&mut w, 2)], [BOTH, REPLACED]);
+    assert_eq!(reconnected(&mut w), "ready: n1 stop/lost, n2 run/running");
+}
+
+#[test]
+fn replace_false_waits_for_the_node_or_an_operator() {
+    let job = with(service(1), 60, false, "");
+    let mut w = cut_off(&job, 2);
+    assert_eq!([after(&mut w, 59), after(&mut w, 86_400)], ["disconnected: n1 run/unknown", "down: n1 run/unknown"]);
+    assert_eq!(reconnected(&mut w), "ready: n1 run/running");
+    let id = w.find("web.g[0]").id.clone();
+    for (command, node) in [
+        (Command::StopAlloc { id, no_shutdown_delay: false }, "disconnected"),
+        (Command::DeleteNodes { ids: vec!["n1".into()] }, "purged"),
+        (Command::RefuseClient { id: "n1".to_owned() }, "down"),
+    ] {
+        let mut w = cut_off(&job, 2);
+        w.run(command);
+        converge(&mut w);
+        assert_eq!(shown(&w), format!("{node}: n1 stop/lost, n2 run/running"));
+    }
+}
+
+#[test]
+fn a_writable_host_volume_delays_replacement_and_outranks_a_score() {
+    let database = preferring(with_volume(service(1), false), "node-2");
+    let mut w = cut_off(&database, 2);
+    assert_eq!(after(&mut w, 599), "disconnected: n1 run/unknown");
+    assert_eq!(reconnected(&mut w), "ready: n1 run/running");
+    assert_eq!(after(&mut cut_off(&database, 2), 601), REPLACED);
+    assert_eq!(reconnected(&mut cut_off(&with(database.clone(), 60, true, ""), 2)), ORIGINAL);
+    assert_eq!(shown(&cut_off(&with(database, 0, true, ""), 2)), REPLACED);
+    assert_eq!(shown(&cut_off(&with_volume(service(1), true), 2)), REPLACED);
+}
+
+#[test]
+fn a_plan_from_before_the_reconnect_is_rejected() {
+    let mut w = silenced(World::default().of_today(), &service(1), 2);
+    let plan = w.decide(&w.due()[0]).plan;
+    w.add(machine(1));
+    assert_eq!(w.run(Command::Plan(Box::new(plan))), Outcome::Plan { rejected: vec!["n1".into()] });
+    assert_eq!(after(&mut w, 0), "ready: n1 run/running");
+}
+
+#[test]
+fn cluster_version_12_neither_keeps_nor_adopts() {
+    let mut w = World::default();
+    w.run(Command::SetClusterVersion { version: 12 });
+    let mut w = silenced(w, &with_volume(service(1), false), 1);
+    converge(&mut w);
+    assert!(w.state.allocs().all(|a| !a.desired_transition.adopt));
+    assert_eq!(reconnected(&mut w), "ready: n1 stop/lost, n1 run/running");
+    w.add(Node { restarting: true, ..machine(1) });
+    assert!(w.state.nodes().all(|n| !n.restarting));
+    let job = Box::new(with(service(1), 60, true, ""));
+    let register = Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None });
+    for command in [register, Command::MarkRestarting { node: "n1".into() }, Command::ExpireDisconnected { node: "n1".into() }] {
+        assert_eq!(command.since(), 13, "{}", command.name());
+    }
+}
+
+#[test]
+fn any_order_of_partitions_ends_with_one_running_allocation_per_name() {
+    for seed in 0..60 {
+        let mut ids = IdSource::new((seed, 7));
+        let mut below = |n: u8| u8::from_str_radix(&ids.next_uuid()[..2], 16).unwrap() % n;
+        let strategy = ["best_score", "keep_original", "keep_replacement", "longest_running"][usize::from(below(4))];
+        let mut job = with(service(3), i64::from(below(3)) * 60, below(4) > 0, strategy);
+        let mut w = silenced(World::default().seeded(seed).of_today(), &job, 3);
+        for step in 0..30 {
+            let i = usize::from(below(3)) + 1;
+            match below(10) {
+                0 | 1 => silence(&mut w, &format!("n{i}")),
+                2 | 3 => w.add(machine(i)),
+                4 => _ = after(&mut w, 45),
+                5 => w.settle(),
+                6 => {
+                    job = if below(2) == 0 { changed(&job, &step.to_string()) } else { job };
+                    job.task_groups[0].count = Some(i64::from(below(4)));
+                    w.register(&job);
+                }
+                _ => converge(&mut w),
+            }
+        }
+        (1..=3).for_each(|i| w.add(machine(i)));
+        converge(&mut w);
+        let (live, stored) = (w.live("web"), w.state.job(&key("web")).unwrap());
+        let names: BTreeSet<&str> = live.iter().map(|a| a.name.as_str()).collect();
+        let count = job.task_groups[0].count() as usize;
+        assert_eq!((live.len(), names.len()), (count, count), "seed {seed}\n{}", w.log);
+        let is_settled =
+            |a: &Arc<Allocation>| a.client_status == Running && a.next_allocation.is_empty() && a.job_version() == stored.version;
+        assert!(live.iter().all(is_settled), "seed {seed}\n{}", w.log);
+    }
+}

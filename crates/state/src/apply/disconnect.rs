@@ -1,0 +1,157 @@
+//! Applies the rules of [`crate::disconnect`]. A node's return and its effect on allocations are one entry, so no client acts on half of it.
+
+use super::writer::Writer;
+use crate::{
+    command::{NodeStatusUpdate, Outcome, Refusal},
+    disconnect::{DISCONNECTS, absence},
+    plan::Plan,
+};
+use floe_model::{
+    AllocClientStatus, AllocDesiredStatus, Allocation, EvalId, EvalTrigger, JobKey, Nanos, Node, NodeId, NodeStatus,
+    disconnect::{Policy, group_of, keeps_original},
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+impl Writer<'_> {
+    /// Records that a node's agent stopped and left its tasks running. The next registration clears the mark.
+    pub(super) fn mark_restarting(&mut self, id: &NodeId) -> Result<Outcome, Refusal> {
+        let node = self.state.node(id).ok_or_else(|| Refusal::NodeNotFound(id.clone()))?;
+        if node.status == NodeStatus::Ready && !node.restarting {
+            let mut node = Node { restarting: true, ..(**node).clone() };
+            node.push_event(self.node_event("Agent stopped; its tasks keep running", "Cluster"));
+            self.put_node(node);
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Marks the allocations `unknown` that are kept on a node which became unreachable, and returns the evaluations for those that were
+    /// `unknown` and no longer are. The scheduler handles the others.
+    pub(super) fn disconnect_allocs(&mut self, id: &NodeId, status: NodeStatus) -> Vec<EvalId> {
+        if self.state.cluster_version() < DISCONNECTS {
+            return Vec::new();
+        }
+        let absence = if status == NodeStatus::Disconnected { Nanos::ZERO } else { Nanos::MAX };
+        let can_return = !self.state.is_agent_refused(id.as_str());
+        let live: Vec<Arc<Allocation>> = self.state.allocs_of_node(id).filter(|a| !a.is_terminal()).cloned().collect();
+        let mut lost = Vec::new();
+        for alloc in live {
+            match (can_return && Policy::of(&alloc).keeps(absence), alloc.client_status == AllocClientStatus::Unknown) {
+                (true, false) => self.put_alloc(unknown((*alloc).clone(), "its node is unreachable")),
+                (false, true) => lost.push(alloc),
+                _ => {}
+            }
+        }
+        self.lose(id, &lost, EvalTrigger::NodeUpdate)
+    }
+
+    /// Ends the wait for the allocations of a disconnected node whose `lost_after` has passed. After the last one the node is down.
+    pub(super) fn expire_disconnected(&mut self, id: &NodeId) -> Result<Outcome, Refusal> {
+        let Some(node) = self.state.node(id).filter(|n| n.status == NodeStatus::Disconnected) else { return Ok(Outcome::Done) };
+        let absence = absence(node, self.now);
+        let expired = self.state.expired_allocs(id, absence);
+        self.lose(id, &expired, EvalTrigger::MaxDisconnectTimeout);
+        let status = self.state.status_after(id, absence);
+        self.update_node_status(&[NodeStatusUpdate { id: id.clone(), status, message: "Node did not reconnect".to_owned() }])
+    }
+
+    fn lose(&mut self, node: &NodeId, allocs: &[Arc<Allocation>], trigger: EvalTrigger) -> Vec<EvalId> {
+        for alloc in allocs {
+            let mut lost = self.stopped((**alloc).clone(), "lost since its node did not reconnect");
+            lost.desired_transition.adopt = self.is_worth_adopting(alloc);
+            self.put_alloc(lost);
+        }
+        let jobs: BTreeSet<JobKey> = allocs.iter().map(|a| a.job_key()).collect();
+        jobs.iter().filter_map(|key| self.eval_for_node(key, node, trigger)).collect()
+    }
+
+    /// Whether an allocation that is about to be marked lost is stopped for no other reason.
+    pub(super) fn is_worth_adopting(&self, alloc: &Allocation) -> bool {
+        self.state.cluster_version() >= DISCONNECTS
+            && !alloc.is_terminal()
+            && self.state.is_unreachable(&alloc.node_id)
+            && self.state.job(&alloc.job_key()).is_some_and(|job| !job.stop)
+            && alloc.desired_transition.migrate != Some(true)
+            && group_of(alloc).is_some_and(|group| group.stop_on_client_after().is_none())
+    }
+
+    /// Adopts the lost allocations of a node that has registered again, and makes the node report all that are `unknown`.
+    pub(super) fn reconnect_allocs(&mut self, id: &NodeId) {
+        let is_open = |a: &&Arc<Allocation>| a.desired_transition.adopt || a.client_status == AllocClientStatus::Unknown;
+        let open: Vec<Arc<Allocation>> = self.state.allocs_of_node(id).filter(is_open).cloned().collect();
+        for old in open {
+            // A client reports an allocation whenever this index changes.
+            let mut alloc = Allocation { alloc_modify_index: self.index, ..(*old).clone() };
+            alloc.desired_transition.adopt = false;
+            if old.desired_transition.migrate != Some(true) && self.state.would_adopt(&old) {
+                alloc = unknown(alloc, "waiting for its node's report");
+                alloc.desired_status = AllocDesiredStatus::Run;
+                "adopted after its node reconnected".clone_into(&mut alloc.desired_description);
+            }
+            self.put_alloc(alloc);
+            self.refresh_job_status(&old.job_key());
+        }
+    }
+
+    /// Settles the first report of an allocation that was `unknown`: if it has a replacement, one of the two stops and names the other as
+    /// its successor. Returns the reported allocation, for the caller to write.
+    pub(super) fn reconcile_reported(&mut self, mut alloc: Allocation) -> Allocation {
+        if alloc.is_terminal() || alloc.next_allocation.is_empty() {
+            return alloc;
+        }
+        let other = self.state.replacement_of(&alloc);
+        if let Some(other) = other.as_ref().filter(|other| !self.prevails(&alloc, other)) {
+            alloc.next_allocation = other.id.clone();
+            return self.stopped(alloc, "its replacement was kept when its node reconnected");
+        }
+        alloc.next_allocation = floe_model::AllocId::default();
+        if let Some(other) = other {
+            let other = Allocation { next_allocation: alloc.id.clone(), ..(*other).clone() };
+            let other = if other.is_server_terminal() { other } else { self.stopped(other, "the allocation that it replaced reconnected") };
+            self.put_alloc(other);
+        }
+        alloc
+    }
+
+    fn prevails(&self, reported: &Allocation, other: &Allocation) -> bool {
+        let is_batch = other.job.as_ref().is_some_and(|job| job.job_type.is_batch());
+        if is_batch && other.ran_successfully() && !other.is_server_terminal() {
+            return false;
+        }
+        if other.is_terminal() || other.is_unhealthy() || self.state.is_unreachable(&other.node_id) {
+            return true;
+        }
+        if reported.create_index < other.create_index { keeps_original(reported, other) } else { !keeps_original(other, reported) }
+    }
+
+    fn stopped(&self, mut alloc: Allocation, why: &str) -> Allocation {
+        alloc.desired_status = AllocDesiredStatus::Stop;
+        why.clone_into(&mut alloc.desired_description);
+        alloc.alloc_modify_index = self.index;
+        if !alloc.client_status.is_terminal() && self.state.is_unreachable(&alloc.node_id) {
+            alloc.client_status = AllocClientStatus::Lost;
+        }
+        alloc
+    }
+
+    /// An evaluation of a job, if it still exists, for a change on a node.
+    pub(super) fn eval_for_node(&mut self, key: &JobKey, node: &NodeId, trigger: EvalTrigger) -> Option<EvalId> {
+        let job = self.state.job(key)?.clone();
+        let id = self.new_eval(&job, trigger, |e| e.node_id = node.clone());
+        self.refresh_job_status(key);
+        Some(id)
+    }
+
+    /// A node that reconnected with allocations of the plan's job after the plan was made. The plan may stop or replace what runs there.
+    pub(super) fn reconnected_since(&self, plan: &Plan) -> Option<NodeId> {
+        let key = self.state.eval(&plan.eval_id)?.job_key();
+        if plan.is_empty() || !self.state.open_evals_of_job(&key).any(|e| e.create_index > plan.based_on) {
+            return None;
+        }
+        let mut newer = self.state.evals_of_job(&key).filter(|e| e.create_index > plan.based_on);
+        newer.find(|e| e.triggered_by == EvalTrigger::Reconnect).map(|e| e.node_id.clone())
+    }
+}
+
+fn unknown(alloc: Allocation, why: &str) -> Allocation {
+    Allocation { client_status: AllocClientStatus::Unknown, client_description: why.to_owned(), ..alloc }
+}

@@ -1,0 +1,72 @@
+//! Allocations of nodes that miss their heartbeats.
+//!
+//! | event | an allocation that its [`Policy`] keeps | any other |
+//! |---|---|---|
+//! | the node misses its heartbeat | `unknown`; the scheduler may place a replacement beside it | `lost`, and replaced |
+//! | `lost_after` passes | `lost`, unless `replace = false` | |
+//! | the node registers again | `unknown` until the node reports it | adopted as `unknown` if it has no replacement, else stopped |
+//! | the node reports it | `disconnect.reconcile` stops it or its replacement | runs on |
+//!
+//! A node is `disconnected` until the longest `lost_after` of its allocations has passed, then `down`.
+
+use crate::State;
+use floe_model::{AllocClientStatus, Allocation, Job, Nanos, Node, NodeId, NodeStatus, Timestamp, disconnect::Policy};
+use std::sync::Arc;
+
+/// The cluster version that brings the rules above, and the restart grace.
+pub const DISCONNECTS: u32 = 13;
+
+/// Whether a job has `disconnect` settings that servers before [`DISCONNECTS`] would ignore.
+pub(crate) fn is_asked_for(job: &Job) -> bool {
+    let mut blocks = job.task_groups.iter().filter_map(|g| g.disconnect.as_ref());
+    blocks.any(|d| d.lost_after.is_some() || d.replace == Some(false) || !matches!(d.reconcile.as_str(), "" | "best_score"))
+}
+
+/// For how long an unreachable node has had its status. The node records whole seconds, so this may be a second less, never more.
+pub fn absence(node: &Node, now: Timestamp) -> Nanos {
+    now.since(Timestamp(node.status_updated_at.saturating_add(1).saturating_mul(1_000_000_000))).max(Nanos::ZERO)
+}
+
+impl State {
+    /// The status of a node that has been unreachable for `absence`.
+    pub fn status_after(&self, node: &NodeId, absence: Nanos) -> NodeStatus {
+        let waits = |a: &Arc<Allocation>| !a.is_terminal() && absence < Policy::of(a).lost_after;
+        if self.cluster_version() >= DISCONNECTS && self.allocs_of_node(node).any(waits) {
+            NodeStatus::Disconnected
+        } else {
+            NodeStatus::Down
+        }
+    }
+
+    /// The `unknown` allocations of a node that are lost after `absence`.
+    pub fn expired_allocs(&self, node: &NodeId, absence: Nanos) -> Vec<Arc<Allocation>> {
+        let unknown = self.allocs_of_node(node).filter(|a| a.client_status == AllocClientStatus::Unknown && !a.is_server_terminal());
+        unknown.filter(|a| !Policy::of(a).keeps(absence)).cloned().collect()
+    }
+
+    /// Whether a node is down, disconnected or purged.
+    pub fn is_unreachable(&self, node: &NodeId) -> bool {
+        self.node(node).is_none_or(|n| n.status.is_unreachable())
+    }
+
+    /// Whether a lost allocation would run on if its node returned now: its job still has its group, and no other has taken its name.
+    pub fn would_adopt(&self, alloc: &Allocation) -> bool {
+        if !alloc.is_adoptable() {
+            return false;
+        }
+        let is_same = |job: &&Arc<Job>| alloc.job.as_ref().is_some_and(|own| own.create_index == job.create_index);
+        let Some(job) = self.job(&alloc.job_key()).filter(is_same) else { return false };
+        !job.stop && job.group(&alloc.task_group).is_some() && (job.job_type.is_system() || self.replacement_of(alloc).is_none())
+    }
+
+    /// The allocation of a service or batch job that has the name of `alloc` now. It is found by name because garbage collection breaks
+    /// chains of replacements.
+    pub(crate) fn replacement_of(&self, alloc: &Allocation) -> Option<Arc<Allocation>> {
+        let key = alloc.job_key();
+        let others = self.allocs_of_job(&key).filter(|a| a.name == alloc.name && a.id != alloc.id && a.next_allocation.is_empty());
+        others
+            .filter(|a| !a.is_terminal() || a.create_index > alloc.create_index)
+            .max_by_key(|a| (!a.is_terminal(), a.create_index))
+            .cloned()
+    }
+}
