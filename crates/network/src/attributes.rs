@@ -8,7 +8,7 @@ const FRAME_HEADER: usize = 16;
 /// Length of an attribute's header, in bytes.
 const ATTRIBUTE_HEADER: usize = 4;
 /// Length of the header of a netfilter message (family, version, resource), in bytes.
-const NETFILTER_HEADER: usize = 4;
+pub(crate) const NETFILTER_HEADER: usize = 4;
 /// The bits of an attribute's type that are its type; the others are flags.
 const TYPE_MASK: u16 = 0x3fff;
 
@@ -76,11 +76,11 @@ pub(crate) fn u32_be(value: &[u8]) -> Option<u32> {
     value.first_chunk().map(|bytes| u32::from_be_bytes(*bytes))
 }
 
-fn u16_ne(buffer: &[u8], at: usize) -> Option<u16> {
+pub(crate) fn u16_ne(buffer: &[u8], at: usize) -> Option<u16> {
     buffer.get(at..)?.first_chunk().map(|bytes| u16::from_ne_bytes(*bytes))
 }
 
-fn u32_ne(buffer: &[u8], at: usize) -> Option<u32> {
+pub(crate) fn u32_ne(buffer: &[u8], at: usize) -> Option<u32> {
     buffer.get(at..)?.first_chunk().map(|bytes| u32::from_ne_bytes(*bytes))
 }
 

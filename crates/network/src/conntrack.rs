@@ -12,6 +12,7 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessa
 
 use crate::attachment::{Port, Protocol};
 use crate::attributes::{find, netfilter_attributes};
+use crate::config::Subnet;
 use crate::netlink::Request;
 
 const GET: u8 = 1;
@@ -27,6 +28,8 @@ const FEATURE: &str = "CONFIG_NF_CT_NETLINK (module nf_conntrack_netlink)";
 pub(crate) enum Stale {
     /// All from and to an allocation that is gone.
     Allocation(Ipv4Addr),
+    /// Those that left the subnet for another machine without source NAT.
+    Unmasqueraded(Subnet),
     /// Those to a UDP port of the host that nobody translated, now that it is published.
     Untranslated {
         /// Port on the host.
@@ -47,6 +50,10 @@ impl Stale {
     pub(crate) fn covers(&self, connection: &Connection, local: &[Ipv4Addr]) -> bool {
         match *self {
             Self::Allocation(address) => connection.source == address || connection.answered_by == address,
+            Self::Unmasqueraded(subnet) => {
+                let leaves = !subnet.contains(connection.answered_by) && !local.contains(&connection.answered_by);
+                leaves && subnet.contains(connection.source) && !connection.has_source_nat
+            }
             Self::Untranslated { host_port, host_ip } => {
                 let here = match host_ip {
                     Some(ip) => connection.destination == ip,
@@ -69,6 +76,7 @@ pub(crate) struct Connection {
     pub(crate) protocol: u8,
     /// Where the answers come from: not the destination when that was translated.
     pub(crate) answered_by: Ipv4Addr,
+    has_source_nat: bool,
     /// The attributes that name it to the kernel, as they came.
     identity: Vec<(u16, Vec<u8>)>,
 }
@@ -100,6 +108,7 @@ pub(crate) fn parse_connection(payload: &[u8]) -> Option<Connection> {
         destination_port: original.destination_port,
         protocol: original.protocol,
         answered_by: reply.source,
+        has_source_nat: reply.destination != original.source,
         identity,
     })
 }
@@ -148,7 +157,7 @@ mod tests {
 
     fn connection(source: Ipv4Addr, destination: Ipv4Addr, answered_by: Ipv4Addr) -> Connection {
         let (destination_port, protocol) = (53, 17);
-        Connection { source, destination, destination_port, protocol, answered_by, identity: vec![] }
+        Connection { source, destination, destination_port, protocol, answered_by, has_source_nat: false, identity: vec![] }
     }
 
     fn nested(kind: u16, parts: &[Vec<u8>]) -> Vec<u8> {

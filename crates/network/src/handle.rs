@@ -81,6 +81,23 @@ impl Network {
         self.ask(|reply| Command::Detach(id.to_owned(), reply)).await?
     }
 
+    /// Replaces the published ports of an attachment; does nothing if it is not attached. Established connections continue.
+    ///
+    /// # Errors
+    /// When a port is invalid or held by another attachment, or the kernel refuses.
+    pub async fn republish(&self, request: AttachRequest) -> Result<(), AttachError> {
+        self.ask(|reply| Command::Republish(request, reply)).await?
+    }
+
+    /// Restores the table, the bridge and the sysctls if another program changed them. Returns one message for each host firewall that drops
+    /// the traffic between the bridge and all of the interfaces `uplinks`. Cheap enough to call every few seconds.
+    ///
+    /// # Errors
+    /// When a check or a repair fails; the next call tries again.
+    pub async fn maintain(&self, uplinks: Vec<String>) -> Result<Vec<String>, OpenError> {
+        self.ask(|reply| Command::Maintain(uplinks, reply)).await?
+    }
+
     /// The attachments, by id.
     ///
     /// # Errors

@@ -10,6 +10,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 
 use crate::attachment::{Attachment, INTERFACE, Link, Port};
+use crate::attributes::{NETFILTER_HEADER, find, text, u32_be};
 use crate::config::NetworkConfig;
 use crate::conntrack::{self, Stale};
 use crate::error::KernelError;
@@ -17,7 +18,7 @@ use crate::host;
 use crate::names;
 use crate::netlink::{Channel, Family, Request};
 use crate::netns::Namespace;
-use crate::nft::{self, Element, Ruleset};
+use crate::nft::{self, Element, Listing, Ruleset, TableFamily};
 use crate::plan::{BridgeStep, Observed};
 use crate::rtnl::{self, LOOPBACK_INDEX, LinkState, Pair};
 
@@ -125,7 +126,13 @@ impl Kernel {
             let missing: Vec<_> = wanted.difference(&present).copied().collect();
             self.netfilter.transaction(&ruleset.renew(&wrong, &missing))
         });
-        renewed.or_else(|_| self.netfilter.transaction(&ruleset.rebuild(elements)))
+        renewed.or_else(|_| self.rebuild_table(config, elements))
+    }
+
+    /// Replaces our table, whatever is in it, in one transaction.
+    pub(crate) fn rebuild_table(&mut self, config: &NetworkConfig, elements: &[Element<'_>]) -> Result<(), KernelError> {
+        let ruleset = Ruleset { table: &config.table, bridge: &config.bridge, subnet: config.subnet };
+        self.netfilter.transaction(&ruleset.rebuild(elements))
     }
 
     /// Adds port maps, all or none.
@@ -212,9 +219,27 @@ impl Kernel {
         Ok(requests.len())
     }
 
-    /// The chains of all tables through which forwarded packets pass.
-    pub(crate) fn forward_chains(&mut self) -> Result<Vec<nft::ForwardChain>, KernelError> {
-        self.netfilter.query(&nft::dump_chains(), |_, p| nft::parse_forward_chain(p))
+    /// The attributes of each listed nftables object.
+    pub(crate) fn list(&mut self, family: TableFamily, listing: Listing<'_>) -> Result<Vec<Vec<u8>>, KernelError> {
+        self.netfilter.query(&listing.request(family), |_, payload| payload.get(NETFILTER_HEADER..).map(<[u8]>::to_vec))
+    }
+
+    /// The number of the last nftables transaction in this network namespace.
+    pub(crate) fn generation(&mut self) -> Result<u32, KernelError> {
+        const ID: u16 = 1;
+        let found = self.list(TableFamily::Ip, Listing::Generation)?.first().and_then(|body| u32_be(find(body, ID)?));
+        found.ok_or_else(|| KernelError::Malformed { operation: "read the nftables generation".to_owned() })
+    }
+
+    /// The chains and rules of our table as the kernel lists them; empty if it is missing or dormant.
+    pub(crate) fn table_structure(&mut self, table: &str) -> Result<Vec<Vec<u8>>, KernelError> {
+        const TABLE: u16 = 1;
+        let is_ours = |object: &Vec<u8>| find(object, TABLE).is_some_and(|name| text(name) == table);
+        if !self.list(TableFamily::Ip, Listing::Tables)?.iter().any(|found| is_ours(found) && !nft::is_dormant(found)) {
+            return Ok(Vec::new());
+        }
+        let chains = self.list(TableFamily::Ip, Listing::Chains)?.into_iter().filter(is_ours);
+        Ok(chains.chain(self.list(TableFamily::Ip, Listing::Rules { table, chain: None })?).collect())
     }
 }
 

@@ -4,6 +4,7 @@
 //! nftables table translates published ports to allocations and allocations' addresses to the host's.
 //! [`Network::open`] makes the kernel hold exactly that, at any time and from any state; [`Network::attach`]
 //! and [`Network::detach`] change one allocation at a cost that does not depend on how many there are.
+//! [`Network::maintain`] repairs what other programs damage in the meantime.
 //!
 //! # Threads
 //!
@@ -28,18 +29,20 @@
 //! that drop forwarded packets are reported, not changed. A published port does not keep a process of
 //! the host from binding the same number later; packets then go to the allocation. A namespace that a
 //! process or another mount namespace holds lives on, without a link, until they let go.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 pub mod attachment;
 mod attributes;
 pub mod config;
 mod conntrack;
 pub mod error;
+mod firewall;
 mod handle;
 mod host;
 pub mod inventory;
 mod janitor;
 mod kernel;
+mod maintain;
 mod names;
 mod netlink;
 mod netns;

@@ -11,8 +11,8 @@ use crate::error::{KernelError, OpenError};
 use crate::host;
 use crate::janitor::{Janitor, Retired};
 use crate::kernel::{self, Kernel};
+use crate::maintain::Checked;
 use crate::netns::{self, Namespace};
-use crate::nft;
 use crate::owner::{Held, Owner};
 use crate::plan::{self, Broken, BrokenReason, Observed, Wiring};
 use crate::rtnl;
@@ -26,8 +26,6 @@ pub struct OpenReport {
     pub repaired: Vec<Repaired>,
     /// Links and namespaces that belonged to nobody and were removed.
     pub removed: Vec<String>,
-    /// What may keep packets from arriving, with the remedy, for the operator.
-    pub warnings: Vec<String>,
 }
 
 /// A known attachment that was repaired.
@@ -50,9 +48,7 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner
     }
     let mut kernel = Kernel::open()?;
     let host = set_bridge_right(&mut kernel, &config)?;
-    let ip_forward_before = host::set_sysctl("ip_forward", "1")?;
-    // Lets the host reach published ports by 127.0.0.1; the guard chain keeps allocations from it.
-    host::set_sysctl(&format!("conf/{}/route_localnet", config.bridge), "1")?;
+    let ip_forward_before = set_sysctls(&config)?;
     netns::prepare(&config.netns_dir)?;
     let admission = plan::admit(&config, known);
     let mut owner = Owner {
@@ -63,6 +59,7 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner
         held: BTreeMap::new(),
         retiring: BTreeSet::new(),
         ip_forward_before,
+        checked: Checked::default(),
         config,
     };
     let mut report = OpenReport { broken: admission.broken, ..OpenReport::default() };
@@ -71,12 +68,18 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner
     }
     owner.remove_leaks(&mut report)?;
     owner.renew_table()?;
-    report.warnings = owner.warnings()?;
     Ok((owner, report))
 }
 
+/// Returns what `ip_forward` was, if it had to be changed.
+pub(crate) fn set_sysctls(config: &NetworkConfig) -> Result<Option<String>, KernelError> {
+    // Lets the host reach published ports by 127.0.0.1; the guard chain keeps allocations from it.
+    host::set_sysctl(&format!("conf/{}/route_localnet", config.bridge), "1")?;
+    host::set_sysctl("ip_forward", "1")
+}
+
 /// Checks the subnet, sets the bridge right, and returns what the host looks like after that.
-fn set_bridge_right(kernel: &mut Kernel, config: &NetworkConfig) -> Result<Observed, OpenError> {
+pub(crate) fn set_bridge_right(kernel: &mut Kernel, config: &NetworkConfig) -> Result<Observed, OpenError> {
     let host = kernel.observe()?;
     if let Some(other) = plan::overlap(config, &host) {
         return Err(OpenError::Overlap { subnet: config.subnet, other });
@@ -119,7 +122,7 @@ impl Owner {
     }
 
     /// Looks into an attachment's namespace and repairs what is wrong; says what that was.
-    fn check(&mut self, attachment: &Attachment, host: &Observed) -> Result<Option<&'static str>, BrokenReason> {
+    pub(crate) fn check(&mut self, attachment: &Attachment, host: &Observed) -> Result<Option<&'static str>, BrokenReason> {
         let broken = |error: KernelError| {
             let cause = std::error::Error::source(&error).map(|source| format!(": {source}"));
             BrokenReason::Repair(format!("{error}{}", cause.unwrap_or_default()))
@@ -182,21 +185,5 @@ impl Owner {
             self.janitor.retire(Retired { host_interface, address: None });
         }
         Ok(())
-    }
-
-    fn renew_table(&mut self) -> Result<(), KernelError> {
-        let elements: Vec<_> = self
-            .held
-            .values()
-            .filter_map(|held| Some((held, held.attachment.link.as_ref()?)))
-            .flat_map(|(held, link)| kernel::elements(&held.attachment.id, link, &held.ports))
-            .collect();
-        self.kernel.renew_table(&self.config, &elements)
-    }
-
-    fn warnings(&mut self) -> Result<Vec<String>, KernelError> {
-        let chains = self.kernel.forward_chains()?;
-        let legacy = host::legacy_tables();
-        Ok(nft::warnings(&chains, &self.config.table, &self.config.bridge, &legacy))
     }
 }

@@ -12,15 +12,16 @@ use tokio::sync::{mpsc, oneshot};
 use crate::attachment::{AttachRequest, Attachment, INTERFACE, Link, Port, check_id, check_ports};
 use crate::config::NetworkConfig;
 use crate::conntrack::Stale;
-use crate::error::{AttachError, KernelError, NetworkError, PortHolder};
+use crate::error::{AttachError, KernelError, NetworkError, OpenError, PortHolder};
 use crate::host;
 use crate::inventory::{Audit, Inventory, compare};
 use crate::janitor::{Janitor, Retired};
 use crate::kernel::{self, Kernel};
+use crate::maintain::Checked;
 use crate::names;
 use crate::netns::{self, Namespace};
 use crate::pool::AddressPool;
-use crate::ports::PortTable;
+use crate::ports::{Conflict, PortTable};
 
 /// How many names are tried for a link before giving up; a second one is already next to never needed.
 const NAME_ATTEMPTS: u32 = 8;
@@ -32,6 +33,8 @@ pub(crate) enum Command {
     Detach(String, oneshot::Sender<Result<(), NetworkError>>),
     Attachments(oneshot::Sender<Vec<Attachment>>),
     Audit(oneshot::Sender<Result<Audit, NetworkError>>),
+    Maintain(Vec<String>, oneshot::Sender<Result<Vec<String>, OpenError>>),
+    Republish(AttachRequest, oneshot::Sender<Result<(), AttachError>>),
     Settle(oneshot::Sender<()>),
     Close(oneshot::Sender<Result<(), NetworkError>>),
 }
@@ -54,6 +57,14 @@ pub(crate) struct Owner {
     pub(crate) retiring: BTreeSet<String>,
     /// What `ip_forward` was before we changed it.
     pub(crate) ip_forward_before: Option<String>,
+    pub(crate) checked: Checked,
+}
+
+impl From<Conflict> for AttachError {
+    fn from(Conflict { port, holder }: Conflict) -> Self {
+        let (host_ip, holder) = (port.host_ip.map(Into::into), PortHolder::Allocation(holder));
+        Self::PortInUse { port: port.host_port, protocol: port.protocol, host_ip, holder }
+    }
 }
 
 impl Owner {
@@ -75,6 +86,8 @@ impl Owner {
                     answer(reply, self.held.values().map(|h| h.attachment.clone()).collect());
                 }
                 Command::Audit(reply) => answer(reply, self.audit()),
+                Command::Maintain(uplinks, reply) => answer(reply, self.maintain(&uplinks)),
+                Command::Republish(request, reply) => answer(reply, self.republish(request)),
                 Command::Settle(reply) => self.janitor.settle(reply),
                 Command::Close(reply) => return answer(reply, self.close()),
             }
@@ -94,12 +107,7 @@ impl Owner {
         self.check_new(&request.id)?;
         let ports = check_ports(&request.id, &request.ports)?;
         self.reclaim();
-        self.ports.take(&request.id, &ports).map_err(|conflict| AttachError::PortInUse {
-            port: conflict.port.host_port,
-            protocol: conflict.port.protocol,
-            host_ip: conflict.port.host_ip.map(Into::into),
-            holder: PortHolder::Allocation(conflict.holder),
-        })?;
+        self.ports.take(&request.id, &ports)?;
         let attached = self.attach_with_ports(request, &ports);
         if attached.is_err() {
             self.ports.release(&request.id, &ports);
@@ -150,7 +158,14 @@ impl Owner {
             return Ok(());
         }
         let elements = kernel::elements(&attachment.id, &link, ports);
-        self.kernel.add_port_maps(&self.config.table, &elements)
+        match self.kernel.add_port_maps(&self.config.table, &elements) {
+            // A firewall reload removed the table since the last check.
+            Err(error) if error.is(Errno::ENOENT) => {
+                self.repair_table()?;
+                self.kernel.add_port_maps(&self.config.table, &elements)
+            }
+            other => other,
+        }
     }
 
     /// Makes the link under the first name that is free.

@@ -6,12 +6,12 @@
 
 mod element;
 mod expression;
-mod forward;
+mod listing;
 mod ruleset;
 
 pub(crate) use element::{Element, add_elements, delete_elements, dump_elements, parse_elements};
-pub(crate) use forward::{ForwardChain, dump_chains, parse_forward_chain, warnings};
-pub(crate) use ruleset::{Ruleset, delete_table, dump_tables, parse_table};
+pub(crate) use listing::{Listing, TableFamily, is_dormant};
+pub(crate) use ruleset::{CHAINS_AND_RULES, Ruleset, delete_table, dump_tables, parse_table};
 
 use netlink_packet_netfilter::nftables::NfTablesMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};

@@ -24,6 +24,8 @@ const ARRIVING: &str = "arriving";
 const LOCAL: &str = "local";
 const LEAVING: &str = "leaving";
 const CHAINS: [&str; 4] = [GUARD, ARRIVING, LOCAL, LEAVING];
+/// How many chains and rules an intact table has.
+pub(crate) const CHAINS_AND_RULES: usize = CHAINS.len() + 8;
 
 /// Numbers of nft's data types, six bits each in a concatenation; only `nft list` reads them.
 const TYPE_IPV4: u32 = 7;
@@ -256,6 +258,7 @@ mod tests {
     fn the_rules_have_this_shape() {
         let outline: Vec<String> =
             requests().iter().filter_map(outline).map(|(chain, steps)| format!("{chain}: {}", steps.join(" "))).collect();
+        assert_eq!(CHAINS.len() + outline.len(), CHAINS_AND_RULES);
         assert_eq!(
             outline,
             [

@@ -405,18 +405,10 @@ async fn other_firewalls_are_reported_and_left_alone() {
     world.nft("add table ip filter");
     world.nft("add chain ip filter FORWARD { type filter hook forward priority 0; policy drop; }");
     let before = world.nft("list table ip filter");
-    let (network, report) = world.open(&[]).await;
-    assert_eq!(report.warnings.len(), 1, "{report:?}");
-    assert!(report.warnings[0].contains("the chain FORWARD of table ip filter drops"));
-    let a = network.attach(request("a", &[tcp(8080), udp(8080)])).await.unwrap();
-    serve(&a.netns, "a", 80);
-    assert_unreachable(&world.outside(), (HOST, 8080));
-    // The remedy that the warning gives works.
-    let commands = report.warnings[0].split('`').skip(1).step_by(2);
-    commands.for_each(|command| drop(run_in(&world.host(), command)));
-    assert!(tcp_from(&world.outside(), (HOST, 8080)).is_ok());
+    let (network, _) = world.open(&[]).await;
+    let problems = network.maintain(Vec::new()).await.unwrap();
+    assert!(matches!(&problems[..], [one] if one.contains("chain FORWARD of nftables table ip filter drops")), "{problems:?}");
     close(&world, &network).await;
-    world.nft("flush chain ip filter FORWARD");
     assert_eq!(world.nft("list table ip filter"), before);
 }
 

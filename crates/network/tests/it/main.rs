@@ -3,5 +3,6 @@
 
 mod world;
 
+mod firewall;
 mod lifecycle;
 mod reachability;
