@@ -5,24 +5,27 @@ use crate::{
     error::{ImageError, LayerError},
     layer,
     layout::open,
-    limits::{MAX_CONFIG_BYTES, MAX_LAYERS, MAX_MANIFEST_BYTES},
+    limits::{MAX_CONFIG_BYTES, MAX_LAYERS, MAX_MANIFEST_BYTES, MAX_UNPACKED_BYTES},
     manifest::Packing,
     tarball,
 };
+use rustix::fs::{Mode, OFlags};
 use serde::Deserialize;
 use std::{
     collections::BTreeMap,
     fs::File,
-    io::{self, Cursor, Read, Seek},
+    io::{self, BufReader, Read},
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 use tar::EntryType;
 use tokio_util::sync::CancellationToken;
 
 /// The most files of an archive: three for each layer, and a few.
 const MAX_FILES: usize = 4096;
-/// What the small files may come to.
-const MAX_SMALL_BYTES: u64 = 64 << 20;
+/// How much is decompressed between two checks for cancellation.
+const CHUNK_BYTES: u64 = 4 << 20;
 
 /// What an archive holds.
 #[derive(Debug)]
@@ -33,11 +36,34 @@ pub(crate) struct Contents {
     pub(crate) layers: Vec<Span>,
 }
 
-/// A piece of an archive, as it is without its own packing.
-#[derive(Clone, Copy, Debug)]
+/// A reader of a byte range of the uncompressed archive.
+#[derive(Clone, Debug)]
 pub(crate) struct Span {
+    file: Arc<File>,
     from: u64,
     bytes: u64,
+}
+
+impl Span {
+    fn whole(file: File) -> Self {
+        Self { file: Arc::new(file), from: 0, bytes: u64::MAX }
+    }
+
+    fn packing(&self) -> io::Result<Packing> {
+        let mut magic = Vec::new();
+        self.clone().take(4).read_to_end(&mut magic)?;
+        Ok(packing(&magic))
+    }
+}
+
+impl Read for Span {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let most = buffer.len().min(usize::try_from(self.bytes).unwrap_or(usize::MAX));
+        let n = self.file.read_at(buffer.split_at_mut(most).0, self.from)?;
+        self.from += n as u64;
+        self.bytes -= n as u64;
+        Ok(n)
+    }
 }
 
 #[derive(Deserialize)]
@@ -47,14 +73,31 @@ struct Wire {
     layers: Vec<String>,
 }
 
-/// An archive, unpacked while it is read.
-fn reader(image: &str, path: &Path) -> Result<Unpacked<File>, ImageError> {
-    let mut file = open(image, path)?;
-    let failed = |source| ImageError::Io { what: format!("read {}", path.display()), source };
-    let mut magic = [0u8; 4];
-    let n = file.read(&mut magic).map_err(failed)?;
-    file.rewind().map_err(failed)?;
-    Ok(Unpacked::new(file, packing(magic.get(..n).unwrap_or_default())))
+/// Opens an archive for random access, because its layers may be in any order. A compressed one is decompressed once, into an unnamed
+/// file in the directory `temporary`.
+fn seekable(image: &str, path: &Path, temporary: &Path, stop: &CancellationToken) -> Result<Span, ImageError> {
+    let failed = |source| ImageError::Io { what: format!("decompress {} into {}", path.display(), temporary.display()), source };
+    let unusable = |why: String| ImageError::Unusable { image: image.to_owned(), why: format!("{}: {why}", path.display()) };
+    let archive = Span::whole(open(image, path)?);
+    let mut reader = match archive.packing().map_err(failed)? {
+        Packing::Plain => return Ok(archive),
+        packing => Unpacked::new(archive, packing),
+    };
+    let copy = rustix::fs::open(temporary, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
+    let copy = File::from(copy.map_err(|errno| failed(errno.into()))?);
+    let (mut chunk, mut written) = (Vec::new(), 0);
+    while written <= MAX_UNPACKED_BYTES {
+        if stop.is_cancelled() {
+            return Err(ImageError::Cancelled { image: image.to_owned() });
+        }
+        chunk.clear();
+        if reader.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk).map_err(|e| unusable(LayerError::Damaged(e).to_string()))? == 0 {
+            return Ok(Span::whole(copy));
+        }
+        copy.write_all_at(&chunk, written).map_err(failed)?;
+        written += chunk.len() as u64;
+    }
+    Err(unusable(LayerError::Bomb.to_string()))
 }
 
 /// How something is packed, by how it begins: layers in these archives say nothing of it.
@@ -67,13 +110,11 @@ pub(crate) fn packing(begin: &[u8]) -> Packing {
 }
 
 /// Looks what an archive holds.
-pub(crate) fn contents(image: &str, path: &Path, stop: &CancellationToken) -> Result<Contents, ImageError> {
+pub(crate) fn contents(image: &str, path: &Path, temporary: &Path, stop: &CancellationToken) -> Result<Contents, ImageError> {
     let unusable = |why: String| ImageError::Unusable { image: image.to_owned(), why };
-    let (mut small, mut links, mut spans) =
-        (BTreeMap::<PathBuf, Vec<u8>>::new(), BTreeMap::<PathBuf, PathBuf>::new(), BTreeMap::<PathBuf, Span>::new());
-    let mut left = MAX_SMALL_BYTES;
-    let limit = u64::try_from(MAX_CONFIG_BYTES.max(MAX_MANIFEST_BYTES)).unwrap_or(u64::MAX);
-    tarball::each(reader(image, path)?, |item| {
+    let (mut links, mut spans) = (BTreeMap::<PathBuf, PathBuf>::new(), BTreeMap::<PathBuf, Span>::new());
+    let archive = seekable(image, path, temporary, stop)?;
+    tarball::each(BufReader::with_capacity(64 << 10, archive.clone()), |item| {
         if stop.is_cancelled() {
             return Err(LayerError::Cancelled);
         }
@@ -85,13 +126,7 @@ pub(crate) fn contents(image: &str, path: &Path, stop: &CancellationToken) -> Re
                 links.insert(at, inside(&base, &String::from_utf8_lossy(&item.link)));
             }
             EntryType::Regular if spans.len() < MAX_FILES => {
-                spans.insert(at.clone(), Span { from: item.content.raw_file_position(), bytes: item.size });
-                if item.size <= limit && item.size <= left && at.extension().is_none_or(|e| e != "tar") {
-                    left -= item.size;
-                    let mut content = Vec::new();
-                    item.content.read_to_end(&mut content).map_err(LayerError::Damaged)?;
-                    small.insert(at, content);
-                }
+                spans.insert(at, Span { from: item.offset, bytes: item.size, ..archive.clone() });
             }
             EntryType::Regular | EntryType::Symlink | EntryType::Link => {
                 return Err(LayerError::Odd(format!("it has more than {MAX_FILES} files")));
@@ -104,9 +139,16 @@ pub(crate) fn contents(image: &str, path: &Path, stop: &CancellationToken) -> Re
         LayerError::Cancelled => ImageError::Cancelled { image: image.to_owned() },
         error => unusable(format!("{}: {error}", path.display())),
     })?;
+    let limit = MAX_CONFIG_BYTES.max(MAX_MANIFEST_BYTES) as u64;
+    let small = |name: &Path| -> Result<Option<Vec<u8>>, ImageError> {
+        let Some(span) = spans.get(name).filter(|span| span.bytes <= limit) else { return Ok(None) };
+        let mut content = Vec::new();
+        span.clone().read_to_end(&mut content).map_err(|source| ImageError::Io { what: format!("read {}", path.display()), source })?;
+        Ok(Some(content))
+    };
     let manifest =
-        small.get(Path::new("manifest.json")).ok_or_else(|| unusable("it has no manifest.json: create it with docker save".to_owned()))?;
-    let images: Vec<Wire> = serde_json::from_slice(manifest).map_err(|e| unusable(format!("its manifest.json cannot be read: {e}")))?;
+        small(Path::new("manifest.json"))?.ok_or_else(|| unusable("it has no manifest.json: create it with docker save".to_owned()))?;
+    let images: Vec<Wire> = serde_json::from_slice(&manifest).map_err(|e| unusable(format!("its manifest.json cannot be read: {e}")))?;
     let [wire] = images.as_slice() else {
         return Err(unusable(format!("its archive holds {} images: save one", images.len())));
     };
@@ -114,11 +156,11 @@ pub(crate) fn contents(image: &str, path: &Path, stop: &CancellationToken) -> Re
         return Err(unusable(format!("it has {} layers, and at most {MAX_LAYERS} are allowed", wire.layers.len())));
     }
     let place = |name: &str| layer::path(name.as_bytes()).map_err(|e| unusable(e.to_string()));
-    let config = small.remove(&place(&wire.config)?).ok_or_else(|| unusable(format!("its configuration {} is missing", wire.config)))?;
+    let config = small(&place(&wire.config)?)?.ok_or_else(|| unusable(format!("its configuration {} is missing", wire.config)))?;
     let span = |name: &String| {
         let at = place(name)?;
         let at = links.get(&at).unwrap_or(&at);
-        spans.get(at).copied().ok_or_else(|| unusable(format!("its layer {name} is missing")))
+        spans.get(at).cloned().ok_or_else(|| unusable(format!("its layer {name} is missing")))
     };
     let layers = wire.layers.iter().map(span).collect::<Result<_, _>>()?;
     Ok(Contents { config, layers })
@@ -138,21 +180,36 @@ fn inside(base: &Path, target: &str) -> PathBuf {
 }
 
 /// A layer of an archive, and what it is packed in itself.
-pub(crate) fn layer(image: &str, path: &Path, span: Span) -> Result<(Box<dyn Read + Send>, Packing), ImageError> {
-    let failed = |source| ImageError::Io { what: format!("read {}", path.display()), source };
-    let mut archive = reader(image, path)?;
-    // There is no way to jump in what is compressed; and what is not is read fast.
-    io::copy(&mut archive.by_ref().take(span.from), &mut io::sink()).map_err(failed)?;
-    let mut layer = archive.take(span.bytes);
-    let mut begin = Vec::new();
-    layer.by_ref().take(4).read_to_end(&mut begin).map_err(failed)?;
-    let packing = packing(&begin);
-    Ok((Box::new(Cursor::new(begin).chain(layer)), packing))
+pub(crate) fn layer(image: &str, span: Span) -> Result<(Box<dyn Read + Send>, Packing), ImageError> {
+    let packing = span.packing().map_err(|source| ImageError::Io { what: format!("read a layer of {image}"), source })?;
+    Ok((Box::new(span), packing))
 }
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn a_compressed_archive_is_read_once_whatever_the_order_of_its_layers() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("image.tar.gz");
+        let mut builder = tar::Builder::new(flate2::write::GzEncoder::new(File::create(&path).unwrap(), flate2::Compression::fast()));
+        let manifest = r#"[{"Config":"config","Layers":["b","a","b"]}]"#;
+        for (name, content) in [("a", "first"), ("b", "second"), ("config", "{}"), ("manifest.json", manifest)] {
+            let mut header = tar::Header::new_gnu();
+            header.set_metadata(&path.metadata().unwrap());
+            header.set_size(content.len() as u64);
+            builder.append_data(&mut header, name, content.as_bytes()).unwrap();
+        }
+        builder.into_inner().unwrap().finish().unwrap();
+        let found = contents("image", &path, dir.path(), &CancellationToken::new()).unwrap();
+        // Any further read of the archive would now fail.
+        std::fs::write(&path, "").unwrap();
+        let layers: Vec<_> = found.layers.into_iter().map(|span| io::read_to_string(layer("image", span).unwrap().0).unwrap()).collect();
+        assert_eq!(layers, ["second", "first", "second"]);
+        assert_eq!((found.config, dir.path().read_dir().unwrap().count()), (b"{}".to_vec(), 1));
+    }
 
     #[test]
     fn links_stay_inside() {

@@ -26,6 +26,9 @@ pub struct ImageConfig {
     /// Whether it is no program of a machine but WebAssembly.
     #[serde(default)]
     pub is_wasm: bool,
+    /// The directories that it declares as volumes, sorted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
 }
 
 /// What a job says instead.
@@ -85,6 +88,7 @@ struct WireRun {
     cmd: Option<Vec<String>>,
     working_dir: Option<String>,
     stop_signal: Option<String>,
+    volumes: Option<BTreeMap<String, serde::de::IgnoredAny>>,
 }
 
 /// Reads a configuration of an image of so many layers. Returns it with the digests of the unpacked layers, the lowest first.
@@ -110,6 +114,7 @@ pub(crate) fn read(content: &[u8], platform: &Platform, layers: usize) -> Result
         work_dir: run.working_dir.unwrap_or_default(),
         stop_signal: run.stop_signal.unwrap_or_default(),
         is_wasm,
+        volumes: run.volumes.unwrap_or_default().into_keys().collect(),
     };
     Ok((config, ids))
 }
@@ -158,6 +163,12 @@ mod tests {
         assert_eq!(run(Some(&[""]), Some("go"), None), words("go"));
         assert_eq!(run(Some(&[""]), None, None), None);
         assert_eq!(ImageConfig::default().command(&Overrides::default()), None);
+    }
+
+    #[test]
+    fn a_record_without_volumes_round_trips() {
+        let record = r#"{"user":"","env":{},"entrypoint":[],"cmd":["x"],"work_dir":"","stop_signal":"","is_wasm":false}"#;
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<ImageConfig>(record).unwrap()).unwrap(), record);
     }
 
     #[test]

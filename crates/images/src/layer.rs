@@ -84,7 +84,7 @@ pub(crate) fn meaning(raw: &[u8]) -> Result<Meaning, BadPath> {
     }
 }
 
-/// The owner as containers know it: they have no ids above 65535.
+/// The owner as containers know it: they have no ids above [`MAX_ID`].
 pub(crate) fn owner(id: u64) -> u32 {
     u32::try_from(id).ok().filter(|id| u64::from(*id) <= MAX_ID).unwrap_or(NOBODY)
 }
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn ids_and_modes() {
-        assert_eq!((owner(0), owner(MAX_ID), owner(MAX_ID + 1), owner(u64::MAX)), (0, 65_535, NOBODY, NOBODY));
+        assert_eq!((owner(0), owner(MAX_ID), owner(MAX_ID + 1), owner(u64::MAX)), (0, 2_147_483_646, NOBODY, NOBODY));
         assert_eq!((file_mode(0o104_755), folder_mode(0o042_775)), (0o755, 0o2775));
         assert_eq!(folder_mode(0o1777), 0o1777);
     }

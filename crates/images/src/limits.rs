@@ -21,6 +21,6 @@ pub const MAX_NAME_BYTES: usize = 255;
 /// The largest header of an entry that extends another (long names, attributes), in bytes.
 pub const MAX_EXTENSION_BYTES: u64 = 1 << 20;
 /// The largest id of a user or group that exists in containers; what has a larger one belongs to nobody.
-pub const MAX_ID: u64 = 65_535;
+pub const MAX_ID: u64 = 2_147_483_646;
 /// The largest answer of a service for tokens, in bytes.
 pub const MAX_TOKEN_BYTES: usize = 1 << 20;

@@ -40,7 +40,7 @@ pub struct ArchiveEntry<'a> {
 /// # Errors
 /// In words, when it is damaged or odd, or `take` does not want an entry.
 pub fn read_tar(archive: impl Read, mut take: impl FnMut(ArchiveEntry<'_>) -> Result<(), String>) -> Result<(), String> {
-    let each = |item: tarball::Item<'_, '_, _>| {
+    let each = |item: tarball::Item<'_>| {
         let kind = match item.kind {
             EntryType::Directory => EntryKind::Folder,
             EntryType::Regular | EntryType::Continuous => EntryKind::File,

@@ -136,6 +136,11 @@ impl Store {
         self.folder.join("blobs").join(digest.hex())
     }
 
+    /// The directory for unnamed temporary files.
+    pub(crate) fn temporary(&self) -> PathBuf {
+        self.folder.join("blobs")
+    }
+
     /// Where a blob grows.
     pub(crate) fn part(&self, digest: &Digest) -> PathBuf {
         self.folder.join("blobs").join(format!("{}.part", digest.hex()))

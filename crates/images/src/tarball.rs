@@ -1,40 +1,22 @@
 //! Archives, entry by entry. Long names and attributes of the formats in use are read here, because only here they have bounds.
+//!
+//! The tar crate only decodes header blocks here. Its reader either buffers extended headers without a limit or ignores the sizes in them,
+//! and it splits PAX records at newlines.
 
 use crate::{
     error::LayerError,
     limits::{MAX_ENTRIES, MAX_EXTENSION_BYTES},
 };
-use std::{
-    cell::Cell,
-    io::{self, Read},
-    rc::Rc,
-};
-use tar::{Archive, Entry, EntryType, PaxExtensions};
+use std::io::{self, Read};
+use tar::{EntryType, Header};
 
 /// Archives are made of these.
 const BLOCK_BYTES: u64 = 512;
-
-/// An archive whose last block is filled up where it ends behind the content of its last entry: some tools (`umoci insert`) write it so.
-pub(crate) struct Filled<R> {
-    reader: R,
-    at: u64,
-    /// Where the content of the present entry ends. What is missing of that stays missing.
-    content_end: Rc<Cell<u64>>,
-}
-
-impl<R: Read> Read for Filled<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut n = self.reader.read(buffer)?;
-        if n == 0 && self.at >= self.content_end.get() {
-            n = io::repeat(0).take(self.at.next_multiple_of(BLOCK_BYTES) - self.at).read(buffer)?;
-        }
-        self.at += n as u64;
-        Ok(n)
-    }
-}
+/// The largest size that fits a header in octal: 8 GiB less one byte.
+const MAX_OCTAL_SIZE: u64 = (8 << 30) - 1;
 
 /// An entry.
-pub(crate) struct Item<'a, 'r, R: Read> {
+pub(crate) struct Item<'a> {
     /// Its path as it is written.
     pub(crate) path: Vec<u8>,
     /// Where a link leads.
@@ -47,7 +29,9 @@ pub(crate) struct Item<'a, 'r, R: Read> {
     pub(crate) mtime: i64,
     /// Bytes of content.
     pub(crate) size: u64,
-    pub(crate) content: &'a mut Entry<'r, R>,
+    /// Where the content starts in the archive.
+    pub(crate) offset: u64,
+    pub(crate) content: &'a mut dyn Read,
 }
 
 /// What entries before one say about it.
@@ -62,72 +46,94 @@ struct Said {
 }
 
 /// Calls `take` for each entry.
-pub(crate) fn each<R: Read>(reader: R, take: impl FnMut(Item<'_, '_, Filled<R>>) -> Result<(), LayerError>) -> Result<(), LayerError> {
+pub(crate) fn each<R: Read>(reader: R, take: impl FnMut(Item<'_>) -> Result<(), LayerError>) -> Result<(), LayerError> {
     up_to(MAX_ENTRIES, reader, take)
 }
 
 /// As [`each`], with another bound.
-pub(crate) fn up_to<R: Read>(
-    most: u64,
-    reader: R,
-    mut take: impl FnMut(Item<'_, '_, Filled<R>>) -> Result<(), LayerError>,
-) -> Result<(), LayerError> {
-    // Nothing is filled up before there is an entry.
-    let content_end = Rc::new(Cell::new(u64::MAX));
-    let mut archive = Archive::new(Filled { reader, at: 0, content_end: content_end.clone() });
+pub(crate) fn up_to<R: Read>(most: u64, mut reader: R, mut take: impl FnMut(Item<'_>) -> Result<(), LayerError>) -> Result<(), LayerError> {
     let mut said = Said::default();
-    let mut count = 0;
-    for entry in archive.entries().map_err(LayerError::Damaged)?.raw(true) {
-        let mut entry = entry.map_err(LayerError::Damaged)?;
-        content_end.set(entry.raw_file_position().saturating_add(entry.size()));
+    let (mut count, mut offset) = (0, 0);
+    while let Some(header) = next_header(&mut reader).map_err(LayerError::Damaged)? {
         count += 1;
         if count > most {
             return Err(LayerError::Entries);
         }
-        match entry.header().entry_type() {
+        offset += BLOCK_BYTES;
+        let size = size(&header, &said)?;
+        let mut content = reader.by_ref().take(size);
+        match header.entry_type() {
             EntryType::XGlobalHeader => {}
-            EntryType::XHeader => attributes(&extension(&mut entry)?, &mut said)?,
-            EntryType::GNULongName => said.path = Some(name(extension(&mut entry)?)),
-            EntryType::GNULongLink => said.link = Some(name(extension(&mut entry)?)),
-            kind => take(item(&mut entry, kind, std::mem::take(&mut said))?)?,
+            EntryType::XHeader => attributes(&extension(&mut content)?, &mut said)?,
+            EntryType::GNULongName => said.path = Some(name(extension(&mut content)?)),
+            EntryType::GNULongLink => said.link = Some(name(extension(&mut content)?)),
+            _ => take(item(&header, std::mem::take(&mut said), offset, &mut content)?)?,
         }
+        io::copy(&mut content, &mut io::sink()).map_err(LayerError::Damaged)?;
+        if content.limit() > 0 {
+            return Err(LayerError::Damaged(io::ErrorKind::UnexpectedEof.into()));
+        }
+        // The last entry may lack its padding: `umoci insert` writes none.
+        let padded = size.next_multiple_of(BLOCK_BYTES);
+        io::copy(&mut reader.by_ref().take(padded - size), &mut io::sink()).map_err(LayerError::Damaged)?;
+        offset += padded;
     }
     Ok(())
 }
 
-fn item<'a, 'r, R: Read>(entry: &'a mut Entry<'r, R>, kind: EntryType, said: Said) -> Result<Item<'a, 'r, R>, LayerError> {
-    let header = entry.header();
-    let number = |said: Option<u64>, own: std::io::Result<u64>| said.map_or(own, Ok).map_err(LayerError::Damaged);
-    let size = header.entry_size().map_err(LayerError::Damaged)?;
-    // The reader goes by the header's; an archive in which the two differ would be read as two different ones.
-    if said.size.is_some_and(|said| said != size) {
-        return Err(LayerError::Odd(
-            "not supported yet: an entry whose size is only in its extended header (files above 8 GiB)".to_owned(),
-        ));
+/// Reads a header block. `None` at the end of the input or at a block of zeros.
+fn next_header(reader: &mut impl Read) -> io::Result<Option<Header>> {
+    let mut header = Header::new_old();
+    match io::copy(&mut reader.take(BLOCK_BYTES), &mut header.as_mut_bytes().as_mut_slice())? {
+        0 => return Ok(None),
+        BLOCK_BYTES => {}
+        _ => return Err(io::ErrorKind::UnexpectedEof.into()),
     }
+    if header.as_bytes().iter().all(|byte| *byte == 0) {
+        return Ok(None);
+    }
+    let stored = header.cksum()?;
+    header.set_cksum();
+    if header.cksum()? == stored { Ok(Some(header)) } else { Err(io::Error::other("archive header checksum mismatch")) }
+}
+
+/// The size of an entry's content. From 8 GiB on, PAX archives have it in the extended header and a placeholder in the entry's own.
+fn size(header: &Header, said: &Said) -> Result<u64, LayerError> {
+    use EntryType::{GNULongLink, GNULongName, XGlobalHeader, XHeader};
+    let own = header.entry_size().map_err(LayerError::Damaged)?;
+    match said.size.filter(|_| !matches!(header.entry_type(), XGlobalHeader | XHeader | GNULongName | GNULongLink)) {
+        None => Ok(own),
+        Some(size) if [size, 0, MAX_OCTAL_SIZE].contains(&own) => Ok(size),
+        Some(size) => Err(LayerError::Odd(format!("an entry has size {own} in its header and {size} in its extended header"))),
+    }
+}
+
+fn item<'a, R: Read + 'a>(header: &Header, said: Said, offset: u64, content: &'a mut io::Take<R>) -> Result<Item<'a>, LayerError> {
+    let number = |said: Option<u64>, own: std::io::Result<u64>| said.map_or(own, Ok).map_err(LayerError::Damaged);
     let mtime = said.mtime.unwrap_or_else(|| header.mtime().ok().and_then(|n| i64::try_from(n).ok()).unwrap_or(0));
     Ok(Item {
         path: said.path.unwrap_or_else(|| header.path_bytes().into_owned()),
         link: said.link.or_else(|| header.link_name_bytes().map(|l| l.into_owned())).unwrap_or_default(),
-        kind,
+        kind: header.entry_type(),
         uid: number(said.uid, header.uid())?,
         gid: number(said.gid, header.gid())?,
         mode: header.mode().map_err(LayerError::Damaged)? & 0o7777,
         mtime,
-        size,
-        content: entry,
+        size: content.limit(),
+        offset,
+        content,
     })
 }
 
-fn extension<R: Read>(entry: &mut Entry<'_, R>) -> Result<Vec<u8>, LayerError> {
-    let size = entry.header().entry_size().map_err(LayerError::Damaged)?;
+fn extension<R: Read>(entry: &mut io::Take<R>) -> Result<Vec<u8>, LayerError> {
+    let size = entry.limit();
     if size > MAX_EXTENSION_BYTES {
         return Err(LayerError::Odd(format!(
             "an entry has {size} bytes of names and attributes, and at most {MAX_EXTENSION_BYTES} are allowed"
         )));
     }
     let mut content = Vec::new();
-    entry.take(MAX_EXTENSION_BYTES).read_to_end(&mut content).map_err(LayerError::Damaged)?;
+    entry.read_to_end(&mut content).map_err(LayerError::Damaged)?;
     Ok(content)
 }
 
@@ -139,12 +145,20 @@ fn name(mut content: Vec<u8>) -> Vec<u8> {
     content
 }
 
-fn attributes(content: &[u8], said: &mut Said) -> Result<(), LayerError> {
-    for attribute in PaxExtensions::new(content) {
-        let attribute = attribute.map_err(LayerError::Damaged)?;
-        let value = attribute.value_bytes();
+/// Splits off one PAX record, `<length> <key>=<value>\n`, and returns its key and value. The value may contain any byte.
+fn next_record<'a>(content: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let digits = content.split(|byte| *byte == b' ').next()?;
+    let (record, rest) = content.split_at_checked(std::str::from_utf8(digits).ok()?.parse().ok()?)?;
+    let mut parts = record.get(digits.len() + 1..)?.strip_suffix(b"\n")?.splitn(2, |byte| *byte == b'=');
+    *content = rest;
+    Some((parts.next()?, parts.next()?))
+}
+
+fn attributes(mut content: &[u8], said: &mut Said) -> Result<(), LayerError> {
+    while !content.is_empty() {
+        let (key, value) = next_record(&mut content).ok_or_else(|| LayerError::Damaged(io::Error::other("malformed PAX record")))?;
         let number = || std::str::from_utf8(value).ok().and_then(|text| text.parse::<u64>().ok());
-        match attribute.key_bytes() {
+        match key {
             b"path" => said.path = Some(value.to_vec()),
             b"linkpath" => said.link = Some(value.to_vec()),
             b"uid" => said.uid = number(),

@@ -116,7 +116,7 @@ pub(crate) struct Work<'a> {
 
 impl Work<'_> {
     /// Takes the next entry.
-    pub(crate) fn entry<R: Read>(&mut self, item: Item<'_, '_, R>) -> Result<(), LayerError> {
+    pub(crate) fn entry(&mut self, item: Item<'_>) -> Result<(), LayerError> {
         if self.stop.is_cancelled() {
             return Err(LayerError::Cancelled);
         }
@@ -135,7 +135,7 @@ impl Work<'_> {
         }
     }
 
-    fn put<R: Read>(&mut self, path: &Path, mut item: Item<'_, '_, R>) -> Result<(), LayerError> {
+    fn put(&mut self, path: &Path, mut item: Item<'_>) -> Result<(), LayerError> {
         let attributes = attributes(&item);
         // First, for a link to itself would take its own target away.
         let target = match item.kind {
@@ -183,7 +183,7 @@ impl Work<'_> {
         }
     }
 
-    fn file<R: Read>(&mut self, folder: &Folder, name: &OsStr, owner: Attributes, item: &mut Item<'_, '_, R>) -> Result<(), LayerError> {
+    fn file(&mut self, folder: &Folder, name: &OsStr, owner: Attributes, item: &mut Item<'_>) -> Result<(), LayerError> {
         let at = folder.at.join(name);
         self.left = self.left.checked_sub(item.size).ok_or(LayerError::Bomb)?;
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -217,7 +217,7 @@ impl Work<'_> {
     }
 }
 
-fn attributes<R: Read>(item: &Item<'_, '_, R>) -> Attributes {
+fn attributes(item: &Item<'_>) -> Attributes {
     let mode = if item.kind.is_dir() { layer::folder_mode(item.mode) } else { layer::file_mode(item.mode) };
     Attributes { uid: layer::owner(item.uid), gid: layer::owner(item.gid), mode }
 }

@@ -118,7 +118,7 @@ fn an_honest_layer_is_as_it_was_packed() {
     let mode = |path: &str| about(path).permissions().mode() & 0o7777;
     assert_eq!((mode("tmp"), mode("mail"), about("mail").uid()), (0o1777, 0o2775, 8));
     assert_eq!((mode("bin/su"), about("bin/su").mtime(), about("bin/su").nlink()), (0o755, 1_000_000, 2));
-    assert_eq!((about("home/me").uid(), about("home/far").uid()), (1000, 65_534));
+    assert_eq!((about("home/me").uid(), about("home/far").uid()), (1000, 1_000_000));
     assert_eq!(fs::read_link(ground.top("lib")).unwrap(), Path::new("usr/lib"));
     assert_eq!(fs::read_to_string(ground.top("bin/sudo")).unwrap(), "su");
     assert!(about("pipe").file_type().is_fifo() && !ground.top("dev/mem").exists());
@@ -148,6 +148,33 @@ fn long_names_have_two_formats_and_a_bound() {
     assert!(Ground::refusal(pax(&record("size", "5")).file("x", "y")).contains("size"));
     assert!(Ground::refusal(pax(&record("GNU.sparse.major", "1")).file("x", "y")).contains("sparse"));
     assert!(Ground::refusal(pax(&record("path", "../victim")).file("x", "y")).contains(".."));
+}
+
+#[test]
+fn pax_records_are_split_by_length() {
+    let pax = |records: &[u8]| Layer::new().add(EntryType::XHeader, "pax", "", records, |_| {}).file("short", "x");
+    let mut ground = Ground::new();
+    // cap_dac_override and cap_fowner together are the byte 0x0a.
+    ground.put(pax(b"42 SCHILY.xattr.security.capability=\x01\0\0\x02\n\n12 path=a\nb\n")).unwrap();
+    assert!(ground.top("a\nb").is_file());
+    for malformed in ["0 a=b\n", "5 a=b\n", "7 a=b\n", "6 abc\n", "x a=b\n", "6 a=b\n1", "99999999999999999999 a=b\n"] {
+        assert!(Ground::refusal(pax(malformed.as_bytes())).contains("damaged"), "{malformed:?}");
+    }
+}
+
+#[test]
+fn a_file_of_8_gib_has_its_size_in_the_extended_header() {
+    let head = Layer::new().add(EntryType::XHeader, "pax", "", b"19 size=8589934592\n", |_| {}).file("model", "").bytes();
+    let tail = Layer::new().file("next", "x").bytes();
+    let archive = head[..1536].chain(File::open("/dev/zero").unwrap().take(8 << 30)).chain(&*tail);
+    let (mut seen, mut buffer) = (Vec::new(), vec![0; 1 << 20]);
+    let read = tarball::each(archive, |item| {
+        while item.content.read(&mut buffer).unwrap() > 0 {}
+        seen.push((item.path, item.offset, item.size));
+        Ok(())
+    });
+    read.unwrap();
+    assert_eq!(seen, [(b"model".to_vec(), 1536, 8 << 30), (b"next".to_vec(), (8 << 30) + 2048, 1)]);
 }
 
 #[test]

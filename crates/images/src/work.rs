@@ -91,6 +91,13 @@ impl Work {
     }
 
     async fn pull_repository(&self, repository: &Arc<Repository>) -> Result<(), ImageError> {
+        let store = &self.inner.store;
+        let cached = store.record(&self.key).filter(|record| record.layers.iter().all(|layer| store.has(&layer.chain)));
+        if let Some(cached) = cached
+            && repository.current_digest().await? == Some(cached.digest)
+        {
+            return Ok(());
+        }
         let (mut content, digest) = repository.manifest().await?;
         let mut manifest = None;
         for _ in 0..=MAX_INDEXES {
@@ -232,8 +239,8 @@ impl Work {
     }
 
     async fn pull_archive(&self, file: PathBuf) -> Result<(), ImageError> {
-        let (name, at, stop) = (self.name.clone(), file.clone(), self.stop.clone());
-        let read = tokio::task::spawn_blocking(move || archive::contents(&name, &at, &stop)).await;
+        let (name, temporary, stop) = (self.name.clone(), self.inner.store.temporary(), self.stop.clone());
+        let read = tokio::task::spawn_blocking(move || archive::contents(&name, &file, &temporary, &stop)).await;
         let contents = read.map_err(|e| self.broken(e))??;
         let digest = Digest::of(&contents.config);
         let (config, ids) = self.read_config(&contents.config, contents.layers.len())?;
@@ -241,8 +248,7 @@ impl Work {
         let _pins: Vec<Pin> = chains.iter().map(|c| self.inner.store.pin(Pinned::Layer(*c))).collect();
         let mut layers = Vec::new();
         for ((span, id), chain) in contents.layers.into_iter().zip(&ids).zip(&chains) {
-            let at = file.clone();
-            self.layer(&mut layers, *chain, *id, None, move |image: &str| archive::layer(image, &at, span)).await?;
+            self.layer(&mut layers, *chain, *id, None, move |image: &str| archive::layer(image, span)).await?;
         }
         self.remember(digest, config, layers).await
     }
