@@ -83,7 +83,7 @@ fn node(node: &RawNode) -> Result<(), String> {
     if !["", "b", "c", "u", "p"].contains(&kind.as_str()) {
         return Err(format!("device node {}: type {} must be b, c, u or p", quoted(path), quoted(kind)));
     }
-    if !permissions.chars().all(|c| "rwm".contains(c)) || permissions.len() > 3 {
+    if permissions != "none" && (!permissions.chars().all(|c| "rwm".contains(c)) || permissions.len() > 3) {
         return Err(format!("device node {}: permissions {} must be of r, w and m", quoted(path), quoted(permissions)));
     }
     Ok(())

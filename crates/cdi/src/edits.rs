@@ -103,33 +103,24 @@ impl Edits {
         })
     }
 
-    /// Adds what another device needs. What both need is there once.
-    ///
-    /// # Errors
-    /// Two that want different things in the same place.
-    pub(crate) fn add(&mut self, more: &Edits) -> Result<(), String> {
-        for (name, value) in &more.env {
-            if let Some(other) = self.env.insert(name.clone(), value.clone()).filter(|other| other != value) {
-                return Err(format!("variable {name} has conflicting values {} and {}", quoted(&other), quoted(value)));
-            }
-        }
-        add_all(&mut self.nodes, &more.nodes, |n| &n.path, "device node")?;
-        add_all(&mut self.mounts, &more.mounts, |m| &m.container_path, "mount")?;
+    /// Adds what another device needs. As in CDI's reference library, the last value for a variable or a path wins, and outer mounts come first.
+    pub(crate) fn add(&mut self, more: &Edits) {
+        self.env.extend(more.env.clone());
+        add_all(&mut self.nodes, &more.nodes, |n| &n.path);
+        add_all(&mut self.mounts, &more.mounts, |m| &m.container_path);
+        self.mounts.sort_by_key(|m| m.container_path.split('/').filter(|part| !part.is_empty()).count());
         self.hooks.extend(more.hooks.iter().filter(|h| !self.hooks.contains(h)).cloned().collect::<Vec<_>>());
         self.groups.extend(more.groups.iter().filter(|g| !self.groups.contains(g)).copied().collect::<Vec<_>>());
-        Ok(())
     }
 }
 
-fn add_all<T: Clone + PartialEq>(all: &mut Vec<T>, more: &[T], place: fn(&T) -> &String, what: &str) -> Result<(), String> {
+fn add_all<T: Clone>(all: &mut Vec<T>, more: &[T], place: fn(&T) -> &String) {
     for one in more {
-        match all.iter().find(|o| place(o) == place(one)) {
-            Some(same) if same == one => {}
-            Some(_) => return Err(format!("{what} {} has conflicting definitions", quoted(place(one)))),
+        match all.iter_mut().find(|o| place(o) == place(one)) {
+            Some(earlier) => earlier.clone_from(one),
             None => all.push(one.clone()),
         }
     }
-    Ok(())
 }
 
 fn node(raw: &RawNode) -> Result<DeviceNode, String> {

@@ -88,7 +88,7 @@ impl Registry {
     /// What a container needs for these devices together. What all devices of a file need is there once.
     ///
     /// # Errors
-    /// A device that is not there or cannot be given, or two that do not go together.
+    /// A device that is not there or cannot be given.
     pub fn edits<'a>(&self, wanted: impl IntoIterator<Item = (&'a Kind, &'a str)>) -> Result<Edits, String> {
         let mut all = Edits::default();
         let mut files = BTreeSet::new();
@@ -99,9 +99,9 @@ impl Registry {
                 return Err(within(obstacle));
             }
             if let Some(shared) = self.shared.get(&device.file).filter(|_| files.insert(device.file)) {
-                all.add(shared).map_err(|e| within(&e))?;
+                all.add(shared);
             }
-            all.add(&device.own).map_err(|e| within(&e))?;
+            all.add(&device.own);
         }
         Ok(all)
     }

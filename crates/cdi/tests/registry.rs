@@ -82,6 +82,21 @@ fn a_container_gets_what_its_devices_need_together() {
 }
 
 #[test]
+fn the_last_edit_wins_and_outer_mounts_come_first() {
+    let mut file = file("v.com/c", &[device("0", "/dev/d0"), device("1", "/dev/d1")]);
+    let mounts = [("/1", "/a/b/c"), ("/2", "/a"), ("/3", "/a/b/c")].map(|(from, to)| json!({"hostPath": from, "containerPath": to}));
+    file["containerEdits"] = json!({ "mounts": mounts });
+    for i in 0..2 {
+        file["devices"][i]["containerEdits"]["env"] = json!([format!("DEVICE={i}")]);
+    }
+    file["devices"][1]["containerEdits"]["deviceNodes"][0]["permissions"] = json!("none");
+    let registry = Registry::of(&[folder(&[file])]);
+    let edits = registry.edits(registry.devices().map(|d| (&d.kind, d.name.as_str()))).unwrap();
+    assert_eq!(edits.mounts.iter().map(|m| m.host_path.as_str()).collect::<Vec<_>>(), ["/2", "/3"]);
+    assert_eq!((edits.env["DEVICE"].as_str(), edits.nodes[1].read, edits.nodes[1].write), ("1", false, false));
+}
+
+#[test]
 fn a_later_folder_counts_and_two_files_of_one_folder_do_not() {
     let (old, new) = (file("v.com/c", &[device("0", "/dev/old"), device("1", "/dev/one")]), file("v.com/c", &[device("0", "/dev/new")]));
     let registry = Registry::of(&[folder(std::slice::from_ref(&old)), folder(std::slice::from_ref(&new))]);

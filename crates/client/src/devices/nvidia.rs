@@ -128,14 +128,14 @@ impl Nvidia {
         })
     }
 
-    /// Asks the library about one GPU; `None` when there is no library, or the name says something else than which GPU, as `all` and `0:1` do.
+    /// Asks the library about one GPU; `None` when there is no library, or the name says something else than which GPU, as `all` does.
     fn ask<T>(
         &self,
         id: &str,
         question: impl FnOnce(&Nvml, &nvml_wrapper::Device<'_>) -> Result<T, NvmlError>,
     ) -> Option<Result<T, String>> {
-        let index = id.parse();
-        if index.is_err() && !["GPU-", "MIG-"].iter().any(|kind| id.starts_with(kind)) {
+        let index = indexes(id);
+        if index.is_none() && !["GPU-", "MIG-"].iter().any(|kind| id.starts_with(kind)) {
             return None;
         }
         let Some(mut library) = self.library() else { return Some(Err("its driver does not respond".to_owned())) };
@@ -144,8 +144,9 @@ impl Nvidia {
         }
         let nvml = library.as_ref()?;
         let gpu = match index {
-            Ok(index) => nvml.device_by_index(index),
-            Err(_) => nvml.device_by_uuid(id),
+            Some((gpu, None)) => nvml.device_by_index(gpu),
+            Some((gpu, Some(mig))) => nvml.device_by_index(gpu).and_then(|gpu| gpu.mig_device_by_index(mig)),
+            None => nvml.device_by_uuid(id),
         };
         let answer = gpu.and_then(|gpu| question(nvml, &gpu));
         // A driver that is replaced while the agent runs brings another library.
@@ -158,6 +159,14 @@ impl Nvidia {
     }
 }
 
+/// The GPU index and the MIG index in a name of nvidia-ctk's strategies `index` (`0`, `0:1`) and `type-index` (`gpu0`, `mig0:1`).
+fn indexes(name: &str) -> Option<(u32, Option<u32>)> {
+    match name.split_once(':') {
+        Some((gpu, mig)) => Some((gpu.strip_prefix("mig").unwrap_or(gpu).parse().ok()?, Some(mig.parse().ok()?))),
+        None => Some((name.strip_prefix("gpu").unwrap_or(name).parse().ok()?, None)),
+    }
+}
+
 /// The kernel writes the domain with four digits, the library with eight.
 fn short_address(long: &str) -> String {
     long.strip_prefix("0000").filter(|short| short.len() == "0000:3b:00.0".len()).unwrap_or(long).to_ascii_lowercase()
@@ -166,6 +175,13 @@ fn short_address(long: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_of_every_index_strategy_are_understood() {
+        assert_eq!(["2", "gpu2"].map(indexes), [Some((2, None)); 2]);
+        assert_eq!(["0:1", "mig0:1"].map(indexes), [Some((0, Some(1))); 2]);
+        assert_eq!(["all", "gpu", "0:", "GPU-11"].map(indexes), [None; 4]);
+    }
 
     #[test]
     fn addresses_are_written_as_the_kernel_does() {
