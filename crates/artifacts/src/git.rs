@@ -35,7 +35,10 @@ pub(crate) async fn clone(source: &Source, to: &Path) -> Result<(), FetchError> 
         }
     };
     run("checkout", &["--quiet", "--detach", found]).await?;
-    run("submodule", &["--quiet", "update", "--init", "--recursive"]).await
+    // Relative submodule URLs resolve against `origin`. It is removed again because the address may contain credentials.
+    run("config", &["--", "remote.origin.url", &source.address]).await?;
+    run("submodule", &["--quiet", "update", "--init", "--recursive"]).await?;
+    run("config", &["--remove-section", "remote.origin"]).await
 }
 
 /// How ssh is called, with the key of a job if it has one.

@@ -230,6 +230,7 @@ fn repositories_and_files_of_the_node_are_fetched() {
             &folder,
             "chmod 755 .. . && echo shared >shared && mkdir repository && cd repository && git init -q -b main . && git config user.name t \
                          && git config user.email t@t && mkdir sub && echo one >sub/file && git add . && git commit -qm one && git tag v1 \
+                         && git clone -q . ../library && git -c protocol.file.allow=always submodule -q add ../library \
                          && echo two >sub/file && git commit -qam two",
         );
         // Not by `git daemon`, which starts it as a process of its own.
@@ -239,13 +240,13 @@ fn repositories_and_files_of_the_node_are_fetched() {
         let mut daemon = daemon.current_dir(&folder).stderr(Stdio::null()).spawn().unwrap();
         eventually("git listens", || std::net::TcpStream::connect(("127.0.0.1", 9418)).ok());
         let agent = world.agent("n1").set(|c| c["client"]["artifact"] = json!({ "file_folders": [folder] })).start();
-        let job = service("git", "cat /local/head/sub/file /local/tag/file /local/shared; exec sleep 10000");
+        let job = service("git", "cat /local/head/sub/file /local/head/library/sub/file /local/tag/file /local/shared; exec sleep 10000");
         let source = "git://127.0.0.1/repository";
         let job = artifact(job, json!({ "GetterSource": source, "RelativeDest": "local/head" }));
         let job = artifact(job, json!({ "GetterSource": format!("git::{source}//sub?ref=v1&depth=1"), "RelativeDest": "local/tag" }));
         let job = artifact(job, json!({ "GetterSource": format!("file://{}/shared", folder.display()) }));
         let alloc = agent.api().run_one(&job);
-        assert_eq!(agent.api().wait_output(&alloc, "t", "shared"), "two\none\nshared\n");
+        assert_eq!(agent.api().wait_output(&alloc, "t", "shared"), "two\none\none\nshared\n");
         daemon.kill().unwrap();
         daemon.wait().unwrap();
     });
