@@ -260,6 +260,50 @@ fn a_flake_is_read_without_rights_and_once_for_each_allocation() {
 }
 
 #[test]
+fn allocations_of_a_job_share_one_download_of_its_flake() {
+    with_nix(|nix| {
+        let (world, server) = (nix.world, crate::images::registry::Registry::start());
+        let _daemon = Daemon::start(nix);
+        let system = format!("{}-linux", std::env::consts::ARCH);
+        let publish = |words: &str| {
+            let package = format!("({}) \"{system}\"", PACKAGES.replace("hello from nix", words));
+            world.file("flake/flake.nix", format!("{{ outputs = _: {{ packages.{system}.greet = {package}; }}; }}"));
+            server.put("/flake.tar.gz", Command::new("tar").args(["czf", "-", "flake"]).current_dir(world.dir()).output().unwrap().stdout);
+        };
+        publish("first");
+        let agent = world.agent("n1").env(&[nix.trusting(), vec![("NIX_REMOTE", "daemon".to_owned())]].concat()).start();
+        let job = job("flake", &[&format!("http://{}/flake.tar.gz#greet", server.address)], "greet", &["sleep", "10000"]);
+        let first = agent.api().run_one(&job);
+        server.forget();
+        agent.api().put(&format!("/v1/allocation/{first}/stop"), &json!({}));
+        let replaced = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "running" && id(a) != first).map(id);
+        agent.api().wait_output(&agent.api().wait("it was replaced", &job.path("/allocations"), replaced), "t", "first");
+        assert_eq!(server.asked("/flake").len(), 0);
+        // A newly submitted job gets the flake as it is now.
+        publish("second");
+        agent.api().stop(&job);
+        let next = agent.api().run_one(&job.task(|t| t["Env"] = json!({ "VERSION": "2" })));
+        assert_eq!(agent.api().wait_output(&next, "t", "\n"), "second\n");
+    });
+}
+
+#[test]
+fn an_exec_task_keeps_the_system_generation_it_started_with() {
+    with_nix(|nix| {
+        nix.run("nix-store", &["--realise", &nix.greet]);
+        // The world has a /run of its own.
+        std::os::unix::fs::symlink(&nix.greet, "/run/current-system").unwrap();
+        let agent = nix.world.agent("n1").env(&nix.trusting()).start();
+        let job = service("plain", "exec sleep 10000");
+        agent.api().run_one(&job);
+        fs::remove_file("/run/current-system").unwrap();
+        assert!(!nix.is_given_back());
+        agent.api().stop(&job);
+        eventually("the generation is collected", || nix.is_given_back().then_some(()));
+    });
+}
+
+#[test]
 fn a_package_comes_from_another_node() {
     with_nix(|nix| {
         let world = nix.world;

@@ -9,7 +9,7 @@ use std::{
 use tokio::process::Command;
 
 /// The user and group that own nothing.
-const NOBODY: u32 = 65_534;
+pub(super) const NOBODY: u32 = 65_534;
 /// What such a process is told of the agent's environment, which may hold secrets; and all that begins with `NIX_`.
 const TOLD: [&str; 9] = ["PATH", "LANG", "SSL_CERT_FILE", "http_proxy", "https_proxy", "no_proxy", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 
@@ -55,7 +55,7 @@ fn home(folder: &Path) -> PathBuf {
     std::env::temp_dir().join(format!("floe-nix-{user}"))
 }
 
-fn remove(home: &Path) {
+pub(super) fn remove(home: &Path) {
     match fs::remove_dir_all(home) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             tracing::warn!(path = %home.display(), %error, "failed to remove temporary flake evaluation files");

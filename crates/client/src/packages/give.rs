@@ -38,9 +38,15 @@ impl Packages {
         match wanted {
             PackageFile::About(hash) => {
                 let mut ask = Command::new(self.programs.join("nix"));
-                ask.args(["--extra-experimental-features", "nix-command", "path-info", "--json"]).arg(&path);
+                ask.args(["--extra-experimental-features", "nix-command", "path-info", "--json"])
+                    .args(json_format(&self.version))
+                    .arg(&path);
                 // What is being written, or removed, is in the store and yet no path of it.
-                let known = answer_of(ask, |_| {}).await.map_err(|e| NodeError::NotFound(crate::db::words(&e)))?;
+                let known = answer_of(ask, |_| {}).await.map_err(|error| {
+                    let error = crate::db::words(&error);
+                    tracing::warn!(path = %path.display(), %error, "nix path-info failed; the path is not shared with other nodes");
+                    NodeError::NotFound(error)
+                })?;
                 let about = about(&known, &path, &format!("nar/{node}/{hash}.nar"));
                 let about = about
                     .ok_or_else(|| NodeError::Failed(format!("this node's nix returned no usable information for {}", path.display())))?;
@@ -71,6 +77,15 @@ impl Packages {
         };
         // After an error nobody asks for more.
         Ok(stream::unfold((running, output, turn), next).boxed())
+    }
+}
+
+/// Selects the format that [`about`] reads. Nix 2.33 added the flag and deprecated `--json` without it; Lix, which counts from 2.90, lacks it.
+fn json_format(version: &str) -> &'static [&'static str] {
+    let mut numbers = version.split(|c: char| !c.is_ascii_digit()).map(|number| number.parse::<u32>().unwrap_or(0));
+    match (numbers.next(), numbers.next()) {
+        (Some(2), Some(33..90)) | (Some(3..), _) => &["--json-format", "1"],
+        _ => &[],
     }
 }
 
@@ -133,6 +148,15 @@ mod tests {
         }
         for odd in ["", "[]", "{}", "{\"/nix/store/a-x\":null}", "[{\"narHash\":\"x\"}]"] {
             assert_eq!(about(odd, path, "u"), None, "{odd}");
+        }
+    }
+
+    #[test]
+    fn the_json_format_is_named_where_nix_knows_the_flag() {
+        for (version, named) in
+            [("2.8.0", false), ("2.32.4", false), ("2.33.0", true), ("2.34pre1", true), ("2.18.3-lix", false), ("2.91.1", false)]
+        {
+            assert_eq!(!json_format(version).is_empty(), named, "{version}");
         }
     }
 

@@ -4,13 +4,16 @@
 //! ```text
 //! <data>/client/nix/<allocation>.<task>/
 //!   root, root-2, ...   links that nix counts as roots
+//!   host, host-2, ...   the same for what the task sees of a NixOS host
 //!   bin/                links to the packages' programs; the task's /bin
 //!   record              what was asked for and what came of it: a task that starts again has the same, and asks nobody
 //! ```
 
+mod cache;
 mod error;
 mod evaluation;
 mod give;
+mod host_roots;
 mod names;
 
 pub(crate) use error::PackageError;
@@ -20,11 +23,12 @@ use crate::{
     crash,
     program::{self, Terms},
 };
+use cache::Cache;
 use evaluation::Evaluation;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     os::unix::fs::{DirBuilderExt, PermissionsExt, symlink},
     path::{Path, PathBuf},
@@ -59,6 +63,7 @@ pub(crate) struct Packages {
     folder: PathBuf,
     /// The stores of the other nodes, as a binary cache.
     others: String,
+    cache: Arc<Cache>,
     turns: Semaphore,
     archives: Arc<Semaphore>,
     /// For who asks what is in the store.
@@ -76,6 +81,8 @@ pub(crate) struct Wanted {
     pub(crate) named: BTreeSet<String>,
     /// How long it may take.
     pub(crate) deadline: Duration,
+    /// When its job was submitted. Unpinned flakes are revalidated once for each submission.
+    pub(crate) submit_time: i64,
 }
 
 /// What it gets.
@@ -106,9 +113,9 @@ impl Packages {
         let own = folder.clone();
         let programs = blocking(move || {
             keep_only(&own, &users);
-            Ok(find())
+            Ok((find(), Arc::new(Cache::open(&own))))
         });
-        let programs = programs.await.map_err(|e| e.to_string())?;
+        let (programs, cache) = programs.await.map_err(|e| e.to_string())?;
         let programs = programs.ok_or("there is no nix on this node: install it, or put it into the agent's PATH")?;
         let mut ask = Command::new(programs.join("nix-instantiate"));
         // Without a look into the store, whose daemon may not be up yet.
@@ -121,7 +128,7 @@ impl Packages {
                 let (version, store) = ((*version).to_owned(), (*store).to_owned());
                 let (turns, archives) = (Semaphore::new(FLAKES_AT_ONCE), Arc::new(Semaphore::new(give::ARCHIVES_AT_ONCE)));
                 let lookups = Semaphore::new(give::LOOKUPS_AT_ONCE);
-                Ok(Self { programs, version, store, folder, others, turns, archives, lookups })
+                Ok(Self { programs, version, store, folder, others, cache, turns, archives, lookups })
             }
             _ => Err(format!("this node's nix returned {answer:?} instead of its store directory")),
         }
@@ -158,7 +165,7 @@ impl Packages {
                 packages.push(package.clone());
             } else {
                 tell("reading the flake");
-                packages.extend(lines(&self.evaluate(package, &folder, tell).await?));
+                packages.extend(self.evaluate(package, wanted, tell).await?);
             }
         }
         let paths: BTreeSet<&String> = packages.iter().chain(&wanted.named).collect();
@@ -185,16 +192,47 @@ impl Packages {
 
     /// The store paths of a flake's package. Whoever writes a flake can name any file of the machine that reads it, so this is done as nobody; the
     /// daemon builds what no cache has.
-    async fn evaluate(&self, package: &str, folder: &Path, tell: impl Fn(&str)) -> Result<String, PackageError> {
+    async fn evaluate(&self, package: &str, wanted: &Wanted, tell: impl Fn(&str)) -> Result<Vec<String>, PackageError> {
         // It is never closed.
         let _turn = self.turns.acquire().await;
-        let evaluation = Evaluation::begin(folder).await?;
+        let cache = self.cache.clone();
+        let cache =
+            blocking(move || cache.get().map_err(|source| PackageError::Io { what: "create the flake cache".to_owned(), source })).await?;
+        let evaluation = Evaluation::begin(&self.folder.join(&wanted.user)).await?;
         let mut build = evaluation.command(&self.programs.join("nix"));
-        build.args(["--extra-experimental-features", "nix-command", "build", "--no-link", "--print-out-paths", "--", package]);
+        build.env("XDG_CACHE_HOME", &cache.path);
+        // Push a flake, then run the job: that must deploy what was pushed, however recent the last download is.
+        let submission = (package.to_owned(), wanted.submit_time);
+        if !cache.evaluated().contains(&submission) {
+            build.args(["--option", "tarball-ttl", "0"]);
+        }
+        // The evaluation cache would also remember failures, such as a download that timed out.
+        build.args(["--option", "eval-cache", "false"]);
+        build.args(["--extra-experimental-features", "nix-command", "build", "--no-link", "--json", "--", package]);
         let built = answer_of(build, tell).await;
         evaluation.end().await;
-        built
+        if built.is_ok() {
+            cache.evaluated().insert(submission);
+        }
+        tokio::task::spawn_blocking(move || drop(cache));
+        outputs(&built?).map_err(|error| PackageError::Io { what: "parse the output of nix build".to_owned(), source: error.into() })
     }
+}
+
+/// The store paths in the output of `nix build --json`.
+fn outputs(json: &str) -> serde_json::Result<Vec<String>> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Built {
+        Derivation { outputs: BTreeMap<String, String> },
+        Source { path: String },
+        Path(String),
+    }
+    let paths = |built| match built {
+        Built::Derivation { outputs } => outputs.into_values().collect(),
+        Built::Source { path } | Built::Path(path) => vec![path],
+    };
+    Ok(serde_json::from_str::<Vec<Built>>(json)?.into_iter().flat_map(paths).collect())
 }
 
 /// What a program of nix answers. Each line that it says meanwhile is told.

@@ -30,7 +30,7 @@ impl Store {
 }
 
 fn wanted(packages: &[String]) -> Wanted {
-    Wanted { user: "a.t".to_owned(), packages: packages.to_vec(), named: BTreeSet::new(), deadline: Duration::ZERO }
+    Wanted { user: "a.t".to_owned(), packages: packages.to_vec(), named: BTreeSet::new(), deadline: Duration::ZERO, submit_time: 0 }
 }
 
 #[test]
@@ -106,6 +106,7 @@ async fn what_takes_too_long_is_given_up() {
         others: String::new(),
         archives: Arc::new(Semaphore::new(1)),
         lookups: Semaphore::new(1),
+        cache: Arc::new(Cache::open(store.0.path())),
         turns: Semaphore::new(1),
     };
     let wanted = Wanted { deadline: Duration::from_millis(50), ..wanted(&["/nix/store/x".to_owned()]) };

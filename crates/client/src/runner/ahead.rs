@@ -52,7 +52,7 @@ async fn fetch_for(shared: &Arc<Shared>, alloc: &Allocation, task: &Task, events
     // What is wrong with it is told when the task is to start.
     let Ok(outline) = spec::outline(shared, alloc, &task.name) else { return Ok(()) };
     match task.is_fetched() {
-        true if task.driver == NIX => packages::fetch(shared, &alloc.id, &outline, events).await?,
+        true if task.driver == NIX => packages::fetch(shared, alloc, &outline, events).await?,
         true => image::fetch(shared, alloc, &outline, events).await?,
         false => {}
     }

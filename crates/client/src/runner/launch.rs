@@ -152,7 +152,7 @@ async fn bring(
     crash::point("start: templates are rendered");
     let mut spec = match draft.spec.driver {
         Driver::Image => image::bring(shared, alloc, draft, events).await?,
-        Driver::Exec if draft.task.driver == NIX => packages::bring(shared, &alloc.id, draft, events).await?,
+        Driver::Exec if draft.task.driver == NIX => packages::bring(shared, alloc, draft, events).await?,
         Driver::Exec if draft.task.driver == WASM && draft.task.config.contains_key("image") => {
             image::bring_module(shared, &alloc.id, draft, events).await?
         }
@@ -169,7 +169,9 @@ async fn bring(
         volumes::check(&spec.volumes).map_err(|words| LaunchError { words, fatal: false })?;
         Ok(spec)
     };
-    Ok((blocking(give, shared, task).await?, templates))
+    let spec = blocking(give, shared, task).await?;
+    packages::keep_host_view(shared, &spec).await;
+    Ok((spec, templates))
 }
 
 /// Waits for what a task needs, and tells the task's events how far it is: `begun` when there is something to wait for, and then from time to time

@@ -11,8 +11,8 @@ use crate::{
     packages::{Closure, Packages, Wanted, named_in},
     paths::shim_id,
 };
-use floe_model::{AllocId, Nanos, Task, Value};
-use floe_runtime::{TaskSpec, ViewEntry};
+use floe_model::{AllocId, Allocation, Nanos, Task, Value};
+use floe_runtime::{Driver, TaskSpec, ViewEntry};
 use floe_tasks::env::TaskEnv;
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
@@ -29,7 +29,7 @@ const CERTIFICATES: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/ssl
 /// The packages of a task, and the task complete. What is done is told in events.
 pub(super) async fn bring(
     shared: &Arc<Shared>,
-    alloc: &AllocId,
+    alloc: &Allocation,
     mut draft: Draft,
     events: &mpsc::Sender<Event>,
 ) -> Result<TaskSpec, LaunchError> {
@@ -49,7 +49,7 @@ pub(super) async fn bring(
 /// Only the packages of a task, before it is its turn. What is wrong with the job is left for then, and what only its templates name.
 pub(super) async fn fetch(
     shared: &Shared,
-    alloc: &AllocId,
+    alloc: &Allocation,
     outline: &Outline<'_>,
     events: &mpsc::Sender<Event>,
 ) -> Result<(), LaunchError> {
@@ -66,7 +66,7 @@ async fn acquire(nix: &Packages, wanted: &Wanted, task: &str, events: &mpsc::Sen
 }
 
 /// What the task names: as packages, or anywhere in what it is started with.
-fn wanted(nix: &Packages, alloc: &AllocId, task: &Task, env: &TaskEnv) -> Result<Wanted, String> {
+fn wanted(nix: &Packages, alloc: &Allocation, task: &Task, env: &TaskEnv) -> Result<Wanted, String> {
     let value = |key: &str| task.config.get(key).unwrap_or(&Value::Null);
     let packages = read_packages(value("packages"), env, &nix.store).map_err(|why| format!("config: packages: {why}"))?;
     let deadline = read_timeout(value("fetch_timeout"), env).map_err(|why| format!("config: fetch_timeout: {why}"))?;
@@ -77,7 +77,18 @@ fn wanted(nix: &Packages, alloc: &AllocId, task: &Task, env: &TaskEnv) -> Result
     if packages.is_empty() && named.is_empty() {
         return Err("config: no package is specified: set packages, or set command to a Nix store path".to_owned());
     }
-    Ok(Wanted { user: shim_id(alloc, &task.name), packages, named, deadline })
+    let submit_time = alloc.job.as_ref().map_or(0, |job| job.submit_time);
+    Ok(Wanted { user: shim_id(&alloc.id, &task.name), packages, named, deadline, submit_time })
+}
+
+/// Protects what a container sees of a NixOS host from garbage collection. The task starts even if that fails.
+pub(super) async fn keep_host_view(shared: &Shared, spec: &TaskSpec) {
+    let (Ok(nix), Driver::Exec | Driver::Image) = (&shared.packages, spec.driver) else { return };
+    let paths = spec.host_view.iter().map(|entry| &entry.host).chain(spec.devices.mounts.iter().map(|mount| &mount.source));
+    let paths: Vec<_> = paths.cloned().collect();
+    if let Err(error) = nix.keep_host_paths(&spec.id, paths).await {
+        tracing::warn!(task = %spec.id, error = words(&error), "failed to add Nix GC roots; restart the task after the next system switch");
+    }
 }
 
 /// The tasks of an allocation have ended: their packages may go.

@@ -1,0 +1,78 @@
+//! Nix's download cache, shared by the flake evaluations of a node so that each allocation does not fetch nixpkgs again.
+//!
+//! Evaluations run as nobody and cannot enter the data directory, so the cache is a temporary directory. Its name is random and its parent
+//! cannot be listed: a flake can read any path that it can name, and the cache holds the URLs of other jobs.
+
+use super::evaluation::{NOBODY, remove};
+use sha2::{Digest, Sha256};
+use std::{
+    collections::BTreeSet,
+    fs, io,
+    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+/// When a cache is replaced. Nix never prunes it, and systemd-tmpfiles would damage it by removing single old files.
+const MAX_AGE: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Hands out the current cache directory.
+#[derive(Debug)]
+pub(super) struct Cache {
+    parent: PathBuf,
+    current: Mutex<Option<Arc<CacheDir>>>,
+}
+
+/// A cache directory, removed when its last user drops it.
+#[derive(Debug)]
+pub(super) struct CacheDir {
+    pub(super) path: PathBuf,
+    created: Instant,
+    evaluated: Mutex<BTreeSet<(String, i64)>>,
+}
+
+impl CacheDir {
+    /// The installables that were evaluated with this cache, each with the submit time of its job.
+    pub(super) fn evaluated(&self) -> MutexGuard<'_, BTreeSet<(String, i64)>> {
+        self.evaluated.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Cache {
+    /// The cache of the agent that keeps its packages in `packages`. Removes what an earlier run of that agent left.
+    pub(super) fn open(packages: &Path) -> Self {
+        let digest = Sha256::digest(packages.as_os_str().as_encoded_bytes());
+        let name = digest.iter().take(8).fold("floe-flake-cache-".to_owned(), |name, byte| format!("{name}{byte:02x}"));
+        let parent = std::env::temp_dir().join(name);
+        remove(&parent);
+        Self { parent, current: Mutex::default() }
+    }
+
+    /// The directory for the next evaluation. Blocks on the disk.
+    pub(super) fn get(&self) -> io::Result<Arc<CacheDir>> {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        // Any user can take the name while it is free.
+        let is_ours = || self.parent.symlink_metadata().is_ok_and(|found| found.is_dir() && found.uid() == 0);
+        if let Some(dir) = current.take().filter(|dir| dir.created.elapsed() < MAX_AGE && is_ours() && dir.path.is_dir()) {
+            return Ok(current.insert(dir).clone());
+        }
+        if !is_ours() {
+            remove(&self.parent);
+            fs::DirBuilder::new().mode(0o700).create(&self.parent)?;
+            fs::set_permissions(&self.parent, fs::Permissions::from_mode(0o711))?;
+        }
+        let dir =
+            CacheDir { path: nix::unistd::mkdtemp(&self.parent.join("XXXXXX"))?, created: Instant::now(), evaluated: Mutex::default() };
+        chown(&dir.path, Some(NOBODY), Some(NOBODY))?;
+        Ok(current.insert(Arc::new(dir)).clone())
+    }
+}
+
+impl Drop for CacheDir {
+    fn drop(&mut self) {
+        remove(&self.path);
+        // Fails while a newer cache is in it.
+        drop(self.path.parent().map(fs::remove_dir));
+    }
+}

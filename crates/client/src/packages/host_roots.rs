@@ -1,0 +1,44 @@
+//! GC roots for the store paths behind a task's view of the host. On NixOS a container keeps the generation that was current when it started,
+//! and would lose its programs and CA bundle to the first garbage collection after a switch.
+
+use super::{PackageError, Packages, answer_of, blocking};
+use std::{
+    collections::BTreeSet,
+    fs,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tokio::process::Command;
+
+/// How long a task's start waits for its roots.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Packages {
+    /// Keeps the store paths that these host paths resolve to, until `user` is released. Nix is not called if there are none.
+    pub(crate) async fn keep_host_paths(&self, user: &str, host_paths: Vec<PathBuf>) -> Result<(), PackageError> {
+        let (store, dir) = (PathBuf::from(&self.store), self.folder.join(user));
+        let root = dir.join("host");
+        let paths = blocking(move || {
+            let paths: BTreeSet<PathBuf> = host_paths.iter().filter_map(|path| store_path(&store, path)).collect();
+            if !paths.is_empty() {
+                let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+                created.map_err(|source| PackageError::Io { what: format!("create {}", dir.display()), source })?;
+            }
+            Ok(paths)
+        })
+        .await?;
+        if paths.is_empty() {
+            return Ok(());
+        }
+        let mut command = Command::new(self.programs.join("nix-store"));
+        command.args(["--option", "substitute", "false", "--realise", "--add-root"]).arg(root).args(paths);
+        let added = tokio::time::timeout(TIMEOUT, answer_of(command, |_| {})).await;
+        added.map_err(|elapsed| PackageError::Io { what: "run nix-store".to_owned(), source: elapsed.into() })?.map(drop)
+    }
+}
+
+/// The store path that contains what `path` resolves to.
+fn store_path(store: &Path, path: &Path) -> Option<PathBuf> {
+    Some(store.join(path.canonicalize().ok()?.strip_prefix(store).ok()?.iter().next()?))
+}
