@@ -1,10 +1,11 @@
 //! Finds a task's program before anything is started, so that the answer to a typing error is a sentence and not a stack of causes.
 
-use std::fs::Metadata;
+use std::fs::{self, Metadata};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use crate::mount::{Root, path_of};
 use crate::spec::{Driver, TaskSpec};
 
 /// Where names are looked up when the task's environment has no `PATH`.
@@ -82,6 +83,29 @@ pub(crate) fn resolve(spec: &TaskSpec, probe: impl Fn(&Path) -> io::Result<Optio
         }
     }
     Err(refused.unwrap_or_else(|| CommandError::NotFound { command: command(), searched: searched(spec) }))
+}
+
+/// Like [`resolve`], for the task's main command. As in Nomad, a command that a template or an artifact delivered is made executable.
+pub(crate) fn prepare(spec: &TaskSpec, probe: impl Fn(&Path) -> io::Result<Option<Metadata>>) -> Result<PathBuf, CommandError> {
+    let found = resolve(spec, &probe);
+    match &found {
+        Ok(path) | Err(CommandError::NotExecutable { path, .. }) if make_executable(spec, path).is_some() => resolve(spec, probe),
+        _ => found,
+    }
+}
+
+/// Adds mode 0555 to a file in the task's or the allocation's directory; `None` if nothing changed. The task controls these directories, so
+/// symbolic and hard links are left alone.
+fn make_executable(spec: &TaskSpec, path: &Path) -> Option<()> {
+    let seen = spec.seen_dirs();
+    if spec.driver == Driver::Image || path.starts_with(&seen.secrets) {
+        return None;
+    }
+    let dirs = [(seen.alloc, spec.dirs.alloc.as_path()), (spec.task_root(), spec.dirs.task())];
+    let (relative, host) = dirs.iter().find_map(|(seen, host)| Some((path.strip_prefix(seen).ok()?, *host)))?;
+    let file = Root::open(host).ok()?.find_no_follow(relative).ok()?;
+    let metadata = fs::metadata(path_of(&file)).ok().filter(|m| m.is_file() && m.nlink() == 1 && m.mode() & 0o555 != 0o555)?;
+    fs::set_permissions(path_of(&file), fs::Permissions::from_mode((metadata.mode() & 0o777) | 0o555)).ok()
 }
 
 /// Whether `dir` is a directory. `probe` looks a path up in the task's file system.

@@ -53,9 +53,18 @@ pub(crate) struct DetachedTree {
 impl DetachedTree {
     /// Copies the mounts at and below a path.
     pub(crate) fn clone_of(source: &Path) -> Result<Self, SystemError> {
+        Self::open(source, libc::AT_RECURSIVE as u32)
+    }
+
+    /// Opens a directory so that no mount below it is visible.
+    pub(crate) fn without_submounts(source: &Path) -> Result<OwnedFd, SystemError> {
+        Self::open(source, 0).map(|tree| tree.fd)
+    }
+
+    fn open(source: &Path, flags: u32) -> Result<Self, SystemError> {
         let what = || format!("open {} to mount it", source.display());
         let path = CString::new(source.as_os_str().as_bytes()).map_err(io::Error::from).doing(what)?;
-        let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | libc::AT_RECURSIVE as u32;
+        let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | flags;
         // SAFETY: the path is a NUL-terminated string that lives during the call.
         let fd = unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), flags) };
         Ok(Self { fd: new_fd(fd).doing(what)?, source: source.to_owned() })
@@ -146,7 +155,8 @@ impl Root {
         Self { owner: Some(id), ..self }
     }
 
-    fn give_away(&self, folder: BorrowedFd<'_>, name: &OsStr) -> nix::Result<()> {
+    /// Gives a new entry the owner set by [`Self::owned_by`].
+    pub(crate) fn give_away(&self, folder: BorrowedFd<'_>, name: &OsStr) -> nix::Result<()> {
         match self.owner {
             Some(id) => fchownat(folder, name, Some(id.into()), Some(id.into()), AtFlags::AT_SYMLINK_NOFOLLOW),
             None => Ok(()),
@@ -155,9 +165,16 @@ impl Root {
 
     /// Opens a path inside the root without opening the file for reading or writing.
     pub(crate) fn find(&self, path: &Path) -> nix::Result<OwnedFd> {
-        let how = OpenHow::new()
-            .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
-            .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
+        self.resolve(path, ResolveFlag::RESOLVE_NO_MAGICLINKS)
+    }
+
+    /// Like [`Self::find`], but fails with `ELOOP` at any symbolic link.
+    pub(crate) fn find_no_follow(&self, path: &Path) -> nix::Result<OwnedFd> {
+        self.resolve(path, ResolveFlag::RESOLVE_NO_SYMLINKS)
+    }
+
+    fn resolve(&self, path: &Path, links: ResolveFlag) -> nix::Result<OwnedFd> {
+        let how = OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_IN_ROOT | links);
         let inside = path.strip_prefix("/").unwrap_or(path);
         let inside = if inside.as_os_str().is_empty() { Path::new(".") } else { inside };
         loop {

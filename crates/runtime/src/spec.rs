@@ -100,6 +100,9 @@ pub struct TaskSpec {
     /// Limits of each process (`exec` and `image`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ulimits: Vec<Ulimit>,
+    /// Ports below 1024 that a container in the node's network may bind (`exec` and `image`).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub low_ports: Vec<u16>,
     /// The cgroup that holds the task's own one; one path component.
     pub cgroup_parent: String,
     /// Where the output goes.
@@ -155,6 +158,9 @@ pub struct ImageRoot {
     /// Whether the program is process 1 itself: it collects orphans, and gets only the signals that it handles.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_init: bool,
+    /// The directories that the image declares as volumes. They exist and are writable, also with `read_only`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<PathBuf>,
 }
 
 /// A file system in memory, whose content counts as the task's memory.
@@ -195,8 +201,15 @@ pub struct TaskDirs {
     pub tmp: PathBuf,
 }
 
+impl TaskDirs {
+    /// The task directory, which contains `local`, `secrets` and `tmp`.
+    pub(crate) fn task(&self) -> &Path {
+        self.local.parent().unwrap_or(&self.local)
+    }
+}
+
 /// A host file or directory inside the container.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bind {
     /// On the host.
@@ -209,6 +222,15 @@ pub struct Bind {
     pub destination: PathBuf,
     /// Whether writes are refused.
     pub read_only: bool,
+    /// Whether programs in it cannot be executed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_exec: bool,
+    /// Whether later host mounts below the source appear in the task (`rslave`). `read_only` does not apply to them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_node: bool,
+    /// Whether a missing host source is created as a directory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub create: bool,
 }
 
 /// One piece of the read-only view of the host.
@@ -346,6 +368,7 @@ impl TaskSpec {
             hosts: None,
             resources: Resources::default(),
             ulimits: Vec::new(),
+            low_ports: Vec::new(),
             cgroup_parent: DEFAULT_CGROUP_PARENT.to_owned(),
             logs,
             kill_signal: Signal::INTERRUPT,
@@ -390,7 +413,7 @@ impl TaskSpec {
         match self.driver {
             Driver::Exec => PathBuf::from("/"),
             Driver::Image => self.work_dir.clone().unwrap_or_else(|| PathBuf::from("/")),
-            Driver::RawExec | Driver::External => self.dirs.local.parent().unwrap_or(&self.dirs.local).to_owned(),
+            Driver::RawExec | Driver::External => self.dirs.task().to_owned(),
         }
     }
 
@@ -656,6 +679,7 @@ pub fn default_host_view() -> Vec<ViewEntry> {
         "/etc/services",
         "/etc/ssl/certs",
         "/etc/ssl/openssl.cnf",
+        "/etc/static/pki/tls/certs",
         "/etc/static/ssl/certs",
     ];
     PATHS.iter().map(|path| ViewEntry { host: path.into(), container: path.into() }).collect()
@@ -718,6 +742,14 @@ mod tests {
     }
 
     #[test]
+    fn records_without_mount_options_or_image_volumes_round_trip() {
+        let bind = r#"{"source":"/a","below":null,"destination":"/b","read_only":true}"#;
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<Bind>(bind).unwrap()).unwrap(), bind);
+        let image = r#"{"layers":["/l"],"scratch":"/s","read_only":false,"shm_bytes":1,"tmpfs":[],"sysctls":{}}"#;
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<ImageRoot>(image).unwrap()).unwrap(), image);
+    }
+
+    #[test]
     fn ids_at_the_bound_and_past_it() {
         let mut at = spec(Driver::Exec);
         at.id = "a".repeat(MAX_ID_BYTES);
@@ -750,7 +782,7 @@ mod tests {
     #[test]
     fn destinations_cannot_reach_kernel_interfaces_or_climb() {
         for destination in ["/", "/proc", "/proc/sys", "/sys/fs", "/dev/sda", "relative", "/a/../etc"] {
-            let bind = Bind { source: "/srv".into(), below: None, destination: destination.into(), read_only: true };
+            let bind = Bind { source: "/srv".into(), destination: destination.into(), ..Bind::default() };
             assert!(refused(|spec| spec.binds.push(bind)).contains("binds"), "{destination}");
         }
     }

@@ -4,7 +4,7 @@ use super::{
     Event, Shared,
     confine::Confinement,
     launch::{LaunchError, follow},
-    mounts::{self, Mount, Mounted},
+    mounts::{self, Mounted},
     send,
     spec::{self, Draft, Outline, node_address},
 };
@@ -15,6 +15,7 @@ use crate::{
 use floe_images::{Credentials, Image, ImageConfig, ImageError, Images, Overrides, Progress, Pull, Source};
 use floe_model::{
     AllocId, Allocation, Nanos, Value,
+    bind_mount::BindMount,
     network::DnsConfig,
     task::{CAPABILITIES, capability, possible_capabilities, refused_capability},
 };
@@ -96,6 +97,10 @@ pub(super) async fn bring(
     if image.config.is_wasm {
         return Err(fatal(format!("{} is WebAssembly: run it with driver \"wasm\"", image.name)));
     }
+    let signal = image.config.stop_signal.trim();
+    if let Some(error) = signal.parse::<Signal>().err().filter(|_| !signal.is_empty() && draft.task.kill_signal.is_empty()) {
+        send(events, Event::Told(task, format!("Using {DEFAULT_STOP_SIGNAL} instead of the image's STOPSIGNAL: {error}"))).await;
+    }
     config.complete(draft, &image, shared, alloc).map_err(fatal)
 }
 
@@ -121,7 +126,7 @@ pub(super) async fn bring_module(
     }
     let named = image.config.entrypoint.first().or(image.config.cmd.first());
     let module = Path::new(MODULES).join(named.map_or(floe_images::MODULE, |path| path.trim_start_matches('/')));
-    draft.spec.binds.push(Bind { source: layer.clone(), below: None, destination: MODULES.into(), read_only: true });
+    draft.spec.binds.push(Bind { source: layer.clone(), destination: MODULES.into(), read_only: true, ..Bind::default() });
     draft.task.config.insert("module".to_owned(), module.display().to_string().into());
     draft.complete().map_err(fatal)
 }
@@ -342,6 +347,7 @@ impl Config {
             tmpfs: self.tmpfs.iter().map(|text| tmpfs(text)).chain(self.in_memory().map(Ok)).collect::<Result<_, _>>()?,
             sysctls: self.sysctls.clone(),
             groups: self.groups.clone(),
+            volumes: says.volumes.iter().map(|volume| Path::new("/").join(volume)).collect(),
             privileged: self.privileged,
             // That of s6-overlay refuses to be anything else.
             is_init: self.init.map_or_else(|| spec.command == "/init", |init| !init),
@@ -360,46 +366,19 @@ impl Config {
     /// Folders of the task, and of the host where an operator allows that: `source:destination[:ro]`, or mounts.
     fn binds(&self, paths: &NodePaths, alloc: &Allocation, task: &str, host_paths: bool) -> Result<Vec<Bind>, String> {
         let mut binds = Vec::new();
+        let bind = |mount: &BindMount| mounts::bind(mount, &paths.alloc(&alloc.id), task, host_paths);
         for text in &self.volumes {
-            let (source, destination, mode) = match text.split(':').collect::<Vec<_>>().as_slice() {
-                [source, destination] => (*source, *destination, "rw"),
-                [source, destination, options] if options.split(',').all(|o| ["ro", "rw", "z", "Z"].contains(&o)) => {
-                    // Labels of SELinux, which floe's containers do not have.
-                    (*source, *destination, if options.split(',').any(|o| o == "ro") { "ro" } else { "rw" })
-                }
-                _ => return Err(format!("config: volumes: {text:?} must be source:destination, optionally followed by :ro or :rw")),
-            };
-            let mount = Mount { source: source.to_owned(), destination: destination.to_owned(), read_only: mode == "ro" };
-            binds.push(bind(&mount, paths, (alloc, task), host_paths).map_err(|why| format!("config: volumes: {why}"))?);
+            let found = BindMount::parse(text).and_then(|mount| bind(&mount)).map_err(|why| format!("config: volumes: {why}"))?;
+            // Docker creates a missing host directory for `volumes`, but not for `mount`.
+            binds.push(Bind { create: found.below.is_none(), ..found });
         }
         for mounted in &self.mounts {
             if let Mounted::Bind(mount) = mounted {
-                binds.push(bind(mount, paths, (alloc, task), host_paths).map_err(|why| format!("config: mount: {why}"))?);
+                binds.push(bind(mount).map_err(|why| format!("config: mount: {why}"))?);
             }
         }
         Ok(binds)
     }
-}
-
-fn bind(mount: &Mount, paths: &NodePaths, (alloc, task): (&Allocation, &str), host_paths: bool) -> Result<Bind, String> {
-    let own = paths.alloc(&alloc.id);
-    let Mount { source, destination, read_only } = mount;
-    if !destination.starts_with('/') {
-        return Err(format!("{destination:?} must be an absolute path"));
-    }
-    let (source, below) = match source.trim_start_matches("./") {
-        path if path.starts_with('/') && host_paths => (PathBuf::from(path), None),
-        path if path.starts_with('/') => {
-            return Err(format!("{path} is a host path, which client.images.host_paths does not allow on this node"));
-        }
-        path => {
-            let of_task = ["local", "secrets", "tmp"].map(|name| (name, own.task(task).join(name)));
-            let mut folders = of_task.into_iter().chain([("alloc", own.shared()), ("../alloc", own.shared())]);
-            let found = folders.find_map(|(name, folder)| Some((Path::new(path).strip_prefix(name).ok()?.to_owned(), Some(folder))));
-            found.ok_or_else(|| format!("{path:?} must be below local/, secrets/ or alloc/"))?
-        }
-    };
-    Ok(Bind { source, below, destination: PathBuf::from(destination), read_only: *read_only })
 }
 
 /// A block, or each of a list of blocks.

@@ -122,13 +122,18 @@ fn volumes_are_below_the_tasks_own_folders() {
     assert_eq!(of("/srv:/in", true).unwrap().below, None);
     assert!(of("/srv:/in", false).unwrap_err().contains("client.images.host_paths"));
     let of_mount = |source: &str, host_paths| {
-        let mount = Mount { source: source.to_owned(), destination: "/in".to_owned(), read_only: true };
+        let mount = BindMount::parse(&format!("{source}:/in:ro")).unwrap();
         let config = Config { mounts: vec![Mounted::Bind(mount)], ..Config::default() };
         config.binds(&paths, &alloc, "t", host_paths).map(|mut b| b.remove(0))
     };
     assert_eq!(of_mount("local/x/y", false).unwrap(), local, "said in other words");
-    assert!(of_mount("/srv", false).unwrap_err().starts_with("config: mount: /srv is a host path"));
-    for bad in ["../x:/in", "x:/in", "local", "local/x:in", "local/x:/in:q", "private/x:/in"] {
+    assert!(of_mount("/srv", false).unwrap_err().starts_with("config: mount: /srv is a path of the host"));
+    assert_eq!(of("./conf/x:/in", false).unwrap().below, Some("/d/alloc/a/t".into()));
+    let host = of("/srv:/in:ro,rslave,noexec", true).unwrap();
+    assert!(host.read_only && host.follows_node && host.no_exec && host.create && !of_mount("/srv", true).unwrap().create);
+    for bad in
+        ["../x:/in", "x/../private:/in", "./image:/in", ":/in", "/x:/in:rshared", "local", "local/x:in", "local/x:/in:q", "private/x:/in"]
+    {
         assert!(of(bad, true).is_err(), "{bad}");
     }
 }

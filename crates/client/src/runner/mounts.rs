@@ -1,24 +1,16 @@
 //! Blocks of an image's `config` that name something of the node: mounts and device files.
 
 use super::image::{MOST_MODE, block, size};
-use floe_model::Value;
-use floe_runtime::{DeviceNode, Tmpfs};
+use crate::paths::AllocPaths;
+use floe_model::{Value, bind_mount::BindMount};
+use floe_runtime::{Bind, DeviceNode, Tmpfs};
 use floe_tasks::env::TaskEnv;
-use std::path::PathBuf;
-
-/// A folder or file that a task is to see somewhere else.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Mount {
-    /// Below the task's own folders, or on the host.
-    pub(super) source: String,
-    pub(super) destination: String,
-    pub(super) read_only: bool,
-}
+use std::path::{Component, Path, PathBuf};
 
 /// A `mount` block: a folder, or a file system in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Mounted {
-    Bind(Mount),
+    Bind(BindMount),
     Memory(Tmpfs),
 }
 
@@ -38,7 +30,38 @@ pub(super) fn mount(fields: &Value, env: &TaskEnv) -> Result<Mounted, String> {
         return Ok(Mounted::Memory(Tmpfs { destination: PathBuf::from(destination), bytes, mode }));
     }
     let read_only = fields.get("readonly") == Some(&Value::Bool(true));
-    Ok(Mounted::Bind(Mount { source: text("source"), destination, read_only }))
+    let options = fields.get("bind_options").map(block).transpose()?.flatten();
+    let follows_node = options.and_then(|options| options.get("propagation")).is_some_and(|mode| mode == "slave" || mode == "rslave");
+    Ok(Mounted::Bind(BindMount { source: text("source"), destination, read_only, no_exec: false, follows_node }))
+}
+
+/// Locates the source of a bind mount: in the task directory, in the allocation's shared one, or on the host if `host_paths` allows that.
+pub(super) fn bind(mount: &BindMount, paths: &AllocPaths, task: &str, host_paths: bool) -> Result<Bind, String> {
+    let BindMount { source, destination, read_only, no_exec, follows_node } = mount.clone();
+    if !destination.starts_with('/') {
+        return Err(format!("{destination:?} must be an absolute path"));
+    }
+    let bind = Bind { destination: destination.into(), read_only, no_exec, follows_node, ..Bind::default() };
+    if source.starts_with('/') {
+        if !host_paths {
+            return Err(format!("{source} is a path of the host, which client.images.host_paths does not allow on this node"));
+        }
+        return Ok(Bind { source: source.into(), ..bind });
+    }
+    let path: PathBuf = Path::new(&source).components().filter(|part| *part != Component::CurDir).collect();
+    let of_task = ["local", "secrets", "tmp"].map(|name| (name, paths.task(task).join(name)));
+    for (name, dir) in of_task.into_iter().chain([("alloc", paths.shared()), ("../alloc", paths.shared())]) {
+        if let Ok(rest) = path.strip_prefix(name) {
+            return Ok(Bind { source: rest.to_owned(), below: Some(dir), ..bind });
+        }
+    }
+    if source.is_empty() || path.components().any(|part| part == Component::ParentDir) {
+        return Err(format!("{source:?} must be in the task directory or below ../alloc/"));
+    }
+    if path.starts_with("private") || path.starts_with("image") {
+        return Err(format!("{source:?} is in a directory that the agent reserves (private/, image/): use another name"));
+    }
+    Ok(Bind { source: path, below: Some(paths.task(task)), ..bind })
 }
 
 /// A `devices` block, or a text with the same: `path`, `path:path inside`, `path:path inside:rwm`.
@@ -75,7 +98,9 @@ mod tests {
     fn mounts_are_folders_or_in_memory() {
         let of = |fields: Value| mount(&fields, &TaskEnv::default());
         let bind = of(json!({ "type": "bind", "source": "local/a", "target": "/a", "readonly": true })).unwrap();
-        assert_eq!(bind, Mounted::Bind(Mount { source: "local/a".to_owned(), destination: "/a".to_owned(), read_only: true }));
+        assert_eq!(bind, Mounted::Bind(BindMount::parse("local/a:/a:ro").unwrap()));
+        let slave = of(json!({ "type": "bind", "source": "/", "target": "/a", "bind_options": [{ "propagation": "rslave" }] })).unwrap();
+        assert_eq!(slave, Mounted::Bind(BindMount::parse("/:/a:rslave").unwrap()));
         let memory = |bytes, mode| Mounted::Memory(Tmpfs { destination: "/t".into(), bytes, mode });
         assert_eq!(of(json!({ "type": "tmpfs", "target": "/t" })).unwrap(), memory(None, 0o1777));
         let options = json!([{ "size": 4096, "mode": 448 }]);

@@ -66,7 +66,7 @@ fn hard_limit(resources: &Resources) -> u64 {
     resources.memory_max_bytes.unwrap_or(resources.memory_bytes)
 }
 
-/// Maps v1 shares (2 to 262144) to a v2 weight (1 to 10000) linearly, as every container runtime does, so that a job has the same
+/// Maps v1 shares (2 to 262144) to a v2 weight (1 to 10000) linearly (runc's mapping is not), so that a job has the same
 /// share on machines of both kinds.
 fn weight(shares: u64) -> u64 {
     1 + (shares.clamp(V1_SHARES.0, V1_SHARES.1) - V1_SHARES.0) * 9_999 / (V1_SHARES.1 - V1_SHARES.0)

@@ -6,6 +6,7 @@
 mod cpuset;
 mod layout;
 mod limits;
+mod protection;
 mod stats;
 
 use std::collections::{BTreeMap, btree_map::Entry};
@@ -130,7 +131,14 @@ impl Cgroup {
                 _ => {}
             }
         }
-        Ok(())
+        self.protecting_parent().map_or(Ok(()), |parent| protection::update(&parent))
+    }
+
+    /// The parent's directory, if it has to cover a `memory.low` of this cgroup.
+    fn protecting_parent(&self) -> Option<PathBuf> {
+        let Layout::V2 { root } = self.layout else { return None };
+        let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty())?;
+        (protection::protected_bytes(&root.join(&self.path)) > 0).then(|| root.join(parent))
     }
 
     /// Moves a process in. Its later children follow.
@@ -260,6 +268,7 @@ impl Cgroup {
     /// When processes are still in it.
     pub fn remove(&self) -> Result<(), SystemError> {
         let deadline = Instant::now() + KILL_TIMEOUT;
+        let parent = self.protecting_parent();
         for dir in self.dirs() {
             // The kernel answers EBUSY for a moment after the last process is gone.
             while let Err(error) = remove_tree(&dir) {
@@ -269,6 +278,8 @@ impl Cgroup {
                 std::thread::sleep(KILL_POLL);
             }
         }
+        // A sum that stays too high is corrected by the next update.
+        drop(parent.map(|parent| protection::update(&parent)));
         Ok(())
     }
 

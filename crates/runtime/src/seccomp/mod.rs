@@ -54,8 +54,10 @@ impl Filter {
         // A filter cannot look into the structure that clone3 takes. C libraries use clone when it is not there.
         builder.if_equal(number(libc::SYS_clone3), &[(Test::Always, NOT_IMPLEMENTED)]);
         builder.if_equal(number(libc::SYS_clone), &[(Test::AnyBit(NAMESPACE_FLAGS), NOT_PERMITTED), (Test::Always, ALLOW)]);
-        // vsock reaches a hypervisor past the network namespace.
-        builder.if_equal(number(libc::SYS_socket), &[(Test::Equal(libc::AF_VSOCK.unsigned_abs()), NOT_PERMITTED), (Test::Always, ALLOW)]);
+        // vsock reaches a hypervisor past the network namespace. AF_ALG has let processes modify the page cache of read-only files
+        // (CVE-2026-31431), and `exec` tasks read the host's programs.
+        let deny = |family: i32| (Test::Equal(family.unsigned_abs()), NOT_PERMITTED);
+        builder.if_equal(number(libc::SYS_socket), &[deny(libc::AF_VSOCK), deny(libc::AF_ALG), (Test::Always, ALLOW)]);
         let mut personalities: Vec<(Test, u32)> = PERSONALITIES.iter().map(|value| (Test::Equal(*value), ALLOW)).collect();
         personalities.push((Test::Always, NOT_PERMITTED));
         builder.if_equal(number(libc::SYS_personality), &personalities);
@@ -244,6 +246,7 @@ mod tests {
     fn sockets_and_personalities() {
         assert_eq!(here(libc::SYS_socket, libc::AF_INET.unsigned_abs()), ALLOW);
         assert_eq!(here(libc::SYS_socket, libc::AF_VSOCK.unsigned_abs()), NOT_PERMITTED);
+        assert_eq!(here(libc::SYS_socket, libc::AF_ALG.unsigned_abs()), NOT_PERMITTED);
         assert_eq!(here(libc::SYS_personality, 0xffff_ffff), ALLOW);
         assert_eq!(here(libc::SYS_personality, 0x40_0000), NOT_PERMITTED);
     }

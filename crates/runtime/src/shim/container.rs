@@ -11,23 +11,26 @@ use libcontainer::syscall::syscall::SyscallType;
 use nix::sys::resource::Resource;
 use oci_spec::OciSpecError;
 use oci_spec::runtime::{
-    Capabilities, Linux, LinuxBuilder, LinuxCapabilities, LinuxCapabilitiesBuilder, LinuxDeviceCgroupBuilder, LinuxIdMapping,
-    LinuxIdMappingBuilder, LinuxNamespace, LinuxNamespaceBuilder, LinuxNamespaceType, LinuxResourcesBuilder, Mount, MountBuilder,
-    PosixRlimitBuilder, PosixRlimitType, Process, ProcessBuilder, RootBuilder, Spec, SpecBuilder, UserBuilder,
+    Capabilities, Linux, LinuxBuilder, LinuxCapabilities, LinuxCapabilitiesBuilder, LinuxDeviceCgroupBuilder, LinuxNamespace,
+    LinuxNamespaceBuilder, LinuxNamespaceType, LinuxResourcesBuilder, Mount, MountBuilder, PosixRlimitBuilder, PosixRlimitType, Process,
+    ProcessBuilder, RootBuilder, Spec, SpecBuilder, UserBuilder,
 };
 
 use super::devices::{self, Made};
 use super::init::{InitExecutor, Plan};
 use super::link::{ExecOutcome, Link};
-use super::rootfs::{self, BUNDLE, STATE};
+use super::low_ports::{self, Broker};
+use super::rootfs::{self, BUNDLE, Rootfs, STATE};
 use super::{RunningTask, StartError, privileged};
 use crate::cgroup::Cgroup;
 use crate::command;
 use crate::error::Doing;
+use crate::ids::MAX_ID;
+use crate::mount::path_of;
 use crate::namespaces::HostNamespaces;
 use crate::process::ProcessId;
 use crate::seccomp::Filter;
-use crate::spec::{DEFAULT_SHM_BYTES, ID_RANGE_SIZE, TaskSpec};
+use crate::spec::{DEFAULT_SHM_BYTES, TaskSpec};
 use crate::user::Identity;
 
 /// Kernel interfaces that tell about the host or change it.
@@ -59,7 +62,7 @@ pub(super) const MOUNTED_INSIDE: &[&str] = &["/dev", "/proc"];
 /// Creates the container and starts the program in it.
 pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: OwnedFd) -> Result<RunningTask, StartError> {
     cgroup.limit(&spec.resources)?;
-    let (root, identity) = rootfs::build(spec, cgroup)?;
+    let Rootfs { root, identity, user_namespace, overlays } = rootfs::build(spec, cgroup)?;
     let mut spec = with_home(spec, &identity);
     privileged::unfold(&mut spec.devices.nodes)?;
     if spec.is_privileged() {
@@ -67,7 +70,7 @@ pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: O
     }
     let spec = &spec;
     allow_ulimits(spec)?;
-    let program = command::resolve(spec, |path| rootfs::probe(&root, path))?;
+    let program = command::prepare(spec, |path| rootfs::probe(&root, path))?;
     // Before libcontainer goes there: of what fails in the container, it says only that something did.
     if let Some(dir) = spec.work_dir.as_ref().filter(|dir| !MOUNTED_INSIDE.iter().any(|mount| dir.starts_with(mount))) {
         command::check_work_dir(dir, |path| rootfs::probe(&root, path))?;
@@ -76,8 +79,9 @@ pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: O
 
     let link = Link::new()?;
     let made = devices::make(spec)?;
-    configuration(spec, &identity, cgroup, &made)?.save(Path::new(BUNDLE).join("config.json"))?;
-    devices::run_hooks(spec)?;
+    configuration(spec, &identity, cgroup, &made, &user_namespace)?.save(Path::new(BUNDLE).join("config.json"))?;
+    devices::run_hooks(spec, &made)?;
+    overlays.make_read_only()?;
     let mut container = ContainerBuilder::new(spec.id.clone(), SyscallType::Linux)
         .with_root_path(STATE)?
         .with_stdout(stdout)
@@ -90,10 +94,13 @@ pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: O
     container.start()?;
     let init = container.pid().ok_or(StartError::NoInit)?.as_raw();
 
+    let slot = low_ports::listener_slot(spec, link.init_ends());
     let link = link.connected();
-    let task = ProcessId::of(link.program_pid()?)?;
+    let pid = link.program_pid()?;
+    let task = ProcessId::of(pid)?;
+    let broker = slot.map_or(Ok(None), |slot| Broker::take(pid, slot)).doing(|| "allow the task to bind its ports below 1024")?;
     match link.go()? {
-        ExecOutcome::Running => Ok(RunningTask { task, child: init, link: Some(link), outcome: None }),
+        ExecOutcome::Running => Ok(RunningTask { task, child: init, link: Some(link), broker, outcome: None }),
         ExecOutcome::Refused(errno) => Err(StartError::Exec(command::explain_exec_failure(&spec.command, &program, errno))),
     }
 }
@@ -153,12 +160,19 @@ fn plan(spec: &TaskSpec, program: &Path, link: &Link) -> Result<Plan, StartError
         envp: super::envp(spec)?,
         link,
         failure,
+        bind_listener: low_ports::listener_slot(spec, (link, failure)),
         filter: (!spec.is_privileged()).then(Filter::standard),
         is_init: spec.image.as_ref().is_some_and(|image| image.is_init),
     })
 }
 
-fn configuration(spec: &TaskSpec, identity: &Identity, cgroup: &Cgroup, made: &[Made<'_>]) -> Result<Spec, StartError> {
+fn configuration(
+    spec: &TaskSpec,
+    identity: &Identity,
+    cgroup: &Cgroup,
+    made: &[Made<'_>],
+    user_namespace: &OwnedFd,
+) -> Result<Spec, StartError> {
     let read_only = spec.image.as_ref().is_none_or(|image| image.read_only);
     let root = RootBuilder::default().path(rootfs::path()).readonly(read_only).build()?;
     let mut configuration = SpecBuilder::default()
@@ -166,7 +180,7 @@ fn configuration(spec: &TaskSpec, identity: &Identity, cgroup: &Cgroup, made: &[
         .root(root)
         .mounts(mounts(spec, made)?)
         .process(process(spec, identity)?)
-        .linux(linux(spec, cgroup, made)?)
+        .linux(linux(spec, cgroup, made, user_namespace)?)
         .build()?;
     configuration.set_hostname(Some(spec.seen_hostname()).filter(|_| !spec.host_namespaces.uts));
     Ok(configuration)
@@ -174,7 +188,7 @@ fn configuration(spec: &TaskSpec, identity: &Identity, cgroup: &Cgroup, made: &[
 
 fn process(spec: &TaskSpec, identity: &Identity) -> Result<Process, StartError> {
     let all = identity.groups.iter().chain(&spec.devices.groups);
-    let groups: Vec<u32> = all.copied().filter(|group| *group < ID_RANGE_SIZE).collect();
+    let groups: Vec<u32> = all.copied().filter(|group| *group <= MAX_ID).collect();
     let user = UserBuilder::default().uid(identity.uid).gid(identity.gid).additional_gids(groups).build()?;
     let limits = spec.ulimits.iter().filter_map(|limit| Some((ulimit(&limit.name)?, limit)));
     let limits = limits.map(|(kind, limit)| PosixRlimitBuilder::default().typ(kind).soft(limit.soft).hard(limit.hard).build());
@@ -220,11 +234,11 @@ fn parse_capability(name: &str) -> Result<oci_spec::runtime::Capability, StartEr
     serde_json::from_value(serde_json::Value::String(full)).map_err(|_| StartError::UnknownCapability(name.to_owned()))
 }
 
-fn linux(spec: &TaskSpec, cgroup: &Cgroup, made: &[Made<'_>]) -> Result<Linux, StartError> {
+fn linux(spec: &TaskSpec, cgroup: &Cgroup, made: &[Made<'_>], user_namespace: &OwnedFd) -> Result<Linux, StartError> {
     // Others than those that were made cannot be made or opened here anyhow (user namespace, nodev mounts); on v1 the device controller says
     // so once more.
     let mut rules = vec![LinuxDeviceCgroupBuilder::default().allow(spec.is_privileged()).access("rwm").build()?];
-    for device in made {
+    for device in made.iter().filter(|device| device.node.read || device.node.write) {
         rules.push(device.rule()?);
     }
     let mut builder = LinuxBuilder::default();
@@ -235,30 +249,27 @@ fn linux(spec: &TaskSpec, cgroup: &Cgroup, made: &[Made<'_>]) -> Result<Linux, S
     // Without a word the library has lists of its own.
     let closed = |paths: &[&str]| paths.iter().filter(|_| !spec.is_privileged()).map(|path| (*path).to_owned()).collect::<Vec<String>>();
     builder = builder.masked_paths(closed(MASKED_PATHS)).readonly_paths(closed(READ_ONLY_PATHS));
-    if spec.has_own_users() {
-        builder = builder.uid_mappings(id_mappings(spec)?).gid_mappings(id_mappings(spec)?);
-    }
     Ok(builder
-        .namespaces(namespaces(spec)?)
+        .namespaces(namespaces(spec, user_namespace)?)
         .cgroups_path(Path::new("/").join(cgroup.path()))
         .resources(LinuxResourcesBuilder::default().devices(rules).build()?)
         .build()?)
 }
 
 /// All but the network's, which the shim has already joined, and those of the node that the task is to be in.
-fn namespaces(spec: &TaskSpec) -> Result<Vec<LinuxNamespace>, OciSpecError> {
+fn namespaces(spec: &TaskSpec, user_namespace: &OwnedFd) -> Result<Vec<LinuxNamespace>, OciSpecError> {
     use LinuxNamespaceType::{Cgroup, Ipc, Mount, Pid, User, Uts};
     let HostNamespaces { user: _, pid, ipc, uts } = spec.host_namespaces;
     let own = [(Mount, true), (Pid, !pid), (Ipc, !ipc), (Uts, !uts), (Cgroup, true), (User, spec.has_own_users())];
     own.into_iter()
         .filter(|(_, is_own)| *is_own)
         .map(|(kind, _)| kind)
-        .map(|kind| LinuxNamespaceBuilder::default().typ(kind).build())
+        .map(|kind| match kind {
+            // Joined, not created: libcontainer needs the newuidmap program for a map of more than one line.
+            User => LinuxNamespaceBuilder::default().typ(kind).path(path_of(user_namespace)).build(),
+            _ => LinuxNamespaceBuilder::default().typ(kind).build(),
+        })
         .collect()
-}
-
-fn id_mappings(spec: &TaskSpec) -> Result<Vec<LinuxIdMapping>, OciSpecError> {
-    Ok(vec![LinuxIdMappingBuilder::default().container_id(0u32).host_id(spec.id_range_start).size(ID_RANGE_SIZE).build()?])
 }
 
 /// The file systems that must be mounted from inside of the container's namespaces, and the devices in them; everything else is already there.
@@ -278,6 +289,9 @@ fn mounts(spec: &TaskSpec, made: &[Made<'_>]) -> Result<Vec<Mount>, OciSpecError
         ("/dev/mqueue", if ipc && is_nobody { shown } else { ("mqueue", &plain) }),
     ];
     let there = fixed.iter().filter(|(destination, (kind, _))| *kind != "bind" || Path::new(destination).exists());
+    // With hooks, /dev and its devices are mounted before they run.
+    let needs_dev = spec.devices.hooks.is_empty();
+    let there = there.filter(|(destination, _)| needs_dev || *destination != "/dev");
     let fixed = there.map(|(destination, (kind, options))| {
         let options: Vec<String> = options.iter().map(|option| (*option).to_owned()).collect();
         let source = if *kind == "bind" { destination } else { kind };
@@ -288,5 +302,5 @@ fn mounts(spec: &TaskSpec, made: &[Made<'_>]) -> Result<Vec<Mount>, OciSpecError
         options.extend(tmpfs.bytes.map(|bytes| format!("size={bytes}")));
         MountBuilder::default().destination(&tmpfs.destination).typ("tmpfs").source("tmpfs").options(options).build()
     });
-    fixed.chain(own).chain(made.iter().map(Made::mount)).collect()
+    fixed.chain(own).chain(made.iter().filter(|_| needs_dev).map(Made::mount)).collect()
 }

@@ -19,11 +19,12 @@ use nix::unistd::{Gid, Pid, Uid, chown};
 use oci_spec::OciSpecError;
 use oci_spec::runtime::{LinuxDeviceCgroup, LinuxDeviceCgroupBuilder, LinuxDeviceType, Mount, MountBuilder};
 
+use super::hook_root;
 use super::init::reset_signals;
 use super::rootfs::BUNDLE;
 use crate::devices::{DeviceNode, Hook, NodeType};
 use crate::error::{Doing, SystemError};
-use crate::mount::{Access, DetachedTree, Root, mount_new};
+use crate::mount::mount_new;
 use crate::process;
 use crate::spec::TaskSpec;
 
@@ -36,7 +37,7 @@ const MAX_COMPLAINT_BYTES: usize = 2_048;
 
 /// A device file that was made.
 pub(super) struct Made<'a> {
-    node: &'a DeviceNode,
+    pub(super) node: &'a DeviceNode,
     source: PathBuf,
     node_type: NodeType,
     numbers: (u32, u32),
@@ -54,7 +55,7 @@ pub(super) fn make(spec: &TaskSpec) -> Result<Vec<Made<'_>>, SystemError> {
     wanted.into_iter().enumerate().map(|(i, node)| make_one(node, Path::new(NODES).join(i.to_string()), spec.first_id())).collect()
 }
 
-fn make_one(node: &DeviceNode, source: PathBuf, shift: u32) -> Result<Made<'_>, SystemError> {
+pub(super) fn make_one(node: &DeviceNode, source: PathBuf, shift: u32) -> Result<Made<'_>, SystemError> {
     let (node_type, numbers) = look_up(node)?;
     let what = || format!("make the device file {}", node.path.display());
     let flag = if node_type == NodeType::Block { SFlag::S_IFBLK } else { SFlag::S_IFCHR };
@@ -108,20 +109,14 @@ impl Made<'_> {
 }
 
 /// Runs the hooks in order. The container's file system is there, and its configuration lies in the bundle; it has no process yet.
-pub(super) fn run_hooks(spec: &TaskSpec) -> Result<(), SystemError> {
+pub(super) fn run_hooks(spec: &TaskSpec, made: &[Made<'_>]) -> Result<(), SystemError> {
     if spec.devices.hooks.is_empty() {
         return Ok(());
     }
-    // Hooks count on a /proc: one of NVIDIA's mounts over a file there, to keep its libraries from making devices, which they cannot here anyway. The
-    // container's own is mounted later. Of the node's it has only what drivers show: through its processes a link of the image would lead out.
-    let proc = super::rootfs::path().join("proc");
-    mount_new("tmpfs", &proc, MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC, "size=4k,mode=755")?;
-    let drivers = DetachedTree::clone_of(Path::new("/proc/driver"))?;
-    drivers.restrict(Access::READ_ONLY)?;
-    drivers.attach(Root::open(&proc)?.directory(Path::new("/driver"))?.as_fd())?;
+    hook_root::prepare(spec, made)?;
     let deadline = Instant::now() + HOOKS_TIMEOUT;
     spec.devices.hooks.iter().try_for_each(|hook| run_hook(hook, &spec.id, deadline))?;
-    nix::mount::umount2(&proc, nix::mount::MntFlags::MNT_DETACH).doing(|| "unmount the hooks' /proc")
+    hook_root::finish(spec)
 }
 
 fn run_hook(hook: &Hook, id: &str, deadline: Instant) -> Result<(), SystemError> {

@@ -86,6 +86,7 @@ pub(super) fn start(
                     task: ProcessId::of(child.as_raw())?,
                     child: child.as_raw(),
                     link: None,
+                    broker: None,
                     outcome: Some(outcome.into()),
                 }),
             }

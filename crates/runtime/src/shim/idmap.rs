@@ -1,4 +1,4 @@
-//! A user namespace that nobody lives in, whose only use is its id map: mounts of the task's writable directories are shown through it.
+//! The task's user namespace. It is created before the container, because the task's writable directories are mounted through its ID map.
 //!
 //! Why mapped mounts and not `chown`: files keep on disk the ids that the task sees, so a data volume moves between nodes and id ranges,
 //! a restart does not walk a million files, and files that the agent wrote as root belong to root inside as well.
@@ -12,9 +12,9 @@ use nix::sys::wait::waitpid;
 use nix::unistd::{ForkResult, fork, pipe2};
 
 use crate::error::{Doing, SystemError};
-use crate::spec::ID_RANGE_SIZE;
+use crate::ids::IdMap;
 
-/// Creates a user namespace in which ids 0 to 65535 are the host's ids from `start` on.
+/// Creates a user namespace with the [`IdMap`] whose root is the host's ID `start`.
 pub(super) fn user_namespace(start: u32) -> Result<OwnedFd, SystemError> {
     let flags = nix::fcntl::OFlag::O_CLOEXEC;
     let (ready_read, ready_write) = pipe2(flags).doing(|| "create a pipe")?;
@@ -48,10 +48,11 @@ pub(super) fn user_namespace(start: u32) -> Result<OwnedFd, SystemError> {
 }
 
 fn map_and_open(pid: i32, start: u32) -> Result<OwnedFd, SystemError> {
-    let map = format!("0 {start} {ID_RANGE_SIZE}\n");
+    let [low, high] = IdMap(start).lines();
     for file in ["uid_map", "gid_map"] {
         let path = format!("/proc/{pid}/{file}");
-        fs::write(&path, &map).doing(|| format!("write {path}"))?;
+        // An agent that runs in a user namespace itself may not have the large IDs.
+        fs::write(&path, format!("{low}{high}")).or_else(|_| fs::write(&path, &low)).doing(|| format!("write {path}"))?;
     }
     let path = format!("/proc/{pid}/ns/user");
     Ok(File::open(&path).doing(|| format!("open {path}"))?.into())

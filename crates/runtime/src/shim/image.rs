@@ -6,7 +6,7 @@
 
 use std::fs::{self, DirBuilder};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use nix::fcntl::OFlag;
@@ -16,19 +16,17 @@ use nix::unistd::{Gid, Uid, chown, unlinkat};
 use super::StartError;
 use super::rootfs::{ROOTFS, SCRATCH};
 use crate::error::{Doing, SystemError};
-use crate::mount::{Access, DetachedTree, Root, mount_new};
+use crate::mount::{Access, DetachedTree, Root, mount_new, path_of};
 use crate::spec::{ImageRoot, TaskSpec};
 
 /// Where the layers are mounted for overlayfs: short, for all their names have to fit into a page.
 const LAYERS: &str = "/run/floe/shim/l";
-/// Where files are made that are shown inside.
-const FILES: &str = "/run/floe/shim/files";
 /// What is mounted over; an image in which they are links could have it mounted elsewhere.
 const MOUNT_POINTS: [&str; 3] = ["proc", "sys", "dev"];
 
 /// Mounts the image at [`ROOTFS`].
 pub(super) fn mount(spec: &TaskSpec, image: &ImageRoot, user_namespace: impl AsFd) -> Result<Root, StartError> {
-    for dir in [LAYERS, FILES, SCRATCH] {
+    for dir in [LAYERS, SCRATCH] {
         DirBuilder::new().mode(0o755).create(dir).doing(|| format!("create {dir}"))?;
     }
     let mut lower = Vec::new();
@@ -87,16 +85,43 @@ fn make_scratch(spec: &TaskSpec, image: &ImageRoot) -> Result<(), SystemError> {
     tree.attach(Root::open(Path::new(SCRATCH))?.find(Path::new("/")).doing(|| format!("open {SCRATCH}"))?.as_fd())
 }
 
-/// Shows a small file inside, whatever the image has in its place.
-pub(super) fn show_file(root: &Root, name: &str, content: &str) -> Result<(), SystemError> {
-    let own = Path::new(FILES).join(name);
-    fs::write(&own, content).doing(|| format!("write /etc/{name} for the task"))?;
-    fs::set_permissions(&own, fs::Permissions::from_mode(0o644)).doing(|| format!("make /etc/{name} readable by the task"))?;
-    show(root, &own, name)
+/// Makes each of the image's volumes a mount of its own, which stays writable when the root becomes read-only. An empty one is a plain
+/// directory outside the overlay, as under Docker; one with content stays in the overlay, which saves copying it.
+pub(super) fn mount_volumes(root: &Root, image: &ImageRoot) -> Result<(), SystemError> {
+    for (i, volume) in image.volumes.iter().enumerate() {
+        let what = || format!("create the image's volume {}", volume.display());
+        let target = match root.directory(volume) {
+            // A dangling link, which may lead into a later mount.
+            Err(error) if error.io().kind() == std::io::ErrorKind::AlreadyExists => continue,
+            target => target?,
+        };
+        let mut source = path_of(&target);
+        let resolved = fs::read_link(&source).doing(what)?;
+        if resolved == Path::new(ROOTFS) || MOUNT_POINTS.iter().any(|name| resolved.starts_with(Path::new(ROOTFS).join(name))) {
+            continue;
+        }
+        let metadata = fs::metadata(&source).doing(what)?;
+        if metadata.is_dir() && fs::read_dir(&source).doing(what)?.next().is_none() {
+            source = Path::new(SCRATCH).join(format!("volume{i}"));
+            fs::create_dir(&source).doing(what)?;
+            chown(&source, Some(metadata.uid().into()), Some(metadata.gid().into())).doing(what)?;
+            fs::set_permissions(&source, metadata.permissions()).doing(what)?;
+        }
+        let tree = DetachedTree::clone_of(&source)?;
+        if !image.privileged {
+            tree.restrict(Access::READ_WRITE)?;
+        }
+        tree.attach(target.as_fd())?;
+    }
+    Ok(())
 }
 
-/// Shows a file of the host inside, read-only, at `/etc/<name>`.
-pub(super) fn show(root: &Root, host: &Path, name: &str) -> Result<(), SystemError> {
+/// Mounts a file of the task's own at `/etc/<name>`, whatever the image has there. It is writable unless the root is read-only.
+pub(super) fn show_file(root: &Root, spec: &TaskSpec, name: &str, content: &[u8]) -> Result<(), SystemError> {
+    let what = || format!("write /etc/{name} for the task");
+    let own = Path::new(SCRATCH).join(name);
+    fs::write(&own, content).and_then(|()| fs::set_permissions(&own, fs::Permissions::from_mode(0o644))).doing(what)?;
+    chown(&own, Some(spec.first_id().into()), Some(spec.first_id().into())).doing(what)?;
     let etc = root.directory(Path::new("/etc"))?;
     let inside = Path::new("/etc").join(name);
     // A link there would have it mounted where the link leads, or nowhere.
@@ -104,8 +129,8 @@ pub(super) fn show(root: &Root, host: &Path, name: &str) -> Result<(), SystemErr
     if is_link {
         unlinkat(etc.as_fd(), name, nix::unistd::UnlinkatFlags::NoRemoveDir).doing(|| format!("remove the link {}", inside.display()))?;
     }
-    let tree = DetachedTree::clone_of(host)?;
-    tree.restrict(Access::READ_ONLY)?;
+    let tree = DetachedTree::clone_of(&own)?;
+    tree.restrict(Access { read_only: spec.image.as_ref().is_some_and(|image| image.read_only), no_exec: false })?;
     tree.attach(root.file(&inside)?.as_fd())
 }
 

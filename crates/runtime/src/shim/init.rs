@@ -3,8 +3,8 @@
 //! It exists because the kernel treats process 1 of a pid namespace specially: signals without a handler do nothing to it, and orphans
 //! that it does not collect stay for ever. Programs are rarely written for that; one that is takes its place.
 //!
-//! It is a copy of the shim that runs with the task's user and without capabilities, cannot be traced, and loads the system call filter
-//! before it forks. It talks to the shim over one socket:
+//! It starts as a copy of the shim that has the task's credentials, cannot be traced, and loads the system call filter before it forks.
+//! It then replaces itself with `init_program`, if the kernel allows that. It talks to the shim over one socket:
 //!
 //! | from | message | meaning |
 //! |---|---|---|
@@ -14,12 +14,13 @@
 
 use std::ffi::CString;
 use std::io;
-use std::os::fd::RawFd;
+use std::os::fd::{AsRawFd, RawFd};
 use std::rc::Rc;
 
 use libcontainer::workload::{Executor, ExecutorError, ExecutorSetEnvsError, ExecutorValidationError};
 use nix::errno::Errno;
-use nix::unistd::{ForkResult, execve, fork, setsid};
+use nix::fcntl::OFlag;
+use nix::unistd::{ForkResult, execve, fork, pipe2, read, setsid};
 use oci_spec::runtime::Spec;
 
 use crate::seccomp::Filter;
@@ -38,6 +39,8 @@ pub(super) struct Plan {
     pub(super) link: RawFd,
     /// Where the errno of a failed exec goes; closed by a successful one.
     pub(super) failure: RawFd,
+    /// Where the shim finds the listener for the program's `bind` calls; see `low_ports`.
+    pub(super) bind_listener: Option<RawFd>,
     /// What the program may ask of the kernel; everything when there is none.
     pub(super) filter: Option<Filter>,
     /// The program is process 1 itself.
@@ -67,10 +70,23 @@ impl Executor for InitExecutor {
         if self.plan.is_init {
             become_program(&self.plan);
         }
+        // The program waits until init closes this pipe, because its first action may be to open /proc/1/fd/1.
+        let (wait, ready) = pipe2(OFlag::O_CLOEXEC).map_err(|errno| failed("create a pipe", errno))?;
         // SAFETY: this process has one thread.
         match unsafe { fork() }.map_err(|errno| failed("fork the task's process", errno))? {
-            ForkResult::Child => become_program(&self.plan),
-            ForkResult::Parent { child } => watch(child.as_raw(), &self.plan),
+            ForkResult::Child => {
+                drop(ready);
+                let _ = read(&wait, &mut [0]);
+                become_program(&self.plan)
+            }
+            ForkResult::Parent { child } => {
+                if std::process::id() == 1 {
+                    // Fails under vm.memfd_noexec=2. The task still runs then, with /proc/1 closed to it.
+                    let _ = super::init_program::exec(child, self.plan.link, ready.as_raw_fd());
+                }
+                drop((wait, ready));
+                watch(child.as_raw(), &self.plan)
+            }
         }
     }
 
@@ -102,6 +118,7 @@ fn become_program(plan: &Plan) -> ! {
         if !plan.is_init {
             setsid()?;
         }
+        plan.bind_listener.into_iter().for_each(super::low_ports::install);
         send(plan.link, HELLO)?;
         receive_go(plan.link)?;
         reset_signals();
@@ -151,11 +168,15 @@ fn receive_go(link: RawFd) -> nix::Result<()> {
     if buffer.get(..usize::try_from(length).unwrap_or(0)) == Some(GO) { Ok(()) } else { Err(Errno::EPIPE) }
 }
 
-/// The shim blocks and ignores signals for its own purposes; a program expects the defaults.
+/// The shim blocks and ignores signals for its own purposes, and inherits what the agent's parent ignored; a program expects the defaults.
 pub(super) fn reset_signals() {
     // SAFETY: changes only this process's signal state, with a set that lives during the calls.
     unsafe {
-        libc::signal(libc::SIGPIPE, libc::SIG_DFL);
+        // The kernel's `struct sigaction`, zeroed, is SIG_DFL. glibc's wrapper refuses signals 32 and 33, which its posix_spawn leaves ignored.
+        let default = [0u64; 4];
+        for signal in 1..=crate::signal::RTMAX {
+            libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), 0usize, size_of::<u64>());
+        }
         let mut none: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut none);
         libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut());

@@ -16,15 +16,20 @@ mod container;
 mod devices;
 mod enter;
 mod external;
+mod hook_root;
 mod idmap;
 mod image;
 mod init;
+mod init_program;
 mod link;
+mod low_ports;
 mod output;
+mod overlay;
 mod privileged;
 mod raw;
 mod rootfs;
 mod supervise;
+mod task_dir;
 mod volumes;
 mod zygote;
 
@@ -66,7 +71,7 @@ enum StartError {
     Exec(String),
     #[error("{words}")]
     Driver { words: String, may_pass: bool },
-    #[error("user id {uid} or group id {gid} is not below 65536, and containers have no larger ids: choose another user for the task")]
+    #[error("user id {uid} or group id {gid} is above {max}, the largest ID in a container: choose another user for the task", max = crate::ids::MAX_ID)]
     IdOutOfRange { uid: u32, gid: u32 },
     #[error("unknown capability {0:?}: use a name such as CAP_NET_BIND_SERVICE")]
     UnknownCapability(String),
@@ -122,6 +127,8 @@ struct RunningTask {
     child: i32,
     /// How init passes the program's status on.
     link: Option<link::ConnectedLink>,
+    /// Binds privileged ports for the task.
+    broker: Option<low_ports::Broker>,
     /// How a stand-in passes on what a driver said of the task's end.
     outcome: Option<File>,
 }

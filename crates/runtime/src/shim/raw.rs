@@ -49,7 +49,7 @@ const PREPARATION_TAG: u8 = b'P';
 
 /// Starts the program.
 pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: OwnedFd) -> Result<RunningTask, StartError> {
-    let program = command::resolve(spec, probe)?;
+    let program = command::prepare(spec, probe)?;
     let work_dir = spec.work_dir.clone().unwrap_or_else(|| spec.task_root());
     command::check_work_dir(&work_dir, probe)?;
     let plan = Plan {
@@ -74,7 +74,9 @@ pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: O
         ForkResult::Parent { child } => {
             drop((failure_write, plan));
             match read_failure(failure)? {
-                None => Ok(RunningTask { task: ProcessId::of(child.as_raw())?, child: child.as_raw(), link: None, outcome: None }),
+                None => {
+                    Ok(RunningTask { task: ProcessId::of(child.as_raw())?, child: child.as_raw(), link: None, broker: None, outcome: None })
+                }
                 Some(Failure::Exec(errno)) => Err(StartError::Exec(command::explain_exec_failure(&spec.command, &program, errno as i32))),
                 Some(Failure::Preparation(sentence)) => {
                     Err(StartError::Exec(format!("prepare the process of command {:?}: {sentence}", spec.command)))

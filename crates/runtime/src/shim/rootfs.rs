@@ -18,13 +18,15 @@ use nix::sys::stat::Mode;
 use nix::unistd::{Gid, Uid, fchown};
 
 use super::container::MOUNTED_INSIDE;
-use super::volumes;
+use super::overlay::Overlays;
 use super::{StartError, idmap, image};
+use super::{task_dir, volumes};
 use crate::cgroup::{Cgroup, Layout};
 use crate::error::{Doing, SystemError};
+use crate::ids::{IdMap, MAX_ID};
 use crate::mount::{Access, DetachedTree, Root, mount_new, path_of, set_propagation};
 use crate::secrets::unmount;
-use crate::spec::{Bind, DEFAULT_EXEC_USER, DEFAULT_IMAGE_USER, ID_RANGE_SIZE, ImageRoot, TaskSpec, ViewEntry};
+use crate::spec::{Bind, DEFAULT_EXEC_USER, DEFAULT_IMAGE_USER, ImageRoot, TaskSpec, ViewEntry};
 use crate::user::{self, Identity};
 
 /// Where the shim mounts the task's file system, in its own mount namespace only. Every directory above must be open to all, because the
@@ -32,7 +34,7 @@ use crate::user::{self, Identity};
 pub(super) const ROOTFS: &str = "/run/floe/shim/rootfs";
 /// The tmpfs in which all of that is. libcontainer's configuration and state are there too, beside what the task sees: they hold the
 /// task's environment and need no cleaning up, because the tmpfs goes away with the shim's mount namespace.
-const PRIVATE: &str = "/run/floe/shim";
+pub(super) const PRIVATE: &str = "/run/floe/shim";
 /// Where an image's upper folder is mounted.
 pub(super) const SCRATCH: &str = "/run/floe/shim/u";
 /// libcontainer's configuration.
@@ -42,10 +44,18 @@ pub(super) const STATE: &str = "/run/floe/shim/state";
 /// Where programs find libraries. Hooks of devices write it anew, which they could not where it is mounted.
 const LIBRARY_CACHE: &str = "/etc/ld.so.cache";
 /// Mount points and a few small files; a job cannot fill it.
-const PRIVATE_OPTIONS: &str = "mode=0755,size=4m,nr_inodes=4096";
+const PRIVATE_OPTIONS: &str = "mode=0755,size=32m,nr_inodes=32768";
+
+/// A task's file system, ready for device hooks.
+pub(super) struct Rootfs {
+    pub(super) root: Root,
+    pub(super) identity: Identity,
+    pub(super) user_namespace: OwnedFd,
+    pub(super) overlays: Overlays,
+}
 
 /// Builds the file system at [`ROOTFS`], and tells who the task runs as: that may stand in it.
-pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<(Root, Identity), StartError> {
+pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartError> {
     enter_mount_namespace()?;
     let user_namespace = idmap::user_namespace(spec.first_id())?;
     let (root, identity) = match &spec.image {
@@ -53,18 +63,18 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<(Root, Identity)
             let root = image::mount(spec, image, &user_namespace)?;
             let mut identity = user::resolve_in(&root, spec.user.as_deref().unwrap_or(DEFAULT_IMAGE_USER))?;
             let added = user::groups_in(&root, &image.groups)?;
-            if let Some(gid) = added.iter().copied().find(|gid| *gid >= ID_RANGE_SIZE) {
+            if let Some(gid) = added.iter().copied().find(|gid| *gid > MAX_ID) {
                 return Err(StartError::IdOutOfRange { uid: identity.uid, gid });
             }
             identity.groups.extend(added);
             (root, identity)
         }
-        None => (Root::open(Path::new(ROOTFS))?, user::resolve(spec.user.as_deref().unwrap_or(DEFAULT_EXEC_USER))?),
+        None => (empty_root()?, user::resolve(spec.user.as_deref().unwrap_or(DEFAULT_EXEC_USER))?),
     };
-    if identity.uid >= ID_RANGE_SIZE || identity.gid >= ID_RANGE_SIZE {
+    if identity.uid > MAX_ID || identity.gid > MAX_ID {
         return Err(StartError::IdOutOfRange { uid: identity.uid, gid: identity.gid });
     }
-    let mut builder = Builder { root, spec, identity, user_namespace, sources: Vec::new() };
+    let mut builder = Builder { root, spec, identity, user_namespace, sources: Vec::new(), overlays: Overlays::default() };
     match &spec.image {
         Some(image) => builder.image_files(image)?,
         None => builder.host_files()?,
@@ -82,7 +92,15 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<(Root, Identity)
     if let Some(folder) = &spec.allocs_mount {
         unmount(folder)?;
     }
-    Ok((builder.root, builder.identity))
+    let Builder { root, identity, user_namespace, overlays, .. } = builder;
+    Ok(Rootfs { root, identity, user_namespace, overlays })
+}
+
+/// The root of a task without an image. It is a mount point because hooks call `pivot_root` on it.
+fn empty_root() -> Result<Root, SystemError> {
+    let path = Path::new(ROOTFS);
+    DetachedTree::clone_of(path)?.attach(open_dir(path)?.as_fd())?;
+    Root::open(path)
 }
 
 /// Own mount namespace. Slave: an unmount on the host still reaches the shim, so it does not keep file systems busy.
@@ -105,17 +123,33 @@ pub(super) struct Builder<'a> {
     pub(super) user_namespace: OwnedFd,
     /// The folders that are mounted so far, in their order, and what they are without an id map; `None` where nothing may be made in one.
     pub(super) sources: Vec<(PathBuf, Option<Root>)>,
+    pub(super) overlays: Overlays,
 }
 
 impl Builder<'_> {
     /// The host's programs and the few files that they want.
-    fn host_files(&self) -> Result<(), SystemError> {
+    fn host_files(&mut self) -> Result<(), SystemError> {
         for dir in ["proc", "sys", "dev", "etc", "run", "var", "var/tmp"] {
             self.root.directory(&Path::new("/").join(dir))?;
         }
         self.store_paths()?;
         self.host_view()?;
-        self.generated_files()
+        self.generated_files()?;
+        if !self.spec.devices.hooks.is_empty() {
+            self.open_view_to_hooks()?;
+        }
+        self.merge_task_dir()
+    }
+
+    /// Hooks create links beside the host's libraries. The Nix store and `/run` stay live views, because they change while a task runs.
+    fn open_view_to_hooks(&mut self) -> Result<(), SystemError> {
+        for entry in &self.spec.host_view {
+            let is_live = ["/nix", "/run", "/etc"].iter().any(|dir| entry.container.starts_with(dir));
+            if !is_live && entry.host.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()) {
+                self.overlays.make_writable(&self.root, &entry.container)?;
+            }
+        }
+        Ok(())
     }
 
     /// Who put a link into the store must not choose what of the host is mounted: it is made again, and leads where it leads for the task.
@@ -133,16 +167,15 @@ impl Builder<'_> {
 
     /// What an image cannot know: names and addresses. Its other files are its own.
     fn image_files(&self, image: &ImageRoot) -> Result<(), SystemError> {
-        let host = |name: &str| fs::canonicalize(Path::new("/etc").join(name));
-        for (name, content) in [("resolv.conf", &self.spec.resolv_conf), ("hosts", &self.spec.hosts)] {
-            match (content, host(name)) {
-                (Some(content), _) => image::show_file(&self.root, name, content)?,
-                (None, Ok(host)) => image::show(&self.root, &host, name)?,
-                // A host without one has nothing to show.
-                (None, Err(_)) => {}
+        image::mount_volumes(&self.root, image)?;
+        let hostname = Some(format!("{}\n", self.spec.seen_hostname()));
+        for (name, content) in [("resolv.conf", &self.spec.resolv_conf), ("hosts", &self.spec.hosts), ("hostname", &hostname)] {
+            // A host without one has nothing to show.
+            if let Some(content) = content.clone().map(String::into_bytes).or_else(|| fs::read(Path::new("/etc").join(name)).ok()) {
+                image::show_file(&self.root, self.spec, name, &content)?;
             }
         }
-        image::show_file(&self.root, "hostname", &format!("{}\n", self.spec.seen_hostname()))?;
+        self.link(Path::new("/etc/mtab"), Path::new("/proc/mounts"))?;
         for tmpfs in &image.tmpfs {
             self.root.directory(&tmpfs.destination)?;
         }
@@ -159,7 +192,7 @@ impl Builder<'_> {
             match fs::symlink_metadata(&entry.host) {
                 Err(_) => {}
                 Ok(_) if entry.container == Path::new(LIBRARY_CACHE) && !self.spec.devices.hooks.is_empty() => {
-                    self.copy(&entry.host, LIBRARY_CACHE)?
+                    self.copy_library_cache(&entry.host)?
                 }
                 Ok(metadata) if metadata.is_symlink() => links.push(entry),
                 Ok(_) => self.view(&entry.host, &entry.container)?,
@@ -168,11 +201,19 @@ impl Builder<'_> {
         links.into_iter().try_for_each(|entry| self.view_link(entry))
     }
 
+    /// Copies the cache together with ldconfig's configuration, so that a hook which rebuilds it keeps the host's library directories.
+    fn copy_library_cache(&self, cache: &Path) -> Result<(), SystemError> {
+        self.copy(cache, Path::new(LIBRARY_CACHE))?;
+        let included = fs::read_dir("/etc/ld.so.conf.d").into_iter().flatten().flatten().map(|entry| entry.path());
+        let is_viewed = |file: &Path| self.spec.host_view.iter().any(|entry| file.starts_with(&entry.container));
+        let mut files = included.chain([PathBuf::from("/etc/ld.so.conf")]).filter(|file| file.is_file() && !is_viewed(file));
+        files.try_for_each(|file| self.copy(&file, &file))
+    }
+
     /// A file of the task's own that begins as the host's is.
-    fn copy(&self, host: &Path, container: &str) -> Result<(), SystemError> {
-        drop(self.root.file(Path::new(container))?);
-        let what = || format!("copy {} for the task", host.display());
-        fs::copy(host, Path::new(ROOTFS).join(container.trim_start_matches('/'))).doing(what).map(drop)
+    fn copy(&self, host: &Path, container: &Path) -> Result<(), SystemError> {
+        let file = self.root.file(container)?;
+        fs::copy(host, path_of(&file)).doing(|| format!("copy {} for the task", host.display())).map(drop)
     }
 
     fn view_link(&self, entry: &ViewEntry) -> Result<(), SystemError> {
@@ -185,12 +226,14 @@ impl Builder<'_> {
     }
 
     /// Makes a link, unless something is in its place.
-    fn link(&self, container: &Path, target: &Path) -> Result<(), SystemError> {
+    pub(super) fn link(&self, container: &Path, target: &Path) -> Result<(), SystemError> {
         let (Some(parent), Some(name)) = (container.parent(), container.file_name()) else { return Ok(()) };
         let parent = self.root.directory(parent)?;
         match nix::unistd::symlinkat(target, parent.as_fd(), name) {
             Err(nix::Error::EEXIST) => Ok(()),
-            result => result.doing(|| format!("link {} in the task's file system", container.display())),
+            result => result
+                .and_then(|()| self.root.give_away(parent.as_fd(), name))
+                .doing(|| format!("link {} in the task's file system", container.display())),
         }
     }
 
@@ -244,9 +287,9 @@ impl Builder<'_> {
     fn own_dir(&mut self, host: &Path, container: &str, access: Access) -> Result<(), SystemError> {
         let mapped = self.writable(host, Path::new(container), access)?;
         self.sources.push((container.into(), Some(Root::open(host)?)));
-        let shift = if mapped { 0 } else { self.spec.first_id() };
+        let ids = IdMap(if mapped { 0 } else { self.spec.first_id() });
         let dir = open_dir(host)?;
-        let (uid, gid) = (Uid::from_raw(self.identity.uid + shift), Gid::from_raw(self.identity.gid + shift));
+        let (uid, gid) = (Uid::from_raw(ids.to_host(self.identity.uid)), Gid::from_raw(ids.to_host(self.identity.gid)));
         fchown(dir.as_fd(), Some(uid), Some(gid)).doing(|| format!("chown {} to the task's user", host.display()))
     }
 
@@ -275,16 +318,29 @@ impl Builder<'_> {
     }
 
     pub(super) fn bind(&mut self, bind: &Bind) -> Result<(), SystemError> {
-        let access = if bind.read_only { Access::READ_ONLY } else { Access::READ_WRITE };
+        let access = Access { read_only: bind.read_only, no_exec: bind.no_exec };
         let what = || format!("find {} to mount it at {}", bind.source.display(), bind.destination.display());
         // Held until it is mounted: its name stands for it.
         let held;
         let source = match &bind.below {
+            Some(dir) if dir == self.spec.dirs.task() => {
+                if bind.source.as_os_str().is_empty() {
+                    return self.mount_task_dir(&bind.destination, access);
+                }
+                held = task_dir::open_below(dir, &bind.source)?;
+                path_of(&held)
+            }
             Some(folder) => {
                 held = Root::open(folder)?.directory(&bind.source)?;
                 path_of(&held)
             }
-            None => fs::canonicalize(&bind.source).doing(what)?,
+            None => {
+                if bind.create && bind.source.symlink_metadata().is_err() {
+                    let created = fs::DirBuilder::new().recursive(true).mode(0o755).create(&bind.source);
+                    created.doing(|| format!("create {} to mount it at {}", bind.source.display(), bind.destination.display()))?;
+                }
+                fs::canonicalize(&bind.source).doing(what)?
+            }
         };
         self.make_mount_point(&bind.destination, source.is_dir())?;
         self.writable(&source, &bind.destination, access)?;
@@ -294,38 +350,17 @@ impl Builder<'_> {
     }
 
     /// What devices bring along. It is shown as it is on the host: libraries belong to root, and sockets to whoever they say.
-    fn device_mounts(&self) -> Result<(), SystemError> {
-        for (i, mount) in self.spec.devices.mounts.iter().enumerate() {
+    fn device_mounts(&mut self) -> Result<(), SystemError> {
+        for mount in &self.spec.devices.mounts {
             let source = fs::canonicalize(&mount.source)
                 .doing(|| format!("find {} of a device to mount it at {}", mount.source.display(), mount.destination.display()))?;
             self.make_mount_point(&mount.destination, source.is_dir())?;
-            self.make_room(&mount.destination, i)?;
+            self.overlays.allow_creating(&self.root, &mount.destination)?;
             let tree = DetachedTree::clone_of(&source)?;
             tree.restrict(Access { read_only: mount.read_only, no_exec: mount.no_exec })?;
             self.attach(tree, &source, &mount.destination)?;
         }
         Ok(())
-    }
-
-    /// Where a mount point would have to be made in the view of the host, which cannot be written: lays a directory of the task's own over the
-    /// last one that is there. What is mounted below that one is not seen through it.
-    fn make_room(&self, destination: &Path, number: usize) -> Result<(), SystemError> {
-        if self.root.find(destination).is_ok() {
-            return Ok(());
-        }
-        let Some((at, dir)) = destination.ancestors().skip(1).find_map(|at| Some((at, self.root.find(at).ok()?))) else { return Ok(()) };
-        let what = || format!("make room for {} in {}", destination.display(), at.display());
-        if !nix::sys::statvfs::fstatvfs(&dir).doing(what)?.flags().contains(nix::sys::statvfs::FsFlags::ST_RDONLY) {
-            return Ok(());
-        }
-        let own = Path::new(PRIVATE).join(format!("over{number}"));
-        for name in ["", "upper", "work"] {
-            fs::DirBuilder::new().mode(0o755).create(own.join(name)).doing(what)?;
-        }
-        let through = path_of(&dir);
-        let options =
-            format!("lowerdir={},upperdir={},workdir={}", through.display(), own.join("upper").display(), own.join("work").display());
-        mount_new("overlay", &through, MsFlags::MS_NOSUID | MsFlags::MS_NODEV, &options)
     }
 
     /// A mount point below a mounted directory is made in the directory itself: through the id map the shim's root does not exist and may
@@ -339,7 +374,7 @@ impl Builder<'_> {
     }
 
     /// Mounts through the id map where the file system can do that. Tells whether it could.
-    fn writable(&self, host: &Path, container: &Path, access: Access) -> Result<bool, SystemError> {
+    pub(super) fn writable(&self, host: &Path, container: &Path, access: Access) -> Result<bool, SystemError> {
         let tree = DetachedTree::clone_of(host)?;
         tree.restrict(access)?;
         let mapped = tree.map_ids(self.user_namespace.as_fd())?;

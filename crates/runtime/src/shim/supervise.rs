@@ -42,7 +42,10 @@ pub(super) fn supervise(
 ) -> Result<ExitStatus, SystemError> {
     let mut was_interrupted = false;
     let wait_status = loop {
-        wait_for_event(signals, &output)?;
+        wait_for_event(signals, &output, &task)?;
+        if let Some(broker) = &task.broker {
+            broker.serve(&spec.low_ports);
+        }
         while let Ok(Some(signal)) = signals.read_signal() {
             if i32::try_from(signal.ssi_signo).is_ok_and(|number| number == libc::SIGTERM || number == libc::SIGINT) {
                 pass_on(spec, &task);
@@ -66,9 +69,10 @@ pub(super) fn supervise(
     Ok(ExitStatus { oom_killed: status.oom_killed || cgroup.oom_kills() > 0, finished_at_ns, ..status })
 }
 
-fn wait_for_event(signals: &SignalFd, output: &Output) -> Result<(), SystemError> {
+fn wait_for_event(signals: &SignalFd, output: &Output, task: &RunningTask) -> Result<(), SystemError> {
+    let binds = task.broker.as_ref().map(super::low_ports::Broker::descriptor);
     let mut fds: Vec<PollFd<'_>> =
-        std::iter::once(signals.as_fd()).chain(output.pipes()).map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+        std::iter::once(signals.as_fd()).chain(output.pipes()).chain(binds).map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
     match poll(&mut fds, PollTimeout::NONE) {
         Ok(_) | Err(nix::Error::EINTR) => Ok(()),
         Err(error) => Err(SystemError::new("wait for the task", error)),

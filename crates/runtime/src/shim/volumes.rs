@@ -20,6 +20,13 @@ pub(super) enum Wanted<'a> {
 }
 
 impl Wanted<'_> {
+    fn follows_node(&self) -> bool {
+        match self {
+            Wanted::Bind(bind) => bind.follows_node,
+            Wanted::Volume(volume) => volume.follows_node,
+        }
+    }
+
     fn destination(&self) -> &Path {
         match self {
             Wanted::Bind(bind) => &bind.destination,
@@ -33,7 +40,9 @@ impl Wanted<'_> {
 pub(super) fn in_order(spec: &TaskSpec) -> (Vec<Wanted<'_>>, Vec<Wanted<'_>>) {
     let mut all: Vec<Wanted<'_>> = spec.binds.iter().map(Wanted::Bind).chain(spec.volumes.iter().map(Wanted::Volume)).collect();
     all.sort_by_key(|wanted| wanted.destination().components().count());
-    all.into_iter().partition(|wanted| !spec.volumes.iter().any(|v| v.follows_node && wanted.destination().starts_with(&v.destination)))
+    all.iter()
+        .copied()
+        .partition(|wanted| !all.iter().any(|outer| outer.follows_node() && wanted.destination().starts_with(outer.destination())))
 }
 
 impl Builder<'_> {
@@ -43,7 +52,7 @@ impl Builder<'_> {
                 Wanted::Bind(bind) => self.bind(bind)?,
                 Wanted::Volume(volume) => self.volume(volume)?,
             }
-            if !matches!(wanted, Wanted::Volume(volume) if volume.follows_node) {
+            if !wanted.follows_node() {
                 let mounted = self.root.find(wanted.destination()).doing(|| format!("find {}", wanted.destination().display()))?;
                 set_propagation(&path_of(&mounted), MsFlags::MS_PRIVATE)?;
             }

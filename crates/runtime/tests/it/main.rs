@@ -5,8 +5,10 @@ mod support;
 
 mod secrets;
 mod task_devices;
+mod task_dir;
 mod task_enter;
 mod task_image;
+mod task_init;
 mod task_isolation;
 mod task_lifecycle;
 mod task_volumes;

@@ -142,6 +142,42 @@ fn hooks_make_the_file_system_before_the_task_starts() {
 }
 
 #[test]
+fn hooks_can_do_what_nvidias_do() {
+    let fixture = Fixture::new("nvhooks");
+    let mut spec =
+        fixture.exec("readlink /usr/lib/libfloe.so.0; stat -c %u /dev/dri/by-path /dev/dri/card0; head -c 3 /dev/dri/by-path/card | wc -c");
+    spec.devices.nodes = vec![node("/dev/dri/card0", "/dev/zero")];
+    let steps = [
+        "unshare -m busybox pivot_root . .",
+        "ln -s libfloe.so.1 usr/lib/libfloe.so.0",
+        "find dev/dri -type c | grep card0 && mkdir dev/dri/by-path && ln -s ../card0 dev/dri/by-path/card",
+        "cmp etc/ld.so.conf /etc/ld.so.conf",
+    ];
+    spec.devices.hooks = steps.map(|step| hook(&format!("cd ../rootfs && {step}"), None)).to_vec();
+    fixture.run(&spec);
+    assert_eq!(fixture.stdout(), "libfloe.so.1\n0\n65534\n3\n", "{}", fixture.stderr());
+    assert!(!Path::new("/usr/lib/libfloe.so.0").is_symlink(), "the host is unchanged");
+}
+
+#[test]
+fn a_later_mount_in_an_outer_directory_hides_no_earlier_one() {
+    let fixture = Fixture::new("nested");
+    fs::write(fixture.path("tool"), "tool\n").unwrap();
+    let mut spec = fixture.exec("cat /usr/bin/floe-smi /usr/floe/lib; touch /usr/bin/floe-new /usr/floe-new 2>&1 | grep -c Read-only");
+    spec.devices.mounts = ["/usr/bin/floe-smi", "/usr/floe/lib"].map(|at| mount(&fixture.path("tool"), at)).to_vec();
+    fixture.run(&spec);
+    assert_eq!(fixture.stdout(), "tool\ntool\n2\n", "{}", fixture.stderr());
+}
+
+#[test]
+fn a_device_without_permissions_exists_but_cannot_be_opened() {
+    let fixture = Fixture::new("noperm");
+    let mut spec = fixture.exec("test -c /dev/closed && ! head -c 1 /dev/closed");
+    spec.devices.nodes = vec![DeviceNode { read: false, write: false, ..node("/dev/closed", "/dev/zero") }];
+    assert!(fixture.run(&spec).is_success());
+}
+
+#[test]
 fn a_hook_that_fails_or_does_not_end_is_named_with_what_it_said() {
     for (script, timeout, want) in [
         ("echo no driver >&2; exit 3", None, "exit status: 3: no driver"),

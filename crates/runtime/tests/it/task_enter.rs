@@ -58,7 +58,18 @@ fn image(fixture: &Fixture) -> ImageRoot {
     fs::write(base.join("etc/group"), "extra:x:103:web\n").unwrap();
     let (layers, scratch) = (vec![base], fixture.path("web/image"));
     let (tmpfs, sysctls, groups) = (Vec::new(), BTreeMap::new(), Vec::new());
-    ImageRoot { layers, scratch, read_only: false, shm_bytes: DEFAULT_SHM_BYTES, tmpfs, sysctls, groups, privileged: false, is_init: false }
+    ImageRoot {
+        layers,
+        scratch,
+        read_only: false,
+        shm_bytes: DEFAULT_SHM_BYTES,
+        tmpfs,
+        sysctls,
+        groups,
+        privileged: false,
+        is_init: false,
+        volumes: Vec::new(),
+    }
 }
 
 /// A task that says what it is and stays.

@@ -37,6 +37,7 @@ fn image(fixture: &Fixture) -> ImageRoot {
         groups: Vec::new(),
         privileged: false,
         is_init: false,
+        volumes: Vec::new(),
     }
 }
 
@@ -104,12 +105,12 @@ fn what_is_written_goes_to_the_scratch_and_is_gone_with_the_next_start() {
 fn users_are_those_of_the_image() {
     let ask = |user: Option<&str>| output("users", "id -u; id -g; id -G; echo $HOME; echo $HOSTNAME", |s| s.user = user.map(str::to_owned));
     assert!(ask(None).starts_with("0\n0\n0\n/root\n"), "{}", ask(None));
-    assert!(ask(Some("web")).starts_with("101\n102\n102 103\n/srv\n"), "{}", ask(Some("web")));
+    assert!(ask(Some("web")).starts_with("101\n102\n102 103 70000\n/srv\n"), "{}", ask(Some("web")));
     assert!(ask(Some("9:9")).starts_with("9\n9\n9\n/\n"));
     let more = |groups: &[&str]| groups.iter().map(|group| (*group).to_owned()).collect::<Vec<_>>();
     let added = output("groups", "id -G", |spec| spec.image.as_mut().unwrap().groups = more(&["extra", "44"]));
     assert_eq!(added, "0 44 103\n");
-    for (group, why) in [("none", "group \"none\" does not exist in the image"), ("70000", "group id 70000 is not below 65536")] {
+    for (group, why) in [("none", "group \"none\" does not exist in the image"), ("2147483647", "2147483647 is above 2147483646")] {
         let words = refusal("nogroup", |_, spec| spec.image.as_mut().unwrap().groups = more(&[group]));
         assert!(words.contains(why), "{words}");
     }
@@ -142,6 +143,29 @@ fn a_read_only_root_leaves_the_tasks_own_folders() {
     });
     assert_eq!(text.matches("Read-only file system").count(), 3, "{text}");
     assert!(text.contains("fine"), "{text}");
+}
+
+#[test]
+fn declared_volumes_keep_content_and_mode_and_are_writable_in_a_read_only_root() {
+    let text =
+        output("volumes", "set -e; touch /data/x /tmp/x /new/dir/x; cat /data/base; stat -c ' %a' /tmp; ! touch /x 2>/dev/null", |s| {
+            let image = s.image.as_mut().unwrap();
+            symlink("/", image.layers[0].join("up")).unwrap();
+            symlink("/nowhere", image.layers[0].join("dangling")).unwrap();
+            image.read_only = true;
+            image.volumes = ["/", "/dangling", "/data", "/etc", "/new/dir", "/sys/fs/cgroup", "/tmp", "/up"].map(PathBuf::from).to_vec();
+        });
+    assert_eq!(text, "from the base 1777\n");
+}
+
+#[test]
+fn files_that_hooks_create_belong_to_the_containers_root() {
+    let text = output("hookowner", "cat /etc/vendor/profile; stat -c %u /etc/vendor", |s| {
+        let args = ["sh", "-c", "cd ../rootfs && umask 077 && mkdir etc/vendor && echo set >etc/vendor/profile && rm data/top"];
+        let (args, env) = (args.map(str::to_owned).to_vec(), vec!["PATH=/usr/bin:/bin".to_owned()]);
+        s.devices.hooks.push(floe_runtime::Hook { path: "/bin/sh".into(), args, env, timeout_s: None });
+    });
+    assert_eq!(text, "set\n0\n");
 }
 
 #[test]

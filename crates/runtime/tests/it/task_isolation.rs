@@ -25,9 +25,10 @@ fn no_privilege_is_left() {
         assert_eq!(field(set), "0000000000000000", "{set}");
     }
     assert_eq!((field("NoNewPrivs:").as_str(), field("Seccomp:").as_str()), ("1", "2"));
-    let lines: Vec<Vec<&str>> = status.lines().rev().take(5).map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(lines[4], ["0", "100000", "65536"]);
-    assert_eq!(lines[3], ["0", "100000", "65536"]);
+    let lines: Vec<Vec<&str>> = status.lines().rev().take(7).map(|line| line.split_whitespace().collect()).collect();
+    for map in [&lines[3..5], &lines[5..7]] {
+        assert_eq!(map, [["65536", "2147549184", "2147418111"], ["0", "100000", "65536"]]);
+    }
     assert_eq!((lines[2].clone(), lines[1].clone(), lines[0].clone()), (vec!["65534"], vec!["65534"], vec!["65534"]));
 }
 
@@ -149,11 +150,12 @@ fn host_processes_are_out_of_sight_and_reach() {
     let fixture = Fixture::new("procs");
     let out = ask(
         &fixture,
-        "ls /proc | grep -c '^[0-9]'; kill -0 -1 2>&1; cat /proc/1/environ 2>&1 | head -c 100; ls -l /proc/1/exe /proc/1/fd 2>&1; true",
+        "ls /proc | grep -c '^[0-9]'; cat /proc/1/environ; readlink /proc/1/exe; grep / /proc/1/maps | grep -vc memfd; ls /proc/1/fd | wc -l",
     );
     let seen: u32 = out.lines().next().unwrap().parse().unwrap();
     assert!(seen <= 6, "{out}");
-    assert!(out.contains("Permission denied"), "{out}");
+    // PID 1 has no environment, maps no file of the host, and holds only the standard streams and its socket.
+    assert_eq!(out.split_once('\n').unwrap().1, "/memfd:task-init (deleted)\n0\n4\n");
 }
 
 #[test]
@@ -207,6 +209,10 @@ import socket, os, threading
 try:
     socket.socket(40, socket.SOCK_STREAM); print('vsock OK')
 except OSError as e: print('vsock', errno.errorcode[e.errno])
+try:
+    socket.socket(38, socket.SOCK_SEQPACKET); print('alg OK')
+except OSError as e: print('alg', errno.errorcode[e.errno])
+assert libc.adjtimex(ctypes.create_string_buffer(512)) >= 0
 socket.socket(socket.AF_INET, socket.SOCK_STREAM).close()
 t = threading.Thread(target=lambda: None); t.start(); t.join()
 os.waitpid(os.posix_spawn('/bin/true', ['true'], {}), 0)
@@ -224,7 +230,7 @@ print('ordinary work OK')
         let expected = if line.starts_with("435 ") { "ENOSYS" } else { "EPERM" };
         assert!(line.ends_with(expected), "{line}");
     }
-    assert_eq!(rest, "newuser -1 EPERM\nvsock EPERM\nordinary work OK\n");
+    assert_eq!(rest, "newuser -1 EPERM\nvsock EPERM\nalg EPERM\nordinary work OK\n");
 }
 
 #[test]
@@ -291,9 +297,9 @@ fn volumes_keep_their_owners_and_read_only_is_read_only() {
     fs::write(fixture.path("one"), "one file\n").unwrap();
     let bind = |source: &str, destination: &str, read_only| Bind {
         source: fixture.path(source),
-        below: None,
         destination: destination.into(),
         read_only,
+        ..Bind::default()
     };
     spec.binds = vec![bind("rw", "/srv/data", false), bind("ro", "/local/deep/er/ro", true), bind("one", "/etc/one", true)];
     fixture.run(&spec);
@@ -318,7 +324,7 @@ fn a_link_planted_by_a_task_cannot_redirect_a_mount() {
     fs::create_dir(&outside).unwrap();
     std::os::unix::fs::symlink(&outside, fixture.path("web/local/data")).unwrap();
     let mut spec = fixture.exec("true");
-    spec.binds = vec![Bind { source: fixture.path("volume"), below: None, destination: "/local/data/below".into(), read_only: false }];
+    spec.binds = vec![Bind { source: fixture.path("volume"), destination: "/local/data/below".into(), ..Bind::default() }];
     // Inside the task's root the link leads to a path that does not exist there; whatever happens, nothing may appear outside.
     drop(floe_runtime::spawn(&spec, &fixture.shim_dir(), crate::support::zygote()));
     assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
@@ -357,9 +363,50 @@ fn memory_between_reservation_and_maximum_is_allowed() {
     spec.resources.memory_bytes = 10 << 20;
     spec.resources.memory_max_bytes = Some(128 << 20);
     assert!(fixture.run(&spec).is_success());
+    // Only cgroup v2 protects a reservation, and only as far as the parent's protection covers it.
+    if let floe_runtime::Layout::V2 { root } = fixture.cgroup().layout() {
+        let protected = || fs::read_to_string(root.join(&spec.cgroup_parent).join("memory.low")).unwrap();
+        let (handle, process) = fixture.start(&floe_runtime::TaskSpec { resources: spec.resources.clone(), ..fixture.exec("sleep 1000") });
+        assert_eq!(protected(), "10485760\n");
+        process.kill_all();
+        fixture.finish(&handle);
+        assert_eq!(protected(), "0\n");
+    }
     spec.resources.memory_max_bytes = None;
     let status = fixture.run(&spec);
     assert!(status.oom_killed, "{status:?}");
+}
+
+#[test]
+fn both_ca_bundles_of_nixos_resolve() {
+    let fixture = Fixture::new("bundles");
+    let mut spec = fixture.exec("cat /etc/ssl/certs/ca-bundle.crt /etc/pki/tls/certs/ca-bundle.crt");
+    for dir in ["ssl/certs", "pki/tls/certs"] {
+        let (etc, store) = (fixture.path("etc").join(dir), fixture.path("etc/static").join(dir));
+        fs::create_dir_all(&etc).and_then(|()| fs::create_dir_all(&store)).unwrap();
+        fs::write(store.join("ca-bundle.crt"), "bundle\n").unwrap();
+        symlink(format!("/etc/static/{dir}/ca-bundle.crt"), etc.join("ca-bundle.crt")).unwrap();
+    }
+    for entry in spec.host_view.iter_mut().filter(|entry| entry.host.starts_with("/etc")) {
+        entry.host = fixture.root.path().join(entry.host.strip_prefix("/").unwrap());
+    }
+    fixture.run(&spec);
+    assert_eq!(fixture.stdout(), "bundle\nbundle\n", "{}", fixture.stderr());
+}
+
+#[test]
+fn only_a_slave_bind_shows_later_host_mounts() {
+    let fixture = Fixture::new("rslave");
+    let outer = TestMount::new("tmpfs", "mode=0755", fixture.path("outer"));
+    assert!(Command::new("mount").arg("--make-shared").arg(outer.path()).status().unwrap().success());
+    let mut spec = fixture.exec("until [ -e /local/go ]; do sleep 0.02; done; echo /srv/*/later/file");
+    let bind = |at: &str, follows_node| Bind { source: outer.path().into(), destination: at.into(), follows_node, ..Bind::default() };
+    spec.binds = vec![bind("/srv/slave", true), bind("/srv/private", false)];
+    let (handle, _process) = fixture.start(&spec);
+    let later = TestMount::new("tmpfs", "mode=0755", outer.path().join("later"));
+    fs::write(later.path().join("file"), "").and_then(|()| fs::write(fixture.path("web/local/go"), "")).unwrap();
+    fixture.finish(&handle);
+    assert_eq!(fixture.stdout(), "/srv/slave/later/file\n");
 }
 
 #[test]

@@ -207,12 +207,11 @@ fn commands_that_cannot_run_are_explained() {
             fs::write(&path, content).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
         };
-        local("plain", "#!/bin/sh\n", 0o644);
         local("lost", "#!/no/such/interpreter\n", 0o755);
         local("garbage", "\x7fNOT", 0o755);
         assert!(refused("no-such-command").contains("command \"no-such-command\" was not found in the task's file system (searched"));
         assert!(refused("local/nothing").contains("was not found"));
-        assert!(refused("local/plain").contains("is not executable: set its mode"));
+        assert!(refused("/etc/passwd").contains("is not executable: set its mode"));
         assert!(refused("local/lost").contains("interpreter"));
         assert!(refused("local/garbage").contains("not a program"));
         assert!(refused("/usr").contains("is a directory"));
@@ -393,8 +392,8 @@ fn an_invalid_task_is_refused_before_anything_exists() {
     let mut spec = fixture.exec("true");
     spec.user = Some("no-such-user-here".to_owned());
     assert!(fixture.refused(&spec).to_string().contains("does not exist on this node"));
-    spec.user = Some("70000".to_owned());
-    assert!(fixture.refused(&spec).to_string().contains("not below 65536"));
+    spec.user = Some("2147483647".to_owned());
+    assert!(fixture.refused(&spec).to_string().contains("above 2147483646"));
     spec.user = None;
     spec.capabilities = vec!["CAP_FLY".to_owned()];
     assert!(fixture.refused(&spec).to_string().contains("unknown capability"));

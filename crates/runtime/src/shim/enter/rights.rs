@@ -41,7 +41,7 @@ impl Rights {
             let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
             line.ok_or_else(|| nonsense(name))
         };
-        let inside = |id: &str| id.parse::<u32>().ok().and_then(|id| id.checked_sub(first_id));
+        let inside = |id: &str| id.parse::<u32>().ok().and_then(|id| crate::ids::IdMap(first_id).to_container(id));
         let id = |name| line(name)?.split_ascii_whitespace().next().and_then(inside).ok_or_else(|| nonsense(name));
         let set = |name| u64::from_str_radix(line(name)?.trim(), 16).map_err(|_| nonsense(name));
         Ok(Self {

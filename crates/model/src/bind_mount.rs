@@ -1,0 +1,52 @@
+//! Bind mounts of container tasks, and their short form in `config.volumes`: `source:destination[:options]`.
+
+use crate::report::quoted;
+
+/// Options that ask for what every mount is, or that apply only to SELinux labels or to Docker Desktop.
+const WITHOUT_EFFECT: [&str; 13] =
+    ["rw", "private", "rprivate", "bind", "rbind", "exec", "nosuid", "nodev", "z", "Z", "cached", "delegated", "consistent"];
+
+/// A file or directory that a container sees at another path.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BindMount {
+    /// A host path, or a path relative to the task directory.
+    pub source: String,
+    /// The path in the container.
+    pub destination: String,
+    /// Whether writes are refused.
+    pub read_only: bool,
+    /// Whether programs in it cannot be executed.
+    pub no_exec: bool,
+    /// Whether later host mounts below the source appear in the container.
+    pub follows_node: bool,
+}
+
+impl BindMount {
+    /// Parses an entry of `volumes`.
+    ///
+    /// # Errors
+    /// A message, if the entry is malformed or has an unsupported option.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut parts = text.splitn(3, ':');
+        let (Some(source), Some(destination)) = (parts.next().filter(|source| !source.is_empty()), parts.next()) else {
+            return Err(format!("{} must be source:destination or source:destination:options", quoted(text)));
+        };
+        let mut mount = Self { source: source.to_owned(), destination: destination.to_owned(), ..Self::default() };
+        for option in parts.flat_map(|options| options.split(',')) {
+            match option {
+                "ro" => mount.read_only = true,
+                "noexec" => mount.no_exec = true,
+                "slave" | "rslave" => mount.follows_node = true,
+                _ if WITHOUT_EFFECT.contains(&option) => {}
+                _ => {
+                    return Err(format!(
+                        "option {} of {} is not supported; use ro, rw, noexec, rprivate or rslave",
+                        quoted(option),
+                        quoted(text)
+                    ));
+                }
+            }
+        }
+        Ok(mount)
+    }
+}

@@ -1,0 +1,67 @@
+//! The container's root as `createContainer` hooks expect it: with `/dev` and `/proc/driver`, which otherwise appear only later.
+
+use std::fs;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, lchown};
+use std::path::Path;
+
+use nix::mount::{MntFlags, MsFlags, umount2};
+
+use super::devices::{Made, make_one};
+use super::rootfs::{self, SCRATCH};
+use crate::error::{Doing, SystemError};
+use crate::mount::{Access, DetachedTree, Root, mount_new, path_of};
+use crate::spec::TaskSpec;
+
+/// Mounts the container's final `/dev`, and a temporary `/proc`.
+pub(super) fn prepare(spec: &TaskSpec, devices: &[Made<'_>]) -> Result<(), SystemError> {
+    let options = format!("mode=755,size=64k,uid={0},gid={0}", spec.first_id());
+    mount_new("tmpfs", &rootfs::path().join("dev"), MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, &options)?;
+    let root = Root::open(&rootfs::path())?.owned_by(spec.first_id());
+    // Real nodes and not bind mounts, because NVIDIA's hooks look at the type of the directory entry. The last node for a path wins.
+    for node in devices.iter().rev().map(|device| device.node).filter(|node| root.find(&node.path).is_err()) {
+        let (Some(parent), Some(name)) = (node.path.parent(), node.path.file_name()) else { continue };
+        let dir = root.directory(parent)?;
+        make_one(node, path_of(&dir).join(name), spec.first_id())?;
+    }
+    // Hooks count on a /proc: one of NVIDIA's mounts over a file there, to keep its libraries from making devices, which they cannot here anyway. The
+    // container's own is mounted later. Of the node's it has only what drivers show: through its processes a link of the image would lead out.
+    let proc = rootfs::path().join("proc");
+    mount_new("tmpfs", &proc, MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC, "size=4k,mode=755")?;
+    let drivers = DetachedTree::clone_of(Path::new("/proc/driver"))?;
+    drivers.restrict(Access::READ_ONLY)?;
+    drivers.attach(Root::open(&proc)?.directory(Path::new("/driver"))?.as_fd())?;
+    Ok(())
+}
+
+/// Removes the temporary `/proc`, and gives the container's root what the hooks created in `/dev` and in an image.
+pub(super) fn finish(spec: &TaskSpec) -> Result<(), SystemError> {
+    let root = rootfs::path();
+    umount2(&root.join("proc"), MntFlags::MNT_DETACH).doing(|| "unmount the hooks' /proc")?;
+    let what = || "change the owner of files that device hooks created";
+    // Submounts hold files of the host, which must keep their owners.
+    let dev = DetachedTree::without_submounts(&root.join("dev"))?;
+    change_owner(&path_of(&dev), &path_of(&dev), spec.first_id()).doing(what)?;
+    if spec.image.is_some() && spec.has_own_users() {
+        let image = DetachedTree::without_submounts(&root)?;
+        change_owner(&Path::new(SCRATCH).join("upper"), &path_of(&image), spec.first_id()).doing(what)?;
+    }
+    Ok(())
+}
+
+/// For each entry below `listed` that the host's root owns, changes the owner of the same path below `mounted`.
+fn change_owner(listed: &Path, mounted: &Path, owner: u32) -> io::Result<()> {
+    for entry in fs::read_dir(listed)? {
+        let entry = entry?;
+        let (metadata, path) = (entry.metadata()?, mounted.join(entry.file_name()));
+        // The owner of a device node could widen its permissions. An overlay's whiteouts are device nodes too.
+        if metadata.uid() == 0 && !metadata.file_type().is_char_device() && !metadata.file_type().is_block_device() {
+            lchown(&path, Some(owner), Some(owner))?;
+        }
+        if metadata.is_dir() {
+            change_owner(&entry.path(), &path, owner)?;
+        }
+    }
+    Ok(())
+}
