@@ -31,7 +31,7 @@ job "hello" {
       driver = "exec"
 
       config {
-        command = "/usr/bin/busybox"
+        command = "busybox"
         args    = ["httpd", "-f", "-v", "-p", "${NOMAD_PORT_http}", "-h", "/local/www"]
       }
 

@@ -32,7 +32,7 @@
         driver = "exec";
 
         config = {
-          command = "/usr/bin/busybox";
+          command = "busybox";
           args = [ "httpd" "-f" "-v" "-p" "\${NOMAD_PORT_http}" "-h" "/local/www" ];
         };
 

@@ -57,7 +57,7 @@ job "order" {
         sidecar = true
       }
       config {
-        command = "/usr/bin/busybox"
+        command = "busybox"
         args    = ["httpd", "-f", "-p", "127.0.0.1:9000", "-h", "/alloc/data/www"]
       }
       resources {

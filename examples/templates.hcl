@@ -27,7 +27,7 @@ job "greeter" {
     task "store" {
       driver = "exec"
       config {
-        command = "/usr/bin/busybox"
+        command = "busybox"
         args    = ["httpd", "-f", "-p", "8080", "-h", "/local"]
       }
       resources {
@@ -48,7 +48,7 @@ job "greeter" {
     task "web" {
       driver = "exec"
       config {
-        command = "/usr/bin/busybox"
+        command = "busybox"
         args    = ["httpd", "-f", "-p", "8080", "-h", "/local/www"]
       }
 

@@ -22,7 +22,7 @@ job "shop" {
     task "web" {
       driver = "exec"
       config {
-        command = "/usr/bin/busybox"
+        command = "busybox"
         args    = ["httpd", "-f", "-p", "8080", "-h", "/local/www"]
       }
 

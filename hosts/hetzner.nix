@@ -1,5 +1,5 @@
-# At Hetzner: three small cloud servers decide, two dedicated ones and one with a GPU run the work, all in one private network (10.0.0.0/16). The cloud servers have
-# addresses of 10.0.0.0/24, and the dedicated ones reach that from 10.0.1.0/24, through the VLAN of a vSwitch.
+# Hetzner: three small cloud hosts as servers and three dedicated hosts (one with a GPU) as clients, in one private network (10.0.0.0/16).
+# The cloud hosts are in 10.0.0.0/24. The dedicated hosts are in 10.0.1.0/24, connected through a vSwitch VLAN.
 {
   cluster = {
     name = "hetzner";
@@ -7,6 +7,9 @@
     bootstrapSecretFile = "/run/secrets/floe-bootstrap";
     joinTokenFile = "/run/secrets/floe-join-token";
     keyringKeyFile = "/run/secrets/floe-kek";
+    # Mapped ports listen only on each host's `address`. To publish one, set `host_network = "public"` on the port in the job.
+    bindWildcardDefaultHostNetwork = false;
+    hostNetworks.public.defaultRoute = true;
   };
 
   hosts = {
@@ -15,7 +18,10 @@
       publicAddress = "203.0.113.2";
       role = "server";
       hardware = "hardware/example.nix";
-      hetzner.kind = "cloud";
+      hetzner = {
+        kind = "cloud";
+        ipv6 = "2001:db8:a::1/64";
+      };
     };
     control-2 = {
       address = "10.0.0.3";

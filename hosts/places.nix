@@ -1,5 +1,4 @@
-# Machines at three places, with nothing but the internet between them: all that floe's agents and the services of jobs say to each other goes through
-# WireGuard.
+# Hosts at three sites, connected only by the internet. Agent RPC and service traffic go through WireGuard.
 {
   cluster = {
     name = "places";
@@ -7,6 +6,9 @@
     joinTokenFile = "/run/secrets/floe-join-token";
     keyringKeyFile = "/run/secrets/floe-kek";
     wireguard.privateKeyFile = "/run/secrets/floe-wireguard";
+    # Mapped ports listen only on each host's WireGuard address. To publish one, set `host_network = "public"` on the port in the job.
+    bindWildcardDefaultHostNetwork = false;
+    hostNetworks.public.defaultRoute = true;
   };
 
   hosts = {

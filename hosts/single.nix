@@ -1,6 +1,11 @@
-# One machine that is server and client. It grows by more hosts and a switch.
+# One host that is both server and client. To grow the cluster, add hosts and follow `floe cluster plan`.
 {
-  cluster.name = "single";
+  cluster = {
+    name = "single";
+    # Mapped ports listen only on each host's `address`. To publish one, set `host_network = "public"` on the port in the job.
+    bindWildcardDefaultHostNetwork = false;
+    hostNetworks.public.defaultRoute = true;
+  };
 
   hosts.solo = {
     address = "192.0.2.10";

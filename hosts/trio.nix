@@ -1,4 +1,4 @@
-# Three machines that are servers and clients at once: any one of them may fail.
+# Three hosts that are both servers and clients. The cluster tolerates the loss of any one.
 {
   cluster = {
     name = "trio";
@@ -6,6 +6,9 @@
     bootstrapSecretFile = "/run/secrets/floe-bootstrap";
     joinTokenFile = "/run/secrets/floe-join-token";
     keyringKeyFile = "/run/secrets/floe-kek";
+    # Mapped ports listen only on each host's `address`. To publish one, set `host_network = "public"` on the port in the job.
+    bindWildcardDefaultHostNetwork = false;
+    hostNetworks.public.defaultRoute = true;
   };
 
   hosts = {

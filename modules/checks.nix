@@ -13,6 +13,16 @@ let
     message = "services.floe.${option}: ${words}";
   };
 
+  hasHostNetworks = cfg.configuration.client.host_network or { } != { };
+  hostNetworkChecks = name: network: [
+    (check (
+      network.cidr != null || network.interface != null || network.defaultRoute
+    ) "client.hostNetworks.${name}" "selects no address: set cidr, interface or defaultRoute")
+    (check (
+      network.defaultRoute -> network.interface == null
+    ) "client.hostNetworks.${name}" "sets both interface and defaultRoute: remove one")
+  ];
+
   # Every value below a set, with its name.
   leaves =
     prefix: value:
@@ -59,40 +69,55 @@ in
   config = lib.mkIf cfg.enable {
     assertions = [
       (check (server.enable || client.enable) "enable"
-        "the agent has nothing to do: set services.floe.server.enable, services.floe.client.enable or both"
+        "the agent has no role: set services.floe.server.enable, services.floe.client.enable or both"
       )
       (check (
         client.enable -> server.enable || client.servers != [ ]
-      ) "client.servers" "is empty, so this client finds nobody: name the address of one or more servers")
+      ) "client.servers" "is empty, so this client cannot find the cluster: list one or more servers")
       (check (cfg.api.address == null -> cfg.api.certificateFile == null && !cfg.api.openFirewall)
         "api.address"
-        "is not set, so nobody from outside reaches the API: set it, or take the rest of services.floe.api out"
+        "is not set, so the API listens only on loopback: set it, or remove the other services.floe.api options"
       )
       (check (cfg.api.address != null -> cfg.acl.enable) "api.address"
-        "is set without access control, so whoever reached it could do everything: leave out services.floe.acl.enable = false"
+        "requires ACLs, or anyone who can connect has full access: remove services.floe.acl.enable = false"
       )
       (check (
         (cfg.api.certificateFile == null) == (cfg.api.keyFile == null)
-      ) "api.keyFile" "and services.floe.api.certificateFile belong together: set both or none")
+      ) "api.keyFile" "must be set together with services.floe.api.certificateFile: set both or neither")
       (check (cfg.api.address != null -> server.enable || cfg.api.certificateFile != null)
         "api.certificateFile"
-        "is missing: only servers make certificates themselves; name one, and its key"
+        "is missing: only servers can issue their own certificate; set a certificate and its key"
       )
       (check (cfg.jobs != { } && cfg.acl.enable -> server.enable || cfg.jobsTokenFile != null)
         "jobsTokenFile"
-        "is missing: this machine is no server, so its jobs need a token; make one on a server (floe acl token create), and name its file here"
+        "is missing: a client-only host needs an ACL token to submit services.floe.jobs. Declare the jobs on one server instead (hosts.NAME.modules in the inventory), or create a token (floe acl token create) and set its file here"
       )
       (check (client.hostVolumes != { } -> client.enable) "client.hostVolumes"
-        "is set, but services.floe.client.enable is not: enable the client, or take the volumes out"
+        "is set, but services.floe.client.enable is not: enable the client, or remove the volumes"
+      )
+      (check (client.hostNetworks != { } -> client.enable) "client.hostNetworks"
+        "is set, but services.floe.client.enable is not: enable the client, or remove the host networks"
+      )
+      (check (hasHostNetworks -> client.bindWildcardDefaultHostNetwork != true)
+        "client.bindWildcardDefaultHostNetwork"
+        "cannot be true when host networks are defined: set it to false, or remove the host networks"
+      )
+      (check
+        (
+          client.enable && client.firewall.peers != [ ] && cfg.firewallPeers == [ ]
+          -> config.networking.nftables.enable
+        )
+        "client.firewall.peers"
+        "needs networking.nftables.enable = true; or set services.floe.client.openDynamicPorts, which opens the ports to all sources"
       )
       (check (client.drivers != { } -> client.enable) "client.drivers"
-        "is set, but services.floe.client.enable is not: enable the client, or take the drivers out"
+        "is set, but services.floe.client.enable is not: enable the client, or remove the drivers"
       )
       (check (client.logForwarders != { } -> client.enable) "client.logForwarders"
-        "is set, but services.floe.client.enable is not: enable the client, or take the forwarders out"
+        "is set, but services.floe.client.enable is not: enable the client, or remove the forwarders"
       )
       (check (client.servers != [ ] -> client.enable) "client.servers"
-        "is set, but services.floe.client.enable is not: enable the client, or take the servers out"
+        "is set, but services.floe.client.enable is not: enable the client, or remove the servers"
       )
       (check
         (
@@ -100,26 +125,26 @@ in
           -> server.enable
         )
         "server.enable"
-        "is not set, but other options of services.floe.server are: enable the server, or take them out"
+        "is not set, but other options of services.floe.server are: enable the server, or remove them"
       )
       (check (expect > 1 -> server.bootstrapSecretFile != null) "server.bootstrapSecretFile"
-        "is missing: ${toString expect} servers begin the cluster together and know each other by a secret; make one (floe server bootstrap-secret), and name its file here on all of them"
+        "is missing: ${toString expect} servers bootstrap the cluster together and authenticate with a shared secret; create one (floe server bootstrap-secret) and set its file on all of them"
       )
       (check (server.bootstrapSecretFile != null -> expect > 1) "server.bootstrapExpect"
-        "is ${toString expect}, so there is nobody to share services.floe.server.bootstrapSecretFile with: set the number of servers that begin the cluster, or take the secret out"
+        "is ${toString expect}, so no other server shares services.floe.server.bootstrapSecretFile: set the number of initial servers, or remove the secret"
       )
       (check (expect > 1 -> builtins.length server.retryJoin >= expect) "server.retryJoin"
-        "names ${toString (builtins.length server.retryJoin)} servers, but services.floe.server.bootstrapExpect is ${toString expect}: name all of them, on all of them"
+        "names ${toString (builtins.length server.retryJoin)} servers, but services.floe.server.bootstrapExpect is ${toString expect}: list all servers on every server"
       )
       (check (expect > 1 -> !lib.hasPrefix "127." bindAddress) "bindAddress"
-        "is ${bindAddress}, where the other servers cannot reach this one: set the address that they know it by"
+        "is ${bindAddress}, where the other servers cannot reach this one: set an address that they can reach"
       )
       (check (server.enable && expect == 1 && server.retryJoin != [ ] -> cfg.joinTokenFile != null)
         "joinTokenFile"
-        "is missing: services.floe.server.retryJoin names servers to join, and they let nobody in without a token (floe server token); to begin a new cluster with this server, take retryJoin out"
+        "is missing: services.floe.server.retryJoin names servers to join, which requires a join token (floe server token); to bootstrap a new cluster with this server, remove retryJoin"
       )
       (check (client.enable && !server.enable -> cfg.joinTokenFile != null) "joinTokenFile"
-        "is missing: a client is let into the cluster by a token; name the file that holds what floe server token printed (it may be gone once the machine is in)"
+        "is missing: a client needs a join token; set the file that contains the output of floe server token (it may be removed after the host has joined)"
       )
       (check
         (
@@ -130,27 +155,27 @@ in
           || cfg.advertiseAddress != null
         )
         "advertiseAddress"
-        "is missing: services.floe.bindAddress is ${bindAddress}, which does not say where others reach this agent"
+        "is missing: services.floe.bindAddress is ${bindAddress}, so set the address at which other agents reach this one"
       )
       (check (
         cfg.ports.http != cfg.ports.rpc
-      ) "ports.rpc" "is the port of the HTTP API, too: take another one")
+      ) "ports.rpc" "is the same as services.floe.ports.http: choose a different port")
       (check (cfg.firewallPeers != [ ] -> config.networking.nftables.enable) "firewallPeers"
-        "needs networking.nftables.enable = true; or set services.floe.openFirewall, which lets everybody reach the RPC port"
+        "needs networking.nftables.enable = true; or set services.floe.openFirewall, which opens the RPC port to all sources"
       )
       (check (
         server.keyringKeyFile != null -> server.enable
-      ) "server.keyringKeyFile" "is for servers: set services.floe.server.enable, or take it out")
+      ) "server.keyringKeyFile" "is for servers: set services.floe.server.enable, or remove it")
       (check (
         cfg.snapshots.directory != null || bucket.name != null -> server.enable
-      ) "snapshots" "are kept by servers: set services.floe.server.enable, or take them out")
+      ) "snapshots" "are saved by servers: set services.floe.server.enable, or remove them")
       (check
         (
           cfg.snapshots.interval != null || cfg.snapshots.retain != null || cfg.snapshots.prefix != null
           -> cfg.snapshots.directory != null || bucket.name != null
         )
         "snapshots.directory"
-        "is missing, and so is services.floe.snapshots.bucket.name: nothing says where snapshots are kept"
+        "is missing, and so is services.floe.snapshots.bucket.name: set at least one destination"
       )
       (check
         (
@@ -158,18 +183,17 @@ in
           -> cfg.autoscaler.prometheus.address != null
         )
         "autoscaler.prometheus.address"
-        "is missing, but other options of that Prometheus are set: name it, or take them out"
+        "is missing, but other Prometheus options are set: set it, or remove them"
       )
       (check (
         cfg.autoscaler.prometheus.address != null || !cfg.autoscaler.enable -> server.enable
-      ) "autoscaler" "is for servers: set services.floe.server.enable, or take it out")
+      ) "autoscaler" "is for servers: set services.floe.server.enable, or remove it")
       (check (bucket.name != null -> bucket.region != null) "snapshots.bucket.region"
-        "is missing: a store without regions says which name it takes, often us-east-1"
+        "is missing: if the provider has no regions, use the name that it documents, often us-east-1"
       )
-      (check (bucket.name != null -> bucket.accessKeyIdFile != null && bucket.secretAccessKeyFile != null)
-        "snapshots.bucket.accessKeyIdFile"
-        "or secretAccessKeyFile is missing: name the files with the two halves of the key"
-      )
+      (check (
+        bucket.name != null -> bucket.accessKeyIdFile != null && bucket.secretAccessKeyFile != null
+      ) "snapshots.bucket.accessKeyIdFile" "or secretAccessKeyFile is missing: set both files")
       (check (
         bucket.name == null
         ->
@@ -177,38 +201,47 @@ in
           && bucket.endpoint == null
           && bucket.accessKeyIdFile == null
           && bucket.secretAccessKeyFile == null
-      ) "snapshots.bucket.name" "is missing, but other options of the bucket are set")
-      (check (
-        (cfg.settings.data_dir or "/var/lib/floe") == "/var/lib/floe"
-      ) "settings.data_dir" "is /var/lib/floe, which systemd makes and guards; mount another disk there")
+      ) "snapshots.bucket.name" "is missing, but other bucket options are set")
+      (check ((cfg.settings.data_dir or "/var/lib/floe") == "/var/lib/floe") "settings.data_dir"
+        "must be /var/lib/floe, which systemd creates and protects; to use another disk, mount it there"
+      )
       (check (
         notYet == [ ]
-      ) "settings" "not supported yet: ${builtins.concatStringsSep ", " notYet}; take it out")
+      ) "settings" "not supported yet: ${builtins.concatStringsSep ", " notYet}; remove it")
       (check (unknown == [ ]) "settings"
-        "the agent has no ${builtins.concatStringsSep ", " unknown}; it knows ${builtins.concatStringsSep ", " keys.known}"
+        "unknown key ${builtins.concatStringsSep ", " unknown}; valid keys are ${builtins.concatStringsSep ", " keys.known}"
       )
       (check (misnamed == [ ]) "jobs" (
-        named "cannot be the name of a file: write letters, digits, '.', '_' and '-', and another id into a file" misnamed
+        named "is not a valid file name: use letters, digits, '.', '_' and '-'; for any other job ID, use a job file" misnamed
       ))
       (check (wrapped == [ ]) "jobs" (
-        named "has a job inside: write only what stands in job.NAME, or name the file" wrapped
+        named "has a nested job attribute: give only the contents of job.NAME, or a file path" wrapped
       ))
       (check (strange == [ ]) "jobs" (
-        named "is no .nix, .hcl, .nomad or .json file, so nobody knows how to read it" strange
+        named "is not a .nix, .hcl, .nomad or .json file, so its format is unknown" strange
       ))
       (check (outside == [ ]) "jobs" (
-        named "is a path in quotes, which is not there when the system is built: write it without quotes, as ./web.hcl" outside
+        named "is a quoted path, which is not available at build time: write it without quotes, as ./web.hcl" outside
       ))
       (check (stored == [ ]) "settings"
         "${
           builtins.concatStringsSep ", " (map (leaf: dotted leaf.path) stored)
-        } lies in the store, where everybody can read it: name a file that is there when the machine runs"
+        } is in the world-readable Nix store: use a path that exists only at run time"
       )
-    ];
+    ]
+    ++ builtins.concatLists (lib.mapAttrsToList hostNetworkChecks client.hostNetworks);
 
     warnings =
-      lib.optional (server.enable && expect > 1 && lib.mod expect 2 == 0)
-        "services.floe.server.bootstrapExpect: ${toString expect} servers tolerate no more failures than ${toString (expect - 1)}; take one more or one less"
+      lib.optional
+        (
+          client.enable
+          && !hasHostNetworks
+          && !(cfg.configuration.client ? bind_wildcard_default_host_network)
+        )
+        "services.floe.client.bindWildcardDefaultHostNetwork: is not set, so mapped ports listen on all addresses, public ones included, regardless of the firewall. Set it to false to bind them to the advertised address, or to true to keep this behaviour (in an inventory: cluster.bindWildcardDefaultHostNetwork)"
+      ++
+        lib.optional (server.enable && expect > 1 && lib.mod expect 2 == 0)
+          "services.floe.server.bootstrapExpect: ${toString expect} servers tolerate no more failures than ${toString (expect - 1)}; use an odd number"
       ++
         lib.optional
           (
@@ -218,6 +251,6 @@ in
             && server.keyringKeyFile == null
             && !(cfg.settings ? keyring)
           )
-          "services.floe.server.keyringKeyFile: without it a backup does not hold what clients trust; docs/guide/key-encryption-keys.md says which key to take";
+          "services.floe.server.keyringKeyFile: is not set, so snapshots do not include the CA key; see docs/guide/key-encryption-keys.md";
   };
 }

@@ -8,7 +8,7 @@ let
 in
 {
   options.services.floe.client.gpu.enable =
-    lib.mkEnableOption "NVIDIA's GPUs for tasks: a job asks for them with `device \"nvidia/gpu\"`. The driver is the machine's to choose";
+    lib.mkEnableOption "NVIDIA GPUs for tasks, which request them with `device \"nvidia/gpu\"`. Configure the NVIDIA driver separately";
 
   config = lib.mkIf cfg.gpu.enable {
     hardware.nvidia-container-toolkit.enable = true;
@@ -20,7 +20,7 @@ in
     assertions = [
       {
         assertion = cfg.enable;
-        message = "services.floe.client.gpu.enable: is for machines that run tasks: set services.floe.client.enable, or take it out";
+        message = "services.floe.client.gpu.enable: requires the client role; set services.floe.client.enable or remove this option";
       }
     ];
   };

@@ -5,6 +5,13 @@ let
   cfg = config.floe.hetzner;
   isCloud = cfg.kind == "cloud";
   hasVlan = !isCloud && cfg.vlan != null;
+  dhcp = {
+    networkConfig = {
+      DHCP = "ipv4";
+      IPv6AcceptRA = false;
+    };
+    dhcpV4Config.UseMTU = true;
+  };
 in
 {
   options.floe.hetzner = {
@@ -14,41 +21,46 @@ in
         "dedicated"
       ];
       example = "cloud";
-      description = "Whether this is a server of Hetzner's cloud, or a dedicated one.";
+      description = "Whether this host is a Hetzner Cloud server or a dedicated server.";
     };
     ipv6 = mkOption {
       type = types.nullOr (types.strMatching "[0-9a-fA-F:]+/[0-9]+");
       default = null;
       example = "2001:db8::1/64";
-      description = "The machine's public IPv6 address with its prefix. A dedicated server has none without it.";
+      description = "Public IPv6 address with prefix length. Hetzner does not assign one automatically. Required on dedicated servers.";
+    };
+    publicInterface = mkOption {
+      type = types.nonEmptyStr;
+      default = "enp1s0 ens3 eth0";
+      description = "Possible names of a cloud server's public interface, separated by spaces. It gets the `ipv6` address.";
     };
     vlan = mkOption {
       type = types.nullOr (types.ints.between 4000 4091);
       default = null;
       example = 4000;
-      description = "The VLAN of a vSwitch, by which a dedicated server reaches the cloud's private network.";
+      description = "VLAN ID of the vSwitch that connects a dedicated server to the private network.";
     };
     privateAddress = mkOption {
       type = types.nullOr types.nonEmptyStr;
       default = null;
       example = "10.0.1.2";
-      description = "The machine's address in the private network.";
+      description = "Address of this host in the private network.";
     };
     privatePrefixLength = mkOption {
       type = types.ints.between 8 30;
       default = 24;
-      description = "How long the prefix of the vSwitch's network is.";
+      description = "Prefix length of the vSwitch subnet.";
     };
     privateNetwork = mkOption {
       type = types.strMatching "[0-9.]+/[0-9]+";
       default = "10.0.0.0/16";
-      description = "The whole private network; a dedicated server reaches what is beyond its own part through that part's first address.";
+      description = "Range of the whole private network. A dedicated server routes it through `privateGateway`.";
     };
     privateGateway = mkOption {
       type = types.nullOr types.nonEmptyStr;
       default = null;
       example = "10.0.1.1";
-      description = "The first address of the vSwitch's network.";
+      description = "Gateway of the vSwitch subnet, which is its first address.";
     };
   };
 
@@ -56,19 +68,15 @@ in
     assertions = [
       {
         assertion = !isCloud -> cfg.ipv6 != null;
-        message = "floe.hetzner.ipv6: is missing: a dedicated server's IPv6 address is not found by itself; give one of its network with /64";
-      }
-      {
-        assertion = cfg.ipv6 != null -> !isCloud;
-        message = "floe.hetzner.ipv6: is for dedicated servers, which have one interface; set a cloud server's with systemd.network, for the interface that is its public one";
+        message = "floe.hetzner.ipv6: is missing: a dedicated server does not get an IPv6 address automatically; set one from its subnet, with /64";
       }
       {
         assertion = cfg.vlan != null -> !isCloud;
-        message = "floe.hetzner.vlan: is for dedicated servers; a cloud server is put into the network in Hetzner's console";
+        message = "floe.hetzner.vlan: is for dedicated servers; attach a cloud server to the network in the Hetzner console";
       }
       {
         assertion = hasVlan -> cfg.privateAddress != null;
-        message = "floe.hetzner.privateAddress: is missing: a VLAN of a vSwitch gives no addresses by itself";
+        message = "floe.hetzner.privateAddress: is missing: a vSwitch has no DHCP; set this host's address in the vSwitch subnet";
       }
     ];
     networking.useNetworkd = true;
@@ -90,13 +98,18 @@ in
       enable = true;
       # The cloud's DHCP gives each interface its address, its routes and its MTU: 1500 outside, 1450 in the private network. Which is which, nobody
       # needs to know by name.
-      networks."10-uplink" = {
+      networks."09-public" = lib.mkIf (isCloud && cfg.ipv6 != null) (
+        dhcp
+        // {
+          matchConfig.Name = cfg.publicInterface;
+          address = [ cfg.ipv6 ];
+          gateway = [ "fe80::1" ];
+        }
+      );
+      # Dedicated servers often have a second, unplugged port, which would delay network-online.target until it times out.
+      wait-online.anyInterface = lib.mkIf (!isCloud) (lib.mkDefault true);
+      networks."10-uplink" = dhcp // {
         matchConfig.Name = "en* eth0";
-        networkConfig = {
-          DHCP = "ipv4";
-          IPv6AcceptRA = false;
-        };
-        dhcpV4Config.UseMTU = true;
         address = lib.optional (!isCloud && cfg.ipv6 != null) cfg.ipv6;
         gateway = lib.optional (!isCloud) "fe80::1";
         vlan = lib.optional hasVlan "vswitch";

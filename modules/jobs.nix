@@ -47,7 +47,10 @@ in
     systemd.services.floe-jobs = {
       description = "floe's declared jobs";
       # The agent pulls this unit in, never the reverse: with Wants=, Requires= or Requisite=, each retry would cancel `systemctl stop floe`.
-      wantedBy = [ "multi-user.target" "floe.service" ];
+      wantedBy = [
+        "multi-user.target"
+        "floe.service"
+      ];
       after = [ "floe.service" ];
       # An agent that has not started yet (a secret is late) has written no token. Skip instead of using up the retries; its next start brings us back.
       unitConfig = lib.optionalAttrs (token == localToken) { ConditionPathExists = token; };

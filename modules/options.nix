@@ -30,12 +30,12 @@ let
 in
 {
   options.services.floe = {
-    enable = mkEnableOption "floe's agent";
+    enable = mkEnableOption "the floe agent";
 
     package = mkOption {
       type = types.package;
-      defaultText = literalExpression "the flake's packages.<system>.floe";
-      description = "The floe that runs. The same one is in the system's path.";
+      defaultText = literalExpression "floe.packages.\${system}.floe";
+      description = "The floe package that runs the agent. It is also added to the system path.";
     };
 
     name = mkOption {
@@ -43,15 +43,15 @@ in
       default = config.networking.hostName;
       defaultText = literalExpression "config.networking.hostName";
       example = "web-1";
-      description = "What this machine is called in the cluster.";
+      description = "Name of this host in the cluster.";
     };
 
     region =
       maybe types.nonEmptyStr "eu"
-        "The cluster's region; floe's default is `global`. All machines of a cluster have the same.";
+        "Region of the cluster, the same on all hosts. The agent's default is `global`.";
     datacenter =
       maybe types.nonEmptyStr "fsn1"
-        "The datacenter that jobs ask for; floe's default is `dc1`.";
+        "Datacenter of this host, matched against a job's `datacenters`. The agent's default is `dc1`.";
 
     bindAddress = mkOption {
       type = place;
@@ -60,26 +60,26 @@ in
         interface = "enp7s0";
       };
       description = ''
-        The address at which other agents reach this one: its RPC port listens there. Given by itself, by the network that it is in (`10.0.0.0/16`), or
-        by its interface; the agent finds it when it starts. With the default this machine is alone.
-        The HTTP API has an address of its own: {option}`services.floe.api.address`.
+        Address on which the RPC port listens for other agents: an IP address, a CIDR range that contains one of this host's addresses (`10.0.0.0/16`), or
+        an interface. It is resolved when the agent starts. With the default, no other host can connect.
+        For the HTTP API, see {option}`services.floe.api.address`.
       '';
     };
 
     advertiseAddress =
       maybe place "192.0.2.1"
-        "Where others reach the RPC port, when that is not where it listens: an address, with a port if that is another one, too; or the network or interface that has it, as for `bindAddress`.";
+        "RPC address advertised to other agents, if it differs from `bindAddress`: an IP address with an optional port, a CIDR range or an interface.";
 
     ports = {
       http = mkOption {
         type = types.ints.between 1024 65535;
         default = 4646;
-        description = "The port of the HTTP API, on 127.0.0.1.";
+        description = "Port of the HTTP API, on 127.0.0.1 and on {option}`services.floe.api.address`.";
       };
       rpc = mkOption {
         type = types.ints.between 1024 65535;
         default = 4647;
-        description = "The port on which agents speak with each other, over TLS with certificates at both ends.";
+        description = "Port for RPC between agents, which uses mutual TLS.";
       };
     };
 
@@ -87,7 +87,7 @@ in
       type = types.bool;
       default = false;
       example = true;
-      description = "Whether to open the RPC port to everybody. See {option}`services.floe.firewallPeers` for fewer.";
+      description = "Whether to open the RPC port to all sources. Use {option}`services.floe.firewallPeers` to allow only some.";
     };
 
     firewallPeers = mkOption {
@@ -97,38 +97,38 @@ in
         "10.0.0.2"
         "10.0.0.0/24"
       ];
-      description = "Addresses and networks to which the RPC port is opened, and to nobody else. Needs {option}`networking.nftables.enable`.";
+      description = "IP addresses and CIDR ranges allowed to reach the RPC port. Also the default of {option}`services.floe.client.firewall.peers`. Requires {option}`networking.nftables.enable`.";
     };
 
     acl.enable = mkOption {
       type = types.bool;
       default = true;
       description = ''
-        Whether who asks something of the HTTP API needs a token. Root on a server needs none, and makes others with `floe acl token create`. Without it,
-        every user and every task in the host's network can do everything.
+        Whether API requests need an ACL token. Root on a server uses a local token automatically, and creates others with `floe acl token create`.
+        If false, every local user and every task in `host` network mode has full access.
       '';
     };
 
     api = {
       address =
         maybe place "0.0.0.0"
-          "Where other machines reach the HTTP API, by HTTPS: given as for `bindAddress`. When it is not set, the API is on 127.0.0.1 alone.";
+          "Address on which the API is served to other hosts over HTTPS, in the same forms as `bindAddress`. If null, the API listens only on 127.0.0.1.";
       certificateFile =
         maybe runtimeFile "/var/lib/acme/floe.example/fullchain.pem"
-          "The certificate that they are shown, in PEM. The agent must be able to read it, and sees by itself when it changes. When it is not set, a server shows one of the cluster's own authority.";
+          "PEM certificate for the HTTPS API. The agent must be able to read it, and reloads it when it changes. If null, a server uses a certificate from the cluster CA.";
       keyFile =
         maybe runtimeFile "/var/lib/acme/floe.example/key.pem"
-          "The key of that certificate. A server that is no client runs as the user `floe`, who must be able to read it (`users.users.floe.extraGroups`).";
+          "Private key of `certificateFile`. A server-only agent runs as the user `floe`, which needs read access (see `users.users.floe.extraGroups`).";
       openFirewall = mkOption {
         type = types.bool;
         default = false;
-        description = "Whether to open the port of the HTTP API to everybody.";
+        description = "Whether to open the API port to all sources.";
       };
     };
 
     joinTokenFile =
       maybe runtimeFile "/run/secrets/floe-join-token"
-        "The file with the token that lets this machine into a cluster (`floe server token`). Once it is in, the file may be empty or gone.";
+        "File containing this host's join token (`floe server token`). It may be emptied or removed after the host has joined.";
 
     logLevel = mkOption {
       type = types.enum [
@@ -139,17 +139,17 @@ in
         "trace"
       ];
       default = "info";
-      description = "How much the agent says about itself in the journal.";
+      description = "Log level of the agent, which logs to the journal.";
     };
 
     server = {
-      enable = mkEnableOption "the server part: it keeps the cluster's state, and decides";
+      enable = mkEnableOption "the server role, which stores cluster state and schedules jobs";
       bootstrapExpect =
         maybe (types.ints.between 1 7) 3
-          "How many servers begin the cluster together. It is looked at only until this server is in a cluster.";
+          "Number of servers that bootstrap the cluster together. Ignored once this server is a cluster member.";
       bootstrapSecretFile =
         maybe runtimeFile "/run/secrets/floe-bootstrap"
-          "The file with what those servers share (`floe server bootstrap-secret`), the same on all. Once they are in a cluster, it may be empty or gone.";
+          "File containing the bootstrap secret (`floe server bootstrap-secret`), the same on all initial servers. It may be emptied or removed after bootstrap.";
       retryJoin = mkOption {
         type = types.listOf address;
         default = [ ];
@@ -158,37 +158,35 @@ in
           "10.0.0.2"
           "10.0.0.3"
         ];
-        description = "All servers of the cluster, on each of them: whom to join, and where to look when addresses have changed.";
+        description = "Addresses of all servers; set the same list on each. Used to join the cluster and to find servers whose address has changed.";
       };
       keyringKeyFile =
         maybe runtimeFile "/run/secrets/floe-kek"
-          "The file with the key that wraps the cluster's root keys: 32 random bytes (`floe server keyring-key -out FILE`), kept away from the data. Others (age, Vault) go into `settings.keyring`.";
+          "File containing the key-encryption key that wraps the root keys: 32 random bytes (`floe server keyring-key -out FILE`). Keep it outside the data directory. Configure age or Vault keys in `settings.keyring`.";
     };
 
     client = {
-      enable = mkEnableOption "the client part: it runs tasks, and needs root for it";
+      enable = mkEnableOption "the client role, which runs tasks and requires root";
       servers = mkOption {
         type = types.listOf address;
         default = [ ];
         example = [ "10.0.0.1" ];
-        description = "Some of the cluster's servers, for a machine that is none itself.";
+        description = "Addresses of one or more servers. Required on a client-only host.";
       };
-      nodeClass = maybe types.nonEmptyStr "big" "A class that jobs can ask for.";
-      nodePool =
-        maybe types.nonEmptyStr "edge"
-          "The pool that this node is in; floe's default is `default`.";
+      nodeClass = maybe types.nonEmptyStr "big" "Node class, for use in job constraints.";
+      nodePool = maybe types.nonEmptyStr "edge" "Node pool. The agent's default is `default`.";
       meta = mkOption {
         type = types.attrsOf types.str;
         default = { };
         example = {
           rack = "r1";
         };
-        description = "What jobs see as `\${meta.NAME}`.";
+        description = "Node metadata, available to jobs as `\${meta.NAME}`.";
       };
       rawExec = mkOption {
         type = types.bool;
         default = false;
-        description = "Whether tasks may run without a container, with the agent's rights. Who may submit jobs is root here, then.";
+        description = "Whether to enable the `raw_exec` driver, which runs tasks without a container and with the agent's privileges. Anyone who can submit jobs then has root on this host.";
       };
       hostVolumes = mkOption {
         type = types.attrsOf (
@@ -197,12 +195,12 @@ in
               path = mkOption {
                 type = types.strMatching "/[^/].*";
                 example = "/srv/postgres";
-                description = "The folder, without symbolic links. It is not made: a disk that is not mounted yet must not be taken for an empty one.";
+                description = "Path of the directory, without symbolic links. It is not created, so that an unmounted disk is never mistaken for an empty volume.";
               };
               readOnly = mkOption {
                 type = types.bool;
                 default = false;
-                description = "Whether no job may write it.";
+                description = "Whether the volume is read-only for all jobs.";
               };
             };
           }
@@ -215,7 +213,7 @@ in
             readOnly = true;
           };
         };
-        description = "Folders of this machine that jobs may ask for by name, in `volume` blocks of type `host`.";
+        description = "Host volumes: directories that jobs request by name in `volume` blocks of type `host`.";
       };
       drivers = mkOption {
         type = types.attrsOf (
@@ -223,20 +221,20 @@ in
             options.socket = mkOption {
               type = types.strMatching "/.*";
               example = "/run/floe-plain/driver.sock";
-              description = "The socket at which the driver listens. It must be root's, and so must be who listens.";
+              description = "Unix socket of the driver. Both the socket and the listening process must belong to root.";
             };
           }
         );
         default = { };
         example.plain.socket = "/run/floe-plain/driver.sock";
-        description = "Services of this machine that run tasks in ways of their own, by the names that jobs call them. Each is a unit of its own.";
+        description = "External task drivers, by the name that jobs use. Each runs as a separate unit that you define.";
       };
       drainOnShutdown =
         maybe duration "10m"
-          "How long this node's work may take to move to other nodes before the machine goes down; it takes work again when it is back. When it is not set, work ends with the machine.";
+          "Deadline for draining this node before a shutdown or reboot. The node becomes eligible again when it returns. If null, tasks end with the host.";
       maxKillTimeout =
         maybe duration "5m"
-          "The most time that a task has to end after its kill signal, whatever its `kill_timeout` says. When it is not set, 30 seconds.";
+          "Upper limit for a task's `kill_timeout`, the time it has to exit after its kill signal. The agent's default is 30 seconds.";
       logForwarders = mkOption {
         type = types.attrsOf (
           types.submodule {
@@ -249,22 +247,24 @@ in
                   "otlp"
                 ];
                 example = "journald";
-                description = "Where the lines go: to the machine's journal, to a file, to Loki, or to a server that speaks OTLP over HTTP.";
+                description = "Destination: the host's journal, a file, Loki, or an OTLP/HTTP endpoint.";
               };
-              path = maybe (types.strMatching "/.*") "/var/log/floe-tasks.json" "The file, for the type `file`.";
+              path = maybe (types.strMatching "/.*") "/var/log/floe-tasks.json" "Output file, for type `file`.";
               address =
                 maybe types.nonEmptyStr "https://logs.example"
-                  "The server, for the types `loki` and `otlp`; the path of its API is added.";
-              tokenFile = maybe runtimeFile "/run/secrets/loki" "The file with the token that the server wants.";
-              username = maybe types.nonEmptyStr "me" "The user that the server wants, with a password.";
-              passwordFile = maybe runtimeFile "/run/secrets/loki" "The file with that user's password.";
+                  "Base URL, for types `loki` and `otlp`. The API path is appended.";
+              tokenFile = maybe runtimeFile "/run/secrets/loki" "File containing the bearer token.";
+              username = maybe types.nonEmptyStr "me" "User name for basic authentication.";
+              passwordFile =
+                maybe runtimeFile "/run/secrets/loki"
+                  "File containing the password for basic authentication.";
               labels = mkOption {
                 type = types.attrsOf types.nonEmptyStr;
                 default = { };
                 example = {
                   site = "berlin";
                 };
-                description = "What is said of each line besides node, namespace, job, group, task and allocation.";
+                description = "Labels added to each line, besides node, namespace, job, group, task and allocation.";
               };
             };
           }
@@ -278,45 +278,93 @@ in
             tokenFile = "/run/secrets/loki";
           };
         };
-        description = "Where the output of tasks is sent, besides the files that `floe alloc logs` reads. `settings.client.log_forward` has the rest.";
+        description = "Destinations for task logs, in addition to the files that `floe alloc logs` reads. Further keys go in `settings.client.log_forward`.";
       };
       advertiseAddress =
         maybe place "10.0.0.0/16"
-          "The address of this node's services, or the network or interface that has it, as for `bindAddress`; found when it is not set: that of the default route.";
+          "Address advertised for this node's ports and services, in the same forms as `bindAddress`. If null, the address of the default route's interface.";
+      bindWildcardDefaultHostNetwork = maybe types.bool false ''
+        Whether mapped ports without a `host_network` listen on all of the host's addresses, public ones included, regardless of the NixOS firewall.
+        If false, they listen only on {option}`services.floe.client.advertiseAddress`. Null means false if
+        {option}`services.floe.client.hostNetworks` is set, and otherwise true with an evaluation warning.
+      '';
+      hostNetworks = mkOption {
+        type = types.attrsOf (
+          types.submodule {
+            options = {
+              cidr =
+                maybe (types.strMatching "[0-9.]+/[0-9]+") "203.0.113.0/24"
+                  "IPv4 range. The host's first address in it is used. If an interface is also given, both must match.";
+              interface = maybe types.nonEmptyStr "enp1s0" "Interface whose IPv4 address is used.";
+              defaultRoute = mkOption {
+                type = types.bool;
+                default = false;
+                description = "Whether to use the interface of the default route, instead of naming one in `interface`.";
+              };
+              reservedPorts =
+                maybe types.nonEmptyStr "22,8500-8600"
+                  "Ports in this network that are never assigned to jobs.";
+            };
+          }
+        );
+        default = { };
+        example.public.defaultRoute = true;
+        description = "Named addresses of this host, which a job's port selects with `host_network`. A mapped port is reachable there regardless of the NixOS firewall.";
+      };
+      firewall = {
+        peers = mkOption {
+          type = types.listOf types.nonEmptyStr;
+          default = cfg.firewallPeers;
+          defaultText = literalExpression "config.services.floe.firewallPeers";
+          example = [ "10.0.0.0/24" ];
+          description = "IP addresses and CIDR ranges allowed to reach tasks in `host` network mode, on the dynamic port range and on `staticPorts`. Requires {option}`networking.nftables.enable`.";
+        };
+        allowBridge = mkOption {
+          type = types.bool;
+          default = true;
+          description = "Whether this host's containers may reach tasks in `host` network mode, on the dynamic port range and on `staticPorts`.";
+        };
+        staticPorts = mkOption {
+          type = types.listOf types.port;
+          default = [ ];
+          example = [ 5432 ];
+          description = "Static TCP and UDP ports of tasks in `host` network mode to open to `peers` and to this host's containers.";
+        };
+      };
       openDynamicPorts = mkOption {
         type = types.bool;
         default = false;
-        description = "Whether to open the ports that tasks in the host's network get (20000 to 32000, or as `settings.client` says). Ports of bridge networks are open anyway.";
+        description = "Whether to open the dynamic port range (20000 to 32000 unless changed in `settings.client`) to all sources, for tasks in `host` network mode. Ports mapped in `bridge` mode bypass the firewall's input rules.";
       };
       reserved = {
-        cpu = maybe types.ints.unsigned 500 "What jobs do not get of the processors, in MHz.";
+        cpu = maybe types.ints.unsigned 500 "CPU reserved for the host, in MHz.";
         cores =
           maybe types.nonEmptyStr "0-1"
-            "Processors on which no job runs, by the kernel's numbers; what they amount to is kept as `cpu` is, if that is more.";
-        memory = maybe types.ints.unsigned 512 "What jobs do not get of the memory, in MiB.";
-        disk = maybe types.ints.unsigned 1024 "What jobs do not get of the disk, in MiB.";
-        ports = maybe types.nonEmptyStr "22,80,8500-8600" "Ports that jobs do not get.";
+            "CPU cores on which no task runs, by kernel number. Their capacity is reserved instead of `cpu` if it is larger.";
+        memory = maybe types.ints.unsigned 512 "Memory reserved for the host, in MiB.";
+        disk = maybe types.ints.unsigned 1024 "Disk space reserved for the host, in MiB.";
+        ports = maybe types.nonEmptyStr "22,80,8500-8600" "Ports that are never assigned to jobs.";
       };
     };
 
     snapshots = {
       directory =
         maybe (types.strMatching "/.*") "/var/backups/floe"
-          "The folder in which the server that leads keeps snapshots of the cluster. It is made when it is not there.";
-      interval = maybe duration "1h" "How often one is made.";
-      retain = maybe (types.ints.between 1 65535) 30 "How many are kept.";
-      prefix = maybe types.nonEmptyStr "floe" "What their names begin with.";
+          "Directory in which the leader saves cluster snapshots. Created if missing.";
+      interval = maybe duration "1h" "Interval between snapshots.";
+      retain = maybe (types.ints.between 1 65535) 30 "Number of snapshots to keep.";
+      prefix = maybe types.nonEmptyStr "floe" "Prefix of snapshot file names.";
       bucket = {
-        name =
-          maybe types.nonEmptyStr "my-backups"
-            "The bucket of a store that speaks S3 in which snapshots are kept.";
-        region = maybe types.nonEmptyStr "fsn1" "The bucket's region.";
+        name = maybe types.nonEmptyStr "my-backups" "S3-compatible bucket in which snapshots are saved.";
+        region = maybe types.nonEmptyStr "fsn1" "Region of the bucket.";
         endpoint =
           maybe types.nonEmptyStr "https://fsn1.your-objectstorage.com"
-            "The store; Amazon's when it is not set.";
-        keyPrefix = maybe types.nonEmptyStr "floe/prod" "What comes before the names, as a folder.";
-        accessKeyIdFile = maybe runtimeFile "/run/secrets/floe-s3-id" "The file with the id of the key.";
-        secretAccessKeyFile = maybe runtimeFile "/run/secrets/floe-s3-key" "The file with the key.";
+            "S3 endpoint URL. If null, Amazon S3.";
+        keyPrefix = maybe types.nonEmptyStr "floe/prod" "Key prefix (directory) within the bucket.";
+        accessKeyIdFile = maybe runtimeFile "/run/secrets/floe-s3-id" "File containing the access key ID.";
+        secretAccessKeyFile =
+          maybe runtimeFile "/run/secrets/floe-s3-key"
+            "File containing the secret access key.";
       };
     };
 
@@ -324,25 +372,25 @@ in
       enable = mkOption {
         type = types.bool;
         default = true;
-        description = "Whether the server that leads carries out the scaling policies of jobs. Set it to false, on all servers, where another program does.";
+        description = "Whether the leader applies the scaling policies of jobs. Set it to false on all servers to use an external autoscaler.";
       };
       prometheus = {
         address =
           maybe types.nonEmptyStr "https://prometheus.example:9090"
-            "The Prometheus that policies may ask, by the source `prometheus`.";
+            "URL of the Prometheus server for scaling policies with the source `prometheus`.";
         tokenFile =
           maybe runtimeFile "/run/secrets/prometheus"
-            "The file with the bearer token that it wants.";
+            "File containing the bearer token for Prometheus.";
         caFile =
-          maybe (types.strMatching "/.*") "/etc/ssl/my-authority.pem"
-            "The authority that vouches for it, in PEM; the system's when it is not set.";
+          maybe (types.strMatching "/.*") "/etc/ssl/my-ca.pem"
+            "PEM CA certificate for Prometheus. If null, the system's CAs are used.";
       };
     };
 
     telemetry.scrape = mkOption {
       type = types.bool;
       default = false;
-      description = "Whether the Prometheus of this machine ({option}`services.prometheus`) reads the agent's metrics. Others find them at `/v1/metrics?format=prometheus`, without a token.";
+      description = "Whether this host's Prometheus ({option}`services.prometheus`) scrapes the agent. Metrics are served at `/v1/metrics?format=prometheus` and need no token.";
     };
 
     jobs = mkOption {
@@ -354,15 +402,17 @@ in
           report = {
             type = "batch";
             group.all.task.count = {
-              driver = "exec";
-              config.command = lib.getExe pkgs.hello;
+              driver = "nix";
+              config.packages = [ pkgs.hello ];
+              config.command = "hello";
             };
           };
         }
       '';
       description = ''
-        Jobs that the cluster is to run: each is a file (`.nix`, `.hcl` or `.json`), or what stands in a file's `job.NAME`. They are brought to the
-        cluster after each switch and each boot by the unit `floe-jobs`. They are in the store, so everybody can read them.
+        Jobs to run in the cluster. Each is a file (`.nix`, `.hcl`, `.nomad` or `.json`) or the attributes of `job.NAME`. The `floe-jobs` unit submits them at
+        boot and when a switch changes them. Declare each job on one host only. Jobs are world-readable in the Nix store.
+        A package that a job refers to is installed only on the declaring host: use the `nix` driver, which fetches it on the node that runs the task.
       '';
     };
 
@@ -372,20 +422,20 @@ in
       defaultText = literalExpression "config.services.floe.name";
       example = "production";
       description = ''
-        Whose {option}`services.floe.jobs` are. This machine changes and stops jobs of this owner only, and refuses to touch what others declared or
-        somebody ran by hand. Machines that declare the very same jobs may have the same owner; others must not, for each would stop the other's jobs.
+        Owner recorded in each of {option}`services.floe.jobs`. This host updates and stops only jobs with this owner, never jobs of another owner or jobs
+        submitted by hand. Hosts may share an owner only if they declare identical jobs; otherwise each stops the other's jobs.
       '';
     };
 
     jobsTokenFile = maybe runtimeFile "/run/secrets/floe-jobs-token" ''
-      The file with the token by which {option}`services.floe.jobs` are brought to the cluster. A server needs none; the token needs a policy with
-      `namespace "default" { policy = "write" }`, and a rule for each host volume that the jobs have.
+      File containing the ACL token used to submit {option}`services.floe.jobs`. Not needed on a server. The token needs a policy with
+      `namespace "default" { policy = "write" }` and a rule for each host volume that the jobs use.
     '';
 
     pruneJobs = mkOption {
       type = types.bool;
       default = true;
-      description = "Whether jobs of {option}`services.floe.jobsOwner` are stopped that are not in {option}`services.floe.jobs` any more.";
+      description = "Whether to stop jobs of {option}`services.floe.jobsOwner` that are no longer in {option}`services.floe.jobs`.";
     };
 
     settings = mkOption {
@@ -397,8 +447,8 @@ in
         autopilot.dead_server_timeout = "1h";
       };
       description = ''
-        More of the agent's configuration, with the agent's own names: `examples/agent.hcl` has all. It is laid over what the other options make.
-        It is in the store, so everybody can read it: secrets are named by files.
+        Additional agent configuration, using the agent's key names (all are in `examples/agent.hcl`). It overrides values generated from other options.
+        It is world-readable in the Nix store, so refer to secrets by file path.
       '';
     };
 
@@ -406,19 +456,19 @@ in
       type = types.attrsOf types.str;
       internal = true;
       default = { };
-      description = "The jobs that are written in Nix, as files of JSON.";
+      description = "Inline jobs, serialized as JSON.";
     };
 
     jobsFolder = mkOption {
       type = types.package;
       internal = true;
-      description = "All declared jobs, as files.";
+      description = "Directory of all declared job files.";
     };
 
     configuration = mkOption {
       type = types.submodule { freeformType = json.type; };
       internal = true;
-      description = "The agent's configuration as it is written down.";
+      description = "The generated agent configuration.";
     };
   };
 }

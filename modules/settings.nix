@@ -68,6 +68,13 @@ let
       token_file = forwarder.tokenFile;
       password_file = forwarder.passwordFile;
     }) client.logForwarders;
+    bind_wildcard_default_host_network = client.bindWildcardDefaultHostNetwork;
+    host_network = builtins.mapAttrs (_: network: {
+      inherit (network) cidr;
+      interface =
+        if network.defaultRoute then "{{ GetDefaultInterfaces | attr \"name\" }}" else network.interface;
+      reserved_ports = network.reservedPorts;
+    }) client.hostNetworks;
     raw_exec = client.rawExec;
     drain_on_shutdown.deadline = client.drainOnShutdown;
     max_kill_timeout = client.maxKillTimeout;

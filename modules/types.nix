@@ -8,7 +8,7 @@ in
   # A file that is there when the machine runs: a secret in the store could be read by everybody, and copied with every closure.
   runtimeFile = lib.mkOptionType {
     name = "runtimeFile";
-    description = "absolute path of a file that is there when the machine runs, as a string: not a path literal and nothing below ${builtins.storeDir}, for everybody can read what is in the store; take what sops-nix or agenix gives, such as config.sops.secrets.NAME.path";
+    description = "absolute path outside ${builtins.storeDir}, as a string (the store is world-readable; with sops-nix or agenix, use the secret's path attribute)";
     check = value: builtins.isString value && lib.hasPrefix "/" value && !inStore value;
     merge = lib.types.str.merge;
   };
@@ -25,7 +25,7 @@ in
       options.interface = lib.mkOption {
         type = types.strMatching "[^[:space:]\"/]{1,15}";
         example = "enp7s0";
-        description = "The interface that has the address; it must have one, or one of IPv4.";
+        description = "Interface whose address is used. It must have exactly one address, or exactly one IPv4 address.";
       };
     }
   );

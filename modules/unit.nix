@@ -152,8 +152,16 @@ in
       ];
       reloadTriggers = [ file ];
       # Tasks of the driver nix have their packages by way of the machine's own nix; its daemon fetches and builds them, not the agent.
-      path = lib.optional hasNix config.nix.package;
-      environment = lib.optionalAttrs hasNix { NIX_REMOTE = "daemon"; };
+      # Git artifacts and git+https flakes need git, and ssh for SSH remotes.
+      path =
+        lib.optional hasNix config.nix.package
+        ++ lib.optionals isClient [
+          pkgs.gitMinimal
+          pkgs.openssh
+        ];
+      environment =
+        builtins.mapAttrs (_: lib.mkDefault) config.networking.proxy.envVars
+        // lib.optionalAttrs hasNix { NIX_REMOTE = "daemon"; };
       # Stopped and started in one go, with what the new system says: the time in which nobody watches the tasks is short.
       stopIfChanged = false;
       # An agent that cannot start yet, for its disk is full or a secret is late, tries again for as long as it takes.

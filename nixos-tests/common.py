@@ -36,9 +36,7 @@ def write(machine, path, text, mode="0600"):
 
 def secret(machine, name, text):
     """A secret's file, as somebody brought it there; a machine whose power is cut later has it."""
-    machine.succeed("install -d -m 0700 /var/lib/secrets")
-    write(machine, f"/var/lib/secrets/{name}", text, "0400")
-    machine.succeed("sync")
+    machine.succeed(f"umask 077 && mkdir -p /var/lib/secrets && printf %s {shlex.quote(text)} >/var/lib/secrets/{name} && sync")
 
 
 def server_secrets(machine):

@@ -9,6 +9,7 @@ let
       inventory = {
         cluster = {
           name = "test";
+          bindWildcardDefaultHostNetwork = false;
           # As files that were brought there. They are there after a reboot, as those of sops-nix and agenix are.
           bootstrapSecretFile = "/var/lib/secrets/bootstrap";
           joinTokenFile = "/var/lib/secrets/join-token";
@@ -41,6 +42,7 @@ builtins.listToAttrs (
     })
     [
       "bridge-network"
+      "firewall"
       "gpu-cdi"
       "grow"
       "jobs-declared"

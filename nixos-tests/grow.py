@@ -14,7 +14,7 @@ with subtest("the declaration has three, and each new one joins with a token"):
         let_in(machine, server1, "server")
         secret(machine, "keyring-key", key)
         switch(machine, "three")
-    for machine in machines:
+    for machine in (server1, server2, server3):
         wait_for(f"{machine.name} knows three voters", lambda: voters(machine) == NAMES)
         machine.succeed("rm -f /var/lib/secrets/join-token")
 

@@ -1,8 +1,8 @@
-# A machine with a GPU of NVIDIA: its driver, of which the part beside the kernel is not free software.
+# A host with an NVIDIA GPU. The driver's user-space part is unfree.
 { lib, ... }:
 {
   imports = [ ./example.nix ];
-  services.xserver.videoDrivers = [ "nvidia" ]; # it needs no screen
+  services.xserver.videoDrivers = [ "nvidia" ]; # also on a headless host
   hardware.nvidia.open = true;
   nixpkgs.config.allowUnfreePredicate = package: lib.hasPrefix "nvidia" (lib.getName package);
 }

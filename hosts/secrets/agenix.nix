@@ -1,4 +1,4 @@
-# A server's secrets by agenix: a module for mkCluster beside agenix' own. The .age files are what `agenix -e` made.
+# Server secrets from agenix. Pass this and the agenix module to mkCluster. Create the .age files with `agenix -e`.
 { config, lib, ... }:
 let
   inherit (config.age) secrets;

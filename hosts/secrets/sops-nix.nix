@@ -1,4 +1,4 @@
-# A server's secrets by sops-nix: a module for mkCluster beside sops-nix's own. secrets.yaml is what sops made.
+# Server secrets from sops-nix. Pass this and the sops-nix module to mkCluster. Create secrets.yaml with sops.
 { config, lib, ... }:
 let
   inherit (config.sops) secrets;

@@ -129,6 +129,14 @@ let
           client = {
             # Services are reached where the cluster's own traffic goes: the default route of a machine in the cloud leads to the public network.
             advertiseAddress = lib.mkIf (!lib.hasPrefix "127." host.address) (lib.mkDefault host.address);
+            bindWildcardDefaultHostNetwork = lib.mkIf (cluster.bindWildcardDefaultHostNetwork != null) (
+              lib.mkDefault cluster.bindWildcardDefaultHostNetwork
+            );
+            hostNetworks = builtins.mapAttrs (_: lib.mkDefault) host.hostNetworks;
+            # Unlike RPC, task traffic is not authenticated, so addresses outside the tunnel are not trusted with it.
+            firewall.peers = lib.mkIf (host.address != host.outerAddress) (
+              lib.mkDefault (map addressOf (builtins.attrNames (removeAttrs hosts [ host.name ])))
+            );
             nodeClass = host.class;
             nodePool = host.pool;
             gpu.enable = lib.mkIf host.gpu true;
@@ -151,16 +159,16 @@ let
     };
   };
 
-  hardware =
-    host:
-    if host.hardware == null then
-      [ ]
-    else if root == null then
-      throw "hosts.${host.name}.hardware: ${host.hardware} is relative to the inventory's file; give mkCluster the file, or root"
-    else if builtins.pathExists (root + "/${host.hardware}") then
-      [ (root + "/${host.hardware}") ]
+  # A file named by the key `hardware` or `modules` of a host.
+  hostFile =
+    host: key: file:
+    if root == null then
+      throw "hosts.${host.name}.${key}: ${file} is relative to the inventory's file; pass mkCluster the inventory as a file, or set root"
+    else if builtins.pathExists (root + "/${file}") then
+      root + "/${file}"
     else
-      throw "hosts.${host.name}.hardware: there is no file ${host.hardware} beside the inventory (a flake sees only what git knows: git add it)";
+      throw "hosts.${host.name}.${key}: there is no file ${file} beside the inventory (a flake contains only files tracked by Git: git add it)";
+  extraModules = host: map (hostFile host "modules") host.modules ++ modules;
 
   modulesOf =
     host:
@@ -168,8 +176,8 @@ let
       (hostModule host)
       { nixpkgs.hostPlatform = lib.mkDefault host.system; }
     ]
-    ++ hardware host
-    ++ modules;
+    ++ lib.optional (host.hardware != null) (hostFile host "hardware" host.hardware)
+    ++ extraModules host;
   nixosConfigurations = builtins.mapAttrs (
     _: host:
     nixpkgs'.lib.nixosSystem {
@@ -189,7 +197,7 @@ in
     let
       module = hostModule host;
     in
-    module // { imports = module.imports ++ modules; }
+    module // { imports = module.imports ++ extraModules host; }
   ) hosts;
 
   # For colmena's makeHive: the same modules, and where each host is.

@@ -34,6 +34,8 @@ let
     joinTokenFile = "/etc/floe/join-token";
     keyringKeyFile = null;
     stateVersion = "26.05";
+    bindWildcardDefaultHostNetwork = null;
+    hostNetworks = { };
     wireguard = null;
   };
   hostKeys = {
@@ -49,10 +51,18 @@ let
     gpu = false;
     system = "x86_64-linux";
     hardware = null;
+    modules = [ ];
+    hostNetworks = { };
     targetHost = null;
     targetUser = "root";
     hetzner = null;
     wireguard = null;
+  };
+  hostNetworkKeys = {
+    cidr = null;
+    interface = null;
+    defaultRoute = false;
+    reservedPorts = null;
   };
   hetznerKeys = {
     kind = null;
@@ -88,9 +98,9 @@ let
     map (
       key:
       if elem key notYet && !(known ? ${key}) then
-        "${what}.${key}: not supported yet; take it out"
+        "${what}.${key}: not supported yet; remove it"
       else
-        "${what}.${key}: there is no such key; take it out, or one of ${list (attrNames known)}"
+        "${what}.${key}: unknown key; remove it, or use one of ${list (attrNames known)}"
     ) (filter (key: !(known ? ${key})) (attrNames set));
 
   ipv4 = "(25[0-5]|2[0-4][0-9]|1?[0-9]?[0-9])(\\.(25[0-5]|2[0-4][0-9]|1?[0-9]?[0-9])){3}";
@@ -140,6 +150,7 @@ let
       inherit name;
       address = if hasTunnel && !wireguard.prepare then h.wireguard.address else h.address;
       outerAddress = h.address;
+      hostNetworks = cluster.hostNetworks // h.hostNetworks;
       wireguard =
         if hasTunnel then
           {
@@ -185,7 +196,7 @@ let
     in
     map (
       p:
-      "hosts.${p.other}.${prefix}${key}: ${show (value p.other)} is the ${prefix}${key} of ${p.name}, too; give each host its own"
+      "hosts.${p.other}.${prefix}${key}: ${show (value p.other)} is the ${prefix}${key} of ${p.name} as well; give each host its own"
     ) pairs;
 
   outerAddresses = concatMap (
@@ -201,10 +212,10 @@ let
       [ ]
     else if !(has host "wireguard") then
       [
-        "${at}.wireguard: is missing; the other hosts speak with each other through WireGuard, and reach no host outside of it: give { address = \"10.90.0.1\"; publicKey = \"...\"; }"
+        "${at}.wireguard: is missing; the other hosts communicate through WireGuard and cannot reach a host without it: set { address = \"10.90.0.1\"; publicKey = \"...\"; }"
       ]
     else if !(isAttrs host.wireguard) then
-      [ "${at}.wireguard: write a set, such as { address = \"10.90.0.1\"; publicKey = \"...\"; }" ]
+      [ "${at}.wireguard: must be a set, such as { address = \"10.90.0.1\"; publicKey = \"...\"; }" ]
     else
       let
         tunnel = tunnelKeys // host.wireguard;
@@ -212,76 +223,118 @@ let
       unknown "${at}.wireguard" tunnelKeys host.wireguard
       ++
         when (!(isAddress tunnel.address))
-          "${at}.wireguard.address: ${show tunnel.address} is no IP address; give the host one of a network that is used for nothing else"
+          "${at}.wireguard.address: ${show tunnel.address} is not an IP address; use one from a network that is used for nothing else"
       ++
         when (isAddress tunnel.address && elem tunnel.address outerAddresses)
-          "${at}.wireguard.address: ${show tunnel.address} is where a host is reached from outside of the tunnel; give another one, of a network that is used for nothing else"
+          "${at}.wireguard.address: ${show tunnel.address} is already a host's address outside the tunnel; use one from a network that is used for nothing else"
       ++
         when (!(isPublicKey tunnel.publicKey))
-          "${at}.wireguard.publicKey: ${show tunnel.publicKey} is no public key; give what wg pubkey makes of the host's private key (wg genkey), which stays on the host"
+          "${at}.wireguard.publicKey: ${show tunnel.publicKey} is not a public key; use the output of wg pubkey for the host's private key (wg genkey), which stays on the host"
       ++
         when (tunnel.privateKeyFile != null && !(isFile tunnel.privateKeyFile))
-          "${at}.wireguard.privateKeyFile: ${show tunnel.privateKeyFile} is no file at run time; give an absolute path, as a string, outside of the store: everybody can read what is in the store";
+          "${at}.wireguard.privateKeyFile: ${show tunnel.privateKeyFile} is not a runtime path; use an absolute path, as a string, outside the world-readable Nix store";
 
   wireguardErrors =
     if cluster.wireguard == null then
       [ ]
     else if !(isAttrs cluster.wireguard) then
       [
-        "cluster.wireguard: write a set, { } for what is usual, and give each host wireguard.address and wireguard.publicKey"
+        "cluster.wireguard: must be a set, { } for the defaults, and give each host wireguard.address and wireguard.publicKey"
       ]
     else
       unknown "cluster.wireguard" wireguardKeys givenWireguard
       ++ when (
         !(builtins.isInt wireguard.port && wireguard.port >= 1 && wireguard.port <= 65535)
-      ) "cluster.wireguard.port: give a port from 1 to 65535"
-      ++ when (!(isBool wireguard.prepare)) "cluster.wireguard.prepare: write true or false"
+      ) "cluster.wireguard.port: must be a port from 1 to 65535"
+      ++ when (!(isBool wireguard.prepare)) "cluster.wireguard.prepare: must be true or false"
       ++
         when (!(isFile wireguard.privateKeyFile))
-          "cluster.wireguard.privateKeyFile: ${show wireguard.privateKeyFile} is no file at run time; give an absolute path, as a string, outside of the store: everybody can read what is in the store"
+          "cluster.wireguard.privateKeyFile: ${show wireguard.privateKeyFile} is not a runtime path; use an absolute path, as a string, outside the world-readable Nix store"
       ++
         when
           (
             wireguard.mtu != null
             && !(builtins.isInt wireguard.mtu && wireguard.mtu >= 1280 && wireguard.mtu <= 8920)
           )
-          "cluster.wireguard.mtu: give 1280 to 8920: what the network between the hosts takes, less ${toString wireguardOverhead}; or take it out";
+          "cluster.wireguard.mtu: must be 1280 to 8920: the MTU of the network between the hosts, minus ${toString wireguardOverhead}; or remove it";
+
+  hostNetworkErrors =
+    at: network:
+    if !(isAttrs network) then
+      [ "${at}: must be a set, such as { interface = \"enp1s0\"; }" ]
+    else
+      let
+        n = hostNetworkKeys // network;
+      in
+      unknown at hostNetworkKeys network
+      ++ when (
+        n.cidr == null && n.interface == null && n.defaultRoute == false
+      ) "${at}: selects no address; set cidr, interface or defaultRoute"
+      ++ when (
+        n.interface != null && n.defaultRoute == true
+      ) "${at}: sets both interface and defaultRoute; remove one"
+      ++ when (
+        n.cidr != null && !(isString n.cidr && match "${ipv4}/(3[0-2]|[12]?[0-9])" n.cidr != null)
+      ) "${at}.cidr: ${show n.cidr} is not an IPv4 range, such as 203.0.113.0/24"
+      ++ when (!(isBool n.defaultRoute)) "${at}.defaultRoute: must be true or false"
+      ++
+        concatMap
+          (
+            key:
+            when (
+              has n key && (!(isString n.${key}) || n.${key} == "")
+            ) "${at}.${key}: must be a non-empty string"
+          )
+          [
+            "interface"
+            "reservedPorts"
+          ];
+  hostNetworksErrors =
+    at: networks:
+    if !(isAttrs networks) then
+      [ "${at}: must be a set, such as { public.defaultRoute = true; }" ]
+    else
+      concatMap (name: hostNetworkErrors "${at}.${name}" networks.${name}) (attrNames networks)
+      ++ when (
+        networks != { } && cluster.bindWildcardDefaultHostNetwork == true
+      ) "${at}: cannot be combined with cluster.bindWildcardDefaultHostNetwork = true; set that to false";
 
   hostErrors =
     name:
     let
       host = givenHosts.${name};
       at = "hosts.${name}";
-      text = key: when (has host key && !(isString host.${key})) "${at}.${key}: write a string";
+      text = key: when (has host key && !(isString host.${key})) "${at}.${key}: must be a string";
       region = host.region or cluster.region;
     in
-    when (!(isName name))
-      "${at}: a host's name has small letters, digits and -, at most 63, as it becomes the machine's name"
+    when (
+      !(isName name)
+    ) "${at}: a host name may contain lowercase letters, digits and -, up to 63 characters"
     ++ (
       if !(isAttrs host) then
-        [ "${at}: write a set, such as { address = \"10.0.0.1\"; role = \"client\"; }" ]
+        [ "${at}: must be a set, such as { address = \"10.0.0.1\"; role = \"client\"; }" ]
       else
         unknown at hostKeys host
-        ++ when (!(has host "role")) "${at}.role: is missing; give one of ${list roles}"
+        ++ when (!(has host "role")) "${at}.role: is missing; use one of ${list roles}"
         ++ when (
           has host "role" && !(elem host.role roles)
-        ) "${at}.role: ${show host.role} is no role; give one of ${list roles}"
+        ) "${at}.role: ${show host.role} is not a role; use one of ${list roles}"
         ++ when (
           !(has host "address")
-        ) "${at}.address: is missing; give the IP address at which the other hosts reach it"
+        ) "${at}.address: is missing; set the IP address at which the other hosts reach it"
         ++ when (
           has host "address" && !(isAddress host.address)
-        ) "${at}.address: ${show host.address} is no IP address; names can be given as targetHost"
+        ) "${at}.address: ${show host.address} is not an IP address; put a DNS name in targetHost"
         ++ when (
           has host "publicAddress" && !(isAddress host.publicAddress)
-        ) "${at}.publicAddress: ${show host.publicAddress} is no IP address"
+        ) "${at}.publicAddress: ${show host.publicAddress} is not an IP address"
         ++
           when (region != cluster.region)
             "${at}.region: not supported yet: several regions in one inventory; the cluster's is ${show cluster.region}"
         ++ when (!(isBool (host.gpu or false))) "${at}.gpu: ${show host.gpu} is neither true nor false"
         ++
           when (host.gpu or false == true && host.role or null == "server")
-            "${at}.gpu: is for hosts that run tasks, and this one is a server alone; take it out, or make it both"
+            "${at}.gpu: is for hosts that run tasks, but this one is server-only; remove it, or set the role to both"
         ++ concatMap text [
           "datacenter"
           "pool"
@@ -293,14 +346,21 @@ let
         ]
         ++ when (
           !(isList (host.tags or [ ])) || !(all isString (host.tags or [ ]))
-        ) "${at}.tags: write a list of strings"
+        ) "${at}.tags: must be a list of strings"
         ++ when (
           !(isAttrs (host.meta or { })) || !(all (k: isString host.meta.${k}) (attrNames (host.meta or { })))
-        ) "${at}.meta: write a set of strings"
+        ) "${at}.meta: must be a set of strings"
+        ++ when (
+          !(isList (host.modules or [ ])) || !(all isString (host.modules or [ ]))
+        ) "${at}.modules: must be a list of file names in quotes, such as [ \"jobs.nix\" ]"
+        ++ hostNetworksErrors "${at}.hostNetworks" (host.hostNetworks or { })
+        ++
+          when (host.hostNetworks or { } != { } && host.role or null == "server")
+            "${at}.hostNetworks: is for hosts that run tasks, but this one is server-only; remove it, or set the role to both"
         ++ tunnelErrors at host
         ++ when (
           host ? hetzner && host.hetzner != null && !(isAttrs host.hetzner)
-        ) "${at}.hetzner: write a set, such as { kind = \"cloud\"; }"
+        ) "${at}.hetzner: must be a set, such as { kind = \"cloud\"; }"
         ++ (
           if isAttrs (host.hetzner or null) then
             unknown "${at}.hetzner" hetznerKeys host.hetzner
@@ -309,24 +369,23 @@ let
                 "cloud"
                 "dedicated"
               ])
-            ) "${at}.hetzner.kind: give cloud or dedicated"
+            ) "${at}.hetzner.kind: must be cloud or dedicated"
             ++
               when ((host.hetzner.kind or null) == "dedicated" && !(has host.hetzner "ipv6"))
-                "${at}.hetzner.ipv6: is missing; a dedicated server's IPv6 address is not found by itself, give one of its network with /64"
+                "${at}.hetzner.ipv6: is missing; a dedicated server does not get an IPv6 address automatically, so set one from its subnet with /64"
             ++ when (
               has host.hetzner "vlan"
               && !(builtins.isInt host.hetzner.vlan && host.hetzner.vlan >= 4000 && host.hetzner.vlan <= 4091)
-            ) "${at}.hetzner.vlan: give the number of the vSwitch, 4000 to 4091"
+            ) "${at}.hetzner.vlan: must be the VLAN ID of the vSwitch, 4000 to 4091"
             ++
               concatMap
                 (
                   key:
                   when (
                     (host.hetzner.kind or null) == "cloud" && has host.hetzner key
-                  ) "${at}.hetzner.${key}: is for dedicated servers; take it out"
+                  ) "${at}.hetzner.${key}: is for dedicated servers; remove it"
                 )
                 [
-                  "ipv6"
                   "vlan"
                   "gateway"
                 ]
@@ -339,38 +398,42 @@ let
     unknown "cluster" clusterKeys givenCluster
     ++ when (
       !(isString cluster.name && isName cluster.name)
-    ) "cluster.name: is missing or no name; give one with small letters, digits and -"
-    ++ concatMap (key: when (!(isString cluster.${key})) "cluster.${key}: write a string") [
+    ) "cluster.name: is missing or invalid; use lowercase letters, digits and -"
+    ++ concatMap (key: when (!(isString cluster.${key})) "cluster.${key}: must be a string") [
       "region"
       "datacenter"
       "stateVersion"
     ]
-    ++ when (!(isBool cluster.evenServers)) "cluster.evenServers: write true or false"
+    ++ when (!(isBool cluster.evenServers)) "cluster.evenServers: must be true or false"
     ++ when (
       !(builtins.isInt cluster.rpcPort && cluster.rpcPort >= 1024 && cluster.rpcPort <= 65535)
-    ) "cluster.rpcPort: give a port from 1024 to 65535"
+    ) "cluster.rpcPort: must be a port from 1024 to 65535"
     ++
       concatMap
         (
           key:
           when (cluster.${key} != null && !(isFile cluster.${key}))
-            "cluster.${key}: ${show cluster.${key}} is no file at run time; give an absolute path, as a string, outside of the store: everybody can read what is in the store"
+            "cluster.${key}: ${show cluster.${key}} is not a runtime path; use an absolute path, as a string, outside the world-readable Nix store"
         )
         [
           "bootstrapSecretFile"
           "joinTokenFile"
           "keyringKeyFile"
         ]
+    ++ when (
+      has cluster "bindWildcardDefaultHostNetwork" && !(isBool cluster.bindWildcardDefaultHostNetwork)
+    ) "cluster.bindWildcardDefaultHostNetwork: must be true or false"
+    ++ hostNetworksErrors "cluster.hostNetworks" cluster.hostNetworks
     ++ wireguardErrors
     ++ when (
       names != [ ] && count == 0
     ) "hosts: none is a server; give one host the role server or both"
-    ++ when (
-      count > 7
-    ) "hosts: ${toString count} are servers, and at most 7 begin a cluster; make some of them clients"
+    ++
+      when (count > 7)
+        "hosts: ${toString count} are servers, and at most 7 can bootstrap a cluster; make some of them clients"
     ++
       when (count > 0 && count - 2 * (count / 2) == 0 && cluster.evenServers != true)
-        "hosts: ${toString count} are servers (${list servers}), which tolerate no more failures than ${toString (count - 1)}; take one more or one less, or acknowledge it: cluster.evenServers = true";
+        "hosts: ${toString count} are servers (${list servers}), which tolerate no more failures than ${toString (count - 1)}; use an odd number, or acknowledge it: cluster.evenServers = true";
 in
 {
   inherit cluster hosts servers;

@@ -81,9 +81,13 @@ let
       (floe settings)
     ];
   };
+  network = import ./network-cases.nix {
+    onClient = both client;
+    onServer = both server;
+  };
 in
 {
-  accepted = {
+  accepted = network.accepted // {
     # What nobody enabled leaves nothing behind; the unit is looked at in the others.
     a-server-alone = {
       module = server;
@@ -401,7 +405,7 @@ in
         server.bootstrapExpect = lib.mkForce 2;
       };
       gives.warnings = [
-        "services.floe.server.bootstrapExpect: 2 servers tolerate no more failures than 1; take one more or one less"
+        "services.floe.server.bootstrapExpect: 2 servers tolerate no more failures than 1; use an odd number"
       ];
     };
     # Where secrets come from is nobody's business: these are the paths that sops-nix and agenix give.
@@ -447,14 +451,16 @@ in
               report = {
                 type = "batch";
                 group.all.task.count = {
-                  driver = "exec";
-                  config.command = "/bin/true";
+                  driver = "nix";
+                  config.packages = [ pkgs.hello ];
+                  config.command = "hello";
                 };
               };
             };
             jobsOwner = "production";
             jobsTokenFile = "/run/secrets/jobs";
             pruneJobs = false;
+            client.bindWildcardDefaultHostNetwork = false;
             ports.http = 14646;
           };
         };
@@ -497,21 +503,22 @@ in
       };
       gives.unit.environment.NIX_REMOTE = "nothing";
       gives.hasNix = false;
+      gives.hasGit = true;
     };
   };
 
-  refused = {
+  refused = network.refused // {
     nothing-to-do = {
       module = floe { enable = true; };
-      says = "services.floe.enable: the agent has nothing to do: set services.floe.server.enable";
+      says = "services.floe.enable: the agent has no role: set services.floe.server.enable";
     };
     a-client-without-servers = {
       module = both client { client.servers = lib.mkForce [ ]; };
-      says = "services.floe.client.servers: is empty, so this client finds nobody";
+      says = "services.floe.client.servers: is empty, so this client cannot find the cluster";
     };
     a-client-without-token = {
       module = both client { joinTokenFile = lib.mkForce null; };
-      says = "services.floe.joinTokenFile: is missing: a client is let into the cluster by a token";
+      says = "services.floe.joinTokenFile: is missing: a client needs a join token";
     };
     volumes-for-nobody = {
       module = both server { client.hostVolumes.data.path = "/srv/data"; };
@@ -523,11 +530,11 @@ in
     };
     founders-without-secret = {
       module = both founder { server.bootstrapSecretFile = lib.mkForce null; };
-      says = "services.floe.server.bootstrapSecretFile: is missing: 3 servers begin the cluster together";
+      says = "services.floe.server.bootstrapSecretFile: is missing: 3 servers bootstrap the cluster together";
     };
     a-secret-for-nobody = {
       module = both server { server.bootstrapSecretFile = "/run/secrets/bootstrap"; };
-      says = "services.floe.server.bootstrapExpect: is 1, so there is nobody to share";
+      says = "services.floe.server.bootstrapExpect: is 1, so no other server shares";
     };
     founders-that-are-not-named = {
       module = both founder { server.retryJoin = lib.mkForce [ "10.0.0.1" ]; };
@@ -547,7 +554,7 @@ in
     };
     one-port-for-two = {
       module = both server { ports.rpc = 4646; };
-      says = "services.floe.ports.rpc: is the port of the HTTP API, too";
+      says = "services.floe.ports.rpc: is the same as services.floe.ports.http";
     };
     peers-without-nftables = {
       module = both server { firewallPeers = [ "10.0.0.2" ]; };
@@ -559,7 +566,7 @@ in
     };
     a-clients-snapshots = {
       module = both client { snapshots.directory = "/var/backups"; };
-      says = "services.floe.snapshots: are kept by servers";
+      says = "services.floe.snapshots: are saved by servers";
     };
     a-clients-autoscaler = {
       module = both client { autoscaler.enable = false; };
@@ -595,15 +602,15 @@ in
     };
     a-key-without-bucket = {
       module = both server { snapshots.bucket.region = "r"; };
-      says = "services.floe.snapshots.bucket.name: is missing, but other options of the bucket are set";
+      says = "services.floe.snapshots.bucket.name: is missing, but other bucket options are set";
     };
     another-data-folder = {
       module = both server { settings.data_dir = "/srv/floe"; };
-      says = "services.floe.settings.data_dir: is /var/lib/floe, which systemd makes and guards";
+      says = "services.floe.settings.data_dir: must be /var/lib/floe, which systemd creates and protects";
     };
     what-is-not-supported-yet = {
       module = both server { settings.telemetry.publish_node_metrics = true; };
-      says = "services.floe.settings: not supported yet: telemetry; take it out";
+      says = "services.floe.settings: not supported yet: telemetry; remove it";
     };
     what-is-not-supported-yet-further-down = {
       module = both server { settings.tls.verify_server_hostname = true; };
@@ -611,11 +618,11 @@ in
     };
     a-key-that-nobody-knows = {
       module = both server { settings.datacentre = "x"; };
-      says = "services.floe.settings: the agent has no datacentre; it knows acl, addresses";
+      says = "services.floe.settings: unknown key datacentre; valid keys are acl, addresses";
     };
     a-secret-in-the-store = {
       module = both server { settings.keyring.transit.token_file = "${builtins.storeDir}/abc-token"; };
-      says = "services.floe.settings: keyring.transit.token_file lies in the store, where everybody can read it";
+      says = "services.floe.settings: keyring.transit.token_file is in the world-readable Nix store";
     };
     gpus-without-a-driver = {
       module = both client { client.gpu.enable = true; };
@@ -628,7 +635,7 @@ in
         services.xserver.videoDrivers = [ "nvidia" ];
         hardware.nvidia.open = true;
       };
-      says = "services.floe.client.gpu.enable: is for machines that run tasks";
+      says = "services.floe.client.gpu.enable: requires the client role";
     };
     servers-for-no-client = {
       module = both server { client.servers = [ "10.0.0.1" ]; };
@@ -636,19 +643,19 @@ in
     };
     a-jobs-name-that-is-no-files = {
       module = both server { jobs."a/b".group = { }; };
-      says = "services.floe.jobs: a/b cannot be the name of a file";
+      says = "services.floe.jobs: a/b is not a valid file name";
     };
     a-job-in-a-job = {
       module = both server { jobs.web.job.web = { }; };
-      says = "services.floe.jobs: web has a job inside: write only what stands in job.NAME";
+      says = "services.floe.jobs: web has a nested job attribute: give only the contents of job.NAME";
     };
     a-job-of-no-known-kind = {
       module = both server { jobs.web = ./cases.txt; };
-      says = "services.floe.jobs: web is no .nix, .hcl, .nomad or .json file";
+      says = "services.floe.jobs: web is not a .nix, .hcl, .nomad or .json file";
     };
     a-job-outside-of-the-store = {
       module = both server { jobs.web = "/etc/web.hcl"; };
-      says = "services.floe.jobs: web is a path in quotes";
+      says = "services.floe.jobs: web is a quoted path";
     };
     a-secret-for-no-server = {
       module = both client { server.retryJoin = [ "10.0.0.1" ]; };

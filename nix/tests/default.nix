@@ -75,8 +75,18 @@ let
   };
 
   # Starting such a unit would cancel a stop of the agent, or start it again in the middle of a recovery.
-  startsAgent = service: builtins.any (kind: builtins.elem "floe.service" (service.${kind} or [ ])) [ "wants" "requires" "requisite" "bindsTo" "upholds" ];
-  agentStarters = config: builtins.attrNames (lib.filterAttrs (_: startsAgent) config.systemd.services)
+  startsAgent =
+    service:
+    builtins.any (kind: builtins.elem "floe.service" (service.${kind} or [ ])) [
+      "wants"
+      "requires"
+      "requisite"
+      "bindsTo"
+      "upholds"
+    ];
+  agentStarters =
+    config:
+    builtins.attrNames (lib.filterAttrs (_: startsAgent) config.systemd.services)
     ++ builtins.filter (unit: unit != "multi-user.target") config.systemd.services.floe.wantedBy;
 
   problems =
@@ -89,6 +99,10 @@ let
           inherit (config) networking users hardware;
           unit = config.systemd.services.floe;
           hasNix = builtins.elem config.nix.package config.systemd.services.floe.path;
+          hasGit = builtins.any (
+            package: lib.hasPrefix "git" (package.name or "")
+          ) config.systemd.services.floe.path;
+          warnsAbout = map (warning: builtins.head (builtins.split ":" warning)) config.warnings;
           inherit (config) warnings;
         }
         // lib.optionalAttrs (config.systemd.services ? floe-jobs) {
@@ -107,7 +121,9 @@ let
       in
       lib.optional (!result.ok) result.what
     ) (builtins.attrNames cases.refused)
-    ++ builtins.concatMap (name: map (unit: "${name}: ${unit} would start a stopped agent") (agentStarters all.${name})) (builtins.attrNames all)
+    ++ builtins.concatMap (
+      name: map (unit: "${name}: ${unit} would start a stopped agent") (agentStarters all.${name})
+    ) (builtins.attrNames all)
     ++ inventories.problems saysNothingElse
     ++ switches.problems;
 in

@@ -78,6 +78,59 @@ let
         "10.0.0.3" = [ "three" ];
       };
     };
+    shipped-inventories-bind-ports-privately = {
+      found =
+        map
+          (
+            config:
+            with config.services.floe.configuration.client;
+            "${advertise_ip} ${builtins.toJSON bind_wildcard_default_host_network} ${toString (builtins.attrNames host_network)}"
+          )
+          [
+            three
+            worker
+            office
+            solo
+          ];
+      is = [
+        "10.0.0.3 false public"
+        "10.0.1.2 false public"
+        "10.90.0.3 false public"
+        "192.0.2.10 false public"
+      ];
+    };
+    task-ports-are-open-inside-the-tunnel-only = {
+      found = office.services.floe.client.firewall.peers;
+      is = [
+        "10.90.0.1"
+        "10.90.0.2"
+      ];
+    };
+    modules-and-host-networks-of-one-host = {
+      found =
+        builtins.mapAttrs
+          (
+            _:
+            { config, ... }:
+            "${toString (builtins.attrNames config.services.floe.jobs)}|${toString config.services.floe.client.hostNetworks.public.interface}"
+          )
+          (self.lib.mkCluster {
+            root = ../../hosts;
+            inventory = lib.recursiveUpdate (import ../../hosts/trio.nix) {
+              hosts.one.modules = [ "modules/jobs.nix" ];
+              hosts.two.hostNetworks.public.interface = "eth9";
+            };
+          }).nixosConfigurations;
+      is = {
+        one = "report|";
+        two = "|eth9";
+        three = "|";
+      };
+    };
+    cloud-ipv6 = {
+      found = hetzner.nixosConfigurations.control-1.config.systemd.network.networks."09-public".address;
+      is = [ "2001:db8:a::1/64" ];
+    };
     trio-meta = {
       found = three.services.floe.configuration.client.meta;
       is = {

@@ -3,12 +3,11 @@
 { lib, pkgs }:
 test:
 let
-  # The text would be without these.
+  # The text would be without these. `path` is left out on purpose: units get Debian's programs.
   unwritten = [
     "before"
     "environment"
     "partOf"
-    "path"
   ];
   unit =
     service:
@@ -21,10 +20,14 @@ let
   numbers = builtins.concatStringsSep ", ";
   ranges = map (range: "${toString range.from}-${toString range.to}");
   open = protocol: ports: lib.optional (ports != [ ]) "${protocol} dport { ${numbers ports} } accept";
+  openPorts =
+    match: given:
+    open "${match}tcp" (map toString given.allowedTCPPorts ++ ranges given.allowedTCPPortRanges)
+    ++ open "${match}udp" (map toString given.allowedUDPPorts ++ ranges given.allowedUDPPortRanges);
 
   # NixOS' firewall, as far as floe's modules write to it: who was not let in stays outside.
   firewall =
-    { allowedTCPPorts, allowedUDPPorts, ... }@given:
+    given:
     builtins.concatStringsSep "\n" (
       [
         "table inet nixos-fw"
@@ -36,11 +39,21 @@ let
         "ct state { established, related } accept"
         "icmp type echo-request accept"
       ]
-      ++ open "tcp" (map toString allowedTCPPorts ++ ranges given.allowedTCPPortRanges)
-      ++ open "udp" (map toString allowedUDPPorts ++ ranges given.allowedUDPPortRanges)
+      ++ openPorts "" given
+      ++ builtins.concatLists (lib.mapAttrsToList (name: openPorts "iifname ${name} ") given.interfaces)
       ++ [
         given.extraInputRules
         "}"
+      ]
+      ++ lib.optionals given.filterForward [
+        "chain forward {"
+        "type filter hook forward priority filter; policy drop;"
+        "ct state { established, related } accept"
+        "ct status dnat accept"
+        given.extraForwardRules
+        "}"
+      ]
+      ++ [
         "}"
         ""
       ]
@@ -112,7 +125,11 @@ let
       users = builtins.attrNames config.users.users;
       tmpfiles = config.systemd.tmpfiles.rules;
       firewall = firewall config.networking.firewall;
-      folders = lib.optionalAttrs (config.systemd.services ? floe-jobs) (folders config.services.floe) // builtins.listToAttrs (map (directory: lib.nameValuePair (plain directory) directory.files) config.system.extraDependencies);
+      folders =
+        lib.optionalAttrs (config.systemd.services ? floe-jobs) (folders config.services.floe)
+        // builtins.listToAttrs (
+          map (directory: lib.nameValuePair (plain directory) directory.files) config.system.extraDependencies
+        );
       # What is in everybody's path.
       path = map plain config.environment.systemPackages;
       # What the store holds, by the path of the package: the name of its program.

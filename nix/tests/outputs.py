@@ -78,8 +78,8 @@ def check_jobs(floe, texts, folder):
 
 
 def main(floe, configurations, units, job_units, job_texts):
-    # Most machines have the same unit.
-    units = {text: name for name, text in json.loads(Path(units).read_text()).items()}
+    # Most machines have the same unit, apart from the X- keys, which systemd ignores.
+    units = {re.sub(r"(?m)^X-.*\n", "", text): name for name, text in json.loads(Path(units).read_text()).items()}
     units |= {text: f"{name} (jobs)" for name, text in json.loads(Path(job_units).read_text()).items()}
     with tempfile.TemporaryDirectory() as folder:
         said = [

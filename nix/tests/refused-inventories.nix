@@ -46,21 +46,21 @@ in
       hosts.b.address = "10.0.0.1";
       hosts.b.targetHost = "b.example";
     };
-    says = "hosts.b.address: \"10.0.0.1\" is the address of a, too; give each host its own";
+    says = "hosts.b.address: \"10.0.0.1\" is the address of a as well; give each host its own";
   };
   two-hosts-in-one-place = {
     inventory = with' {
       hosts.a.targetHost = "x";
       hosts.b.targetHost = "x";
     };
-    says = "hosts.b.targetHost: \"x\" is the targetHost of a, too";
+    says = "hosts.b.targetHost: \"x\" is the targetHost of a as well";
   };
   an-even-number = {
     inventory = only {
       a = host "10.0.0.1";
       b = host "10.0.0.2";
     };
-    says = "hosts: 2 are servers (a, b), which tolerate no more failures than 1; take one more or one less, or acknowledge it: cluster.evenServers = true";
+    says = "hosts: 2 are servers (a, b), which tolerate no more failures than 1; use an odd number, or acknowledge it: cluster.evenServers = true";
   };
   too-many = {
     inventory = only (
@@ -82,7 +82,7 @@ in
         i = host "fd00::12";
       }
     );
-    says = "hosts: 9 are servers, and at most 7 begin a cluster";
+    says = "hosts: 9 are servers, and at most 7 can bootstrap a cluster";
   };
   no-server = {
     inventory = only {
@@ -98,7 +98,7 @@ in
         role = "sever";
       };
     };
-    says = "hosts.d.role: \"sever\" is no role; give one of server, client, both";
+    says = "hosts.d.role: \"sever\" is not a role; use one of server, client, both";
   };
   no-role = {
     inventory = with' { hosts.d.address = "10.0.0.4"; };
@@ -106,15 +106,15 @@ in
   };
   no-address = {
     inventory = with' { hosts.d.role = "client"; };
-    says = "hosts.d.address: is missing; give the IP address";
+    says = "hosts.d.address: is missing; set the IP address";
   };
   a-name-for-an-address = {
     inventory = with' { hosts.a.address = "a.example"; };
-    says = "hosts.a.address: \"a.example\" is no IP address";
+    says = "hosts.a.address: \"a.example\" is not an IP address";
   };
   an-address-that-cannot-be = {
     inventory = with' { hosts.a.address = "10.0.0.256"; };
-    says = "hosts.a.address: \"10.0.0.256\" is no IP address";
+    says = "hosts.a.address: \"10.0.0.256\" is not an IP address";
   };
   a-host-that-cannot-be-called-so = {
     inventory = with' {
@@ -122,59 +122,59 @@ in
         role = "client";
       };
     };
-    says = "hosts.Web_1: a host's name has small letters";
+    says = "hosts.Web_1: a host name may contain lowercase letters";
   };
   an-unknown-key = {
     inventory = with' { hosts.a.adress = "10.0.0.9"; };
-    says = "hosts.a.adress: there is no such key; take it out, or one of address, class";
+    says = "hosts.a.adress: unknown key; remove it, or use one of address, class";
   };
   an-unknown-key-of-the-cluster = {
     inventory = with' { cluster.nmae = "x"; };
-    says = "cluster.nmae: there is no such key";
+    says = "cluster.nmae: unknown key";
   };
   wireguard-without-a-set = {
     inventory = with' { cluster.wireguard = true; };
-    says = "cluster.wireguard: write a set";
+    says = "cluster.wireguard: must be a set";
   };
   a-host-outside-of-the-tunnel = {
     inventory = tunnelled { hosts.b.wireguard = null; };
-    says = "hosts.b.wireguard: is missing; the other hosts speak with each other through WireGuard";
+    says = "hosts.b.wireguard: is missing; the other hosts communicate through WireGuard";
   };
   a-tunnel-without-address = {
     inventory = tunnelled { hosts.b.wireguard.address = null; };
-    says = "hosts.b.wireguard.address: null is no IP address; give the host one of a network";
+    says = "hosts.b.wireguard.address: null is not an IP address; use one from a network";
   };
   a-tunnel-that-is-no-other-place = {
     inventory = tunnelled { hosts.b.wireguard.address = "10.0.0.1"; };
-    says = "hosts.b.wireguard.address: \"10.0.0.1\" is where a host is reached from outside of the tunnel";
+    says = "hosts.b.wireguard.address: \"10.0.0.1\" is already a host's address outside the tunnel";
   };
   two-hosts-at-one-end = {
     inventory = tunnelled { hosts.b.wireguard.address = "10.90.0.1"; };
-    says = "hosts.b.wireguard.address: \"10.90.0.1\" is the wireguard.address of a, too; give each host its own";
+    says = "hosts.b.wireguard.address: \"10.90.0.1\" is the wireguard.address of a as well; give each host its own";
   };
   two-hosts-with-one-key = {
     inventory = tunnelled { hosts.b.wireguard.publicKey = keyOf "a"; };
-    says = "hosts.b.wireguard.publicKey: \"${keyOf "a"}\" is the wireguard.publicKey of a, too";
+    says = "hosts.b.wireguard.publicKey: \"${keyOf "a"}\" is the wireguard.publicKey of a as well";
   };
   half-a-key = {
     inventory = tunnelled { hosts.b.wireguard.publicKey = "abc="; };
-    says = "hosts.b.wireguard.publicKey: \"abc=\" is no public key; give what wg pubkey makes of the host's private key";
+    says = "hosts.b.wireguard.publicKey: \"abc=\" is not a public key; use the output of wg pubkey for the host's private key";
   };
   a-private-key-in-the-inventory = {
     inventory = tunnelled { hosts.b.wireguard.privateKey = keyOf "b"; };
-    says = "hosts.b.wireguard.privateKey: there is no such key; take it out, or one of address, privateKeyFile, publicKey";
+    says = "hosts.b.wireguard.privateKey: unknown key; remove it, or use one of address, privateKeyFile, publicKey";
   };
   a-private-key-in-the-store = {
     inventory = tunnelled { cluster.wireguard.privateKeyFile = "/nix/store/abc-key"; };
-    says = "cluster.wireguard.privateKeyFile: \"/nix/store/abc-key\" is no file at run time";
+    says = "cluster.wireguard.privateKeyFile: \"/nix/store/abc-key\" is not a runtime path";
   };
   packets-that-are-too-small = {
     inventory = tunnelled { cluster.wireguard.mtu = 576; };
-    says = "cluster.wireguard.mtu: give 1280 to 8920";
+    says = "cluster.wireguard.mtu: must be 1280 to 8920";
   };
   a-port-that-cannot-be = {
     inventory = tunnelled { cluster.wireguard.port = 0; };
-    says = "cluster.wireguard.port: give a port from 1 to 65535";
+    says = "cluster.wireguard.port: must be a port from 1 to 65535";
   };
   gpus-of-a-server = {
     inventory = with' {
@@ -193,7 +193,7 @@ in
   };
   a-secret-in-the-store = {
     inventory = with' { cluster.joinTokenFile = "/nix/store/abc-token"; };
-    says = "cluster.joinTokenFile: \"/nix/store/abc-token\" is no file at run time";
+    says = "cluster.joinTokenFile: \"/nix/store/abc-token\" is not a runtime path";
   };
   no-cluster = {
     inventory = removeAttrs good [ "cluster" ];
@@ -212,7 +212,38 @@ in
       cluster.name = "test";
       cluster.evenServers = true;
     };
-    says = "hosts.a: write a set";
+    says = "hosts.a: must be a set";
+  };
+  host-network-without-address = {
+    inventory = with' { cluster.hostNetworks.public = { }; };
+    says = "cluster.hostNetworks.public: selects no address";
+  };
+  host-network-as-a-string = {
+    inventory = with' { cluster.hostNetworks.public = "eth0"; };
+    says = "cluster.hostNetworks.public: must be a set";
+  };
+  host-network-with-a-bad-range = {
+    inventory = with' { cluster.hostNetworks.public.cidr = "203.0.113.0/33"; };
+    says = "is not an IPv4 range";
+  };
+  host-network-on-a-server = {
+    inventory = with' { hosts.a.hostNetworks.public.interface = "eth0"; };
+    says = "hosts.a.hostNetworks: is for hosts that run tasks";
+  };
+  host-network-with-wildcard = {
+    inventory = with' {
+      cluster.hostNetworks.public.defaultRoute = true;
+      cluster.bindWildcardDefaultHostNetwork = true;
+    };
+    says = "cluster.hostNetworks: cannot be combined";
+  };
+  wildcard-as-a-string = {
+    inventory = with' { cluster.bindWildcardDefaultHostNetwork = "no"; };
+    says = "cluster.bindWildcardDefaultHostNetwork: must be true or false";
+  };
+  modules-as-a-string = {
+    inventory = with' { hosts.a.modules = "jobs.nix"; };
+    says = "hosts.a.modules: must be a list";
   };
   dedicated-without-ipv6 = {
     inventory = with' { hosts.a.hetzner.kind = "dedicated"; };
@@ -235,14 +266,14 @@ in
         vlan = 1;
       };
     };
-    says = "hosts.a.hetzner.vlan: give the number of the vSwitch";
+    says = "hosts.a.hetzner.vlan: must be the VLAN ID of the vSwitch";
   };
   a-datacenter-that-is-no-string = {
     inventory = with' { cluster.datacenter = 1; };
-    says = "cluster.datacenter: write a string";
+    says = "cluster.datacenter: must be a string";
   };
   a-path-for-hardware = {
     inventory = with' { hosts.a.hardware = [ "one.nix" ]; };
-    says = "hosts.a.hardware: write a string";
+    says = "hosts.a.hardware: must be a string";
   };
 }

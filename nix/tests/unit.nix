@@ -32,7 +32,9 @@ builtins.concatStringsSep "\n" (
   ]
   ++ list "X-Restart-Triggers" (map toString service.restartTriggers)
   ++ list "X-Reload-Triggers" (map toString service.reloadTriggers)
-  ++ list "ConditionPathExists" (lib.optional (service.unitConfig ? ConditionPathExists) service.unitConfig.ConditionPathExists)
+  ++ list "ConditionPathExists" (
+    lib.optional (service.unitConfig ? ConditionPathExists) service.unitConfig.ConditionPathExists
+  )
   ++ [ "[Service]" ]
   ++ lib.optional (!service.stopIfChanged) "X-StopIfChanged=false"
   ++ lines service.serviceConfig

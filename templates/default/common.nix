@@ -1,7 +1,27 @@
-# What all machines have.
+# Configuration shared by all hosts. For a single host, such as the server that declares jobs, use `modules` in hosts.nix.
+{ pkgs, ... }:
 {
   users.users.root.openssh.authorizedKeys.keys = [
-    # Yours: without one nobody gets in.
+    # Replace this with your public key, or you will be locked out.
     "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIExampleExampleExampleExampleExampleExampleExam you@example"
+  ];
+  services.openssh.settings = {
+    PasswordAuthentication = false;
+    KbdInteractiveAuthentication = false;
+  };
+
+  # Lets `nix` tasks refer to flakes, such as nixpkgs#hello.
+  nix.settings.experimental-features = [
+    "nix-command"
+    "flakes"
+  ];
+
+  # `exec` tasks find these programs on their PATH.
+  environment.systemPackages = [
+    # floe's example jobs run `busybox`. This installs that command without its applet links.
+    (pkgs.runCommand "busybox-command" { } ''
+      mkdir -p $out/bin
+      ln -s ${pkgs.busybox}/bin/busybox $out/bin/
+    '')
   ];
 }

@@ -1,10 +1,14 @@
-# The cluster: which machines there are, where they are, and what each of them is (server, client or both).
+# The inventory: each host's private address and role (server, client or both).
 {
   cluster = {
     name = "mine";
-    # Secrets are files that are on the machines, not here: floe server bootstrap-secret and floe server keyring-key make them.
+    # Paths on the hosts. `floe cluster plan -fresh hosts.nix` shows how to create and install the secrets.
+    # Never keep them in this directory: Nix copies it into the world-readable store.
     bootstrapSecretFile = "/etc/floe/bootstrap-secret";
     keyringKeyFile = "/etc/floe/keyring-key";
+    # Mapped ports listen only on each host's `address`. To publish one, set `host_network = "public"` on the port in the job.
+    bindWildcardDefaultHostNetwork = false;
+    hostNetworks.public.defaultRoute = true;
   };
 
   hosts = {

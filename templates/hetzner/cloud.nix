@@ -1,4 +1,4 @@
-# The disk of a cloud server. Some kinds boot by BIOS and some by UEFI: this layout does both.
+# Disk layout of a cloud server. It boots with both BIOS and UEFI, because server types differ.
 {
   boot.loader.grub = {
     efiSupport = true;
@@ -15,7 +15,7 @@
           type = "EF02";
         };
         esp = {
-          size = "512M";
+          size = "1G";
           type = "EF00";
           content = {
             type = "filesystem";

@@ -1,12 +1,13 @@
-# The disk of a dedicated server: one of its two. A mirror of both is in disko's examples; try it with one disk missing before you need it.
-{
-  boot.loader.grub = {
-    efiSupport = true;
-    efiInstallAsRemovable = true;
+# A dedicated server with two disks in RAID 1, for BIOS or UEFI. Test booting with one disk missing before you rely on it.
+{ first, second }:
+let
+  member = name: {
+    type = "mdraid";
+    inherit name;
   };
-  disko.devices.disk.main = {
+  disk = device: {
     type = "disk";
-    device = "/dev/nvme0n1";
+    inherit device;
     content = {
       type = "gpt";
       partitions = {
@@ -15,23 +16,45 @@
           type = "EF02";
         };
         esp = {
-          size = "512M";
+          size = "1G";
           type = "EF00";
-          content = {
-            type = "filesystem";
-            format = "vfat";
-            mountpoint = "/boot";
-          };
+          content = member "boot";
         };
         root = {
           size = "100%";
-          content = {
-            type = "filesystem";
-            format = "ext4";
-            mountpoint = "/";
-          };
+          content = member "root";
         };
       };
     };
+  };
+  mirror = format: mountpoint: {
+    type = "mdadm";
+    level = 1;
+    content = {
+      type = "filesystem";
+      inherit format mountpoint;
+    };
+  };
+in
+{
+  boot.loader.grub = {
+    efiSupport = true;
+    efiInstallAsRemovable = true;
+  };
+  # mdadm reports a failed disk to this address, if the host can send mail.
+  boot.swraid.mdadmConf = "MAILADDR root";
+  hardware = {
+    enableRedistributableFirmware = true;
+    cpu.amd.updateMicrocode = true;
+    cpu.intel.updateMicrocode = true;
+  };
+  disko.devices = {
+    disk.first = disk first;
+    disk.second = disk second;
+    # Metadata 1.0 is at the end of the partition, so the firmware sees a plain FAT file system.
+    mdadm.boot = mirror "vfat" "/boot" // {
+      metadata = "1.0";
+    };
+    mdadm.root = mirror "ext4" "/";
   };
 }

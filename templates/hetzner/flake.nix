@@ -1,9 +1,10 @@
 {
-  description = "A cluster of floe at Hetzner";
+  description = "A floe cluster at Hetzner";
 
   inputs = {
     nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
-    floe.url = "github:floe-cluster/floe";
+    # Your clone of floe, or any Git URL of it (git+https://..., git+ssh://...).
+    floe.url = "git+file:///path/to/floe";
     floe.inputs.nixpkgs.follows = "nixpkgs";
     disko.url = "github:nix-community/disko";
     disko.inputs.nixpkgs.follows = "nixpkgs";

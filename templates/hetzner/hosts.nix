@@ -1,12 +1,16 @@
-# Three small cloud servers that decide, and a dedicated one that runs the work. Put the cloud servers into a network (10.0.0.0/16, with a subnet
-# 10.0.0.0/24), and join it to a vSwitch (subnet 10.0.1.0/24, VLAN 4000) that the dedicated server is in.
+# Three small cloud hosts as servers and one dedicated host as a client. Attach the cloud hosts to a private network (10.0.0.0/16, subnet
+# 10.0.0.0/24), and connect it to a vSwitch (subnet 10.0.1.0/24, VLAN 4000) that contains the dedicated host.
 {
   cluster = {
     name = "mine";
     datacenter = "fsn1";
+    # Paths on the hosts. Never keep secrets in this directory: Nix copies it into the world-readable store.
     bootstrapSecretFile = "/etc/floe/bootstrap-secret";
     joinTokenFile = "/etc/floe/join-token";
     keyringKeyFile = "/etc/floe/keyring-key";
+    # Mapped ports listen only on each host's `address`. To publish one, set `host_network = "public"` on the port in the job.
+    bindWildcardDefaultHostNetwork = false;
+    hostNetworks.public.defaultRoute = true;
   };
 
   hosts = {
@@ -15,27 +19,36 @@
       publicAddress = "203.0.113.2";
       role = "server";
       hardware = "cloud.nix";
-      hetzner.kind = "cloud";
+      hetzner = {
+        kind = "cloud";
+        ipv6 = "2001:db8:a::1/64";
+      };
     };
     control-2 = {
       address = "10.0.0.3";
       publicAddress = "203.0.113.3";
       role = "server";
       hardware = "cloud.nix";
-      hetzner.kind = "cloud";
+      hetzner = {
+        kind = "cloud";
+        ipv6 = "2001:db8:b::1/64";
+      };
     };
     control-3 = {
       address = "10.0.0.4";
       publicAddress = "203.0.113.4";
       role = "server";
       hardware = "cloud.nix";
-      hetzner.kind = "cloud";
+      hetzner = {
+        kind = "cloud";
+        ipv6 = "2001:db8:c::1/64";
+      };
     };
     worker-1 = {
       address = "10.0.1.2";
       publicAddress = "198.51.100.10";
       role = "client";
-      hardware = "dedicated.nix";
+      hardware = "worker-1.nix";
       hetzner = {
         kind = "dedicated";
         ipv6 = "2001:db8:1::1/64";

@@ -14,6 +14,7 @@ let
     given
     // {
       _type = "option-type";
+      getSubOptions = given.getSubOptions or (_: { });
       merge =
         path: definitions:
         let
@@ -190,6 +191,7 @@ rec {
     type {
       name = "nullOr";
       description = "null or ${inner.description}";
+      inherit (inner) getSubOptions;
       check = value: value == null || inner.check value;
       merge =
         path: definitions:
@@ -205,6 +207,7 @@ rec {
     type {
       name = "either";
       description = "${one.description} or ${other.description}";
+      getSubOptions = prefix: one.getSubOptions prefix // other.getSubOptions prefix;
       check = value: one.check value || other.check value;
       merge =
         path: definitions:
@@ -245,6 +248,7 @@ rec {
       emptyValue = { };
       merge = mergeAttrs inner;
       item = inner;
+      inherit (inner) getSubOptions;
     };
   attrs = anything;
   # A set with options of its own; the modules are told which name it has.
@@ -256,6 +260,12 @@ rec {
     type {
       name = "submodule";
       description = "submodule";
+      getSubOptions =
+        prefix:
+        (modules.evalModules {
+          inherit prefix;
+          modules = own;
+        }).options;
       check = value: builtins.isAttrs value || builtins.isFunction value || builtins.isPath value;
       merge =
         path: definitions:

@@ -79,6 +79,12 @@ let
       to = mkOption { type = types.port; };
     };
   };
+  openPorts = {
+    allowedTCPPorts = option (types.listOf types.port) [ ];
+    allowedUDPPorts = option (types.listOf types.port) [ ];
+    allowedTCPPortRanges = option (types.listOf (types.submodule portRange)) [ ];
+    allowedUDPPortRanges = option (types.listOf (types.submodule portRange)) [ ];
+  };
   wireguard = {
     options = {
       ips = strings;
@@ -140,6 +146,7 @@ in
       loader.grub = {
         enable = option types.bool true;
         device = option types.str "";
+        configurationLimit = option types.int 100;
         efiSupport = option types.bool false;
         efiInstallAsRemovable = option types.bool false;
       };
@@ -163,6 +170,9 @@ in
       enable = option types.bool false;
       suppressNvidiaDriverAssertion = option types.bool false;
     };
+    hardware.enableRedistributableFirmware = option types.bool false;
+    hardware.cpu.amd.updateMicrocode = option types.bool false;
+    hardware.cpu.intel.updateMicrocode = option types.bool false;
     hardware.nvidia = {
       datacenter.enable = option types.bool false;
       open = option (types.nullOr types.bool) null;
@@ -179,18 +189,24 @@ in
         useNetworkd = option types.bool false;
         interfaces = option (types.attrsOf (types.submodule wireguard)) { };
       };
-      firewall = {
+      proxy.envVars = option (types.attrsOf types.str) { };
+      dhcpcd.denyInterfaces = strings;
+      networkmanager.unmanaged = strings;
+      firewall = openPorts // {
         enable = option types.bool true;
-        allowedTCPPorts = option (types.listOf types.port) [ ];
-        allowedUDPPorts = option (types.listOf types.port) [ ];
-        allowedTCPPortRanges = option (types.listOf (types.submodule portRange)) [ ];
-        allowedUDPPortRanges = option (types.listOf (types.submodule portRange)) [ ];
+        interfaces = option (types.attrsOf (types.submodule { options = openPorts; })) { };
+        filterForward = option types.bool false;
+        extraForwardRules = option types.lines "";
         extraInputRules = option types.lines "";
       };
     };
     nix.enable = option types.bool true;
+    nix.settings.experimental-features = strings;
+    nix.gc.automatic = option types.bool false;
+    nix.gc.options = option types.str "";
     nix.package = option types.package pkgs.nix;
     services.openssh.enable = option types.bool false;
+    services.openssh.settings = section;
     services.prometheus.scrapeConfigs = option (types.listOf (types.attrsOf types.anything)) [ ];
     services.qemuGuest.enable = option types.bool false;
     services.xserver.videoDrivers = strings;
@@ -201,6 +217,7 @@ in
       network = {
         enable = option types.bool false;
         networks = option (types.attrsOf (types.submodule network)) { };
+        wait-online.anyInterface = option types.bool false;
         netdevs = option (types.attrsOf (types.submodule network)) { };
       };
     };

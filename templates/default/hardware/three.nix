@@ -1,4 +1,4 @@
-# What nixos-generate-config writes for a machine goes into a file like this one: disks, and what boots from them.
+# File systems and boot loader. Replace this with the host's hardware-configuration.nix (nixos-generate-config) and its boot loader settings.
 {
   fileSystems."/" = {
     device = "/dev/disk/by-label/nixos";

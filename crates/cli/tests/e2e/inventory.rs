@@ -56,7 +56,7 @@ fn what_is_wrong_with_an_inventory_is_said_at_once_and_by_every_command() {
         let path = world.file("hosts.nix", text);
         let path = path.to_str().unwrap();
         let wrong =
-            ["cluster.nmae:", "cluster.name:", "hosts.a.role: \"bath\" is no role", "hosts.a.address: is missing", "hosts.b.address:"];
+            ["cluster.nmae:", "cluster.name:", "hosts.a.role: \"bath\" is not a role", "hosts.a.address: is missing", "hosts.b.address:"];
         for command in ["check", "diff", "plan"] {
             alone(world, &[command, path]).fails(1, &wrong);
         }
@@ -117,7 +117,7 @@ fn what_only_nix_can_evaluate_is_left_to_nix() {
         assert!(asked.contains("eval\n--json\n--impure") && asked.contains(&format!("import (/. + \"{path}\")")), "{asked}");
         // The rules are floe's.
         stand_in(r#"echo '{ "cluster": { "name": "far" }, "hosts": { "a": { "address": "10.0.0.1", "role": "bath" } } }'"#);
-        with_nix(&["check", path]).fails(1, &["hosts.a.role: \"bath\" is no role"]);
+        with_nix(&["check", path]).fails(1, &["hosts.a.role: \"bath\" is not a role"]);
         stand_in("echo 'no such attribute' >&2; exit 1");
         with_nix(&["check", path]).fails(1, &["no such attribute", "nix eval failed", "asks for \"pkgs\""]);
         stand_in("echo nonsense");

@@ -186,7 +186,7 @@ fn files_of_a_folder_are_told_apart() {
         assert_eq!(kind(text), Ok(Kind::Inventory));
     }
     assert_eq!(kind(include_str!("../../../../templates/default/flake.nix")), Ok(Kind::Other));
-    assert_eq!(kind(include_str!("../../../../templates/default/common.nix")), Ok(Kind::Other));
+    assert_eq!(kind(include_str!("../../../../templates/default/common.nix")), Ok(Kind::Function));
     assert_eq!(kind("{ lib, pkgs, ... }: { }"), Ok(Kind::Function));
     assert_eq!(kind("[ 1 ]"), Ok(Kind::Other));
     assert!(matches!(kind("{ a = ; }"), Err(ReadError::Wrong(_))));

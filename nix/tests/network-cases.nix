@@ -1,0 +1,106 @@
+# Module tests for host networks and the firewall, in the form of cases.nix.
+{ onClient, onServer }:
+{
+  accepted = {
+    wildcard-by-default-warns = {
+      module = onClient { };
+      gives.configuration.client.bind_wildcard_default_host_network = "nothing";
+      gives.warnsAbout = [ "services.floe.client.bindWildcardDefaultHostNetwork" ];
+    };
+    wildcard-by-choice = {
+      module = onClient { client.bindWildcardDefaultHostNetwork = true; };
+      gives.configuration.client.bind_wildcard_default_host_network = true;
+      gives.warnings = [ ];
+    };
+    host-networks = {
+      module = onClient {
+        client.hostNetworks = {
+          public.defaultRoute = true;
+          storage = {
+            cidr = "10.9.0.0/24";
+            interface = "eth2";
+            reservedPorts = "22";
+          };
+        };
+      };
+      gives.configuration.client.host_network = {
+        public.interface = "{{ GetDefaultInterfaces | attr \"name\" }}";
+        storage = {
+          cidr = "10.9.0.0/24";
+          interface = "eth2";
+          reserved_ports = "22";
+        };
+      };
+      gives.warnings = [ ];
+    };
+    rules-follow-the-bridge-and-port-range = {
+      module =
+        onClient {
+          client.firewall = {
+            peers = [ "10.0.0.2" ];
+            staticPorts = [ 5432 ];
+          };
+          settings.client = {
+            bridge_network_name = "br7";
+            min_dynamic_port = 25000;
+          };
+        }
+        // {
+          networking.nftables.enable = true;
+        };
+      gives.networking = {
+        dhcpcd.denyInterfaces = [
+          "br7"
+          "fl????????????"
+        ];
+        firewall = {
+          allowedTCPPortRanges = [ ];
+          extraInputRules = "ip saddr { 10.0.0.2 } meta l4proto { tcp, udp } th dport { 25000-32000, 5432 } accept comment \"floe\"";
+          extraForwardRules = "iifname \"br7\" accept comment \"floe\"";
+          interfaces.br7.allowedTCPPorts = [ 5432 ];
+        };
+      };
+    };
+    system-proxy = {
+      module = onClient { } // {
+        networking.proxy.envVars.https_proxy = "http://proxy.example:3128";
+      };
+      gives.unit.environment.https_proxy = "http://proxy.example:3128";
+    };
+    bridge-closed = {
+      module = onClient { client.firewall.allowBridge = false; };
+      gives.networking.firewall.interfaces.floe = "nothing";
+    };
+  };
+
+  refused = {
+    host-network-without-address = {
+      module = onClient { client.hostNetworks.public = { }; };
+      says = "services.floe.client.hostNetworks.public: selects no address";
+    };
+    host-network-with-two-interfaces = {
+      module = onClient {
+        client.hostNetworks.public = {
+          interface = "eth0";
+          defaultRoute = true;
+        };
+      };
+      says = "services.floe.client.hostNetworks.public: sets both interface and defaultRoute";
+    };
+    host-network-on-a-server = {
+      module = onServer { client.hostNetworks.public.defaultRoute = true; };
+      says = "services.floe.client.hostNetworks: is set, but services.floe.client.enable is not";
+    };
+    wildcard-with-host-networks = {
+      module = onClient {
+        client.hostNetworks.public.defaultRoute = true;
+        client.bindWildcardDefaultHostNetwork = true;
+      };
+      says = "services.floe.client.bindWildcardDefaultHostNetwork: cannot be true";
+    };
+    task-peers-without-nftables = {
+      module = onClient { client.firewall.peers = [ "10.0.0.2" ]; };
+      says = "services.floe.client.firewall.peers: needs networking.nftables.enable";
+    };
+  };
+}
