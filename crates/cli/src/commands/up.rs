@@ -1,4 +1,6 @@
-//! `floe up`: a node on this machine, one job on it, and nothing left after Ctrl-C.
+//! `floe up`: a node on this machine, jobs on it, and nothing left after Ctrl-C.
+
+mod project;
 
 use super::{
     monitor::{self, Came, Monitor},
@@ -6,12 +8,13 @@ use super::{
 };
 use crate::{
     agent::{Agent, AgentConfig, Around, Ending, Interrupts, Mode, start_logging},
-    args::{AgentArgs, JobFileArgs, UpArgs},
+    args::{AgentArgs, UpArgs},
     output::{self, Progress},
 };
 use anyhow::{Context, bail};
-use floe_api::{ApiClient, types::JobRegisterRequest};
+use floe_api::{ApiClient, Rows, types::JobRegisterRequest};
 use floe_model::{Job, JobType, Nanos};
+use project::Project;
 use std::{net::TcpListener, process::ExitCode};
 
 /// Names of what this command makes on the machine, so that it does not get in the way of an agent that runs here as a service.
@@ -22,20 +25,16 @@ const CGROUP: &str = "floe-up.slice";
 const LOOK: Nanos = Nanos::from_secs(2);
 
 pub(super) fn command(args: &UpArgs) -> anyhow::Result<ExitCode> {
-    let file = JobFileArgs { file: args.file.clone(), json: false, variables: args.variables.clone() };
-    let source = source::read(&file)?;
-    // Said before anything is started, in the words of the job file.
-    let mut checked = source.job.clone();
-    floe_server::admission::admit(&mut checked, &[])?;
+    let project = Project::read(&args.file, &args.variables)?;
     Agent::check_host()?;
     start_logging(&args.log_level, false)?;
-    let config = config(args)?;
+    let config = config(args, &project)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the async runtime")?;
-    runtime.block_on(up(args, config, source, &checked))
+    runtime.block_on(up(args, config, project))
 }
 
-fn config(args: &UpArgs) -> anyhow::Result<AgentConfig> {
-    let agent = AgentArgs { dev: true, data_dir: args.data_dir.clone(), ..AgentArgs::default() };
+fn config(args: &UpArgs, project: &Project) -> anyhow::Result<AgentConfig> {
+    let agent = AgentArgs { dev: true, config: project.agent_config.clone(), data_dir: args.data_dir.clone(), ..AgentArgs::default() };
     let mut config = AgentConfig::load(&agent)?;
     config.mode = Mode::Everything;
     config.temporary_name = BRIDGE;
@@ -54,13 +53,13 @@ fn free_or_any(port: u16) -> u16 {
     TcpListener::bind(("127.0.0.1", port)).map_or(0, |_| port)
 }
 
-async fn up(args: &UpArgs, config: AgentConfig, source: source::Source, job: &Job) -> anyhow::Result<ExitCode> {
+async fn up(args: &UpArgs, config: AgentConfig, project: Project) -> anyhow::Result<ExitCode> {
     let mut progress = Progress::new();
     progress.waiting("starting the agent");
     let mut interrupts = Interrupts::listen()?;
     let agent = Agent::start(&config, &Around::default()).await?;
     let result = tokio::select! {
-        result = serve_job(args, &agent, source, job, &mut progress) => result,
+        result = serve(args, &agent, project, &mut progress) => result,
         () = interrupts.next() => Ok(ExitCode::SUCCESS),
         reason = agent.failure() => Err(anyhow::anyhow!("the agent had to stop: {reason}")),
     };
@@ -71,13 +70,54 @@ async fn up(args: &UpArgs, config: AgentConfig, source: source::Source, job: &Jo
     result
 }
 
-/// Submits the job, says how it comes up, and waits.
-async fn serve_job(args: &UpArgs, agent: &Agent, source: source::Source, job: &Job, progress: &mut Progress) -> anyhow::Result<ExitCode> {
+/// Runs the jobs one after the other, each when the one before is healthy, and waits.
+async fn serve(args: &UpArgs, agent: &Agent, project: Project, progress: &mut Progress) -> anyhow::Result<ExitCode> {
     progress.waiting("waiting for the node to register");
     agent.wait_ready().await;
     let address = format!("http://{}", agent.http);
     progress.done(&format!("agent ready: server and client at {address}, data in {}", agent.folder().display()));
     let client = ApiClient::new(&address, None, None).map_err(|e| anyhow::anyhow!(e))?;
+    provision(&client, &project, progress).await?;
+    let mut code = ExitCode::SUCCESS;
+    let mut jobs = project.jobs.into_iter().peekable();
+    while code == ExitCode::SUCCESS
+        && let Some((source, job)) = jobs.next()
+    {
+        let is_last = jobs.peek().is_none();
+        let came = submit(&client, &address, source, &job, progress).await?;
+        if is_last {
+            addresses(&client, job.id.as_str(), progress).await?;
+        }
+        if came != Came::Up {
+            code = ExitCode::from(2);
+        } else if job.job_type.is_batch() && (args.once || !is_last) {
+            code = until_over(&client, job.id.as_str(), job.job_type).await?;
+        }
+    }
+    jobs.for_each(|(_, job)| output::warning(&format!("job {:?} was not started, because an earlier job failed", job.id)));
+    if args.once {
+        return Ok(code);
+    }
+    progress.say(&output::dim("Press Ctrl-C to stop and clean up."));
+    std::future::pending().await
+}
+
+/// Writes the variables, and creates the volumes that the data directory does not have yet.
+async fn provision(client: &ApiClient, project: &Project, progress: &mut Progress) -> anyhow::Result<()> {
+    for variable in &project.variables {
+        client.put_variable(variable, None).await.with_context(|| format!("write variable {:?}", variable.path))?;
+        progress.done(&format!("variable {:?} written", variable.path));
+    }
+    let existing = client.host_volumes(Rows::default(), &[]).await?;
+    for volume in project.volumes.iter().filter(|volume| existing.iter().all(|other| other.name != volume.name)) {
+        client.put_host_volume("create", volume.clone()).await.with_context(|| format!("create volume {:?}", volume.name))?;
+        progress.done(&format!("volume {:?} created", volume.name));
+    }
+    Ok(())
+}
+
+/// Submits a job and reports its progress.
+async fn submit(client: &ApiClient, address: &str, source: source::Source, job: &Job, progress: &mut Progress) -> anyhow::Result<Came> {
     let request = JobRegisterRequest { job: Some(source.job), submission: Some(source.submission), ..JobRegisterRequest::default() };
     let response = client.register_job(&request).await?;
     response.warnings.lines().for_each(output::warning);
@@ -86,19 +126,11 @@ async fn serve_job(args: &UpArgs, agent: &Agent, source: source::Source, job: &J
     if response.eval_id.is_empty() {
         bail!("job {id:?} creates no allocations by itself");
     }
-    let came = Monitor::new(&client, &id, false, progress).follow(response.eval_id.as_str()).await?;
+    let came = Monitor::new(client, &id, false, progress).follow(response.eval_id.as_str()).await?;
     if came == Came::Short {
         progress.say(&format!("  for details: floe job status -address={address} {id}"));
     }
-    addresses(&client, &id, progress).await?;
-    if args.once {
-        if job.job_type.is_batch() {
-            return until_over(&client, &id, job.job_type).await;
-        }
-        return Ok(if came == Came::Up { ExitCode::SUCCESS } else { ExitCode::from(2) });
-    }
-    progress.say(&output::dim("Press Ctrl-C to stop it and clean up."));
-    std::future::pending().await
+    Ok(came)
 }
 
 /// Says where the job's ports are reached.

@@ -63,7 +63,7 @@ fn wish(args: &VarPutArgs) -> anyhow::Result<Variable> {
     Ok(wish)
 }
 
-fn specification(word: &str) -> anyhow::Result<Variable> {
+pub(super) fn specification(word: &str) -> anyhow::Result<Variable> {
     let bytes = match word.strip_prefix('@') {
         Some(file) => read_bounded(Path::new(file), MAX_SPEC_BYTES).with_context(|| format!("read the specification {file}"))?,
         None => standard_input()?,

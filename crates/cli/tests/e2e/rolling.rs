@@ -26,6 +26,11 @@ fn servers_are_restarted_in_turn_under_load() {
         let client = world.agent("c").client_of(&servers[0]).of_older_build().start();
         let alloc = servers[0].api().run_one(&web("web"));
         let pid = client.task_pid(&alloc, "t");
+        // Clients may be upgraded before the servers, too.
+        let early = world.agent("early").client_of(&servers[0]).start();
+        let on_early = json!([{ "LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "early" }]);
+        let early_alloc = servers[0].api().run_one(&web("early").set(|j| j["Constraints"] = on_early));
+        let early_pid = early.task_pid(&early_alloc, "t");
         let load = Load::default();
         servers.iter().for_each(|server| load.add(server));
         load.during(|| {
@@ -69,6 +74,10 @@ fn servers_are_restarted_in_turn_under_load() {
         for server in &servers {
             let variable = json!({ "Path": server.name(), "Items": { "a": "b" } });
             assert_eq!(server.api().put(&format!("/v1/var/{}", server.name()), &variable)["Path"], server.name());
+        }
+        for (alloc, pid) in [(alloc, pid), (early_alloc, early_pid)] {
+            assert_eq!(servers[0].api().alloc(&alloc)["DesiredStatus"], "run");
+            assert!(std::path::Path::new(&format!("/proc/{pid}")).exists(), "the task of {alloc} was restarted");
         }
     });
 }

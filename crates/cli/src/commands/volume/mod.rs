@@ -69,7 +69,7 @@ fn init(file: Option<&Path>, kind: &str, json: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn specification(path: &Path) -> anyhow::Result<HostVolume> {
+pub(super) fn specification(path: &Path) -> anyhow::Result<HostVolume> {
     let name = path.to_string_lossy().into_owned();
     let text = if name == "-" { standard_input()? } else { file(path)? };
     let format = if name == "-" { Format::sniff(&text) } else { Format::from_path(&name) };

@@ -1,0 +1,6 @@
+# Jobs may use the image archives that ./prepare builds.
+client {
+  images {
+    sources = ["/var/cache/floe-stack"]
+  }
+}
