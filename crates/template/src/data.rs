@@ -1,6 +1,11 @@
 //! Lists, maps, JSON and YAML.
 
-use crate::lookup::{exactly, failed, map, text};
+use crate::{
+    bytes::escaped_byte,
+    items::{METADATA, unwrap},
+    lookup::{exactly, failed, map, text},
+    numbers::{as_integer, float},
+};
 use gtmpl_ng::{FuncError, Value};
 use std::collections::{BTreeMap, HashMap};
 
@@ -16,10 +21,11 @@ fn elements<'a>(name: &str, args: &'a [Value], index: usize) -> Result<&'a [Valu
 }
 
 fn holds(name: &str, args: &[Value], container: usize, needle: &Value) -> Result<bool, FuncError> {
-    match args.get(container) {
+    match args.get(container).map(unwrap) {
         Some(Value::String(s)) => Ok(s.contains(&text(name, std::slice::from_ref(needle), 0)?)),
-        Some(Value::Map(m) | Value::Object(m)) => Ok(m.values().any(|v| v == needle)),
-        _ => Ok(elements(name, args, container)?.contains(needle)),
+        Some(Value::Map(m) | Value::Object(m)) => Ok(m.values().any(|v| unwrap(v) == unwrap(needle))),
+        Some(Value::Array(items)) => Ok(items.iter().any(|v| unwrap(v) == unwrap(needle))),
+        _ => Ok(false),
     }
 }
 
@@ -40,8 +46,9 @@ pub(crate) fn contains(args: &[Value]) -> Answer {
 /// How many of the first list are in the second one, and how many there are.
 fn common(name: &str, args: &[Value]) -> Result<(usize, usize), FuncError> {
     exactly(name, args, 2)?;
-    let (needles, all) = (elements(name, args, 0)?, elements(name, args, 1)?);
-    Ok((needles.iter().filter(|n| all.contains(n)).count(), needles.len()))
+    let needles = elements(name, args, 0)?;
+    let found: Result<usize, _> = needles.iter().map(|needle| holds(name, args, 1, needle).map(usize::from)).sum();
+    Ok((found?, needles.len()))
 }
 
 pub(crate) fn contains_all(args: &[Value]) -> Answer {
@@ -108,7 +115,7 @@ fn pairs<'a>(name: &str, args: &'a [Value]) -> Result<Vec<Pair<'a>>, FuncError> 
 pub(crate) fn by_key(args: &[Value]) -> Answer {
     let mut groups: HashMap<String, HashMap<String, Value>> = HashMap::new();
     for (key, fields) in pairs("byKey", args)? {
-        let (first, rest) = key.split_once('/').unwrap_or((key, ""));
+        let Some((first, rest)) = key.split_once('/') else { continue };
         let mut fields = fields.clone();
         fields.insert("Key".to_owned(), Value::from(rest));
         groups.entry(first.to_owned()).or_default().insert(rest.to_owned(), Value::Object(fields));
@@ -123,9 +130,19 @@ pub(crate) fn explode(args: &[Value]) -> Answer {
     exploded("explode", values.collect())
 }
 
+/// Replaces items by their values, so that they are not merged as maps.
+fn without_items(value: &Value) -> Value {
+    match unwrap(value) {
+        Value::Map(entries) | Value::Object(entries) => {
+            map(entries.iter().map(|(key, value)| (key.clone(), without_items(value))).collect())
+        }
+        other => other.clone(),
+    }
+}
+
 fn entries(name: &str, args: &[Value], index: usize) -> Result<HashMap<String, Value>, FuncError> {
-    match args.get(index) {
-        Some(Value::Map(entries) | Value::Object(entries)) => Ok(entries.clone()),
+    match args.get(index).map(without_items) {
+        Some(Value::Map(entries) | Value::Object(entries)) => Ok(entries),
         Some(Value::Nil | Value::NoValue) => Ok(HashMap::new()),
         _ => failed(format!("{name}: argument {} must be a map", index + 1)),
     }
@@ -187,15 +204,15 @@ fn merge(into: &mut HashMap<String, Value>, from: HashMap<String, Value>, overri
     for (key, new) in from {
         match (into.get_mut(&key), new) {
             (Some(Value::Map(below) | Value::Object(below)), Value::Map(new) | Value::Object(new)) => merge(below, new, overrides),
-            // What is empty says nothing.
-            (Some(old), new) if !is_empty(old) && (!overrides || is_empty(&new)) => {}
+            (Some(old), _) if !overrides && !is_empty(old) => {}
+            (_, Value::Nil) if !overrides => {}
             (_, new) => _ = into.insert(key, new),
         }
     }
 }
 
 pub(crate) fn is_empty(value: &Value) -> bool {
-    match value {
+    match unwrap(value) {
         Value::NoValue | Value::Nil | Value::Bool(false) => true,
         Value::String(text) => text.is_empty(),
         Value::Array(items) => items.is_empty(),
@@ -207,17 +224,17 @@ pub(crate) fn is_empty(value: &Value) -> bool {
 
 fn to_json(value: &Value) -> Result<serde_json::Value, FuncError> {
     use serde_json::Value as Json;
-    Ok(match value {
+    Ok(match unwrap(value) {
         Value::NoValue | Value::Nil => Json::Null,
         Value::Bool(b) => Json::Bool(*b),
         Value::String(s) => Json::String(s.clone()),
         Value::Array(items) => Json::Array(items.iter().map(to_json).collect::<Result<_, _>>()?),
         Value::Map(entries) | Value::Object(entries) => {
-            let sorted: BTreeMap<&String, &Value> = entries.iter().collect();
+            let sorted: BTreeMap<&String, &Value> = entries.iter().filter(|(key, _)| *key != METADATA).collect();
             Json::Object(sorted.into_iter().map(|(k, v)| Ok((k.clone(), to_json(v)?))).collect::<Result<_, FuncError>>()?)
         }
         Value::Number(n) => {
-            let whole = n.as_i64().map(Json::from).or_else(|| n.as_u64().map(Json::from));
+            let whole = as_integer(value).map(Json::from).or_else(|| n.as_u64().map(Json::from));
             let found = whole.or_else(|| n.as_f64().and_then(serde_json::Number::from_f64).map(Json::Number));
             found.map_or_else(|| failed("toJSON: the number cannot be represented in JSON"), Ok)?
         }
@@ -226,7 +243,17 @@ fn to_json(value: &Value) -> Result<serde_json::Value, FuncError> {
 }
 
 pub(crate) fn from_json(value: serde_json::Value) -> Value {
+    convert(value, Value::from)
+}
+
+/// Go reads every JSON number as a float. One that a float cannot hold exactly stays an integer here.
+fn json_number(n: i64) -> Value {
+    if n.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS { float(n as f64) } else { Value::from(n) }
+}
+
+fn convert(value: serde_json::Value, integer: fn(i64) -> Value) -> Value {
     use serde_json::Value as Json;
+    let from_json = |value| convert(value, integer);
     match value {
         Json::Null => Value::Nil,
         Json::Bool(b) => Value::Bool(b),
@@ -234,9 +261,9 @@ pub(crate) fn from_json(value: serde_json::Value) -> Value {
         Json::Array(items) => Value::Array(items.into_iter().map(from_json).collect()),
         Json::Object(entries) => map(entries.into_iter().map(|(k, v)| (k, from_json(v))).collect()),
         Json::Number(n) => match (n.as_i64(), n.as_u64()) {
-            (Some(n), _) => Value::from(n),
+            (Some(n), _) => integer(n),
             (None, Some(n)) => Value::from(n),
-            (None, None) => n.as_f64().map_or(Value::Nil, Value::from),
+            (None, None) => n.as_f64().map_or(Value::Nil, float),
         },
     }
 }
@@ -249,7 +276,12 @@ fn written<E>(name: &str, args: &[Value], write: impl FnOnce(&serde_json::Value)
 
 /// As Go writes it: what would end a script in a page is written as its number.
 fn escaped(json: &str) -> Value {
-    Value::from(json.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026"))
+    portable(json.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026"))
+}
+
+/// Go always escapes JavaScript's line separators, and replaces bytes that are not UTF-8.
+fn portable(json: String) -> Value {
+    Value::from(json.replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029").replace(|c| escaped_byte(c).is_some(), "\\ufffd"))
 }
 
 pub(crate) fn json(args: &[Value]) -> Answer {
@@ -261,32 +293,46 @@ pub(crate) fn json_pretty(args: &[Value]) -> Answer {
 }
 
 pub(crate) fn json_unescaped(args: &[Value]) -> Answer {
-    written("toUnescapedJSON", args, serde_json::to_string).map(Value::from)
+    written("toUnescapedJSON", args, serde_json::to_string).map(portable)
 }
 
 pub(crate) fn json_unescaped_pretty(args: &[Value]) -> Answer {
-    written("toUnescapedJSONPretty", args, serde_json::to_string_pretty).map(Value::from)
+    written("toUnescapedJSONPretty", args, serde_json::to_string_pretty).map(portable)
 }
 
 /// Without the line break at the end, as consul-template writes it.
 pub(crate) fn yaml(args: &[Value]) -> Answer {
-    written("toYAML", args, serde_saphyr::to_string).map(|s| Value::from(s.trim_end_matches('\n')))
+    // A folded scalar would break `key: {{ .token | toYAML }}` in an indented block.
+    let options = serde_saphyr::ser_options! { folded_wrap_chars: crate::MAX_OUTPUT_BYTES };
+    written("toYAML", args, |value| serde_saphyr::to_string_with_options(value, options)).map(|s| Value::from(s.trim_end_matches('\n')))
 }
 
 /// A map, without line breaks around it, as consul-template writes it.
 pub(crate) fn toml(args: &[Value]) -> Answer {
-    written("toTOML", args, toml::to_string).map(|s| Value::from(s.trim()))
+    written("toTOML", args, |value| toml::to_string(&without_nulls(value))).map(|s| Value::from(s.trim()))
+}
+
+/// TOML has no null, so such keys are left out.
+fn without_nulls(value: &serde_json::Value) -> serde_json::Value {
+    match value {
+        serde_json::Value::Object(entries) => {
+            entries.iter().filter(|(_, v)| !v.is_null()).map(|(k, v)| (k.clone(), without_nulls(v))).collect()
+        }
+        serde_json::Value::Array(values) => values.iter().map(without_nulls).collect(),
+        other => other.clone(),
+    }
 }
 
 pub(crate) fn parse_json(args: &[Value]) -> Answer {
-    parsed("parseJSON", args, |source| {
+    parsed("parseJSON", args, json_number, |source| {
         serde_json::from_str(source).map_err(|e| format!("the text is not JSON (line {}, column {})", e.line(), e.column()))
     })
 }
 
 pub(crate) fn parse_yaml(args: &[Value]) -> Answer {
-    parsed("parseYAML", args, |source| {
-        serde_saphyr::from_str(source).map_err(|e| {
+    parsed("parseYAML", args, Value::from, |source| {
+        let options = serde_saphyr::options! { legacy_octal_numbers: true, duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins };
+        serde_saphyr::from_str_with_options(source, options).map_err(|e| {
             let place = e.location().map(|at| format!(" (line {}, column {})", at.line(), at.column())).unwrap_or_default();
             format!("the text is not YAML{place}")
         })
@@ -294,12 +340,12 @@ pub(crate) fn parse_yaml(args: &[Value]) -> Answer {
 }
 
 /// `parse` says where a text is wrong, and never what it holds.
-fn parsed(name: &str, args: &[Value], parse: impl FnOnce(&str) -> Result<serde_json::Value, String>) -> Answer {
+fn parsed(name: &str, args: &[Value], integer: fn(i64) -> Value, parse: impl FnOnce(&str) -> Result<serde_json::Value, String>) -> Answer {
     exactly(name, args, 1)?;
     let source = text(name, args, 0)?;
     if source.is_empty() {
         // What stands for something that is missing.
         return Ok(map(HashMap::new()));
     }
-    parse(&source).map_or_else(|why| failed(format!("{name}: {why}")), |v| Ok(from_json(v)))
+    parse(&source).map_or_else(|why| failed(format!("{name}: {why}")), |v| Ok(convert(v, integer)))
 }

@@ -1,4 +1,4 @@
-//! What the engine reads otherwise than Go does, rewritten: delimiters that are not `{{` and `}}`, and texts in backquotes.
+//! Rewrites custom delimiters to `{{` and `}}`, the only ones that the engine reads.
 
 use crate::Delimiters;
 
@@ -25,40 +25,6 @@ pub(crate) fn normalise(source: &str, delimiters: &Delimiters) -> String {
         rest = tail;
     }
     out.push_str(&literal(rest));
-    out
-}
-
-/// The same template with twice as many backslashes in backquotes: there, Go takes each for itself, and the engine for the beginning of an escape.
-pub(crate) fn raw_texts(source: &str) -> String {
-    #[derive(PartialEq)]
-    enum In {
-        Text,
-        Action,
-        Comment,
-        Quotes(char),
-    }
-    let mut out = String::with_capacity(source.len());
-    let (mut within, mut rest) = (In::Text, source);
-    while let Some(c) = rest.chars().next() {
-        let (len, next) = match within {
-            In::Text if rest.starts_with("{{") => (2, In::Action),
-            In::Action if rest.starts_with("}}") => (2, In::Text),
-            In::Action if rest.starts_with("/*") => (2, In::Comment),
-            In::Comment if rest.starts_with("*/") => (2, In::Action),
-            In::Action if matches!(c, '"' | '\'' | '`') => (1, In::Quotes(c)),
-            In::Quotes('`') if c == '\\' => {
-                out.push(c);
-                (1, within)
-            }
-            // The next one belongs to it, whatever it is.
-            In::Quotes(_) if c == '\\' => (1 + rest.chars().nth(1).map_or(0, char::len_utf8), within),
-            In::Quotes(end) if c == end => (1, In::Action),
-            within => (c.len_utf8(), within),
-        };
-        let (head, tail) = rest.split_at(len);
-        out.push_str(head);
-        (within, rest) = (next, tail);
-    }
     out
 }
 

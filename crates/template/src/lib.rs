@@ -5,18 +5,25 @@
 //! bounded. What variables and files hold is in no error.
 #![forbid(unsafe_code)]
 
+mod builtins;
+mod bytes;
 mod data;
 mod delimiters;
 mod functions;
+mod items;
 mod lookup;
 mod numbers;
 mod outside;
+mod pattern;
+mod rewrite;
 mod sprig;
 mod text;
+mod tokens;
 mod values;
 
 use gtmpl_ng::{Context, Limits, Template, Value, error::ExecError};
-pub use outside::MAX_STORE_PATH_BYTES;
+pub use outside::{MAX_STORE_PATH_BYTES, is_kv2_api_path};
+use rewrite::Rewritten;
 use std::collections::BTreeSet;
 pub use values::{Dependency, Found, Rendered, ServiceName, Store, Values, VariableItems};
 
@@ -64,29 +71,35 @@ pub struct Style {
     pub error_on_missing_key: bool,
 }
 
-fn parse(source: &str, delimiters: &Delimiters) -> Result<Template, TemplateError> {
+fn parse(source: &str, delimiters: &Delimiters) -> Result<(Template, Rewritten), TemplateError> {
     parse_without(&[], source, delimiters)
 }
 
 /// Parses a template as if there were none of these functions.
-fn parse_without(functions: &[&str], source: &str, delimiters: &Delimiters) -> Result<Template, TemplateError> {
+fn parse_without(functions: &[&str], source: &str, delimiters: &Delimiters) -> Result<(Template, Rewritten), TemplateError> {
     if source.len() > MAX_SOURCE_BYTES {
         return Err(TemplateError::TooLarge(source.len()));
     }
     let mut limits = Limits::default();
     limits.output_bytes = Some(MAX_OUTPUT_BYTES);
+    limits.function_output = Some(MAX_OUTPUT_BYTES);
     limits.total_iterations = Some(MAX_ITERATIONS);
     let mut template = Template::with_limits(limits);
     let known: Vec<_> = functions::all().filter(|(name, _)| !functions.contains(name)).copied().collect();
     template.add_funcs(&known);
-    template.parse(delimiters::raw_texts(&delimiters::normalise(source, delimiters))).map_err(|e| {
-        let message = e.to_string();
+    template.add_funcs(builtins::ALL);
+    let rewritten = Rewritten::new(&delimiters::normalise(source, delimiters)).map_err(TemplateError::Parse)?;
+    template.parse(rewritten.text.as_str()).map_err(|e| {
+        let message = match e {
+            gtmpl_ng::ParseError::WithContext(at, why) => format!("{}: {why}", rewritten.locate(at.line, at.col)),
+            other => other.to_string(),
+        };
         match functions::not_yet(&message) {
             Some(name) => TemplateError::NotSupportedYet(name.to_owned()),
             None => TemplateError::Parse(message),
         }
     })?;
-    Ok(template)
+    Ok((template, rewritten))
 }
 
 /// Whether a template can be rendered, as far as that can be said without its values. Returns the stores outside of the cluster that it reads.
@@ -108,31 +121,38 @@ pub fn check(source: &str, delimiters: &Delimiters) -> Result<BTreeSet<Store>, T
 /// # Errors
 /// As [`check`], when a function fails or a bound is reached, and when it reads a variable that the task may not read.
 pub fn render(source: &str, style: &Style, values: &Values) -> Result<Rendered, TemplateError> {
-    let template = parse(source, &style.delimiters)?;
-    let work = || template.render(&Context::from(Value::NoValue));
+    let (template, rewritten) = parse(source, &style.delimiters)?;
+    let work = || template.render(&Context::from(Value::NoValue)).map(|text| bytes::from_text(&text));
     let (result, session) = lookup::with_session(values, style.error_on_missing_key, work);
-    let mut text = None;
+    let mut output = None;
     match result {
-        Ok(rendered) => text = Some(rendered).filter(|_| session.missing.is_empty()),
+        Ok(rendered) => output = Some(rendered).filter(|_| session.missing.is_empty()),
         // An empty value that stood for something missing may fail whatever comes after it; a refusal stays one.
         Err(_) if !session.missing.is_empty() && !session.refused => {}
-        Err(error) => return Err(TemplateError::Render(words(&error, &session))),
+        Err(error) => return Err(TemplateError::Render(words(&error, &session, &rewritten))),
     }
-    Ok(Rendered { text, reads: session.reads, missing: session.missing })
+    let text = output.as_deref().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    let binary = output.filter(|bytes| std::str::from_utf8(bytes).is_err());
+    Ok(Rendered { text, binary, reads: session.reads, missing: session.missing })
 }
 
 /// What failed, without what variables and files hold: the engine's words quote values.
-fn words(error: &ExecError, session: &lookup::Session) -> String {
-    if !session.knows_secrets() {
-        return error.to_string();
-    }
-    let message = error.as_structured().map_or_else(String::new, |s| s.message.clone());
+fn words(error: &ExecError, session: &lookup::Session, rewritten: &Rewritten) -> String {
+    let message = error.as_structured().map_or_else(|| error.to_string(), |s| s.message.clone());
     let field =
         message.strip_prefix("no field `").and_then(|rest| rest.split_once('`')).map(|(name, _)| format!("there is no {name:?} in it"));
     let what =
         session.said.clone().or(field).unwrap_or_else(|| "it failed; details are hidden because they may contain a secret".to_owned());
+    // The engine's messages for its limits quote no value.
+    let is_limit = [
+        format!("a function produced a value larger than the {MAX_OUTPUT_BYTES} allowed"),
+        format!("the render would write more than the {MAX_OUTPUT_BYTES} bytes allowed"),
+        format!("the render would run more than the {MAX_ITERATIONS} iterations allowed"),
+    ]
+    .contains(&message);
+    let what = if session.knows_secrets() && !is_limit { what } else { message };
     match error.as_structured() {
-        Some(s) => format!("line {}, column {}: {what}", s.context.line, s.context.col),
+        Some(s) => format!("{}: {what}", rewritten.locate(s.context.line, s.context.col)),
         None => what,
     }
 }

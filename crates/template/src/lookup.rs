@@ -27,6 +27,8 @@ pub(crate) struct Session {
     pub(crate) said: Option<String>,
     /// It wanted what the task may not have, which no value that comes later changes.
     pub(crate) refused: bool,
+    /// Strings may hold bytes that are not UTF-8; see [`crate::bytes`].
+    has_binary: bool,
 }
 
 impl Session {
@@ -58,6 +60,14 @@ pub(crate) fn knows_secrets() -> bool {
     SESSION.with(|s| s.borrow().knows_secrets())
 }
 
+pub(crate) fn has_binary() -> bool {
+    SESSION.with(|s| s.borrow().has_binary)
+}
+
+pub(crate) fn note_binary() {
+    SESSION.with(|s| s.borrow_mut().has_binary = true);
+}
+
 /// A failure in words, which hold no value.
 pub(crate) fn failed<T>(words: impl Into<String>) -> Result<T, FuncError> {
     let words = words.into();
@@ -75,7 +85,7 @@ pub(crate) fn text(name: &str, args: &[Value], index: usize) -> Result<String, F
     match args.get(index) {
         Some(Value::String(s)) => Ok(s.clone()),
         Some(Value::Nil | Value::NoValue) => Ok(String::new()),
-        Some(other) => Ok(other.to_string()),
+        Some(other) => Ok(crate::builtins::plain(other).to_string()),
         None => failed(format!("{name}: argument {} is missing", index + 1)),
     }
 }
@@ -110,7 +120,9 @@ pub(crate) fn env_or_default(args: &[Value]) -> Answer {
 pub(crate) fn must_env(args: &[Value]) -> Answer {
     exactly("mustEnv", args, 1)?;
     let key = text("mustEnv", args, 0)?;
-    variable(&key).map_or_else(|| failed(format!("mustEnv: variable {key:?} is not set")), |value| Ok(Value::from(value)))
+    variable(&key)
+        .filter(|value| !value.is_empty())
+        .map_or_else(|| failed(format!("mustEnv: variable {key:?} is not set or is empty")), |value| Ok(Value::from(value)))
 }
 
 /// What is known of a dependency. What is not known counts as missing.
@@ -170,12 +182,17 @@ fn items(path: &str) -> Option<Arc<VariableItems>> {
     }
 }
 
+/// A variable, if the task may read it. A template can forge the path in an item.
+pub(crate) fn own_variable(path: &str) -> Option<Arc<VariableItems>> {
+    if SESSION.with(|s| s.borrow().values.paths.iter().any(|own| own == path)) { items(path) } else { None }
+}
+
 /// `nomadVar PATH`: what it holds. The rendering waits for a variable that is not there.
 pub(crate) fn nomad_var(args: &[Value]) -> Answer {
     exactly("nomadVar", args, 1)?;
     let path = readable("nomadVar", args, 0)?;
     match items(&path) {
-        Some(variable) => Ok(map(variable.items.iter().map(|(k, v)| (k.clone(), Value::from(v))).collect())),
+        Some(variable) => Ok(crate::items::of_variable(&path, &variable)),
         None => {
             needs(Dependency::Variable(path));
             Ok(Value::NoValue)
@@ -211,16 +228,7 @@ fn list(name: &str, args: &[Value]) -> Result<(Vec<String>, Vec<Value>), FuncErr
     if paths.is_empty() {
         return refused(format!("{name}: {}", refusal(&prefix, &own)));
     }
-    let entry = |path: &String| {
-        let variable = items(path)?;
-        let fields = [
-            ("Path", Value::from(path)),
-            ("Namespace", Value::from(variable.namespace.as_str())),
-            ("CreateIndex", Value::from(variable.create_index)),
-            ("ModifyIndex", Value::from(variable.modify_index)),
-        ];
-        Some(map(fields.into_iter().map(|(k, v)| (k.to_owned(), v)).collect()))
-    };
+    let entry = |path: &String| items(path).map(|variable| crate::items::metadata(path, &variable));
     let found = paths.iter().filter_map(entry).collect();
     Ok((paths, found))
 }
@@ -254,7 +262,9 @@ fn choose<'a>(instances: &'a [ServiceRegistration], count: usize, key: &str) -> 
 }
 
 fn tags(tags: &[String]) -> Value {
-    Value::Array(tags.iter().map(Value::from).collect())
+    let mut sorted = tags.to_vec();
+    sorted.sort();
+    Value::Array(sorted.into_iter().map(Value::from).collect())
 }
 
 fn instance(s: &ServiceRegistration) -> Value {
@@ -286,7 +296,11 @@ pub(crate) fn nomad_services(args: &[Value]) -> Answer {
 /// `file PATH`: the text of a file among the task's own.
 pub(crate) fn file(args: &[Value]) -> Answer {
     exactly("file", args, 1)?;
-    let dependency = Dependency::File(text("file", args, 0)?);
+    let path = text("file", args, 0)?;
+    if path.is_empty() {
+        return Ok(Value::from(""));
+    }
+    let dependency = Dependency::File(path.trim().to_owned());
     match look(dependency.clone()) {
         Some(Found::File(content)) => Ok(Value::from(&*content)),
         _ => {

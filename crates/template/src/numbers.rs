@@ -14,6 +14,22 @@ enum Number {
     Fraction(f64),
 }
 
+/// A float that stays one. `Value::from` turns a whole float into an integer.
+pub(crate) fn float(number: f64) -> Value {
+    Value::Number(gtmpl_ng::Number::float(number))
+}
+
+pub(crate) fn as_float(value: &Value) -> Option<f64> {
+    let Value::Number(number) = value else { return None };
+    number.as_f64().or_else(|| number.as_i64().map(|n| n as f64)).or_else(|| number.as_u64().map(|n| n as f64))
+}
+
+/// An integer, or a whole float.
+pub(crate) fn as_integer(value: &Value) -> Option<i64> {
+    let Value::Number(number) = value else { return None };
+    number.as_f64().map_or(*number, gtmpl_ng::Number::from).as_i64()
+}
+
 fn number(name: &str, args: &[Value], index: usize) -> Result<Number, FuncError> {
     let found = match args.get(index) {
         Some(Value::Number(n)) => n.as_i64().map(Number::Whole).or_else(|| n.as_f64().map(Number::Fraction)),
@@ -23,10 +39,8 @@ fn number(name: &str, args: &[Value], index: usize) -> Result<Number, FuncError>
 }
 
 fn whole(name: &str, args: &[Value], index: usize) -> Result<i64, FuncError> {
-    match number(name, args, index)? {
-        Number::Whole(n) => Ok(n),
-        Number::Fraction(_) => failed(format!("{name}: argument {} is not a whole number", index + 1)),
-    }
+    number(name, args, index)?;
+    args.get(index).and_then(as_integer).map_or_else(|| failed(format!("{name}: argument {} is not a whole number", index + 1)), Ok)
 }
 
 /// A count of things.
@@ -43,7 +57,7 @@ fn calculate(name: &str, args: &[Value], whole: impl FnOnce(i64, i64) -> Option<
     };
     let result = match (number(name, args, 1)?, number(name, args, 0)?) {
         (Number::Whole(a), Number::Whole(b)) => whole(a, b).map(Value::from),
-        (a, b) => Some(fraction(as_f64(a), as_f64(b))).filter(|f| f.is_finite()).map(Value::from),
+        (a, b) => Some(fraction(as_f64(a), as_f64(b))).filter(|f| f.is_finite()).map(float),
     };
     result.map_or_else(|| failed(format!("{name}: there is no such number")), Ok)
 }
@@ -69,17 +83,26 @@ pub(crate) fn modulo(args: &[Value]) -> Answer {
 }
 
 pub(crate) fn minimum(args: &[Value]) -> Answer {
-    calculate("minimum", args, |a, b| Some(a.min(b)), f64::min)
+    calculate("minimum", args, |a, b| Some(a.min(b)), f64::min).map(|least| argument_equal_to(least, args))
 }
 
 pub(crate) fn maximum(args: &[Value]) -> Answer {
-    calculate("maximum", args, |a, b| Some(a.max(b)), f64::max)
+    calculate("maximum", args, |a, b| Some(a.max(b)), f64::max).map(|most| argument_equal_to(most, args))
+}
+
+/// Keeps an integer an integer when it was compared with a float.
+fn argument_equal_to(result: Value, args: &[Value]) -> Value {
+    args.iter().find(|argument| **argument == result).cloned().unwrap_or(result)
 }
 
 /// `loop END`, or `loop BEGIN END`: the numbers from zero or the first one up to the last one, which is not among them.
 pub(crate) fn numbers(args: &[Value]) -> Answer {
     between("loop", args, 1, 2)?;
-    let (begin, end) = if args.len() == 1 { (0, whole("loop", args, 0)?) } else { (whole("loop", args, 0)?, whole("loop", args, 1)?) };
+    let bound = |index: usize| match args.get(index).map(crate::items::unwrap) {
+        Some(digits @ Value::String(_)) => whole("loop", &[parse_int(std::slice::from_ref(digits))?], 0),
+        _ => whole("loop", args, index),
+    };
+    let (begin, end) = if args.len() == 1 { (0, bound(0)?) } else { (bound(0)?, bound(1)?) };
     if end.saturating_sub(begin) > MAX_LOOP {
         return failed(format!("loop: more than {MAX_LOOP} numbers"));
     }
@@ -105,7 +128,7 @@ pub(crate) fn parse_uint(args: &[Value]) -> Answer {
 }
 
 pub(crate) fn parse_float(args: &[Value]) -> Answer {
-    parse("parseFloat", "a number", args, |s| s.parse::<f64>().ok().filter(|f| f.is_finite()))
+    parse("parseFloat", "a number", args, |s| s.parse::<f64>().ok().filter(|f| f.is_finite()).map(float))
 }
 
 pub(crate) fn parse_bool(args: &[Value]) -> Answer {

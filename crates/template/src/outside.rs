@@ -3,6 +3,7 @@
 //! Each node knows which folders of a store a job may read there. What lies elsewhere is refused before anybody is asked for it.
 
 use crate::{
+    bytes::to_text,
     data::from_json,
     lookup::{between, exactly, failed, look, needs, refused, refused_as_far_as_known, stores, text},
     values::{Dependency, Found, Store},
@@ -40,8 +41,22 @@ fn readable(name: &str, args: &[Value], store: Store) -> Result<String, FuncErro
     match stores().get(&store) {
         None => refused(format!("{name}: this node does not read {store}: the configuration of its agent has no {} block", store.block())),
         Some(folders) if folders.iter().any(|folder| is_in(path, folder)) => Ok(path.to_owned()),
-        Some(folders) => refused_as_far_as_known(format!("{name}: {}", refusal(path, store, folders))),
+        Some(folders) => {
+            let allowed = kv2_paths(path).find(|path| store == Store::Vault && folders.iter().any(|folder| is_in(path, folder)));
+            allowed.map_or_else(|| refused_as_far_as_known(format!("{name}: {}", refusal(path, store, folders))), Ok)
+        }
     }
+}
+
+/// The API paths that a KV v2 path without `data/` can mean, one for each possible mount point.
+fn kv2_paths(path: &str) -> impl Iterator<Item = String> {
+    let splits = path.match_indices('/').map(|(at, _)| path.split_at(at));
+    splits.take_while(|(_, rest)| !is_kv2_api_path(rest.trim_start_matches('/'))).map(|(mount, rest)| format!("{mount}/data{rest}"))
+}
+
+/// Whether a path below a KV v2 mount names its endpoint already.
+pub fn is_kv2_api_path(path: &str) -> bool {
+    ["data/", "metadata/", "subkeys/"].iter().any(|endpoint| path.starts_with(endpoint))
 }
 
 /// Whether a path is this folder, or lies in it. The folder without a name holds all.
@@ -67,7 +82,12 @@ pub(crate) fn secret(args: &[Value]) -> Answer {
     let dependency = Dependency::Secret(readable("secret", args, Store::Vault)?);
     match look(dependency.clone()) {
         // An object: a mistyped .data is an error, and no empty text.
-        Some(Found::Secret(data)) => Ok(Value::Object([("Data".to_owned(), from_json((*data).clone()))].into())),
+        Some(Found::Secret(data, lease_seconds)) => {
+            // Secrets with a lease are refused when they are read.
+            let lease = [("LeaseDuration", Value::from(lease_seconds)), ("LeaseID", Value::from("")), ("Renewable", Value::from(false))];
+            let fields = lease.into_iter().chain([("Data", from_json((*data).clone()))]);
+            Ok(Value::Object(fields.map(|(name, value)| (name.to_owned(), value)).collect()))
+        }
         _ => {
             needs(dependency);
             Ok(Value::NoValue)
@@ -75,20 +95,23 @@ pub(crate) fn secret(args: &[Value]) -> Answer {
     }
 }
 
-fn value_of(name: &str, args: &[Value]) -> Result<(Dependency, Option<Arc<str>>), FuncError> {
+fn value_of(name: &str, args: &[Value]) -> Result<(Option<Dependency>, Option<String>), FuncError> {
+    if text(name, args, 0)?.is_empty() {
+        return Ok((None, None));
+    }
     let dependency = Dependency::Key(readable(name, args, Store::Consul)?);
     let found = match look(dependency.clone()) {
-        Some(Found::Key(value)) => Some(value),
+        Some(Found::Key(value)) => Some(to_text(&value)),
         _ => None,
     };
-    Ok((dependency, found))
+    Ok((Some(dependency), found))
 }
 
 /// `key PATH`: the value of a key of Consul. The rendering waits for a key that is not there.
 pub(crate) fn key(args: &[Value]) -> Answer {
     exactly("key", args, 1)?;
     let (dependency, found) = value_of("key", args)?;
-    if found.is_none() {
+    if let (Some(dependency), None) = (dependency, &found) {
         needs(dependency);
     }
     Ok(Value::from(found.as_deref().unwrap_or_default()))
@@ -105,7 +128,7 @@ pub(crate) fn key_or_default(args: &[Value]) -> Answer {
     exactly("keyOrDefault", args, 2)?;
     let (_, found) = value_of("keyOrDefault", args)?;
     match found.filter(|value| !value.is_empty()) {
-        Some(value) => Ok(Value::from(&*value)),
+        Some(value) => Ok(Value::from(value)),
         None => Ok(Value::from(text("keyOrDefault", args, 1)?)),
     }
 }
@@ -139,14 +162,17 @@ pub(crate) fn safe_tree(args: &[Value]) -> Answer {
 
 fn list(args: &[Value], listing: &Listing) -> Answer {
     between(listing.name, args, 1, 1)?;
+    if text(listing.name, args, 0)?.is_empty() {
+        return Ok(Value::Array(Vec::new()));
+    }
     let folder = readable(listing.name, args, Store::Consul)?;
     let dependency = Dependency::Tree(folder.clone());
     let all = match look(dependency.clone()) {
         Some(Found::Tree(all)) => all,
         _ => Arc::new(BTreeMap::new()),
     };
-    let pair = |(key, value): (&String, &String)| {
-        let fields = [("Key", Value::from(key)), ("Value", Value::from(value)), ("Path", Value::from(format!("{folder}/{key}")))];
+    let pair = |(key, value): (&String, &Vec<u8>)| {
+        let fields = [("Key", Value::from(key)), ("Value", Value::from(to_text(value))), ("Path", Value::from(format!("{folder}/{key}")))];
         Value::Object(fields.into_iter().map(|(k, v)| (k.to_owned(), v)).collect())
     };
     let found: Vec<Value> = all.iter().filter(|(key, _)| listing.is_deep || !key.contains('/')).map(pair).collect();

@@ -25,7 +25,7 @@ pub(crate) const ALL: &[(&str, Func)] = &[
     ("sprig_trimSuffix", texts::trim_suffix),
     ("sprig_upper", texts::to_upper),
     ("sprig_lower", texts::to_lower),
-    ("sprig_quote", |args| each(args, |s| serde_json::Value::from(s).to_string())),
+    ("sprig_quote", |args| each(args, quote)),
     ("sprig_squote", |args| each(args, |s| format!("'{s}'"))),
     ("sprig_indent", |args| indented("sprig_indent", args, "")),
     ("sprig_nindent", |args| indented("sprig_nindent", args, "\n")),
@@ -33,11 +33,11 @@ pub(crate) const ALL: &[(&str, Func)] = &[
     ("sprig_contains", |args| of_part("sprig_contains", args, |s, part| s.contains(part))),
     ("sprig_hasPrefix", |args| of_part("sprig_hasPrefix", args, |s, part| s.starts_with(part))),
     ("sprig_hasSuffix", |args| of_part("sprig_hasSuffix", args, |s, part| s.ends_with(part))),
-    ("sprig_toString", |args| of_one("sprig_toString", args, |s| s)),
+    ("sprig_toString", to_string),
     ("sprig_b64enc", texts::base64_encode),
     ("sprig_b64dec", texts::base64_decode),
     ("sprig_sha256sum", texts::sha256_hex),
-    ("sprig_join", texts::join),
+    ("sprig_join", join),
     ("sprig_splitList", split_list),
     ("sprig_list", |args| built("sprig_list", Value::Array(args.to_vec()))),
     ("sprig_first", |args| end("sprig_first", args, |items| items.first())),
@@ -49,7 +49,7 @@ pub(crate) const ALL: &[(&str, Func)] = &[
     ("sprig_toPrettyJson", data::json_pretty),
     ("sprig_toRawJson", data::json_unescaped),
     ("sprig_int", |args| exactly("sprig_int", args, 1).map(|()| Value::from(args.iter().map(whole).sum::<i64>()))),
-    ("sprig_add", |args| folded("sprig_add", args, i64::checked_add)),
+    ("sprig_add", |args| folded("sprig_add", &[args, &[Value::from(0)]].concat(), i64::checked_add)),
     ("sprig_sub", |args| folded("sprig_sub", args, i64::checked_sub)),
     ("sprig_mul", |args| folded("sprig_mul", args, i64::checked_mul)),
     ("sprig_div", |args| folded("sprig_div", args, i64::checked_div)),
@@ -70,6 +70,27 @@ fn ternary(args: &[Value]) -> Answer {
         [yes, no, Value::Bool(condition)] => Ok(if *condition { yes } else { no }.clone()),
         _ => failed("sprig_ternary: it takes two values and a boolean"),
     }
+}
+
+fn quote(text: String) -> String {
+    gtmpl_ng::funcs::printf(&["%q".into(), text.into()]).map(|quoted| quoted.to_string()).unwrap_or_default()
+}
+
+fn to_string(args: &[Value]) -> Answer {
+    of_one("sprig_toString", args, |s| if matches!(args, [Value::Nil | Value::NoValue]) { "<nil>".to_owned() } else { s })
+}
+
+/// `join SEPARATOR LIST`, without nil elements. Any other value counts as a list of one.
+fn join(args: &[Value]) -> Answer {
+    let (separator, elements) = match args {
+        [separator, Value::Array(elements)] => (separator, elements.as_slice()),
+        [separator, one] => (separator, std::slice::from_ref(one)),
+        _ => return failed("sprig_join: expected a separator and a list"),
+    };
+    texts::join(&[
+        separator.clone(),
+        Value::Array(elements.iter().filter(|v| !matches!(v, Value::Nil | Value::NoValue)).cloned().collect()),
+    ])
 }
 
 /// Each value that there is as a text, with a space between them.
@@ -152,16 +173,26 @@ fn entry(name: &str, args: &[Value]) -> Result<Option<Value>, FuncError> {
 }
 
 fn whole(value: &Value) -> i64 {
-    match value {
+    match crate::items::unwrap(value) {
         #[expect(
             clippy::cast_possible_truncation,
             reason = "what is behind the point is cut off, as in Go, and what is too large is the largest"
         )]
         Value::Number(n) => n.as_i64().or_else(|| n.as_f64().map(|f| f as i64)).unwrap_or_default(),
-        Value::String(s) => s.parse().unwrap_or_default(),
+        Value::String(s) => go_integer(s).unwrap_or_default(),
         Value::Bool(b) => i64::from(*b),
         _ => 0,
     }
+}
+
+/// An integer in Go's syntax, where a leading zero means octal. Decimals are cut off.
+fn go_integer(text: &str) -> Option<i64> {
+    let text = text.split_once('.').filter(|(_, decimals)| decimals.bytes().all(|b| b.is_ascii_digit())).map_or(text, |(whole, _)| whole);
+    let (sign, digits) = text.split_at(usize::from(text.starts_with(['+', '-'])));
+    let digits = digits.replace('_', "").to_ascii_lowercase();
+    let radixes = [("0x", 16), ("0b", 2), ("0o", 8), ("0", 8), ("", 10)];
+    let (digits, radix) = radixes.into_iter().find_map(|(prefix, radix)| Some((digits.strip_prefix(prefix)?, radix)))?;
+    i64::from_str_radix(&format!("{sign}0{digits}"), radix).ok()
 }
 
 /// From the first number on, with each that follows.

@@ -1,5 +1,7 @@
 //! What templates come to, function by function, and what they never tell.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+mod nomad;
+
 use super::*;
 use floe_model::ServiceRegistration;
 use std::sync::Arc;
@@ -89,7 +91,7 @@ fn texts() {
 #[test]
 fn numbers() {
     for (source, want) in [
-        ("{{ add 1 2 }} {{ 5 | subtract 2 }} {{ multiply 2 2.5 }} {{ divide 2 11 }} {{ divide 2 11.0 }} {{ modulo 2 5 }}", "3 3 5 5 5 1"),
+        ("{{ add 1 2 }} {{ 5 | subtract 2 }} {{ multiply 2 2.5 }} {{ divide 2 11 }} {{ divide 2 11.0 }} {{ modulo 2 5 }}", "3 3 5 5 5.5 1"),
         ("{{ minimum 2 5 }}{{ maximum 2 5 }}{{ subtract 5 2 }}", "25-3"),
         ("{{ divide 2 5.5 }}", "2.75"),
         ("{{ range loop 3 }}{{ . }}{{ end }}|{{ range $i := loop 5 8 }}{{ $i }}{{ end }}|{{ range loop 3 1 }}x{{ end }}", "012|567|"),
@@ -148,7 +150,7 @@ fn variables_are_read() {
     let found = || vec![variable("nomad/jobs/web", &[("user", "bo"), ("password", "hunter2")])];
     assert_eq!(text("{{ with nomadVar \"nomad/jobs/web\" }}{{ .user }}:{{ .password }}{{ end }}", found()), "bo:hunter2");
     assert_eq!(text("{{ range $k, $v := nomadVar \"nomad/jobs/web\" }}{{ $k }}={{ $v }} {{ end }}", found()), "password=hunter2 user=bo ");
-    assert_eq!(text("{{ with nomadVar \"nomad/jobs/web\" }}{{ .none }}{{ end }}", found()), "<no value>");
+    assert_eq!(text("{{ with nomadVar \"nomad/jobs/web\" }}{{ .none }}{{ end }}", found()), "");
     assert_eq!(text("{{ if nomadVarExists \"nomad/jobs/web\" }}yes{{ end }}", found()), "yes");
     let absent = |path: &str| (Dependency::Variable(path.to_owned()), Found::Absent);
     let all = || vec![absent(OWN[0]), found().remove(0), absent(OWN[2]), absent(OWN[3])];
@@ -403,7 +405,7 @@ fn maps_are_merged_and_exploded() {
     for (call, want) in [
         ("mergeMap $a $b", r#"{"in":{"a":1,"b":6},"x":1,"y":3}"#),
         ("$b | mergeMapWithOverride $a", r#"{"in":{"a":5,"b":6},"x":2,"y":3}"#),
-        ("mergeMapWithOverride $b $a", r#"{"in":{"a":1,"b":6},"x":1,"y":3}"#),
+        ("mergeMapWithOverride $b $a", r#"{"in":{"a":1,"b":6},"x":1,"y":""}"#),
         ("explodeMap (parseJSON `{\"a/b/c\": 1, \"a/d\": 2, \"e\": 3}`)", r#"{"a":{"b":{"c":1},"d":2},"e":3}"#),
     ] {
         assert_eq!(run(&format!("{maps}{{{{ {call} | toJSON }}}}")).as_deref(), Ok(want), "{call}");
@@ -428,11 +430,11 @@ fn from_stores(source: &str, found: Vec<(Dependency, Found)>) -> Result<Rendered
 }
 
 fn secret(path: &str, data: &str) -> (Dependency, Found) {
-    (Dependency::Secret(path.to_owned()), Found::Secret(Arc::new(serde_json::from_str(data).unwrap())))
+    (Dependency::Secret(path.to_owned()), Found::Secret(Arc::new(serde_json::from_str(data).unwrap()), 60))
 }
 
 fn key(path: &str, value: &str) -> (Dependency, Found) {
-    (Dependency::Key(path.to_owned()), Found::Key(value.into()))
+    (Dependency::Key(path.to_owned()), Found::Key(value.as_bytes().into()))
 }
 
 #[test]
@@ -445,6 +447,7 @@ fn secrets_of_vault_have_the_shape_of_their_engine() {
     };
     for (source, want) in [
         ("{{ with secret \"kv/data/web/db\" }}{{ .Data.data.user }} {{ .Data.metadata.version }}{{ end }}", "bo 3"),
+        ("{{ with secret \"kv/web/db\" }}{{ .Data.data.user }} {{ .LeaseDuration }} {{ .Renewable }}{{ end }}", "bo 60 false"),
         ("{{ range (secret \"/kv/data/web/db\").Data.data.ports }}{{ . }},{{ end }}", "1,2,"),
         ("{{ with \"kv/data/shared\" | secret }}{{ index .Data \"a-b\" }}{{ end }}", "c"),
         ("{{ range $k, $v := (secret \"kv/data/shared\").Data }}{{ $k }}={{ $v }}{{ end }}", "a-b=c"),
@@ -458,7 +461,7 @@ fn secrets_of_vault_have_the_shape_of_their_engine() {
 
 #[test]
 fn keys_of_consul_are_read_alone_and_by_folder() {
-    let below = [("a", "1"), ("b/c", "2")].map(|(k, v)| (k.to_owned(), v.to_owned())).into();
+    let below = [("a", "1"), ("b/c", "2")].map(|(k, v)| (k.to_owned(), Vec::from(v))).into();
     let found = || {
         let (tree, none) = (Found::Tree(Arc::new(below)), Found::Tree(Arc::default()));
         let absent = (Dependency::Key("app/none".to_owned()), Found::Absent);
@@ -473,7 +476,7 @@ fn keys_of_consul_are_read_alone_and_by_folder() {
         ("{{ range ls \"app\" }}{{ .Key }}={{ .Value }} {{ .Path }}{{ end }}|{{ range ls \"app/empty/\" }}x{{ end }}", "a=1 app/a|"),
         (
             "{{ range $first, $all := tree \"app\" | byKey }}{{ $first }}:{{ range $rest, $pair := $all }}{{ $rest }}={{ .Value }}@{{ .Key }} {{ end }}{{ end }}",
-            "a:=1@ b:c=2@c ",
+            "b:c=2@c ",
         ),
         ("{{ tree \"app\" | explode | toJSON }}", r#"{"a":"1","b":{"c":"2"}}"#),
         ("{{ range tree \"app\" }}{{ .Key }}={{ .Value }} {{ end }}{{ range safeTree \"app\" }}{{ .Key }} {{ end }}", "a=1 b/c=2 a b/c "),
@@ -488,7 +491,18 @@ fn keys_of_consul_are_read_alone_and_by_folder() {
 
 #[test]
 fn only_the_folders_of_the_job_are_open_to_it() {
-    for path in ["kv/data/webb", "kv/data", "kv/data/web/../x", "kv/data/web//x", "kv/data/web/.", "kv/data/other/x", "kv/data/Web"] {
+    for path in [
+        "kv/webb",
+        "kv/other/web",
+        "kv/metadata/web",
+        "kv/data/webb",
+        "kv/data",
+        "kv/data/web/../x",
+        "kv/data/web//x",
+        "kv/data/web/.",
+        "kv/data/other/x",
+        "kv/data/Web",
+    ] {
         let said = from_stores(&format!("{{{{ secret \"{path}\" }}}}"), vec![secret(path, "{}")]).unwrap_err().to_string();
         assert!(
             said.contains("is not a valid path") || said.contains("kv/data/web, kv/data/shared") && said.contains("vault.paths"),

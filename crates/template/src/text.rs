@@ -1,9 +1,13 @@
 //! Texts: parts, patterns and encodings. The last argument is the one that a pipe brings.
 
-use crate::lookup::{exactly, failed, knows_secrets, text};
+use crate::{
+    bytes::{from_text, to_text},
+    lookup::{exactly, failed, knows_secrets, text},
+};
 use base64::{
     Engine,
-    engine::general_purpose::{GeneralPurpose, STANDARD, URL_SAFE},
+    alphabet::{self, Alphabet},
+    engine::general_purpose::{GeneralPurpose, PAD, STANDARD, URL_SAFE},
 };
 use gtmpl_ng::{FuncError, Value};
 use hmac::{Hmac, KeyInit, Mac};
@@ -33,25 +37,29 @@ pub(crate) fn bounded(name: &str, bytes: usize) -> Result<(), FuncError> {
 }
 
 pub(crate) fn to_lower(args: &[Value]) -> Answer {
-    of_one("toLower", args, |s| s.to_lowercase())
+    of_one("toLower", args, |s| s.chars().flat_map(|c| c.to_lowercase().take(1)).collect())
 }
 
 pub(crate) fn to_upper(args: &[Value]) -> Answer {
-    of_one("toUpper", args, |s| s.to_uppercase())
+    // Go maps one character to one, so ß stays.
+    of_one("toUpper", args, |s| s.chars().map(|c| c.to_uppercase().next().filter(|_| c.to_uppercase().len() == 1).unwrap_or(c)).collect())
 }
 
 /// The first letter of each word in upper case.
 pub(crate) fn to_title(args: &[Value]) -> Answer {
     of_one("toTitle", args, |s| {
         let mut out = String::with_capacity(s.len());
-        let mut in_word = false;
+        let (mut in_word, mut after_joiner) = (false, false);
         for c in s.chars() {
             if in_word {
                 out.push(c)
             } else {
                 out.extend(c.to_uppercase())
             }
-            in_word = c.is_alphanumeric() || c == '_' || (in_word && c == '\'');
+            // Unicode word boundaries: a single apostrophe, full stop or colon does not end a word.
+            let is_joiner = matches!(c, '\'' | '’' | '.' | ':');
+            in_word = c.is_alphabetic() || (in_word && (c.is_numeric() || c == '_' || (is_joiner && !after_joiner)));
+            after_joiner = is_joiner;
         }
         out
     })
@@ -94,7 +102,7 @@ pub(crate) fn replace_all(args: &[Value]) -> Answer {
 }
 
 fn pattern(name: &str, source: &str) -> Result<regex::Regex, FuncError> {
-    let built = regex::RegexBuilder::new(source).size_limit(MAX_PATTERN_BYTES).build();
+    let built = regex::RegexBuilder::new(&crate::pattern::translate(source)).size_limit(MAX_PATTERN_BYTES).build();
     built.or_else(|e| {
         let why = if knows_secrets() { String::new() } else { format!(": {e}") };
         failed(format!("{name}: the pattern is not a regular expression{why}"))
@@ -125,13 +133,26 @@ pub(crate) fn regex_replace_all(args: &[Value]) -> Answer {
     Ok(Value::from(out))
 }
 
-/// `split SEPARATOR TEXT`; empty pieces are left out, as in consul-template.
+/// Go's `strings.Split` of the trimmed text, and nothing if that is empty.
+fn fields<'a>(subject: &'a str, separator: &'a str) -> impl Iterator<Item = &'a str> {
+    let subject = subject.trim();
+    let keeps_empty = !subject.is_empty() && !separator.is_empty();
+    subject.split(separator).filter(move |field| keeps_empty || !field.is_empty())
+}
+
+/// `split SEPARATOR TEXT`.
 pub(crate) fn split(args: &[Value]) -> Answer {
     exactly("split", args, 2)?;
     let (separator, subject) = (text("split", args, 0)?, text("split", args, 1)?);
-    let pieces =
-        if separator.is_empty() { vec![subject] } else { subject.split(&separator).filter(|p| !p.is_empty()).map(str::to_owned).collect() };
-    Ok(Value::Array(pieces.into_iter().map(Value::from).collect()))
+    Ok(Value::Array(fields(&subject, &separator).map(Value::from).collect()))
+}
+
+/// `splitToMap BETWEEN_PAIRS WITHIN_PAIR TEXT`; a field that is not a pair is left out.
+pub(crate) fn split_to_map(args: &[Value]) -> Answer {
+    const NAME: &str = "splitToMap";
+    exactly(NAME, args, 3)?;
+    let (between, within, subject) = (text(NAME, args, 0)?, text(NAME, args, 1)?, text(NAME, args, 2)?);
+    Ok(crate::items::map_of("", fields(&subject, &between).filter_map(|pair| pair.split_once(&within))))
 }
 
 /// `join SEPARATOR LIST`.
@@ -149,26 +170,27 @@ pub(crate) fn join(args: &[Value]) -> Answer {
     }
 }
 
-fn decode(name: &str, engine: &GeneralPurpose, args: &[Value]) -> Answer {
+fn decode(name: &str, alphabet: &Alphabet, args: &[Value]) -> Answer {
     exactly(name, args, 1)?;
-    let bytes = engine.decode(text(name, args, 0)?).or_else(|_| failed(format!("{name}: the text is not base64 of this kind")))?;
-    String::from_utf8(bytes).map_or_else(|_| failed(format!("{name}: the decoded text is not UTF-8")), |s| Ok(Value::from(s)))
+    let engine = GeneralPurpose::new(alphabet, PAD.with_decode_allow_trailing_bits(true));
+    let bytes = engine.decode(text(name, args, 0)?.replace(['\r', '\n'], ""));
+    bytes.map_or_else(|_| failed(format!("{name}: the text is not base64 of this kind")), |bytes| Ok(Value::from(to_text(&bytes))))
 }
 
 pub(crate) fn base64_decode(args: &[Value]) -> Answer {
-    decode("base64Decode", &STANDARD, args)
+    decode("base64Decode", &alphabet::STANDARD, args)
 }
 
 pub(crate) fn base64_encode(args: &[Value]) -> Answer {
-    of_one("base64Encode", args, |s| STANDARD.encode(s))
+    of_one("base64Encode", args, |s| STANDARD.encode(from_text(&s)))
 }
 
 pub(crate) fn base64_url_decode(args: &[Value]) -> Answer {
-    decode("base64URLDecode", &URL_SAFE, args)
+    decode("base64URLDecode", &alphabet::URL_SAFE, args)
 }
 
 pub(crate) fn base64_url_encode(args: &[Value]) -> Answer {
-    of_one("base64URLEncode", args, |s| URL_SAFE.encode(s))
+    of_one("base64URLEncode", args, |s| URL_SAFE.encode(from_text(&s)))
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
@@ -176,18 +198,18 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 }
 
 pub(crate) fn sha256_hex(args: &[Value]) -> Answer {
-    of_one("sha256Hex", args, |s| hex(&Sha256::digest(s)))
+    of_one("sha256Hex", args, |s| hex(&Sha256::digest(from_text(&s))))
 }
 
 /// `hmacSHA256Hex TEXT KEY`.
 pub(crate) fn hmac_sha256_hex(args: &[Value]) -> Answer {
     const NAME: &str = "hmacSHA256Hex";
     exactly(NAME, args, 2)?;
-    let keyed = Hmac::<Sha256>::new_from_slice(text(NAME, args, 1)?.as_bytes());
-    let mac = keyed.or_else(|_| failed(format!("{NAME}: the key cannot be used")))?.chain_update(text(NAME, args, 0)?);
+    let keyed = Hmac::<Sha256>::new_from_slice(&from_text(&text(NAME, args, 1)?));
+    let mac = keyed.or_else(|_| failed(format!("{NAME}: the key cannot be used")))?.chain_update(from_text(&text(NAME, args, 0)?));
     Ok(Value::from(hex(&mac.finalize().into_bytes())))
 }
 
 pub(crate) fn md5_sum(args: &[Value]) -> Answer {
-    of_one("md5sum", args, |s| hex(&md5::Md5::digest(s)))
+    of_one("md5sum", args, |s| hex(&md5::Md5::digest(from_text(&s))))
 }

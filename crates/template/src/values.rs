@@ -122,12 +122,12 @@ pub enum Found {
     Services(Arc<Vec<ServiceName>>),
     /// The text of a file.
     File(Arc<str>),
-    /// The data of a secret.
-    Secret(Arc<serde_json::Value>),
+    /// The data of a secret, and its `lease_duration` in seconds.
+    Secret(Arc<serde_json::Value>, u64),
     /// The value of a key.
-    Key(Arc<str>),
+    Key(Arc<[u8]>),
     /// Values by their keys, which begin after the folder.
-    Tree(Arc<StringMap>),
+    Tree(Arc<BTreeMap<String, Vec<u8>>>),
 }
 
 impl fmt::Debug for Found {
@@ -138,7 +138,7 @@ impl fmt::Debug for Found {
             Found::Service(_) => "Service(..)",
             Found::Services(_) => "Services(..)",
             Found::File(_) => "File(..)",
-            Found::Secret(_) => "Secret(..)",
+            Found::Secret(..) => "Secret(..)",
             Found::Key(_) => "Key(..)",
             Found::Tree(_) => "Tree(..)",
         })
@@ -163,6 +163,8 @@ pub struct Values {
 pub struct Rendered {
     /// The text; `None` while something is missing.
     pub text: Option<String>,
+    /// The exact output when it is not UTF-8, in which case `text` has replacement characters.
+    pub binary: Option<Vec<u8>>,
     /// All that was read, or would have been. Another rendering over the same values reads the same.
     pub reads: BTreeSet<Dependency>,
     /// What is not known, or absent and yet needed.

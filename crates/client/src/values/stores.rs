@@ -26,8 +26,8 @@ const MAX_CALLS: usize = 8;
 const DEADLINE: Duration = Duration::from_secs(8);
 /// How long a connection may take to be made.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(4);
-/// The most bytes of an answer.
-const MAX_ANSWER_BYTES: usize = 1 << 20;
+/// The most bytes of an answer. Consul sends a whole tree in one, in base64.
+const MAX_ANSWER_BYTES: usize = 16 << 20;
 /// How long until something that is not well is looked for again; each further pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 
@@ -127,12 +127,13 @@ struct Looker {
     settings: StoreSettings,
     /// Opened anew after it was away: the authorities may be others by then.
     service: Option<Arc<Service>>,
+    mounts: vault::Mounts,
 }
 
 impl Values {
     /// Keeps what is wanted of a store up to date until `stop`.
     pub(crate) async fn look_into(self, store: Store, settings: StoreSettings, stop: CancellationToken) {
-        stop.run_until_cancelled(self.look(Looker { store, settings, service: None })).await;
+        stop.run_until_cancelled(self.look(Looker::new(store, settings))).await;
     }
 
     async fn look(self, mut looker: Looker) {
@@ -161,6 +162,10 @@ impl Values {
 }
 
 impl Looker {
+    fn new(store: Store, settings: StoreSettings) -> Self {
+        Self { store, settings, service: None, mounts: vault::Mounts::default() }
+    }
+
     /// Asks for all of these, a few at a time. When the store answers none of those, the rest is not asked for. (One that cannot be read takes nobody else's
     /// turn.)
     async fn read_all(&mut self, due: Vec<(Key, bool)>) -> Vec<(Key, Result<Found, Failure>)> {
@@ -204,7 +209,7 @@ impl Looker {
                 Store::Vault => vault::terms(&settings),
                 Store::Consul => consul::terms(&settings),
             };
-            Service::new(settings.address, settings.ca_file.as_deref(), terms)
+            Service::new(settings.address, settings.ca_file.as_deref(), &settings.tls, terms)
         });
         let service = opened.await.map_err(|e| Failure::Away(e.to_string()))?.map_err(|error| {
             Failure::Away(match error {
@@ -217,7 +222,7 @@ impl Looker {
 
     async fn read(&self, service: &Service, dependency: &Dependency, is_known: bool) -> Result<Found, Failure> {
         let read = match dependency {
-            Dependency::Secret(path) => vault::secret(service, path, is_known).await,
+            Dependency::Secret(path) => vault::secret(service, &self.mounts, path, is_known).await,
             Dependency::Key(path) => consul::key(service, path).await,
             Dependency::Tree(folder) => consul::tree(service, folder).await,
             Dependency::Variable(_) | Dependency::Service(_) | Dependency::Services | Dependency::File(_) => Ok(Found::Absent),

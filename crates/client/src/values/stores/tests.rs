@@ -65,6 +65,7 @@ fn settings(address: &str, token_file: Option<&Path>) -> StoreSettings {
         token_file: token_file.map(Path::to_owned),
         namespace: Some("team".to_owned()),
         ca_file: None,
+        tls: Default::default(),
         paths: Vec::new(),
         poll_interval: Duration::from_millis(50),
     }
@@ -84,7 +85,7 @@ async fn secrets_are_those_of_the_engines_for_keys_and_values() {
     let (fake, dir) = (Fake::default(), tempfile::tempdir().unwrap());
     let token = dir.path().join("token");
     let address = fake.clone().start().await;
-    let mut vault = Looker { store: Store::Vault, settings: settings(&address, Some(&token)), service: None };
+    let mut vault = Looker::new(Store::Vault, settings(&address, Some(&token)));
     let why = |read: Result<Found, Failure>| format!("{:?}", read.unwrap_err());
     assert!(why(look(&mut vault, secret("secret/data/a")).await).contains("token_file"));
     fs::write(&token, "hvs.first\n").unwrap();
@@ -92,7 +93,7 @@ async fn secrets_are_those_of_the_engines_for_keys_and_values() {
     fake.mounts("secret/data/a%20b", "kv", "2");
     fake.says("/v1/secret/data/a%20b", 200, r#"{"lease_id":"","data":{"data":{"x":"1"}}}"#);
     let found = look(&mut vault, secret("secret/data/a b")).await.unwrap();
-    assert_eq!(found, Found::Secret(Arc::new(serde_json::json!({"data": {"x": "1"}}))));
+    assert_eq!(found, Found::Secret(Arc::new(serde_json::json!({"data": {"x": "1"}})), 0));
     let head = fake.requests.lock().unwrap()[0].to_ascii_lowercase();
     assert!(head.contains("x-vault-token: hvs.first\r\n") && head.contains("x-vault-namespace: team\r\n"), "{head}");
     fs::write(&token, "hvs.second").unwrap();
@@ -110,10 +111,11 @@ async fn secrets_are_those_of_the_engines_for_keys_and_values() {
         "{dynamic:?}"
     );
     assert_eq!(fake.paths(), ["/v1/sys/internal/ui/mounts/secret/creds/a"]);
-    for path in ["secret/b", "secret/metadata/b"] {
+    for (path, read) in [("secret/b", "/v1/secret/data/b"), ("secret/metadata/b", "/v1/secret/metadata/b")] {
         fake.mounts(path, "kv", "2");
-        let versioned = look(&mut vault, secret(path)).await;
-        assert!(matches!(&versioned, Err(Failure::Refused(why)) if why.contains("write \"secret/data/b\"")), "{versioned:?}");
+        look(&mut vault, secret(path)).await.unwrap();
+        vault.read_all(vec![(("default".into(), secret(path)), true)]).await;
+        assert_eq!(fake.paths()[1..], [read, read]);
     }
     fake.says("/v1/secret/a", 200, r#"{"lease_id":"x/y","data":{"password":"hunter2"}}"#);
     assert!(why(look(&mut vault, secret("secret/a")).await).contains("has a lease"));
@@ -128,15 +130,15 @@ async fn secrets_are_those_of_the_engines_for_keys_and_values() {
 #[tokio::test]
 async fn keys_of_consul_are_texts_and_folders_end_where_they_end() {
     let fake = Fake::default();
-    let mut consul = Looker { store: Store::Consul, settings: settings(&fake.clone().start().await, None), service: None };
+    let mut consul = Looker::new(Store::Consul, settings(&fake.clone().start().await, None));
     fake.says("/v1/kv/app/a?raw", 200, "one\n");
-    assert_eq!(look(&mut consul, Dependency::Key("app/a".to_owned())).await.unwrap(), Found::Key("one\n".into()));
+    assert_eq!(look(&mut consul, Dependency::Key("app/a".to_owned())).await.unwrap(), Found::Key("one\n".as_bytes().into()));
     assert!(!fake.requests.lock().unwrap()[0].to_ascii_lowercase().contains("token"));
     assert_eq!(look(&mut consul, Dependency::Key("app/b".to_owned())).await.unwrap(), Found::Absent);
     let pairs =
         r#"[{"Key":"app/","Value":null},{"Key":"app/a","Value":"b25l"},{"Key":"app/c/","Value":null},{"Key":"app/c/d","Value":null}]"#;
     fake.says("/v1/kv/app/?recurse", 200, pairs);
-    let below = [("a", "one"), ("c/d", "")].map(|(k, v)| (k.to_owned(), v.to_owned())).into();
+    let below = [("a", "one"), ("c/d", "")].map(|(k, v)| (k.to_owned(), Vec::from(v))).into();
     assert_eq!(look(&mut consul, Dependency::Tree("app".to_owned())).await.unwrap(), Found::Tree(Arc::new(below)));
     assert_eq!(look(&mut consul, Dependency::Tree("none".to_owned())).await.unwrap(), Found::Tree(Arc::default()));
     fake.says("/v1/kv/app/a?raw", 403, "Permission denied: it lacks 'key:read'");
@@ -146,14 +148,14 @@ async fn keys_of_consul_are_texts_and_folders_end_where_they_end() {
     assert!(look(&mut consul, Dependency::Key("app/a".to_owned())).await.is_ok());
     fake.says("/v1/kv/app/a?raw", 200, &"x".repeat(MAX_ANSWER_BYTES + 1));
     assert!(
-        matches!(look(&mut consul, Dependency::Key("app/a".to_owned())).await, Err(Failure::Trouble(why)) if why.contains("more than 1024 KiB"))
+        matches!(look(&mut consul, Dependency::Key("app/a".to_owned())).await, Err(Failure::Trouble(why)) if why.contains("more than 16384 KiB"))
     );
 }
 
 #[tokio::test]
 async fn a_store_that_is_away_is_not_asked_for_each_value() {
     let fake = Fake::default();
-    let mut consul = Looker { store: Store::Consul, settings: settings(&fake.clone().start().await, None), service: None };
+    let mut consul = Looker::new(Store::Consul, settings(&fake.clone().start().await, None));
     let keys: Vec<String> = (0..3 * MAX_CALLS).map(|n| format!("k{n}")).collect();
     keys.iter().for_each(|key| fake.says(&format!("/v1/kv/{key}?raw"), 500, "No cluster leader"));
     let due = keys.into_iter().map(|key| (("default".into(), Dependency::Key(key)), false)).collect();
@@ -201,7 +203,7 @@ fn what_is_known_outlives_trouble_which_is_told_when_it_lasts() {
     };
     assert_eq!((due(&table, Round::New).len(), table.of_store(Store::Vault, Round::All).len()), (2, 0));
     let away = || Err(Failure::Away("away".to_owned()));
-    let (start, value) = (Instant::now(), |text: &str| Ok(Found::Key(text.into())));
+    let (start, value) = (Instant::now(), |text: &str| Ok(Found::Key(text.as_bytes().into())));
     let at = |seconds| start + Duration::from_secs(seconds);
     assert!(table.take_read(&key("x"), value("1"), start));
     assert!(!table.take_read(&key("x"), value("1"), start), "the same is no news");
@@ -211,7 +213,11 @@ fn what_is_known_outlives_trouble_which_is_told_when_it_lasts() {
     assert!(!table.is_well(Store::Consul) && due(&table, Round::NotWell).len() == 2);
     assert!(table.take_read(&key("x"), away(), at(15)));
     assert_eq!(table.stale(&"default".into(), &key("x").1, false), Some(Why::Trouble("away".to_owned())));
-    assert_eq!(table.found(&"default".into(), &wants), [(key("x").1, Found::Key("1".into()))].into(), "the last good value stays");
+    assert_eq!(
+        table.found(&"default".into(), &wants),
+        [(key("x").1, Found::Key("1".as_bytes().into()))].into(),
+        "the last good value stays"
+    );
     assert!(table.take_read(&key("x"), value("1"), at(16)), "it is well again");
     assert!(!table.take_read(&key("x"), away(), at(17)), "and what fails now began now");
     assert!(!table.take_read(&key("x"), value("1"), at(18)));
@@ -230,7 +236,7 @@ async fn what_changes_in_a_store_reaches_who_reads_it() {
     reading.want([key.clone()].into()).unwrap();
     for wanted in ["one", "two"] {
         fake.says("/v1/kv/a?raw", 200, wanted);
-        while reading.found().get(&key) != Some(&Found::Key(wanted.into())) {
+        while reading.found().get(&key) != Some(&Found::Key(wanted.as_bytes().into())) {
             tokio::time::timeout(Duration::from_secs(60), reading.changed()).await.unwrap();
         }
     }

@@ -4,15 +4,20 @@
 use super::{Failure, encoded, get};
 use crate::config::StoreSettings;
 use floe_https::service::{Answer, Service, Terms};
-use floe_template::Found;
+use floe_template::{Found, is_kv2_api_path};
 use serde::Deserialize;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 #[derive(Deserialize)]
 struct Data<T> {
     data: T,
     #[serde(default)]
     lease_id: String,
+    #[serde(default)]
+    lease_duration: u64,
 }
 
 /// Where an engine is mounted, and what it is.
@@ -24,6 +29,30 @@ struct Mount {
     options: Option<BTreeMap<String, serde_json::Value>>,
 }
 
+/// The mount points that were found to be KV v2.
+#[derive(Default)]
+pub(super) struct Mounts(Mutex<Vec<String>>);
+
+impl Mounts {
+    fn record(&self, mount: Mount, path: &str) {
+        let version = mount.options.as_ref().and_then(|options| options.get("version"));
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        known.retain(|old| *old != mount.path && !path.starts_with(old));
+        if version.is_some_and(|version| version == "2" || version == 2) {
+            known.push(mount.path);
+        }
+    }
+
+    /// Inserts `data/` after a KV v2 mount point, as `vault kv get` does.
+    fn api_path(&self, path: &str) -> String {
+        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match known.iter().find_map(|mount| Some((mount, path.strip_prefix(mount)?))) {
+            Some((mount, inside)) if !is_kv2_api_path(inside) => format!("{mount}data/{inside}"),
+            _ => path.to_owned(),
+        }
+    }
+}
+
 pub(super) fn terms(settings: &StoreSettings) -> Terms {
     let always = [("x-vault-request", "true".to_owned())].into_iter();
     let headers = always.chain(settings.namespace.clone().map(|name| ("x-vault-namespace", name))).collect();
@@ -31,37 +60,33 @@ pub(super) fn terms(settings: &StoreSettings) -> Terms {
 }
 
 /// The secret at `path`. One that was read before is of the right engine.
-pub(super) async fn secret(service: &Service, path: &str, is_known: bool) -> Result<Found, Failure> {
-    let right = format!("\"read\" on {path}");
+pub(super) async fn secret(service: &Service, mounts: &Mounts, path: &str, is_known: bool) -> Result<Found, Failure> {
     if !is_known {
         let asked = format!("/v1/sys/internal/ui/mounts/{}", encoded(path));
         // Every token may ask for the engines that it may use. Some policies hide that.
-        let right = format!("{right} or on sys/internal/ui/mounts/{path}");
+        let right = format!("\"read\" on {path} or on sys/internal/ui/mounts/{path}");
         let answer = get(service, &asked, Answer::errors, &right).await?;
         let mount = answer.ok_or_else(|| {
             Failure::Trouble("it did not report a secrets engine for this path: is this the address of a Vault?".to_owned())
         })?;
-        check(&read::<Mount>(&mount.body)?.data, path)?;
+        let mount = read::<Mount>(&mount.body)?.data;
+        check(&mount, path)?;
+        mounts.record(mount, path);
     }
+    let path = &mounts.api_path(path);
+    let right = format!("\"read\" on {path}");
     let Some(answer) = get(service, &format!("/v1/{}", encoded(path)), Answer::errors, &right).await? else { return Ok(Found::Absent) };
     let secret = read::<serde_json::Value>(&answer.body)?;
     if !secret.lease_id.is_empty() {
         return Err(Failure::Refused(not_yet(path, "that has a lease")));
     }
-    Ok(Found::Secret(Arc::new(secret.data)))
+    Ok(Found::Secret(Arc::new(secret.data), secret.lease_duration))
 }
 
 /// Refuses what no later look makes a secret of keys and values.
 fn check(mount: &Mount, path: &str) -> Result<(), Failure> {
     if !matches!(mount.kind.as_str(), "kv" | "generic") {
         return Err(Failure::Refused(not_yet(path, &format!("of the engine {:?}", mount.kind))));
-    }
-    let version = mount.options.as_ref().and_then(|options| options.get("version"));
-    let is_versioned = version.is_some_and(|version| version == "2" || version == 2);
-    let inside = path.strip_prefix(&mount.path).unwrap_or_default();
-    if is_versioned && !inside.starts_with("data/") {
-        let right = format!("{}data/{}", mount.path, inside.strip_prefix("metadata/").unwrap_or(inside));
-        return Err(Failure::Refused(format!("{} keeps versions (KV v2): write {right:?}, and read .Data.data", mount.path)));
     }
     Ok(())
 }

@@ -1,0 +1,116 @@
+//! The types that `nomadVar` and `nomadVarList` return, with their fields and methods.
+//!
+//! An item has `.Key` and `.Value` and prints as its value. Metadata prints as its path. Both are objects with a hidden field that marks the type.
+
+use crate::{
+    builtins::plain,
+    lookup::{failed, map, own_variable},
+    values::VariableItems,
+};
+use gtmpl_ng::{FuncError, Value};
+use std::collections::{BTreeMap, HashMap};
+
+type Fields = HashMap<String, Value>;
+
+/// Marks an item, and holds the path of its variable.
+const ITEM: &str = "\0item";
+/// Marks metadata.
+pub(crate) const METADATA: &str = "\0metadata";
+
+fn object<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>) -> Value {
+    Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+}
+
+fn item(path: &str, key: &str, value: &str) -> Value {
+    object([(ITEM, path.into()), ("Key", key.into()), ("Value", value.into())])
+}
+
+/// A map of items, in which a missing key is empty. `path` is empty when they belong to no variable.
+pub(crate) fn map_of<'a>(path: &str, pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
+    map(pairs.map(|(key, value)| (key.to_owned(), item(path, key, value))).collect())
+}
+
+pub(crate) fn of_variable(path: &str, variable: &VariableItems) -> Value {
+    map_of(path, variable.items.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+}
+
+fn common_fields(path: &str, variable: &VariableItems) -> [(&'static str, Value); 4] {
+    [
+        ("Path", path.into()),
+        ("Namespace", variable.namespace.as_str().into()),
+        ("CreateIndex", variable.create_index.into()),
+        ("ModifyIndex", variable.modify_index.into()),
+    ]
+}
+
+pub(crate) fn metadata(path: &str, variable: &VariableItems) -> Value {
+    object(common_fields(path, variable).into_iter().chain([(METADATA, Value::Nil)]))
+}
+
+fn marked<'a>(value: &'a Value, mark: &str) -> Option<&'a Fields> {
+    match value {
+        Value::Object(fields) if fields.contains_key(mark) => Some(fields),
+        _ => None,
+    }
+}
+
+/// An item's value; anything else as it is.
+pub(crate) fn unwrap(value: &Value) -> &Value {
+    marked(value, ITEM).and_then(|item| item.get("Value")).unwrap_or(value)
+}
+
+/// The string that an item or metadata prints as.
+pub(crate) fn as_printed(value: &Value) -> Option<&Value> {
+    marked(value, ITEM).and_then(|item| item.get("Value")).or_else(|| marked(value, METADATA)?.get("Path"))
+}
+
+/// One of the items, if a map holds items only.
+fn any_item(entries: &Fields) -> Option<&Fields> {
+    let all_items = entries.values().all(|value| marked(value, ITEM).is_some());
+    marked(entries.iter().take_while(|_| all_items).min_by_key(|(key, _)| *key)?.1, ITEM)
+}
+
+/// What a map of items has for a missing key.
+pub(crate) fn zero_value(entries: &Fields) -> Option<Value> {
+    any_item(entries).map(|_| item("", "", ""))
+}
+
+/// `receiver.name`, for a receiver of any type.
+pub(crate) fn field(receiver: &Value, name: &str) -> Result<Value, FuncError> {
+    let found = match receiver {
+        Value::NoValue => Some(Value::NoValue),
+        // A function or a condition has unwrapped the item.
+        Value::String(_) if name == "Value" => Some(receiver.clone()),
+        Value::Object(fields) => fields.get(name).cloned().or_else(|| method(receiver, fields, name)),
+        Value::Map(fields) => {
+            fields.get(name).cloned().or_else(|| method(receiver, fields, name)).or_else(|| zero_value(fields)).or(Some(Value::NoValue))
+        }
+        _ => None,
+    };
+    found.map_or_else(|| failed(format!("there is no {name:?} in it")), Ok)
+}
+
+fn method(receiver: &Value, fields: &Fields, name: &str) -> Option<Value> {
+    let list = |make: fn(Value, Value) -> Value| {
+        let sorted: BTreeMap<_, _> = fields.iter().collect();
+        any_item(fields).map(|_| Value::Array(sorted.into_iter().map(|(key, item)| make(key.into(), plain(item))).collect()))
+    };
+    let parent = || {
+        let path = marked(receiver, ITEM).or_else(|| any_item(fields))?.get(ITEM)?.to_string();
+        own_variable(&path).map(|variable| (path, variable))
+    };
+    match name {
+        "String" => as_printed(receiver).cloned(),
+        "Keys" => list(|key, _| key),
+        "Values" => list(|_, value| value),
+        "Tuples" => list(|key, value| object([("K", key), ("V", value)])),
+        "ItemsMap" => any_item(fields).map(|_| map(fields.iter().map(|(key, item)| (key.clone(), plain(item))).collect())),
+        "Metadata" => parent().map(|(path, variable)| metadata(&path, &variable)).or_else(|| match fields.get("Items")? {
+            // The receiver is a `.Parent`.
+            items @ (Value::Map(entries) | Value::Object(entries)) => method(items, entries, name),
+            _ => None,
+        }),
+        "Parent" => parent().map(|(path, v)| object(common_fields(&path, &v).into_iter().chain([("Items", of_variable(&path, &v))]))),
+        _ => None,
+    }
+}

@@ -1,0 +1,156 @@
+//! Rewrites a template so that the engine evaluates it as Go does. The functions with an underscore are in [`crate::builtins`].
+//!
+//! | source | becomes | because the engine |
+//! |---|---|---|
+//! | `"\101"`, `` `\n` `` | `"A"`, `"\\n"` | misreads escapes |
+//! | `2.0` | `(_float 2.0)` | reads it as an integer |
+//! | `{{ X }}`, `if X`, `range X` | X piped to `_print`, `_test`, `_range` | has no `String` methods, and takes `0.0` for true |
+//! | `$v.a.b` | `(_field "a.b" $v)` | has no methods on maps, and no zero values |
+//! | `else with X` | `else`, `with X`, and one more `end` | lacks it |
+
+use crate::tokens::{self, Kind, Token, take};
+use base64::{Engine, engine::general_purpose::STANDARD};
+
+const KEYWORDS: [&str; 10] = ["if", "else", "with", "range", "end", "define", "block", "template", "break", "continue"];
+
+/// A rewritten template, with the way back to positions in its source.
+pub(crate) struct Rewritten {
+    pub(crate) text: String,
+    source: String,
+    /// For each token, its offset in `text` and its distance from the end of `source`.
+    origins: Vec<(usize, usize)>,
+    /// For each open block, how many `else with` it has had.
+    blocks: Vec<usize>,
+    /// `_field` copies its receiver, so it is used only in templates that can have a map of items.
+    hooks_fields: bool,
+}
+
+impl Rewritten {
+    pub(crate) fn new(source: &str) -> Result<Self, String> {
+        let hooks_fields = source.contains("nomadVar") || source.contains("splitToMap");
+        let mut out = Self { text: String::new(), source: source.to_owned(), origins: Vec::new(), blocks: Vec::new(), hooks_fields };
+        let mut rest = source;
+        while let Some(start) = rest.find("{{") {
+            out.text += take(&mut rest, start);
+            out.origins.push((out.text.len(), rest.len()));
+            out.action(&mut rest).map_err(|why| format!("{}: {why}", out.position(rest.len())))?;
+        }
+        out.text += rest;
+        Ok(out)
+    }
+
+    /// The source position of a position that the engine reports.
+    pub(crate) fn locate(&self, line: usize, column: usize) -> String {
+        let offset = self.text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum::<usize>() + column;
+        self.position(self.origins.iter().rfind(|(at, _)| *at < offset).map_or(self.source.len(), |(_, remaining)| *remaining))
+    }
+
+    fn position(&self, remaining: usize) -> String {
+        let before = self.source.get(..self.source.len() - remaining).unwrap_or_default();
+        format!("line {}, column {}", before.matches('\n').count() + 1, before.chars().rev().take_while(|c| *c != '\n').count() + 1)
+    }
+
+    fn action(&mut self, rest: &mut &str) -> Result<(), &'static str> {
+        let trims = rest.strip_prefix("{{-").is_some_and(|tail| tail.starts_with([' ', '\t', '\r', '\n']));
+        take(rest, if trims { 4 } else { 2 });
+        self.text += if trims { "{{- " } else { "{{" };
+        if rest.starts_with("/*") {
+            let end = rest.find("*/").ok_or("unclosed comment")?;
+            self.text += take(rest, end);
+            return Ok(());
+        }
+        let tokens = tokens::read(rest, 0)?;
+        let (keywords, pipeline) = tokens.split_at(tokens.iter().take_while(|token| KEYWORDS.contains(&token.text)).count());
+        let keywords: Vec<&str> = keywords.iter().map(|token| token.text).collect();
+        self.keywords(&keywords);
+        self.pipeline(pipeline);
+        self.text += match keywords.last().copied() {
+            _ if !is_complete(pipeline) => "",
+            Some("if" | "with") => " | _test",
+            Some("range") => " | _range",
+            None if !pipeline.iter().any(|token| matches!(token.text, ":=" | "=")) => " | _print",
+            _ => "",
+        };
+        self.text.push(' ');
+        Ok(())
+    }
+
+    fn keywords(&mut self, keywords: &[&str]) {
+        match (keywords, self.blocks.last_mut()) {
+            (["else", "with"], Some(chained)) => {
+                *chained += 1;
+                return self.text.push_str("else }}{{ with");
+            }
+            (["end"], _) => self.text += &"end }}{{ ".repeat(self.blocks.pop().unwrap_or(0)),
+            (["if" | "with" | "range" | "define" | "block"], _) => self.blocks.push(0),
+            _ => {}
+        }
+        self.text += &keywords.join(" ");
+    }
+
+    fn pipeline(&mut self, tokens: &[Token<'_>]) {
+        let mut is_piped = false;
+        for command in tokens.split_inclusive(|token| matches!(token.kind, Kind::Separator)) {
+            let operands = command.len() - usize::from(!is_complete(command));
+            let is_logic = command.first().is_some_and(|head| matches!(head.text, "and" | "or"));
+            for (index, token) in command.iter().enumerate() {
+                let is_tested = is_logic && (1..operands).contains(&index);
+                if token.text != "," {
+                    self.text += if is_tested { " (_test " } else { " " };
+                }
+                // A field with arguments is left as it is, for the engine to refuse.
+                let is_called = index == 0 && (is_piped || operands > 1);
+                self.token(token, self.hooks_fields && !is_called);
+                self.text += if is_tested { ")" } else { "" };
+                is_piped = token.text == "|";
+            }
+        }
+    }
+
+    fn token(&mut self, token: &Token<'_>, hooks_fields: bool) {
+        self.origins.push((self.text.len(), token.remaining));
+        let hooked = |chain: &str| hooks_fields && chain.split('.').all(is_name);
+        let text = match (&token.kind, token.text.split_once('.')) {
+            (Kind::Group(inner, chain), _) => {
+                self.text.push('(');
+                self.pipeline(inner);
+                match chain.strip_prefix('.').filter(|chain| hooked(chain) && is_complete(inner)) {
+                    Some(chain) => format!(" | _field \"{chain}\")"),
+                    None => format!("){chain}"),
+                }
+            }
+            (Kind::Literal(value), _) => literal(token.text, value),
+            _ if is_float(token.text) => format!("(_float {})", token.text),
+            (_, Some(("", chain))) if hooked(chain) => format!("(_field \"{chain}\" .)"),
+            (_, Some((variable, chain))) if variable.starts_with('$') && hooked(chain) => format!("(_field \"{chain}\" {variable})"),
+            _ => token.text.to_owned(),
+        };
+        self.text += &text;
+    }
+}
+
+fn is_complete(pipeline: &[Token<'_>]) -> bool {
+    pipeline.last().is_some_and(|token| !matches!(token.kind, Kind::Separator))
+}
+
+fn is_name(text: &str) -> bool {
+    text.starts_with(|c: char| !c.is_ascii_digit()) && text.chars().all(|c| c.is_alphanumeric() || c == '_')
+}
+
+fn is_float(text: &str) -> bool {
+    text.contains(['.', 'e', 'E']) && text.parse::<f64>().is_ok()
+}
+
+fn literal(source: &str, value: &[u8]) -> String {
+    match (source.starts_with('\''), value, std::str::from_utf8(value)) {
+        (true, [byte], _) => byte.to_string(),
+        (true, _, Ok(text)) if text.chars().count() == 1 => text.chars().map(u32::from).sum::<u32>().to_string(),
+        (true, ..) => "''".to_owned(),
+        (false, _, Ok(text)) => {
+            // The engine reads `\\"` as an escaped quote.
+            let (text, end) = text.strip_suffix('\\').map_or((text, ""), |text| (text, r"\U0000005C"));
+            format!("\"{}{end}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
+        }
+        (false, _, Err(_)) => format!("(base64Decode \"{}\")", STANDARD.encode(value)),
+    }
+}
