@@ -30,6 +30,17 @@ pub enum ImageError {
         /// The HTTP status.
         status: u16,
     },
+    /// The registry's pull limit is used up.
+    #[error("registry {place} rate-limits pulls of image {image} (status 429): log in (auth, or client.images.registry) or use a mirror")]
+    RateLimited {
+        /// The image.
+        image: String,
+        /// The registry.
+        place: String,
+    },
+    /// Another error, with the registry's own message.
+    #[error("{0}; registry message: {1}")]
+    Explained(Box<ImageError>, String),
     /// The registry cannot be reached.
     #[error("registry {place} cannot be reached for image {image}: {why}")]
     Unreachable {
@@ -124,6 +135,7 @@ impl ImageError {
     pub fn own(&self) -> &ImageError {
         match self {
             ImageError::Shared(error) => error.own(),
+            ImageError::Explained(error, _) => error.own(),
             error => error,
         }
     }
@@ -132,6 +144,7 @@ impl ImageError {
     pub fn is_fatal(&self) -> bool {
         match self {
             ImageError::Shared(error) => error.is_fatal(),
+            ImageError::Explained(error, _) => error.is_fatal(),
             ImageError::Name(_)
             | ImageError::Missing { .. }
             | ImageError::Denied { .. }
@@ -139,6 +152,7 @@ impl ImageError {
             | ImageError::Hostile { .. }
             | ImageError::Folder { .. } => true,
             ImageError::Unreachable { .. }
+            | ImageError::RateLimited { .. }
             | ImageError::Answer { .. }
             | ImageError::Digest { .. }
             | ImageError::Io { .. }

@@ -132,8 +132,8 @@ impl Images {
                 Err(_) => Err(ImageError::Timeout { image: name.clone(), after: pull.deadline }),
             };
             match pulled {
-                // A task that runs already must be able to start again while its registry is away.
-                Err(error) if known.is_some() && !pull.force && !error.is_fatal() => {
+                // A task that runs already must be able to start again while its registry is away, or its password has expired.
+                Err(error) if known.is_some() && !pull.force && (!error.is_fatal() || matches!(error.own(), ImageError::Denied { .. })) => {
                     warning = Some(format!("{error}; using the cached image"));
                 }
                 outcome => outcome?,

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use floe_https::{Client, causes};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{
-    Request, Response, StatusCode, Uri,
+    Method, Request, Response, StatusCode, Uri,
     body::Incoming,
     header::{ACCEPT as ACCEPT_HEADER, AUTHORIZATION, LOCATION, RANGE, RETRY_AFTER, USER_AGENT, WWW_AUTHENTICATE},
 };
@@ -37,6 +37,10 @@ const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// Redirects of one request.
 const MAX_REDIRECTS: usize = 5;
+/// Largest error response that is read.
+const MAX_ERROR_BYTES: usize = 64 << 10;
+/// How much of a registry's error message is shown.
+const MAX_MESSAGE_CHARS: usize = 400;
 
 /// A repository at one place: the registry itself, or a mirror of it.
 pub(crate) struct Repository {
@@ -50,6 +54,7 @@ pub(crate) struct Repository {
 
 /// What is asked for.
 struct Question<'a> {
+    method: Method,
     path: String,
     accept: &'a str,
     /// The first byte that is wanted.
@@ -99,13 +104,26 @@ impl Repository {
         self.improper(format!("layer {} has more than the {} bytes that its manifest declares", blob.digest, blob.size))
     }
 
+    fn manifest_path(&self) -> String {
+        match &self.reference.version {
+            Version::Tag(tag) => format!("manifests/{tag}"),
+            Version::Digest(digest) => format!("manifests/{digest}"),
+        }
+    }
+
+    /// The image's digest from a HEAD request, which Docker Hub does not count as a pull. `None` when only a GET can tell.
+    pub(crate) async fn current_digest(&self) -> Result<Option<Digest>, ImageError> {
+        let response = self.exchange(&Question { method: Method::HEAD, path: self.manifest_path(), accept: ACCEPT, from: 0 }).await?;
+        if is_busy(response.status()) {
+            return Err(self.refusal(response).await);
+        }
+        let digest = response.headers().get("docker-content-digest").filter(|_| response.status().is_success());
+        Ok(digest.and_then(|digest| digest.to_str().ok()?.parse().ok()))
+    }
+
     /// The manifest or index of the image, and its digest.
     pub(crate) async fn manifest(&self) -> Result<(Bytes, Digest), ImageError> {
-        let version = match &self.reference.version {
-            Version::Tag(tag) => tag.clone(),
-            Version::Digest(digest) => digest.to_string(),
-        };
-        let content = self.small(&format!("manifests/{version}"), ACCEPT, MAX_MANIFEST_BYTES).await?;
+        let content = self.small(&self.manifest_path(), ACCEPT, MAX_MANIFEST_BYTES).await?;
         let digest = Digest::of(&content);
         match self.reference.version {
             Version::Digest(wanted) => self.check("the manifest", digest, wanted)?,
@@ -130,7 +148,7 @@ impl Repository {
 
     /// A layer, from one of its bytes on.
     pub(crate) async fn layer(&self, blob: &Blob, from: u64) -> Result<Pieces, ImageError> {
-        let question = Question { path: format!("blobs/{}", blob.digest), accept: "*/*", from };
+        let question = Question { method: Method::GET, path: format!("blobs/{}", blob.digest), accept: "*/*", from };
         let answer = self.ask(&question).await?;
         let goes_on = answer.status() == StatusCode::PARTIAL_CONTENT;
         Ok(Pieces { body: answer.into_body(), goes_on })
@@ -169,7 +187,7 @@ impl Repository {
     }
 
     async fn small(&self, path: &str, accept: &str, max_bytes: usize) -> Result<Bytes, ImageError> {
-        let question = Question { path: path.to_owned(), accept, from: 0 };
+        let question = Question { method: Method::GET, path: path.to_owned(), accept, from: 0 };
         for _ in 1..TRIES {
             let answer = self.ask(&question).await?;
             match self.body(answer, max_bytes).await {
@@ -191,56 +209,74 @@ impl Repository {
         }
     }
 
-    /// Asks, proves who asks if that is wanted, and asks again while the registry is busy.
+    /// The successful response to a request.
     async fn ask(&self, question: &Question<'_>) -> Result<Response<Incoming>, ImageError> {
+        let response = self.exchange(question).await?;
+        if response.status().is_success() { Ok(response) } else { Err(self.refusal(response).await) }
+    }
+
+    /// The final response to a request, after authenticating if the registry requires it.
+    async fn exchange(&self, question: &Question<'_>) -> Result<Response<Incoming>, ImageError> {
+        let response = self.retry(|| self.follow(question)).await?;
+        if response.status() != StatusCode::UNAUTHORIZED {
+            return Ok(response);
+        }
+        self.prove(&response).await?;
+        self.retry(|| self.follow(question)).await
+    }
+
+    /// Repeats a request while the server is busy or unreachable.
+    async fn retry<F>(&self, send: impl Fn() -> F) -> Result<Response<Incoming>, ImageError>
+    where
+        F: Future<Output = Result<Response<Incoming>, ImageError>>,
+    {
         let mut pause = FIRST_PAUSE;
-        let mut tries = 1;
-        let mut proved = false;
-        loop {
-            let outcome = self.follow(question).await;
-            let error = match outcome {
-                Ok(answer) if answer.status().is_success() => return Ok(answer),
-                Ok(answer) if answer.status() == StatusCode::UNAUTHORIZED && !proved => {
-                    proved = true;
-                    self.prove(&answer).await?;
-                    continue;
-                }
-                Ok(answer) if is_busy(answer.status()) => {
-                    pause = pause.max(asked_pause(&answer));
-                    self.improper(format!("it returned status {}", answer.status()))
-                }
-                Ok(answer) => return Err(self.refusal(answer).await),
-                Err(error) if error.is_fatal() => return Err(error),
-                Err(error) => error,
-            };
-            if tries == TRIES {
-                return Err(error);
+        for attempt in 1..TRIES {
+            match send().await {
+                Ok(response) if is_busy(response.status()) && !is_quota_exhausted(&response) => pause = pause.max(asked_pause(&response)),
+                Err(error) if !error.is_fatal() => {}
+                outcome => return outcome,
             }
-            tries += 1;
-            tracing::debug!(image = %self.reference, error = %error, "retrying the registry request");
-            tokio::time::sleep(pause.min(LONGEST_PAUSE)).await;
+            tracing::debug!(image = %self.reference, attempt, "registry request failed; retrying");
+            pause = pause.min(LONGEST_PAUSE);
+            tokio::time::sleep(pause).await;
             pause *= 2;
         }
+        send().await
     }
 
     async fn refusal(&self, answer: Response<Incoming>) -> ImageError {
         let (image, place, status) = (self.reference.to_string(), self.place().to_owned(), answer.status());
-        match status {
+        let error = match status {
             StatusCode::NOT_FOUND => ImageError::Missing { image, place },
             StatusCode::UNAUTHORIZED if self.endpoint.credentials.is_none() => ImageError::Missing { image, place },
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ImageError::Denied { image, place, status: status.as_u16() },
+            StatusCode::TOO_MANY_REQUESTS => ImageError::RateLimited { image, place },
             _ => self.improper(format!("it returned status {status}")),
+        };
+        self.explain(error, answer).await
+    }
+
+    /// Adds the message of an error response, without any credentials that it repeats.
+    async fn explain(&self, error: ImageError, response: Response<Incoming>) -> ImageError {
+        let body = self.body(response, MAX_ERROR_BYTES).await.unwrap_or_default();
+        let Some(mut message) = error_message(&body) else { return error };
+        let sent = self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
+        let credentials = self.endpoint.credentials.iter().flat_map(|c| [basic(c), c.password.clone()]);
+        for secret in sent.into_iter().chain(credentials).filter(|secret| !secret.is_empty()) {
+            message = message.replace(secret.trim_start_matches("Basic ").trim_start_matches("Bearer "), "***");
         }
+        let message = message.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_MESSAGE_CHARS).collect();
+        ImageError::Explained(Box::new(error), message)
     }
 
     /// Sends a request, and after a redirect another. Who asks is told to the registry alone, not to where it sends on.
     async fn follow(&self, question: &Question<'_>) -> Result<Response<Incoming>, ImageError> {
-        let mut address = format!("{}/v2/{}/{}", self.endpoint.base, self.reference.repository, question.path);
+        let mut address = format!("{}/v2/{}{}/{}", self.endpoint.base, self.endpoint.prefix, self.reference.repository, question.path);
         let mut authorization = self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         for _ in 0..=MAX_REDIRECTS {
             let uri: Uri = address.parse().map_err(|_| self.improper(format!("it redirects to {address:?}, which is not a valid URL")))?;
-            let mut request =
-                Request::get(uri).header(USER_AGENT, concat!("floe/", env!("CARGO_PKG_VERSION"))).header(ACCEPT_HEADER, question.accept);
+            let mut request = Request::builder().method(&question.method).uri(uri).header(ACCEPT_HEADER, question.accept);
             if question.from > 0 {
                 request = request.header(RANGE, format!("bytes={}-", question.from));
             }
@@ -263,7 +299,14 @@ impl Repository {
 
     /// Where a redirect leads: never from an encrypted place to one that is not.
     fn next(&self, from: &str, to: &str) -> Result<String, ImageError> {
-        let address = if to.starts_with('/') && !to.starts_with("//") { format!("{}{to}", origin(from)) } else { to.to_owned() };
+        // An absolute URL may be signed, so it is not normalized.
+        let is_relative = !to.is_empty() && !to.starts_with("https://") && !to.starts_with("http://");
+        let resolved = url::Url::parse(from).and_then(|from| from.join(to)).ok().filter(|_| is_relative);
+        let address = match resolved {
+            Some(url) if to.starts_with("//") => url.into(),
+            Some(url) if url::Url::parse(to).is_err() => format!("{}{}", origin(from), &url[url::Position::BeforePath..]),
+            _ => to.to_owned(),
+        };
         match self.is_allowed(&address) {
             true => Ok(address),
             false => Err(self.improper(format!("it redirects to {to:?}, which is not encrypted or not a valid URL"))),
@@ -283,6 +326,7 @@ impl Repository {
     }
 
     async fn send(&self, request: hyper::http::request::Builder) -> Result<Response<Incoming>, ImageError> {
+        let request = request.header(USER_AGENT, concat!("floe/", env!("CARGO_PKG_VERSION")));
         let request = request.body(Full::new(Bytes::new())).map_err(|e| self.improper(e.to_string()))?;
         match tokio::time::timeout(ANSWER_DEADLINE, self.client.request(request)).await {
             Ok(answer) => answer.map_err(|e| self.unreachable(causes(&e))),
@@ -318,19 +362,21 @@ impl Repository {
         if !self.is_allowed(realm) {
             return Err(self.improper(format!("its token endpoint {realm:?} is not encrypted or not a valid URL")));
         }
-        let scope = format!("repository:{}:pull", self.reference.repository);
+        let scope = format!("repository:{}{}:pull", self.endpoint.prefix, self.reference.repository);
         let service = service.map(|s| format!("service={}&", escaped(s))).unwrap_or_default();
         let joint = if realm.contains('?') { '&' } else { '?' };
-        let mut request = Request::get(format!("{realm}{joint}{service}scope={}", escaped(&scope)));
-        if let Some(credentials) = &self.endpoint.credentials {
-            request = request.header(AUTHORIZATION, basic(credentials));
-        }
-        let answer = self.send(request).await?;
+        let request = || {
+            let request = Request::get(format!("{realm}{joint}{service}scope={}", escaped(&scope)));
+            match &self.endpoint.credentials {
+                Some(credentials) => request.header(AUTHORIZATION, basic(credentials)),
+                None => request,
+            }
+        };
+        let answer = self.retry(|| self.send(request())).await?;
         match answer.status() {
             status if status.is_success() => {}
-            status if is_busy(status) => return Err(self.improper(format!("the token service returned status {status}"))),
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return Err(self.refusal(answer).await),
-            status => return Err(self.improper(format!("the token service returned status {status}"))),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => return Err(self.refusal(answer).await),
+            status => return Err(self.explain(self.improper(format!("the token service responded with status {status}")), answer).await),
         }
         let content = self.body(answer, MAX_TOKEN_BYTES).await?;
         let answer: Answer = serde_json::from_slice(&content).map_err(|e| self.improper(format!("its token cannot be read: {e}")))?;
@@ -341,12 +387,28 @@ impl Repository {
 }
 
 fn is_busy(status: StatusCode) -> bool {
-    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS || status == StatusCode::REQUEST_TIMEOUT
+    (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
+        || status == StatusCode::TOO_MANY_REQUESTS
+        || status == StatusCode::REQUEST_TIMEOUT
+}
+
+/// Whether a rate limit lasts longer than a pull would wait. Docker Hub sends `ratelimit-remaining: 0;w=21600`.
+fn is_quota_exhausted(response: &Response<Incoming>) -> bool {
+    let none_left = response.headers().get("ratelimit-remaining").is_some_and(|value| value.as_bytes().starts_with(b"0;"));
+    response.status() == StatusCode::TOO_MANY_REQUESTS && (none_left || asked_pause(response) > LONGEST_PAUSE)
+}
+
+/// `errors[].message` of the distribution API, or `details` of Docker Hub's token service.
+fn error_message(body: &[u8]) -> Option<String> {
+    let json: serde_json::Value = serde_json::from_slice(body).ok()?;
+    let errors = json.get("errors").and_then(|errors| errors.as_array()).into_iter().flatten();
+    let messages: Vec<&str> = errors.filter_map(|e| e.get("message")).chain(json.get("details")).filter_map(|m| m.as_str()).collect();
+    Some(messages.join("; ")).filter(|message| !message.is_empty())
 }
 
 fn asked_pause(answer: &Response<Incoming>) -> Duration {
     let seconds = answer.headers().get(RETRY_AFTER).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
-    Duration::from_secs(seconds.unwrap_or(0)).min(LONGEST_PAUSE)
+    Duration::from_secs(seconds.unwrap_or(0))
 }
 
 fn basic(credentials: &Credentials) -> String {

@@ -1,6 +1,7 @@
 //! What an operator says about registries and images.
 
 use crate::{collect::Keep, reference::is_host};
+use floe_https::secret_file::{self, Readers};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, net::IpAddr, path::PathBuf, time::Duration};
 
@@ -22,7 +23,7 @@ impl fmt::Debug for Credentials {
 /// What an operator says about one registry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RegistrySettings {
-    /// Addresses (`https://host[:port]`) that are asked first, in this order.
+    /// Addresses (`https://host[:port][/prefix]`) that are asked first, in this order.
     pub mirrors: Vec<String>,
     /// Whether it speaks plain HTTP; by default only those on this machine do.
     pub plain_http: Option<bool>,
@@ -30,6 +31,25 @@ pub struct RegistrySettings {
     pub ca_cert: Option<PathBuf>,
     /// Who the node is there.
     pub credentials: Option<Credentials>,
+    /// The file that the password in `credentials` came from. It is read again for every pull, because some passwords last only hours.
+    pub password_file: Option<PathBuf>,
+}
+
+/// Largest password file in bytes.
+const MAX_PASSWORD_BYTES: usize = 16 << 10;
+
+impl RegistrySettings {
+    fn current_credentials(&self) -> Option<Credentials> {
+        let mut credentials = self.credentials.clone()?;
+        let Some(path) = &self.password_file else { return Some(credentials) };
+        match secret_file::read(path, Readers::Group, MAX_PASSWORD_BYTES) {
+            Ok(bytes) => credentials.password = String::from_utf8_lossy(&bytes).trim_end_matches(['\r', '\n']).to_owned(),
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "failed to read password_file; using the password read at startup")
+            }
+        }
+        Some(credentials)
+    }
 }
 
 /// What an operator says about images.
@@ -58,6 +78,8 @@ impl Default for Settings {
 pub(crate) struct Endpoint {
     /// `https://host:port`.
     pub(crate) base: String,
+    /// What a mirror puts before repository names, with a trailing slash; usually empty.
+    pub(crate) prefix: String,
     pub(crate) ca_cert: Option<PathBuf>,
     pub(crate) credentials: Option<Credentials>,
 }
@@ -79,16 +101,15 @@ impl Settings {
             if !is_host(name) {
                 return Err(format!("registry {name:?}: use host or host:port, as in image references"));
             }
-            let bad = |m: &&String| !m.split_once("://").is_some_and(|(scheme, host)| matches!(scheme, "https" | "http") && is_host(host));
-            if let Some(mirror) = registry.mirrors.iter().find(bad) {
-                return Err(format!("registry {name:?}: mirror {mirror:?} must be https://host or https://host:port"));
-            }
-            let plain = |m: &&String| m.strip_prefix("http://").is_some_and(|host| !self.speaks_plainly(host));
-            if let Some(mirror) = registry.mirrors.iter().find(plain) {
-                let host = mirror.trim_start_matches("http://");
-                return Err(format!(
-                    "registry {name:?}: mirror {mirror:?} is not encrypted: use https, or set registry {host:?} {{ insecure = true }}"
-                ));
+            for mirror in &registry.mirrors {
+                let Some((scheme, host, _)) = split_mirror(mirror) else {
+                    return Err(format!("registry {name:?}: mirror {mirror:?} must be https://host[:port][/prefix]"));
+                };
+                if scheme == "http" && !self.speaks_plainly(host) {
+                    return Err(format!(
+                        "registry {name:?}: mirror {mirror:?} is not encrypted: use https, or set registry {host:?} {{ insecure = true }}"
+                    ));
+                }
             }
         }
         match self.sources.iter().find(|s| !s.is_absolute()) {
@@ -106,24 +127,38 @@ impl Settings {
     /// the registry that it stands in for.
     pub(crate) fn endpoints(&self, registry: &str, credentials: Option<&Credentials>) -> Vec<Endpoint> {
         let settings = self.registries.get(registry);
-        let mirrors = settings.into_iter().flat_map(|s| &s.mirrors).map(|base| {
-            let own = base.split_once("://").and_then(|(_, host)| self.registries.get(host));
-            Endpoint {
-                base: base.clone(),
-                ca_cert: own.and_then(|s| s.ca_cert.clone()),
-                credentials: own.and_then(|s| s.credentials.clone()),
-            }
-        });
+        let mirrors =
+            settings.into_iter().flat_map(|s| &s.mirrors).filter_map(|mirror| split_mirror(mirror)).map(|(scheme, host, prefix)| {
+                let own = self.registries.get(host);
+                Endpoint {
+                    base: format!("{scheme}://{host}"),
+                    prefix,
+                    ca_cert: own.and_then(|s| s.ca_cert.clone()),
+                    credentials: own.and_then(RegistrySettings::current_credentials),
+                }
+            });
         // The registry's API has another name than its images.
         let host = if registry == "docker.io" { "registry-1.docker.io" } else { registry };
         let scheme = if self.speaks_plainly(registry) { "http" } else { "https" };
         let own = Endpoint {
             base: format!("{scheme}://{host}"),
+            prefix: String::new(),
             ca_cert: settings.and_then(|s| s.ca_cert.clone()),
-            credentials: credentials.cloned().or_else(|| settings.and_then(|s| s.credentials.clone())),
+            credentials: credentials.cloned().or_else(|| settings.and_then(RegistrySettings::current_credentials)),
         };
         mirrors.chain([own]).collect()
     }
+}
+
+/// A mirror's scheme, host and repository prefix. A leading `/v2`, as containerd's configuration has it, is not part of the prefix.
+fn split_mirror(mirror: &str) -> Option<(&str, &str, String)> {
+    let (scheme, rest) = mirror.split_once("://").filter(|(scheme, _)| matches!(*scheme, "https" | "http"))?;
+    let mut parts = rest.trim_end_matches('/').split('/').peekable();
+    let host = parts.next().filter(|host| is_host(host))?;
+    parts.next_if_eq(&"v2");
+    let is_name =
+        |part: &str| part.starts_with(char::is_alphanumeric) && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
+    Some((scheme, host, parts.map(|part| is_name(part).then(|| format!("{part}/"))).collect::<Option<_>>()?))
 }
 
 fn is_loopback(host: &str) -> bool {
@@ -173,7 +208,7 @@ mod tests {
         assert_eq!(with("https://mirror.example:5000").check(), Ok(()));
         assert_eq!(with("http://localhost:5000").check(), Ok(()));
         assert!(with("http://mirror.example").check().is_err_and(|e| e.contains("not encrypted")));
-        for bad in ["mirror.example", "ftp://x", "https://x/y", "https://user@x"] {
+        for bad in ["mirror.example", "ftp://x", "https://x/../y", "https://x/y?z", "https://user@x"] {
             assert!(with(bad).check().is_err(), "{bad}");
         }
         assert!(settings("a/b", RegistrySettings::default()).check().is_err());

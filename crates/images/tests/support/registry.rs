@@ -14,6 +14,8 @@ use std::{
 #[derive(Clone, Debug)]
 pub struct Request {
     pub path: String,
+    pub is_head: bool,
+    pub user_agent: Option<String>,
     pub authorization: Option<String>,
     /// The first byte that is wanted.
     pub from: usize,
@@ -139,6 +141,7 @@ impl Registry {
             self.state.log.lock().unwrap().push(request.clone());
             let rule = self.state.rule.lock().unwrap().clone();
             let answer = rule(&request, before).unwrap_or_else(|| self.content(&request));
+            let answer = if request.is_head { Answer { headers: answer.headers, ..Answer::status(answer.status) } } else { answer };
             if !send(&mut stream, &answer) {
                 return;
             }
@@ -149,6 +152,7 @@ impl Registry {
     pub fn content(&self, request: &Request) -> Answer {
         match self.state.content.lock().unwrap().get(request.path.split('?').next().unwrap()) {
             None => Answer::status(404),
+            Some(body) if request.is_head => Answer::status(200).header("docker-content-digest", Digest::of(body).to_string()),
             Some(body) if request.from > 0 => Answer { body: body[request.from..].to_vec(), ..Answer::status(206) },
             Some(body) => Answer { body: body.clone(), ..Answer::status(200) },
         }
@@ -158,13 +162,20 @@ impl Registry {
 fn read(reader: &mut BufReader<TcpStream>) -> Option<Request> {
     let mut line = String::new();
     reader.read_line(&mut line).ok()?;
-    let mut request = Request { path: line.split(' ').nth(1)?.to_owned(), authorization: None, from: 0 };
+    let mut request = Request {
+        path: line.split(' ').nth(1)?.to_owned(),
+        is_head: line.starts_with("HEAD "),
+        user_agent: None,
+        authorization: None,
+        from: 0,
+    };
     loop {
         let mut line = String::new();
         reader.read_line(&mut line).ok()?;
         let Some((name, value)) = line.trim_end().split_once(": ") else { return Some(request) };
         match name.to_ascii_lowercase().as_str() {
             "authorization" => request.authorization = Some(value.to_owned()),
+            "user-agent" => request.user_agent = Some(value.to_owned()),
             "range" => request.from = value.trim_start_matches("bytes=").trim_end_matches('-').parse().unwrap(),
             _ => {}
         }

@@ -40,6 +40,7 @@ fn registry(block: &RegistryBlock) -> anyhow::Result<RegistrySettings> {
         mirrors: block.mirrors.clone(),
         plain_http: block.insecure,
         ca_cert: Some(PathBuf::from(&block.ca_cert)).filter(|p| !p.as_os_str().is_empty()),
+        password_file: credentials.is_some().then(|| PathBuf::from(&block.password_file)),
         credentials,
     })
 }
