@@ -74,6 +74,7 @@ impl Forwarder {
                 }
                 Some(Answer::Away(why)) => self.watcher.say_away(why),
             }
+            pause = self.sink.retry_after().map_or(pause, |asked| asked.max(FIRST_PAUSE));
             self.watcher.rest(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
         }

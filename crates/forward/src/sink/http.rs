@@ -1,10 +1,9 @@
 //! Servers that take lines by a POST: who asks, for how long, and what an answer means.
 
-use super::Answer;
+use super::{Answer, loki, otlp, requests::Requests};
 use crate::{
     Batch,
     config::{self, Credentials},
-    count,
 };
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
@@ -12,9 +11,8 @@ use floe_https::{Client, Settings, causes};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{
     Request, StatusCode,
-    header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue},
+    header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER},
 };
-use serde_json::Value;
 use std::{collections::BTreeMap, fs, io::Read, os::unix::fs::MetadataExt, path::Path, time::Duration};
 
 /// How long a request may take, with everything from the connection to the last byte.
@@ -27,23 +25,31 @@ const MAX_ANSWER_BYTES: usize = 64 << 10;
 const MAX_SECRET_BYTES: u64 = 16 << 10;
 /// The most characters of an answer that are repeated.
 const MAX_SAID_CHARS: usize = 300;
+/// The longest pause that a server can ask for.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
-/// Makes the body of a request.
-type Encode = fn(&Batch, &BTreeMap<String, String>) -> Value;
-/// Reads the body of an answer that says that all is well.
-type Decode = fn(&[u8]) -> Answer;
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Loki,
+    Otlp,
+}
 
 pub(crate) struct Http {
     config: config::Http,
-    encode: Encode,
-    decode: Decode,
+    protocol: Protocol,
+    requests: Requests,
+    /// The last response was 429.
+    is_throttled: bool,
+    /// The server's `Retry-After`; otherwise zero if the last attempt made progress.
+    pub(super) retry_after: Option<Duration>,
     /// Made when it is needed, and anew after a failure: the file of the authorities may have changed.
     client: Option<Client>,
 }
 
 impl Http {
-    pub(super) fn new(config: &config::Http, encode: Encode, decode: Decode) -> Self {
-        Self { config: config.clone(), encode, decode, client: None }
+    pub(super) fn new(config: &config::Http, protocol: Protocol) -> Self {
+        let requests = Requests::new(config.batch_bytes);
+        Self { config: config.clone(), protocol, requests, is_throttled: false, retry_after: None, client: None }
     }
 
     pub(super) fn pace(&self) -> (usize, Duration) {
@@ -51,17 +57,47 @@ impl Http {
     }
 
     pub(super) async fn send(&mut self, batch: &Batch, labels: &BTreeMap<String, String>) -> Answer {
-        let body = (self.encode)(batch, labels).to_string();
+        let is_loki = self.protocol == Protocol::Loki;
+        let encode = if is_loki { loki::encode } else { otlp::encode };
+        self.retry_after = None;
+        self.requests.start(|| if is_loki { loki::with_distinct_times(batch.clone()) } else { batch.clone() });
+        while let Some((body, lines)) = self.requests.next(|batch| encode(batch, labels).to_string()) {
+            match self.attempt(body, lines).await {
+                None => {}
+                Some(away @ Answer::Away(_)) => return away,
+                Some(answer) => {
+                    self.requests.complete(answer);
+                    self.retry_after = Some(Duration::ZERO);
+                }
+            }
+        }
+        self.requests.finish()
+    }
+
+    /// Sends one request. `None` means that it was too large, and smaller ones can follow at once.
+    async fn attempt(&mut self, body: String, lines: u64) -> Option<Answer> {
+        let bytes = body.len();
         let answer = tokio::time::timeout(DEADLINE, self.post(body.into())).await;
-        let answer = answer.unwrap_or_else(|_| Err(format!("no response within {} s", DEADLINE.as_secs())));
-        if answer.is_err() {
-            self.client = None;
+        let (status, body) = match answer.unwrap_or_else(|_| Err(format!("no response within {} s", DEADLINE.as_secs()))) {
+            Ok(response) => response,
+            Err(why) => {
+                self.client = None;
+                return Some(Answer::Away(why));
+            }
+        };
+        // Loki always responds 429 to a request above its burst size, however long the sender waits.
+        let was_throttled = std::mem::replace(&mut self.is_throttled, status == StatusCode::TOO_MANY_REQUESTS);
+        if was_throttled && self.is_throttled {
+            self.requests.shrink(bytes, lines);
         }
-        match answer {
-            Ok((status, body)) if status.is_success() => (self.decode)(&body),
-            Ok((status, body)) => refusal(status, &body, count(batch)),
-            Err(why) => Answer::Away(why),
+        if status == StatusCode::PAYLOAD_TOO_LARGE && self.requests.shrink(bytes, lines) {
+            return None;
         }
+        Some(match self.protocol {
+            protocol if !status.is_success() => refusal(protocol, status, &body, lines),
+            Protocol::Loki => Answer::Taken,
+            Protocol::Otlp => otlp::read(&body),
+        })
     }
 
     async fn post(&mut self, body: Bytes) -> Result<(StatusCode, Bytes), String> {
@@ -76,6 +112,8 @@ impl Http {
         let request = request.body(Full::new(body)).map_err(|e| e.to_string())?;
         let response = self.client().await?.request(request).await.map_err(|e| causes(&e))?;
         let status = response.status();
+        let asked = response.headers().get(RETRY_AFTER).and_then(|value| retry_after(value.to_str().ok()?, jiff::Timestamp::now()));
+        self.retry_after = asked.or(self.retry_after);
         // What is too long is no answer of such a server; its status is.
         let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
         Ok((status, body))
@@ -95,19 +133,28 @@ impl Http {
     }
 }
 
+/// Parses `Retry-After`, which is seconds or a date.
+fn retry_after(value: &str, now: jiff::Timestamp) -> Option<Duration> {
+    let until_date = || now.duration_until(jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(value).ok()?).try_into().ok();
+    value.parse().ok().map(Duration::from_secs).or_else(until_date).map(|pause| pause.min(MAX_RETRY_AFTER))
+}
+
 /// What an answer means that is no success. What is wrong with the lines stays wrong; what is wrong with the request can be mended by somebody.
-fn refusal(status: StatusCode, body: &[u8], lines: u64) -> Answer {
+fn refusal(protocol: Protocol, status: StatusCode, body: &[u8], lines: u64) -> Answer {
     let said: String =
         String::from_utf8_lossy(body).trim().chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_SAID_CHARS).collect();
     let advice = match status.as_u16() {
         401 | 403 => " (check token_file, or username and password_file)",
         404 | 405 => " (is this its address?)",
-        413 => " (make batch_size smaller)",
+        413 => " (raise the server's request size limit)",
         _ => "",
     };
     let why = format!("it returned {}{}{said}{advice}", status.as_u16(), if said.is_empty() { "" } else { ": " });
     match status.as_u16() {
         400 | 413 | 422 => Answer::Refused(lines, why),
+        // A wrong address or expired credentials must not cost logs, although OTLP would not retry these.
+        300..=399 | 401 | 403..=405 | 407 => Answer::Away(why),
+        code if protocol == Protocol::Otlp && !matches!(code, 429 | 502..=504) => Answer::Refused(lines, why),
         _ => Answer::Away(why),
     }
 }
@@ -146,7 +193,7 @@ fn secret(path: &Path) -> Result<String, String> {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::{
-        super::{loki, tests::batch},
+        super::tests::{NOON, batch, part},
         *,
     };
     use std::os::unix::fs::PermissionsExt;
@@ -193,7 +240,7 @@ mod tests {
             batch_bytes: 1,
             batch_wait: Duration::ZERO,
         };
-        let mut http = Http::new(&config, loki::encode, |_| Answer::Taken);
+        let mut http = Http::new(&config, Protocol::Loki);
         let (batch, labels) = (batch(), BTreeMap::new());
         assert!(matches!(http.send(&batch, &labels).await, Answer::Away(why) if why.contains("token: No such file")));
         fs::write(&file, "s3cret\n").unwrap();
@@ -205,7 +252,7 @@ mod tests {
             Answer::Away("it returned 429: slow down".to_owned()),
             Answer::Away("it returned 401 (check token_file, or username and password_file)".to_owned()),
             Answer::Refused(3, "it returned 400: too old".to_owned()),
-            Answer::Refused(3, "it answered 413 (make batch_size smaller)".to_owned()),
+            Answer::Refused(3, "it returned 413 (raise the server's request size limit)".to_owned()),
         ];
         for answer in expected {
             assert_eq!(http.send(&batch, &labels).await, answer);
@@ -214,6 +261,57 @@ mod tests {
         assert!(first.starts_with("post /loki/api/v1/push http/1.1\r\n"), "{first}");
         assert!(first.contains("\r\nauthorization: bearer s3cret\r\n") && first.contains("\r\nx-scope-orgid: me\r\n"), "{first}");
         assert!(matches!(http.send(&batch, &labels).await, Answer::Away(_)), "nobody listens any more");
+    }
+
+    /// A Loki that responds `status` to requests above `limit` bytes, and reports the timestamps of the lines that it accepts.
+    async fn limited_loki(status: u16, limit: usize) -> (String, std::sync::mpsc::Receiver<i64>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let (accepted, times) = std::sync::mpsc::channel();
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let mut request = Vec::new();
+                while !request.ends_with(b"]}]}") && stream.read_buf(&mut request).await.unwrap() > 0 {}
+                let body = std::str::from_utf8(&request).unwrap().split_once("\r\n\r\n").unwrap().1;
+                let status = if body.len() > limit { status } else { 204 };
+                let push: serde_json::Value = serde_json::from_str(body).unwrap();
+                for entry in push["streams"][0]["values"].as_array().unwrap().iter().filter(|_| status == 204) {
+                    accepted.send(entry[0].as_str().unwrap().parse().unwrap()).unwrap();
+                }
+                let response = format!("HTTP/1.1 {status} X\r\nretry-after: 7\r\nconnection: close\r\n\r\n");
+                stream.write_all(response.as_bytes()).await.unwrap();
+            }
+        });
+        (url, times)
+    }
+
+    #[tokio::test]
+    async fn a_batch_above_the_server_limit_arrives_once_and_in_order() {
+        // 1 KB of text is 73 KB with its labels.
+        let mut batch = vec![part("a1", crate::Stream::Stdout, &[b"x".as_slice(); 1000])];
+        batch[0].lines.iter_mut().for_each(|line| line.time.0 = NOON);
+        for (status, batch_bytes, retries) in [(429, 20_000, 0), (413, 1 << 20, 0), (429, 1 << 20, 3)] {
+            let (url, times) = limited_loki(status, 20_000).await;
+            let config =
+                config::Http { url, ca_cert: None, headers: BTreeMap::new(), credentials: None, batch_bytes, batch_wait: Duration::ZERO };
+            let mut http = Http::new(&config, Protocol::Loki);
+            for _ in 0..retries {
+                assert!(matches!(http.send(&batch, &BTreeMap::new()).await, Answer::Away(_)));
+                assert_eq!(http.retry_after, Some(Duration::from_secs(7)));
+            }
+            assert_eq!(http.send(&batch, &BTreeMap::new()).await, Answer::Taken);
+            assert!(times.try_iter().eq(NOON..NOON + 1000), "{status} {batch_bytes}");
+        }
+    }
+
+    #[test]
+    fn retries_depend_on_the_protocol_and_retry_after() {
+        let retried = |protocol, code| matches!(refusal(protocol, StatusCode::from_u16(code).unwrap(), b"", 1), Answer::Away(_));
+        assert!([401, 404, 429, 502, 503, 504].into_iter().all(|code| retried(Protocol::Otlp, code)));
+        assert!(![400, 415, 500, 501].into_iter().any(|code| retried(Protocol::Otlp, code)));
+        assert!(retried(Protocol::Loki, 500));
+        let seconds = |value: &str| retry_after(value, jiff::Timestamp::UNIX_EPOCH).map(|pause| pause.as_secs());
+        assert_eq!(["Thu, 01 Jan 1970 00:01:00 GMT", "86400", "soon"].map(seconds), [Some(60), Some(300), None]);
     }
 
     #[test]

@@ -52,7 +52,7 @@ fn datagram(part: &Part, line: &Line, labels: &BTreeMap<String, String>) -> Vec<
     let about = &part.about;
     let mut text = Vec::with_capacity(512 + line.text.len());
     field(&mut text, "MESSAGE", &line.text);
-    // As journald has it for services: 6 is information, 3 is an error.
+    // As in Docker's journald log driver: 6 is information, 3 is an error.
     field(&mut text, "PRIORITY", if part.stream == Stream::Stdout { b"6" } else { b"3" });
     field(&mut text, "SYSLOG_IDENTIFIER", format!("{}/{}", about.job, about.task).as_bytes());
     field(&mut text, "FLOE_STREAM", part.stream.as_str().as_bytes());

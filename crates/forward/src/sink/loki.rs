@@ -1,11 +1,10 @@
 //! Loki's push API, in its JSON form. What has few values is a label of the stream. The allocation is metadata of the line: each set of labels is a stream
 //! of its own, and Loki bears only so many.
 
-use crate::Batch;
+use crate::{Batch, Part};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// When, what, and of which allocation.
 /// When, what, and what is said of this line alone.
 type Entry<'a> = (i64, String, Value);
 
@@ -21,21 +20,30 @@ pub(super) fn encode(batch: &Batch, labels: &BTreeMap<String, String>) -> Value 
         streams.entry(stream).or_default().extend(lines);
     }
     let streams = streams.into_iter().map(|(stream, mut lines)| {
-        apart(&mut lines);
+        lines.sort_by_key(|(time, ..)| *time);
         let values: Vec<Value> = lines.into_iter().map(|(time, text, own)| json!([time.to_string(), text, own])).collect();
         json!({ "stream": stream, "values": values })
     });
     json!({ "streams": streams.collect::<Vec<_>>() })
 }
 
-/// In the order of time, and no two at the same: of equal lines at one moment Loki keeps only the first.
-fn apart(lines: &mut [Entry<'_>]) {
-    lines.sort_by_key(|(time, ..)| *time);
-    let mut last = i64::MIN;
-    for (time, ..) in lines {
-        *time = (*time).max(last.saturating_add(1));
-        last = *time;
+/// Gives each line of a stream its own timestamp, because Loki keeps only the first of equal lines at one moment. This covers the whole batch,
+/// before it is divided into requests.
+pub(super) fn with_distinct_times(mut batch: Batch) -> Batch {
+    let mut streams: BTreeMap<_, Vec<&mut i64>> = BTreeMap::new();
+    for Part { about, stream, lines } in &mut batch {
+        let key = ([&about.namespace, &about.job, &about.group, &about.task].map(String::clone), *stream);
+        streams.entry(key).or_default().extend(lines.iter_mut().map(|line| &mut line.time.0));
     }
+    for mut times in streams.into_values() {
+        times.sort();
+        let mut last = i64::MIN;
+        for time in times {
+            *time = (*time).max(last.saturating_add(1));
+            last = *time;
+        }
+    }
+    batch
 }
 
 #[cfg(test)]
@@ -50,7 +58,7 @@ mod tests {
     fn equal_lines_of_two_allocations_are_both_kept() {
         let mut batch = batch();
         batch.push(part("a2", Stream::Stdout, &[b"one"]));
-        let found = encode(&batch, &[("site".to_owned(), "x".to_owned())].into());
+        let found = encode(&with_distinct_times(batch), &[("site".to_owned(), "x".to_owned())].into());
         let stream = |stream: &str| json!({ "site": "x", "node": "n1", "namespace": "default", "job": "web", "group": "front", "task": "server", "stream": stream });
         let value = |after: i64, text: &str, alloc: &str| json!([(NOON + after).to_string(), text, { "alloc": alloc, "label_com_example_team": "web" }]);
         let expected = json!({ "streams": [

@@ -5,9 +5,10 @@ mod http;
 mod journald;
 mod loki;
 mod otlp;
+mod requests;
 
 use crate::{Batch, config};
-use http::Http;
+use http::{Http, Protocol};
 use journald::Journald;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -34,8 +35,8 @@ impl Sink {
         match config {
             config::Sink::Journald { socket } => Self::Journald(Journald::new(socket)),
             config::Sink::File { .. } => Self::File(config.clone()),
-            config::Sink::Loki(server) => Self::Http(Box::new(Http::new(server, loki::encode, |_| Answer::Taken))),
-            config::Sink::Otlp(server) => Self::Http(Box::new(Http::new(server, otlp::encode, otlp::read))),
+            config::Sink::Loki(server) => Self::Http(Box::new(Http::new(server, Protocol::Loki))),
+            config::Sink::Otlp(server) => Self::Http(Box::new(Http::new(server, Protocol::Otlp))),
         }
     }
 
@@ -44,6 +45,14 @@ impl Sink {
         match self {
             Self::Http(http) => http.pace(),
             _ => (1 << 20, Duration::ZERO),
+        }
+    }
+
+    /// The pause that the last failed attempt calls for in place of the usual backoff.
+    pub(crate) fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::Http(http) => http.retry_after,
+            _ => None,
         }
     }
 

@@ -1,0 +1,91 @@
+//! Divides a batch into requests that the server accepts, and remembers which of them are done. Does no I/O.
+
+use super::Answer;
+use crate::{Batch, Part, count};
+
+/// Requests of this size are not divided further.
+const MIN_REQUEST_BYTES: usize = 4 << 10;
+/// After this many completed requests a lowered size limit doubles again.
+const REQUESTS_BEFORE_GROWTH: u32 = 100;
+
+pub(super) struct Requests {
+    /// What is left of the batch, the next request last.
+    pending: Vec<Batch>,
+    configured_bytes: usize,
+    limit_bytes: usize,
+    completed: u32,
+    refused: Option<(u64, String)>,
+}
+
+impl Requests {
+    pub(super) fn new(max_bytes: usize) -> Self {
+        let bytes = max_bytes.max(MIN_REQUEST_BYTES);
+        Self { pending: Vec::new(), configured_bytes: bytes, limit_bytes: bytes, completed: 0, refused: None }
+    }
+
+    /// Starts a batch, unless this is a retry of one that is partly sent.
+    pub(super) fn start(&mut self, batch: impl FnOnce() -> Batch) {
+        if self.pending.is_empty() {
+            self.pending.push(batch());
+        }
+    }
+
+    /// The next request's body and line count. Only a single line can exceed the size limit.
+    pub(super) fn next(&mut self, encode: impl Fn(&Batch) -> String) -> Option<(String, u64)> {
+        loop {
+            let batch = self.pending.last()?;
+            let (body, lines) = (encode(batch), count(batch));
+            if body.len() <= self.limit_bytes || lines <= 1 {
+                return Some((body, lines));
+            }
+            let share = (lines / body.len().div_ceil(self.limit_bytes) as u64).max(1);
+            let chunks = chunks(self.pending.pop()?, usize::try_from(share).unwrap_or(1));
+            self.pending.extend(chunks.into_iter().rev());
+        }
+    }
+
+    /// Lowers the limit to half of a request that was too large. False if that request cannot be divided.
+    pub(super) fn shrink(&mut self, bytes: usize, lines: u64) -> bool {
+        let is_divisible = lines > 1 && bytes > MIN_REQUEST_BYTES;
+        if is_divisible {
+            (self.limit_bytes, self.completed) = ((bytes / 2).max(MIN_REQUEST_BYTES), 0);
+        }
+        is_divisible
+    }
+
+    /// The current request was accepted, or refused for good.
+    pub(super) fn complete(&mut self, answer: Answer) {
+        self.pending.pop();
+        if let Answer::Refused(lines, why) = answer {
+            self.refused.get_or_insert((0, why)).0 += lines;
+        }
+        self.completed += 1;
+        if self.completed == REQUESTS_BEFORE_GROWTH {
+            (self.limit_bytes, self.completed) = ((self.limit_bytes * 2).min(self.configured_bytes), 0);
+        }
+    }
+
+    /// The result for the whole batch.
+    pub(super) fn finish(&mut self) -> Answer {
+        self.refused.take().map_or(Answer::Taken, |(lines, why)| Answer::Refused(lines, why))
+    }
+}
+
+/// The same lines in the same order, at most `size` to a batch.
+fn chunks(batch: Batch, size: usize) -> Vec<Batch> {
+    let (mut chunks, mut current, mut free) = (Vec::new(), Batch::new(), size);
+    for Part { about, stream, lines } in batch {
+        let mut rest = lines.into_iter();
+        while !rest.as_slice().is_empty() {
+            if free == 0 {
+                chunks.push(std::mem::take(&mut current));
+                free = size;
+            }
+            let lines: Vec<_> = rest.by_ref().take(free).collect();
+            free -= lines.len();
+            current.push(Part { about: about.clone(), stream, lines });
+        }
+    }
+    chunks.push(current);
+    chunks
+}
