@@ -1,12 +1,14 @@
 //! One call: signed anew for each try, tried again when what went wrong may pass, and told in words when it does not.
 
 use crate::{
+    encryption::{CustomerKey, md5_base64},
     error::{Reason, S3Error},
     sign::Call,
     store::Store,
     transport::Answer,
     xml,
 };
+use hyper::Method;
 use std::time::{Duration, SystemTime};
 
 /// The longest pause between two tries.
@@ -39,6 +41,16 @@ impl Store {
 
     /// One try.
     pub(crate) async fn once(&self, call: &Call<'_>) -> Result<Answer, Reason> {
+        let mut call = call.clone();
+        if call.method == Method::PUT {
+            // Buckets with Object Lock reject uploads without a checksum header.
+            let body = call.body.clone();
+            let md5 = tokio::task::spawn_blocking(move || md5_base64(&body)).await.map_err(|e| Reason::Request(e.to_string()))?;
+            call.headers.push(("content-md5", md5));
+        }
+        if !call.key.is_empty() && call.method != Method::DELETE {
+            call.headers.extend(self.customer_key.iter().flat_map(CustomerKey::headers));
+        }
         let request = call.request(&self.config, &self.keys, SystemTime::now())?;
         let answer = self.transport.send(request, self.config.tuning.deadline_for(call.body.len())).await?;
         // A store may begin to answer before it knows how it ends, and say in the body that it failed after all.
@@ -66,7 +78,8 @@ impl Store {
 
     /// What a store says, without what controls a terminal, and without keys.
     fn shown(&self, text: &str) -> String {
-        let keys = [Some(self.keys.secret_access_key()), self.keys.session_token(), Some(self.keys.access_key_id())];
+        let customer_key = self.customer_key.as_ref().map(|key| key.base64.as_str());
+        let keys = [Some(self.keys.secret_access_key()), self.keys.session_token(), Some(self.keys.access_key_id()), customer_key];
         let text = keys.into_iter().flatten().fold(text.to_owned(), |text, key| text.replace(key, "***"));
         text.chars().filter(|c| !c.is_control()).take(MAX_MESSAGE_CHARS).collect()
     }

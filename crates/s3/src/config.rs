@@ -20,6 +20,8 @@ pub struct Config {
     pub ca_cert: Option<PathBuf>,
     /// Where the keys are.
     pub credentials: CredentialFiles,
+    /// The file with the key that the store encrypts objects with (SSE-C).
+    pub sse_customer_key_file: Option<PathBuf>,
     /// How long things may take, and how large.
     pub tuning: Tuning,
 }
@@ -176,6 +178,7 @@ mod tests {
             path_style: false,
             key_prefix: key_prefix.to_owned(),
             ca_cert: None,
+            sse_customer_key_file: None,
             credentials: CredentialFiles::One("x".into()),
             tuning: Tuning::default(),
         }

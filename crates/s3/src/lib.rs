@@ -18,6 +18,7 @@
 mod calls;
 mod config;
 mod credentials;
+mod encryption;
 mod error;
 mod sign;
 mod store;

@@ -127,6 +127,7 @@ mod tests {
             path_style: false,
             key_prefix: String::new(),
             ca_cert: None,
+            sse_customer_key_file: None,
             credentials: CredentialFiles::One("unused".into()),
             tuning: Tuning::default(),
         };

@@ -2,6 +2,7 @@
 
 use crate::{
     config::Config,
+    encryption::CustomerKey,
     error::{Reason, S3Error},
     sign::Call,
     transport::{Answer, Transport},
@@ -26,6 +27,7 @@ pub(crate) const META_BYTES: &str = "x-amz-meta-floe-bytes";
 pub struct Store {
     pub(crate) config: Config,
     pub(crate) keys: Credentials,
+    pub(crate) customer_key: Option<CustomerKey>,
     pub(crate) transport: Transport,
 }
 
@@ -69,7 +71,8 @@ impl Store {
     pub fn open(config: Config) -> Result<Self, S3Error> {
         let keys = config.credentials.read()?;
         let transport = Transport::open(config.ca_cert.as_deref())?;
-        Ok(Self { config, keys, transport })
+        let customer_key = config.sse_customer_key_file.as_deref().map(CustomerKey::read).transpose()?;
+        Ok(Self { config, keys, customer_key, transport })
     }
 
     pub(crate) fn key(&self, name: &str) -> String {
@@ -158,6 +161,9 @@ impl Store {
             Ok(facts) if facts.is_whole() => Ok(false),
             Ok(_) => self.remove(name).await.map(|()| true),
             Err(error) if error.is_missing() => Ok(true),
+            // Written with another SSE-C key, or without one. It cannot be inspected, so it stays.
+            Err(S3Error::Call { reason: Reason::Refused { status: 400, .. }, .. }) => Ok(false),
+            Err(S3Error::Call { reason: Reason::Refused { status: 403, .. }, .. }) if self.customer_key.is_some() => Ok(false),
             Err(error) => Err(error),
         }
     }

@@ -84,18 +84,29 @@ impl Store {
     /// # Errors
     /// When the store does not say; some cannot.
     pub async fn open_uploads(&self, prefix: &str) -> Result<Vec<Upload>, S3Error> {
-        let (prefix, mut found, mut marker) = (self.key(prefix), Vec::new(), None::<(String, String)>);
+        let found = self.list_uploads(&self.key(prefix)).await?;
+        if !found.is_empty() {
+            return Ok(found);
+        }
+        // MinIO takes a prefix for a whole key, but lists everything without one. A policy that is limited to the prefix may deny that.
+        let all = self.list_uploads("").await.unwrap_or_default();
+        Ok(all.into_iter().filter(|upload| upload.name.starts_with(prefix)).collect())
+    }
+
+    async fn list_uploads(&self, prefix: &str) -> Result<Vec<Upload>, S3Error> {
+        let (mut seen, mut found, mut marker) = (0, Vec::new(), None::<(String, String)>);
         loop {
-            let mut call = Call::new("list open uploads", Method::GET, "").with("uploads", "").with("prefix", &prefix);
+            let mut call = Call::new("list open uploads", Method::GET, "").with("uploads", "").with("prefix", prefix);
             if let Some((key, id)) = &marker {
                 call = call.with("key-marker", key).with("upload-id-marker", id);
             }
             let page = xml::uploads(&self.call(&call).await?.body).map_err(|reason| self.failed(call.action, "", reason))?;
+            seen += page.entries.len();
             let is_last = page.entries.is_empty() || page.next.is_none();
             let names = page.entries.into_iter().filter_map(|(key, id)| Some((key.strip_prefix(&self.config.key_prefix)?.to_owned(), id)));
             found.extend(names.map(|(name, id)| Upload { name, id }));
             // What is beyond is taken back the next time.
-            if is_last || found.len() >= MAX_UPLOADS {
+            if is_last || seen >= MAX_UPLOADS {
                 return Ok(found);
             }
             marker = page.next;

@@ -40,6 +40,8 @@ fn operation(parts: &Parts, key: Option<&str>, query: &BTreeMap<String, String>)
     match (&parts.method, key.is_some(), is_object) {
         (&Method::GET, true, false) if has("uploads") => "uploads",
         (&Method::GET, true, false) if query.get("list-type").is_some_and(|t| t == "2") => "list",
+        // Like a bucket with Object Lock.
+        (&Method::PUT, ..) if !parts.headers.contains_key("content-md5") => "unknown",
         (&Method::PUT, _, true) if has("partNumber") && has("uploadId") => "part",
         (&Method::PUT, _, true) if query.is_empty() => "put",
         (&Method::HEAD, _, true) => "head",

@@ -89,15 +89,17 @@ fn bucket(block: &AwsStorageBlock) -> anyhow::Result<Option<Config>> {
     if ca_cert.is_some_and(|path| !Path::new(path).is_absolute()) {
         bail!("{BLOCK}.ca_cert {:?} must be absolute: start it with /", block.ca_cert);
     }
+    let sse_key = (!block.sse_customer_key_file.is_empty()).then(|| credential(&block.sse_customer_key_file));
     let config = Config {
         bucket: block.s3_bucket.clone(),
         region: block.s3_region.clone(),
-        // Amazon's certificates have a name for each bucket; those of other stores often have not.
-        path_style: block.s3_force_path_style.unwrap_or(!block.s3_endpoint.is_empty()),
+        // Amazon's certificates have a name for each bucket without dots; those of other stores often have not.
+        path_style: block.s3_force_path_style.unwrap_or(!block.s3_endpoint.is_empty() || block.s3_bucket.contains('.')),
         endpoint,
         key_prefix: format!("{}{slash}", block.s3_key_prefix),
         ca_cert: ca_cert.map(PathBuf::from),
         credentials: credentials(block).with_context(|| format!("{BLOCK} has no credentials"))?,
+        sse_customer_key_file: sse_key.transpose().with_context(|| format!("{BLOCK}.sse_customer_key_file"))?,
         tuning: Tuning::default(),
     };
     config.check().context(BLOCK)?;

@@ -40,6 +40,7 @@ fn world() -> World {
         path_style: true,
         key_prefix: "floe/".to_owned(),
         ca_cert: Some(file("ca", CA_CERT)),
+        sse_customer_key_file: None,
         credentials: CredentialFiles::Two { access_key_id: file("id", KEY_ID), secret_access_key: file("secret", SECRET) },
         tuning,
     };
