@@ -94,12 +94,13 @@ server {
 #     s3_region           = "fsn1"
 #     s3_endpoint         = "https://fsn1.your-objectstorage.com" # absent: Amazon's, of the region
 #     s3_key_prefix       = "floe/prod" # what comes before the names, as a folder
-#     s3_force_path_style = true # https://store/bucket/... in place of https://bucket.store/...; absent: true with an endpoint, false without
+#     s3_force_path_style = true # https://store/bucket/... in place of https://bucket.store/...; absent: true with an endpoint or a bucket name with dots
 
 #     # The keys, in two files with nothing else in them; or in one as other tools have it. A name without / is one of $CREDENTIALS_DIRECTORY.
 #     access_key_id_file     = "/etc/floe/s3-key-id"
 #     secret_access_key_file = "/etc/floe/s3-key"
 #     credentials_file       = "" # [default], aws_access_key_id = ..., aws_secret_access_key = ...
+#     sse_customer_key_file  = "" # 32 bytes, raw or base64, with which the store encrypts snapshots (SSE-C)
 #     ca_cert                = "" # the authority of the store's certificate (PEM); absent: those of the system
 #   }
 # }
@@ -111,6 +112,11 @@ server {
 #     address    = "https://prometheus.example:9090" # for checks whose source is prometheus
 #     token_file = "" # with its bearer token, read at every call; mode 0640 or less
 #     ca_file    = "" # PEM; absent: the system's authorities
+#     cert_file       = "" # client certificate (PEM), for mutual TLS
+#     key_file        = "" # its private key; mode 0640 or less
+#     tls_server_name = "" # the name in the server's certificate; default: the host of address
+#     username        = "" # Basic authentication, in place of token_file
+#     password_file   = ""
 #   }
 # }
 
@@ -135,6 +141,9 @@ server {
 #   token_file = "/run/keys/vault-token" # read at every call
 #   namespace  = ""
 #   ca_cert    = ""                      # PEM; absent: the system's authorities
+#   cert_file       = "" # client certificate (PEM), for mutual TLS
+#   key_file        = "" # its private key; mode 0640 or less
+#   tls_server_name = "" # the name in the server's certificate; default: the host of address
 # }
 
 # What templates read outside of the cluster (docs/guide/templates.md), on agents with the client part.
@@ -144,6 +153,9 @@ server {
 #   token_file    = "/run/keys/vault-token" # read at every call; mode 0640 or less
 #   namespace     = ""
 #   ca_file       = ""                      # PEM; absent: the system's authorities
+#   cert_file       = "" # client certificate (PEM), for mutual TLS
+#   key_file        = "" # its private key; mode 0640 or less
+#   tls_server_name = "" # the name in the server's certificate; default: the host of address
 #   paths         = ["secret/data/{{namespace}}/{{job}}"] # what a job may read, with all that is below
 #   poll_interval = "30s"                   # how long until a value is asked for again
 # }
@@ -151,6 +163,9 @@ server {
 #   address       = "http://127.0.0.1:8500"
 #   token_file    = "/run/keys/consul-token"
 #   ca_file       = ""
+#   cert_file       = "" # client certificate (PEM), for mutual TLS
+#   key_file        = "" # its private key; mode 0640 or less
+#   tls_server_name = "" # the name in the server's certificate; default: the host of address
 #   paths         = ["{{namespace}}/{{job}}"]
 #   poll_interval = "30s"
 # }
@@ -272,7 +287,7 @@ client {
   #   host_paths = false          # whether volumes, mounts and devices may name paths of the host
   #   privileged = false          # whether containers may have the rights of the node's root
   #   registry "docker.io" {
-  #     mirrors       = [] # https://host[:port], asked first
+  #     mirrors       = [] # https://host[:port][/prefix], asked first
   #     insecure      = false # plain HTTP; only for networks that nobody else is on
   #     ca_cert       = "" # a PEM file of the authorities that count, instead of the system's
   #     username      = ""

@@ -37,6 +37,8 @@ pub struct ClientConfig {
     pub advertise_ip: Option<std::net::IpAddr>,
     /// The bridge that allocations are connected to.
     pub network: NetworkConfig,
+    /// The addresses on which ports are published.
+    pub host_networks: crate::HostNetworks,
     /// Whether tasks may run as plain processes of the host.
     pub raw_exec: bool,
     /// Whether tasks in containers may be in namespaces of the node: see its processes, share memory with them, or have its user ids.
@@ -137,6 +139,8 @@ pub struct StoreSettings {
     pub namespace: Option<String>,
     /// The certificate authorities that count, PEM; those of the system when there is none.
     pub ca_file: Option<PathBuf>,
+    /// The client certificate and the server name to verify.
+    pub tls: floe_https::TlsOptions,
     /// The folders that jobs may read, without slashes around them. The parts [`NAMESPACE_PART`] and [`JOB_PART`] stand for those of the job; the one
     /// without a name holds all.
     pub paths: Vec<String>,
@@ -150,6 +154,18 @@ pub const NAMESPACE_PART: &str = "{{namespace}}";
 pub const JOB_PART: &str = "{{job}}";
 
 impl StoreSettings {
+    /// The prefixes of `store` that a job may read. With `secret/{{job}}`, a job named `data` would get a whole KV v2 mount, so in Vault
+    /// a placeholder never supplies the endpoint.
+    pub(crate) fn readable_prefixes(&self, store: Store, namespace: &Namespace, job: &JobId) -> Vec<String> {
+        let is_endpoint = |name: &str| floe_template::is_kv2_api_path(&format!("{name}/"));
+        let supplies_endpoint = |path: &str| {
+            let mut open = path.split('/').skip(1).take_while(|part| !is_endpoint(part));
+            open.any(|part| (part == JOB_PART && is_endpoint(job.as_str())) || (part == NAMESPACE_PART && is_endpoint(namespace.as_str())))
+        };
+        let paths = self.paths.iter().filter(|path| store != Store::Vault || !supplies_endpoint(path)).cloned().collect();
+        Self { paths, ..self.clone() }.folders_of(namespace, job)
+    }
+
     /// The folders that a job may read. A name that is more than one part of a path could be another job's folder, and opens none.
     pub(crate) fn folders_of(&self, namespace: &Namespace, job: &JobId) -> Vec<String> {
         let one = |name: &str| Some(name.to_owned()).filter(|n| !n.contains('/') && !matches!(n.as_str(), "" | "." | ".."));
@@ -201,11 +217,17 @@ mod tests {
     fn a_job_has_the_folders_of_its_name_and_no_others() {
         let paths = ["kv/data/{{namespace}}/{{job}}", "shared", ""].map(str::to_owned).to_vec();
         let (address, poll_interval) = (String::new(), Duration::ZERO);
-        let settings = StoreSettings { address, token_file: None, namespace: None, ca_file: None, paths, poll_interval };
+        let settings =
+            StoreSettings { address, token_file: None, namespace: None, ca_file: None, tls: Default::default(), paths, poll_interval };
         let of = |job: &str| settings.folders_of(&"default".into(), &job.into());
         assert_eq!(of("web"), ["kv/data/default/web", "shared", ""]);
         for job in ["web/api", "..", ".", "", "/"] {
             assert_eq!(of(job), ["shared", ""], "{job:?}");
         }
+        let short = StoreSettings { paths: vec!["kv/{{job}}".into(), "kv/data/{{job}}".into()], ..settings.clone() };
+        let of = |store, job: &str| short.readable_prefixes(store, &"default".into(), &job.into());
+        assert_eq!(of(Store::Vault, "web"), ["kv/web", "kv/data/web"]);
+        assert_eq!(of(Store::Vault, "data"), ["kv/data/data"]);
+        assert_eq!(of(Store::Consul, "data"), ["kv/data", "kv/data/data"]);
     }
 }

@@ -7,28 +7,27 @@
 //! | [`secret_file`] | files of secrets, such as that token |
 #![forbid(unsafe_code)]
 
+mod client;
+mod connect;
+mod identity;
+mod proxy;
 pub mod secret_file;
 pub mod service;
+mod verify;
 
-use bytes::Bytes;
-use http_body_util::Full;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{self, connect::HttpConnector},
-    rt::TokioExecutor,
-};
+pub use client::Client;
+pub use identity::TlsOptions;
+pub use proxy::Proxies;
+
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
-use std::{error::Error, path::Path, sync::Arc, time::Duration};
+use std::{error::Error, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 /// The most bytes of a file of authorities: the system's have about 220 KiB.
 const MAX_CA_BYTES: u64 = 4 << 20;
-
-/// Makes requests, each with a body of bytes, and follows no redirect. Clones share their connections.
-pub type Client = legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
 /// What is wrong with the authorities.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +43,9 @@ pub enum TrustError {
     /// Those that the system has.
     #[error("the system's certificates: {0}; install them (ca-certificates), or set ca_cert to the server's CA")]
     System(String),
+    /// The client certificate cannot be loaded.
+    #[error("{0}")]
+    Identity(String),
     /// TLS cannot be set up.
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),
@@ -65,17 +67,7 @@ pub struct Settings<'a> {
 /// # Errors
 /// [`TrustError`] when no authority would be trusted.
 pub fn client(settings: Settings<'_>) -> Result<Client, TrustError> {
-    let tls = trust(settings.ca_cert)?;
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
-    tcp.set_connect_timeout(Some(settings.connect_deadline));
-    let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
-    let mut client = legacy::Client::builder(TokioExecutor::new());
-    if !settings.keeps_connections {
-        client.pool_max_idle_per_host(0);
-    }
-    Ok(client.build(https))
+    Client::new(settings, &TlsOptions::default())
 }
 
 /// TLS with servers that one of these authorities vouches for: those of a PEM file, or the system's.
@@ -83,12 +75,11 @@ pub fn client(settings: Settings<'_>) -> Result<Client, TrustError> {
 /// # Errors
 /// As [`client`].
 pub fn trust(ca_cert: Option<&Path>) -> Result<ClientConfig, TrustError> {
-    let roots = match ca_cert {
-        Some(path) => named(path).map_err(|why| TrustError::Named { path: path.display().to_string(), why })?,
-        None => system()?,
-    };
     let tls = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
-    Ok(tls.with_root_certificates(roots).with_no_client_auth())
+    let Some(path) = ca_cert else { return Ok(tls.with_root_certificates(system()?).with_no_client_auth()) };
+    let verifier = certificates(path).and_then(verify::CaFileVerifier::new);
+    let verifier = verifier.map_err(|why| TrustError::Named { path: path.display().to_string(), why })?;
+    Ok(tls.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 
 /// TLS as a server that has this certificate, with those between it and its authority, and this key; both in PEM.
@@ -114,19 +105,16 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// The certificates in a file.
-fn named(path: &Path) -> Result<RootCertStore, String> {
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let about = path.metadata().map_err(|e| e.to_string())?;
     if !about.is_file() || about.len() > MAX_CA_BYTES {
-        return Err("is not a PEM file of CA certificates".to_owned());
+        return Err("is no PEM file of certificates".to_owned());
     }
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(path).map_err(|e| e.to_string())? {
-        roots.add(certificate.map_err(|e| e.to_string())?).map_err(|e| e.to_string())?;
-    }
-    if roots.is_empty() {
-        return Err("contains no certificate: provide the CA that signed the server's certificate, in PEM".to_owned());
-    }
-    Ok(roots)
+    CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(|e| e.to_string())
+}
+
+fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 /// The system's certificates. One that cannot be read is no reason to trust none of the others.
@@ -140,14 +128,19 @@ fn system() -> Result<RootCertStore, TrustError> {
     Ok(roots)
 }
 
-/// An error with all that is behind it: the outermost says little.
-pub fn causes(error: &dyn Error) -> String {
+fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut behind = error.source();
     while let Some(cause) = behind {
         text = format!("{text}: {cause}");
         behind = cause.source();
     }
+    text
+}
+
+/// An error with all that is behind it: the outermost says little.
+pub fn causes(error: &dyn Error) -> String {
+    let mut text = chain(error);
     if text.contains("invalid peer certificate") {
         text.push_str(
             " (its CA must be in ca_cert, or in the system trust store if that is unset, and its certificate must match the host name)",
@@ -172,15 +165,15 @@ mod tests {
         let folder = tempfile::tempdir()?;
         let file = folder.path().join("ca.pem");
         assert!(refusal(&file).starts_with(&format!("ca_cert {}: No such file", file.display())));
-        assert!(refusal(folder.path()).contains("not a PEM file"));
+        assert!(refusal(folder.path()).contains("no PEM file"));
         fs::write(&file, "")?;
-        assert!(refusal(&file).contains("contains no certificate"));
+        assert!(refusal(&file).contains("holds no certificate"));
         fs::write(&file, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")?;
         assert!(refusal(&file).contains("certificate"));
         fs::File::create(&file)?.set_len(MAX_CA_BYTES + 1)?;
-        assert!(refusal(&file).contains("not a PEM file"));
+        assert!(refusal(&file).contains("no PEM file"));
         fs::File::create(&file)?.set_len(MAX_CA_BYTES)?;
-        assert!(refusal(&file).contains("contains no certificate"));
+        assert!(refusal(&file).contains("holds no certificate"));
         Ok(())
     }
 }

@@ -2,9 +2,10 @@
 //! token is for one address.
 
 use crate::{
-    Client, Settings, causes,
+    Client, Settings, TlsOptions, causes, is_loopback,
     secret_file::{self, Readers},
 };
+use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::{
@@ -15,7 +16,6 @@ use hyper::{
 };
 use serde::Deserialize;
 use std::{
-    net::IpAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -78,6 +78,7 @@ pub struct Service {
     origin: String,
     client: Client,
     terms: Terms,
+    username: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -91,10 +92,16 @@ impl Service {
     ///
     /// # Errors
     /// As [`crate::client`].
-    pub fn new(origin: String, ca_cert: Option<&Path>, terms: Terms) -> Result<Self, crate::TrustError> {
+    pub fn new(origin: String, ca_cert: Option<&Path>, tls: &TlsOptions, terms: Terms) -> Result<Self, crate::TrustError> {
         let (connect_deadline, keeps_connections) = (terms.connect_deadline, terms.keeps_connections);
-        let client = crate::client(Settings { ca_cert, connect_deadline, keeps_connections })?;
-        Ok(Self { origin, client, terms })
+        let client = Client::new(Settings { ca_cert, connect_deadline, keeps_connections }, tls)?;
+        Ok(Self { origin, client, terms, username: None })
+    }
+
+    /// With a user name, the service uses Basic authentication and [`Terms::token_file`] holds the password.
+    #[must_use]
+    pub fn with_username(self, username: Option<String>) -> Self {
+        Self { username, ..self }
     }
 
     /// `scheme://host:port`, as it is called.
@@ -117,6 +124,14 @@ impl Service {
     fn token(&self) -> Result<Zeroizing<String>, String> {
         let Some(path) = &self.terms.token_file else { return Ok(Zeroizing::default()) };
         let bytes = secret_file::read(path, Readers::Group, MAX_TOKEN_BYTES);
+        if let Some(username) = &self.username {
+            let bytes = bytes.map_err(|why| format!("password_file {} {why}", path.display()))?;
+            let password = std::str::from_utf8(&bytes).unwrap_or_default().trim_end_matches(['\r', '\n']);
+            if password.is_empty() {
+                return Err(format!("password_file {} holds no password", path.display()));
+            }
+            return Ok(Zeroizing::new(BASE64.encode(Zeroizing::new(format!("{username}:{password}")).as_bytes())));
+        }
         let bytes = bytes.map_err(|why| format!("token_file {} {why}", path.display()))?;
         let text = std::str::from_utf8(bytes.trim_ascii()).ok().filter(|t| !t.is_empty() && t.bytes().all(|b| b.is_ascii_graphic()));
         text.map(|text| Zeroizing::new(text.to_owned())).ok_or_else(|| format!("token_file {} contains no token", path.display()))
@@ -125,7 +140,11 @@ impl Service {
     fn request(&self, method: Method, path: &str, token: &str, body: Bytes) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.origin));
         if !token.is_empty() {
-            let scheme = if self.terms.token_header == "authorization" { "Bearer " } else { "" };
+            let scheme = match (self.terms.token_header, &self.username) {
+                (_, Some(_)) => "Basic ",
+                ("authorization", None) => "Bearer ",
+                _ => "",
+            };
             let mut token = HeaderValue::from_str(&Zeroizing::new(format!("{scheme}{token}")))?;
             token.set_sensitive(true);
             request = request.header(self.terms.token_header, token);
@@ -145,14 +164,19 @@ impl Service {
         let status = response.status().as_u16();
         let location = response.headers().get(LOCATION).and_then(|l| l.to_str().ok()).map(str::to_owned);
         let mut incoming = response.into_body();
-        // All that it may take at once: a buffer that grows leaves copies behind.
         let says = incoming.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
-        let mut body = Zeroizing::new(Vec::with_capacity(says.unwrap_or(max).min(max)));
+        let mut body = Zeroizing::new(Vec::with_capacity(says.unwrap_or(0).min(max)));
         while let Some(frame) = incoming.frame().await {
             let frame = frame.map_err(|e| CallError::Unreachable(causes(&e)))?;
             let piece = frame.data_ref().map(Bytes::as_ref).unwrap_or_default();
             if body.len() + piece.len() > max {
                 return Err(CallError::TooLarge(max));
+            }
+            if body.len() + piece.len() > body.capacity() {
+                // A Vec that grows by itself frees its old buffer without zeroing it.
+                let mut larger = Zeroizing::new(Vec::with_capacity(2 * (body.len() + piece.len())));
+                larger.extend_from_slice(&body);
+                body = larger;
             }
             body.extend_from_slice(piece);
         }
@@ -181,6 +205,21 @@ impl Answer {
 /// # Errors
 /// What is wrong with the address, beginning with the option's name.
 pub fn origin(address: &str, secrets: &str) -> Result<String, String> {
+    match split(address, Some(secrets))? {
+        (origin, path) if path.is_empty() => Ok(origin),
+        _ => Err(format!("address {address:?} has a path; write https://HOST:PORT")),
+    }
+}
+
+/// Like [`origin`], but keeps a path prefix, and allows `http://` to any host when no `secrets` are sent.
+///
+/// # Errors
+/// As [`origin`].
+pub fn base_url(address: &str, secrets: Option<&str>) -> Result<String, String> {
+    split(address, secrets).map(|(origin, path)| origin + &path)
+}
+
+fn split(address: &str, secrets: Option<&str>) -> Result<(String, String), String> {
     let wrong = |why: &str| format!("address {address:?} {why}; write https://HOST:PORT");
     // Before anything repeats it.
     if address.contains('@') {
@@ -188,15 +227,17 @@ pub fn origin(address: &str, secrets: &str) -> Result<String, String> {
     }
     let uri: Uri = address.parse().map_err(|e| wrong(&format!("is invalid: {e}")))?;
     let (Some(scheme), Some(host)) = (uri.scheme_str(), uri.host()) else { return Err(wrong("has no scheme or no host")) };
-    if !uri.path().trim_matches('/').is_empty() || uri.query().is_some() {
-        return Err(wrong("has a path"));
+    if uri.query().is_some() {
+        return Err(wrong("has a query"));
     }
-    let loopback = host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    let port = match scheme {
-        "https" => 443,
-        "http" if loopback => 80,
-        "http" => return Err(wrong(&format!("is not encrypted: {secrets} would be sent in plaintext"))),
+    let port = match (scheme, secrets) {
+        ("https", _) => 443,
+        ("http", Some(secrets)) if !is_loopback(host) => {
+            return Err(wrong(&format!("is not encrypted: {secrets} would be sent in plaintext")));
+        }
+        ("http", _) => 80,
         _ => return Err(wrong("has an unsupported scheme")),
     };
-    Ok(format!("{scheme}://{}:{}", host.to_ascii_lowercase(), uri.port_u16().unwrap_or(port)))
+    let origin = format!("{scheme}://{}:{}", host.to_ascii_lowercase(), uri.port_u16().unwrap_or(port));
+    Ok((origin, uri.path().trim_end_matches('/').to_owned()))
 }

@@ -52,6 +52,8 @@ pub struct Transit {
     pub namespace: Option<String>,
     /// The certificate authorities that count, PEM; those of the system when there is none.
     pub ca_cert: Option<PathBuf>,
+    /// The client certificate and the server name to verify.
+    pub tls: floe_https::TlsOptions,
 }
 
 /// As the configuration calls it.

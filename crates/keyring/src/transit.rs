@@ -71,7 +71,7 @@ impl TransitKek {
             max_answer_bytes: MAX_ANSWER_BYTES,
             keeps_connections: false,
         };
-        let service = Service::new(origin, config.ca_cert.as_deref(), terms).map_err(|e| e.to_string())?;
+        let service = Service::new(origin, config.ca_cert.as_deref(), &config.tls, terms).map_err(|e| e.to_string())?;
         let namespace = config.namespace.as_deref().unwrap_or_default();
         // What tells one Vault from another, without its name in the log.
         let place = ring::digest::digest(&ring::digest::SHA256, format!("{}\0{namespace}", service.origin()).as_bytes());

@@ -46,34 +46,33 @@ pub struct AutoscalerConfig {
 /// A Prometheus, or what answers as one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrometheusConfig {
-    /// `scheme://host:port`.
+    /// `scheme://host:port`, with a path prefix if it has one.
     pub address: String,
     /// The file that holds its bearer token, if it wants one.
     pub token_file: Option<PathBuf>,
     /// The authority that vouches for it; absent: the system's.
     pub ca_file: Option<PathBuf>,
+    /// The client certificate and the server name to verify.
+    pub tls: floe_https::TlsOptions,
+    /// The user name and password file for Basic authentication.
+    pub basic_auth: Option<(String, PathBuf)>,
 }
 
 impl PrometheusConfig {
-    /// An address in the form that calls begin with.
-    ///
-    /// # Errors
-    /// What is wrong with it, beginning with the option's name.
-    pub fn origin(address: &str) -> Result<String, String> {
-        floe_https::service::origin(address, "queries")
-    }
-
     fn service(&self) -> Result<Service, String> {
+        let (username, password_file) = self.basic_auth.clone().unzip();
         let terms = Terms {
             token_header: "authorization",
-            token_file: self.token_file.clone(),
+            token_file: password_file.or_else(|| self.token_file.clone()),
             headers: Vec::new(),
             connect_deadline: DEADLINE,
             deadline: DEADLINE,
             max_answer_bytes: MAX_ANSWER_BYTES,
             keeps_connections: true,
         };
-        Service::new(self.address.clone(), self.ca_file.as_deref(), terms).map_err(|e| e.to_string())
+        Service::new(self.address.clone(), self.ca_file.as_deref(), &self.tls, terms)
+            .map(|service| service.with_username(username))
+            .map_err(|e| e.to_string())
     }
 }
 

@@ -23,6 +23,9 @@ pub(crate) fn marked(command: &mut Command, tag: &str, tmp: &Path) {
     for name in ["FLOE_ADDR", "NOMAD_ADDR", "FLOE_NAMESPACE", "NOMAD_NAMESPACE", "FLOE_TOKEN", "NOMAD_TOKEN", "FLOE_LOG"] {
         command.env_remove(name);
     }
+    for name in ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"] {
+        command.env_remove(name).env_remove(name.to_lowercase());
+    }
     command.env("FLOE_E2E", tag).env("TMPDIR", tmp);
 }
 

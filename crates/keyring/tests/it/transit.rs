@@ -27,6 +27,7 @@ impl Set {
             key_name: "floe".to_owned(),
             namespace: None,
             ca_cert: None,
+            tls: Default::default(),
         };
         Set { vault, dir, transit }
     }
@@ -93,7 +94,7 @@ async fn tls_counts_with_the_named_authority_alone() {
     assert!(error.to_string().contains("UnknownIssuer") && error.to_string().contains("ca_cert") && error.is_transient(), "{error}");
     assert!(vault.calls().is_empty(), "nothing was said to somebody who is not known");
     let empty = write(&set.dir, "empty.pem", "", 0o600);
-    assert!(refused(config(&Transit { ca_cert: Some(empty), ..transit.clone() })).contains("contains no certificate"));
+    assert!(refused(config(&Transit { ca_cert: Some(empty), ..transit.clone() })).contains("holds no certificate"));
     assert!(refused(config(&Transit { ca_cert: Some("/nowhere.pem".into()), ..transit })).contains("ca_cert /nowhere.pem"));
 }
 

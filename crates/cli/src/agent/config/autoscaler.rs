@@ -14,9 +14,21 @@ pub(super) fn configured(block: Option<&AutoscalerBlock>, is_server: bool) -> an
         if block.address.is_empty() {
             bail!("address is missing: write https://HOST:PORT");
         }
+        let token_file = check::path("token_file", &block.token_file)?;
+        let basic_auth = match (block.username.as_str(), check::path("password_file", &block.password_file)?) {
+            ("", None) => None,
+            ("", _) | (_, None) => bail!("set both username and password_file, or neither"),
+            _ if token_file.is_some() => bail!("set either token_file, or username and password_file"),
+            (name, _) if name.contains(':') => bail!("username must not contain a colon"),
+            (name, Some(file)) => Some((name.to_owned(), file)),
+        };
+        let secrets = (token_file.is_some() || basic_auth.is_some()).then_some("credentials");
         Ok(PrometheusConfig {
-            address: PrometheusConfig::origin(&block.address).map_err(anyhow::Error::msg)?,
-            token_file: check::path("token_file", &block.token_file)?,
+            address: floe_https::service::base_url(&block.address, secrets).map_err(anyhow::Error::msg)?,
+            token_file,
+            basic_auth,
+            tls: floe_https::TlsOptions::new(&block.address, [&block.cert_file, &block.key_file, &block.tls_server_name])
+                .map_err(anyhow::Error::msg)?,
             ca_file: check::path("ca_file", &block.ca_file)?,
         })
     });
@@ -39,9 +51,20 @@ mod tests {
         assert_eq!(configured("").unwrap(), Some(AutoscalerConfig::default()));
         assert_eq!(configured("autoscaler {\n enabled = false\n}").unwrap(), None);
         let said = configured("autoscaler {\n prometheus {\n address = \"http://127.0.0.1:9090\"\n token_file = \"/run/t\"\n}\n}").unwrap();
-        let prometheus = PrometheusConfig { address: "http://127.0.0.1:9090".to_owned(), token_file: Some("/run/t".into()), ca_file: None };
+        let prometheus = PrometheusConfig {
+            address: "http://127.0.0.1:9090".to_owned(),
+            token_file: Some("/run/t".into()),
+            ca_file: None,
+            tls: Default::default(),
+            basic_auth: None,
+        };
         assert_eq!(said, Some(AutoscalerConfig { prometheus: Some(prometheus) }));
+        let plain = configured("autoscaler {\n prometheus {\n address = \"http://a:9009/prometheus/\"\n}\n}").unwrap();
+        assert_eq!(plain.unwrap().prometheus.unwrap().address, "http://a:9009/prometheus");
         for (text, why) in [
+            ("autoscaler {\n prometheus {\n address = \"http://a\"\n token_file = \"/t\"\n}\n}", "is not encrypted"),
+            ("autoscaler {\n prometheus {\n address = \"http://a\"\n username = \"u\"\n password_file = \"/p\"\n}\n}", "is not encrypted"),
+            ("autoscaler {\n prometheus {\n address = \"https://a\"\n username = \"u\"\n}\n}", "set both username and password_file"),
             ("autoscaler {\n prometheus {}\n}", "autoscaler.prometheus: address is missing"),
             ("autoscaler {\n prometheus {\n address = \"https://a\"\n ca_file = \"x\"\n}\n}", "ca_file \"x\" must be absolute"),
         ] {

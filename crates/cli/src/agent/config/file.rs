@@ -50,6 +50,11 @@ wire! {
         "address" address: String,
         "token_file" token_file: String,
         "ca_file" ca_file: String,
+        "cert_file" cert_file: String,
+        "key_file" key_file: String,
+        "tls_server_name" tls_server_name: String,
+        "username" username: String,
+        "password_file" password_file: String,
     }
 
     /// The Vault that templates read.
@@ -59,6 +64,9 @@ wire! {
         "namespace" namespace: String,
         "token_file" token_file: String,
         "ca_file" ca_file: String,
+        "cert_file" cert_file: String,
+        "key_file" key_file: String,
+        "tls_server_name" tls_server_name: String,
         "paths" paths: Option<Vec<String>>,
         "poll_interval" poll_interval: Option<Nanos>,
     }
@@ -68,6 +76,9 @@ wire! {
         "address" address: String,
         "token_file" token_file: String,
         "ca_file" ca_file: String,
+        "cert_file" cert_file: String,
+        "key_file" key_file: String,
+        "tls_server_name" tls_server_name: String,
         "paths" paths: Option<Vec<String>>,
         "poll_interval" poll_interval: Option<Nanos>,
     }
@@ -106,6 +117,7 @@ wire! {
         "credentials_file" credentials_file: String,
         "access_key_id_file" access_key_id_file: String,
         "secret_access_key_file" secret_access_key_file: String,
+        "sse_customer_key_file" sse_customer_key_file: String,
         "ca_cert" ca_cert: String,
     }
 
@@ -148,6 +160,7 @@ wire! {
         "num_schedulers" num_schedulers: Option<u16>,
         "raft_multiplier" raft_multiplier: Option<u16>,
         "heartbeat_grace" heartbeat_grace: Option<Nanos>,
+        "restart_grace" restart_grace: Option<Nanos>,
         "min_heartbeat_ttl" min_heartbeat_ttl: Option<Nanos>,
         "eval_gc_threshold" eval_gc_threshold: Option<Nanos>,
         "batch_eval_gc_threshold" batch_eval_gc_threshold: Option<Nanos>,
@@ -188,6 +201,8 @@ wire! {
         "images" images: ImagesBlock,
         "artifact" artifact: ArtifactBlock,
         "nix" nix: NixBlock,
+        "host_network" host_networks: BTreeMap<String, HostNetworkBlock>,
+        "bind_wildcard_default_host_network" bind_wildcard_default_host_network: Option<bool>,
         "host_volume" host_volumes: BTreeMap<String, HostVolumeBlock>,
         "driver" drivers: BTreeMap<String, DriverBlock>,
         "drain_on_shutdown" drain_on_shutdown: Option<DrainOnShutdownBlock>,
@@ -226,6 +241,13 @@ wire! {
     /// A driver of the operator's.
     pub(crate) struct DriverBlock {
         "socket" socket: String,
+    }
+
+    /// A named address of the node on which jobs can publish ports.
+    pub(crate) struct HostNetworkBlock {
+        "cidr" cidr: String,
+        "interface" interface: String,
+        "reserved_ports" reserved_ports: String,
     }
 
     /// A folder that jobs may ask for.
@@ -331,13 +353,11 @@ pub(super) const KEYS_NOT_YET: &[&str] = &[
     "consul.auth",
     "consul.auto_advertise",
     "consul.ca_path",
-    "consul.cert_file",
     "consul.checks_use_advertise",
     "consul.client_auto_join",
     "consul.client_service_name",
     "consul.grpc_address",
     "consul.grpc_ca_file",
-    "consul.key_file",
     "consul.namespace",
     "consul.server_auto_join",
     "consul.server_service_name",
@@ -362,12 +382,9 @@ pub(super) const KEYS_NOT_YET: &[&str] = &[
     "tls.verify_https_client",
     "tls.verify_server_hostname",
     "vault.ca_path",
-    "vault.cert_file",
     "vault.create_from_role",
     "vault.default_identity",
     "vault.jwt_auth_backend_path",
-    "vault.key_file",
-    "vault.tls_server_name",
     "vault.tls_skip_verify",
 ];
 

@@ -42,6 +42,9 @@ wire! {
         "token_file" token_file: String,
         "namespace" namespace: String,
         "ca_cert" ca_cert: String,
+        "cert_file" cert_file: String,
+        "key_file" key_file: String,
+        "tls_server_name" tls_server_name: String,
     }
 }
 
@@ -112,6 +115,8 @@ fn transit(block: &TransitBlock) -> anyhow::Result<KekConfig> {
         key_name: required("key_name", &block.key_name)?,
         namespace: Some(block.namespace.clone()).filter(|n| !n.is_empty()),
         ca_cert: check::path("ca_cert", &block.ca_cert)?,
+        tls: floe_https::TlsOptions::new(&block.address, [&block.cert_file, &block.key_file, &block.tls_server_name])
+            .map_err(anyhow::Error::msg)?,
     };
     Ok(KekConfig { active: active(block.active), provider: Provider::Transit(transit) })
 }
@@ -173,6 +178,7 @@ mod tests {
             key_name: "floe".to_owned(),
             namespace: Some("a/b".to_owned()),
             ca_cert: None,
+            tls: Default::default(),
         });
         let expected = [
             (true, Provider::File { path: "/run/kek".into() }),

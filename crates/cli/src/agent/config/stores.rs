@@ -37,7 +37,7 @@ pub(super) fn configured(
 }
 
 fn of_vault(block: &VaultBlock) -> anyhow::Result<StoreSettings> {
-    let VaultBlock { enabled: _, address, namespace, token_file, ca_file, paths, poll_interval } = block;
+    let VaultBlock { enabled: _, address, namespace, token_file, ca_file, paths, poll_interval, .. } = block;
     if address.is_empty() {
         bail!("address is missing: write https://HOST:PORT");
     }
@@ -51,12 +51,14 @@ fn of_vault(block: &VaultBlock) -> anyhow::Result<StoreSettings> {
         namespace: Some(namespace.trim_matches('/').to_owned()).filter(|n| !n.is_empty()),
         ca_file: check::path("ca_file", ca_file)?,
         paths: folders(Store::Vault, paths.as_deref())?,
+        tls: floe_https::TlsOptions::new(address, [&block.cert_file, &block.key_file, &block.tls_server_name])
+            .map_err(anyhow::Error::msg)?,
         poll_interval: interval(*poll_interval)?,
     })
 }
 
 fn of_consul(block: &ConsulBlock) -> anyhow::Result<StoreSettings> {
-    let ConsulBlock { address, token_file, ca_file, paths, poll_interval } = block;
+    let ConsulBlock { address, token_file, ca_file, paths, poll_interval, .. } = block;
     let address = match address.as_str() {
         "" => CONSUL.to_owned(),
         // As Consul's own programs write it.
@@ -69,6 +71,8 @@ fn of_consul(block: &ConsulBlock) -> anyhow::Result<StoreSettings> {
         namespace: None,
         ca_file: check::path("ca_file", ca_file)?,
         paths: folders(Store::Consul, paths.as_deref())?,
+        tls: floe_https::TlsOptions::new(&address, [&block.cert_file, &block.key_file, &block.tls_server_name])
+            .map_err(anyhow::Error::msg)?,
         poll_interval: interval(*poll_interval)?,
     })
 }
@@ -143,6 +147,7 @@ mod tests {
             token_file: Some("/run/t".into()),
             namespace: Some("team".to_owned()),
             ca_file: None,
+            tls: Default::default(),
             paths: vec!["secret/data/{{namespace}}/{{job}}".to_owned()],
             poll_interval: Duration::from_secs(30),
         };
@@ -195,6 +200,9 @@ mod tests {
             ("vault { tls_skip_verify = true }", "not supported yet: vault.tls_skip_verify"),
             ("vault { adress = \"x\" }", "did you mean address"),
             ("consul { address = \"consul:8500\" }", "is not encrypted"),
+            ("consul { cert_file = \"/c\" }", "set both cert_file and key_file"),
+            ("consul { tls_server_name = \"a b\" }", "is not a DNS name"),
+            ("consul { tls_server_name = \"a\" }", "starts with https://"),
             ("consul { ssl = true }", "write address = \"https://HOST:PORT\""),
             ("consul { token = \"x\" }", "set consul.token_file"),
             ("consul { grpc_address = \"x\" }", "not supported yet: consul.grpc_address"),

@@ -1,0 +1,61 @@
+//! The HTTP client for every service outside the cluster.
+
+use crate::{
+    Settings, TlsOptions, TrustError,
+    connect::Connector,
+    proxy::{Proxies, is_https},
+};
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::{Request, header::PROXY_AUTHORIZATION};
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::{client::legacy, rt::TokioExecutor};
+use std::{fmt, sync::Arc};
+
+/// Makes requests, through the environment's proxy if there is one, and follows no redirect. Clones share their connections.
+#[derive(Clone)]
+pub struct Client(Arc<Shared>);
+
+struct Shared {
+    pool: legacy::Client<HttpsConnector<Connector>, Full<Bytes>>,
+    proxies: Proxies,
+}
+
+impl Client {
+    pub(crate) fn new(settings: Settings<'_>, options: &TlsOptions) -> Result<Self, TrustError> {
+        let mut tls = crate::trust(settings.ca_cert)?;
+        if let Some(identity) = &options.identity {
+            identity.load().map_err(TrustError::Identity)?;
+            tls.client_auth_cert_resolver = identity.clone();
+        }
+        let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+        if let Some(name) = &options.server_name {
+            https = https.with_server_name_resolver(FixedServerNameResolver::new(name.clone()));
+        }
+        let proxies = Proxies::from_env();
+        let connector = https.enable_http1().wrap_connector(Connector::new(proxies.clone(), settings.connect_deadline));
+        let mut pool = legacy::Client::builder(TokioExecutor::new());
+        if !settings.keeps_connections {
+            pool.pool_max_idle_per_host(0);
+        }
+        Ok(Self(Arc::new(Shared { pool: pool.build(connector), proxies })))
+    }
+
+    /// Sends one request.
+    pub fn request(&self, mut request: Request<Full<Bytes>>) -> legacy::ResponseFuture {
+        // For HTTPS the credentials go in the CONNECT request; in this one they would reach the target.
+        if !is_https(request.uri())
+            && let Ok(Some(proxy)) = self.0.proxies.select(request.uri())
+            && let Some(credentials) = proxy.basic_auth()
+        {
+            request.headers_mut().insert(PROXY_AUTHORIZATION, credentials.clone());
+        }
+        self.0.pool.request(request)
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}
