@@ -1,6 +1,6 @@
 //! What is over and old enough to forget.
 
-use floe_model::{AllocId, EvalId, JobStatus, Nanos, NodeStatus, Timestamp};
+use floe_model::{AllocId, Deployment, EvalId, JobStatus, Nanos, NodeStatus, Timestamp, deployment::DeploymentStatus};
 use floe_state::{Command, State};
 use std::collections::BTreeSet;
 
@@ -56,8 +56,8 @@ pub fn collect(view: &State, now: Timestamp, keep: Thresholds) -> Vec<Command> {
         .map(|j| j.key())
         .take(BATCH)
         .collect();
-    let deployments: Vec<_> =
-        view.deployments().filter(|d| !d.is_active() && old(d.modify_time, keep.deployments)).map(|d| d.id.clone()).take(BATCH).collect();
+    let ended = view.deployments().filter(|d| !d.is_active() && old(d.modify_time, keep.deployments));
+    let deployments: Vec<_> = ended.filter(|d| !halts_rollout(view, d)).map(|d| d.id.clone()).take(BATCH).collect();
     if !(evals.is_empty() && allocs.is_empty() && jobs.is_empty() && deployments.is_empty()) {
         commands.push(Command::Collect { evals, allocs, jobs, deployments });
     }
@@ -72,6 +72,15 @@ pub fn collect(view: &State, now: Timestamp, keep: Thresholds) -> Vec<Command> {
         commands.push(Command::DeleteNodes { ids: nodes });
     }
     commands
+}
+
+/// Whether it is the failed, latest deployment of its job's current version. Without it the scheduler would resume the broken update.
+fn halts_rollout(view: &State, deployment: &Deployment) -> bool {
+    let key = deployment.job_key();
+    let version = (deployment.job_version, deployment.job_create_index);
+    deployment.status == DeploymentStatus::Failed
+        && view.job(&key).is_some_and(|job| !job.stop && (job.version, job.create_index) == version)
+        && view.deployments_of_job(&key).all(|other| other.create_index <= deployment.create_index)
 }
 
 /// Ended evaluations whose allocations have all ended, with those allocations. A batch job that is not dead keeps its own, because the
@@ -109,8 +118,9 @@ mod tests {
     use super::*;
     use floe_model::{EvalStatus, Evaluation, Job, JobKey, Node};
     use floe_state::{
-        Entry, Outcome, Stamp,
+        Entry, Outcome, Plan, Stamp,
         command::{NodeStatusUpdate, RegisterJob},
+        plan::Stop,
     };
 
     fn run(state: &mut State, command: Command) -> Outcome {
@@ -145,6 +155,49 @@ mod tests {
         }
         assert_eq!((s.jobs().count(), s.evals().count()), (0, 0));
         assert!(collect(&s, later(99), keep).is_empty());
+    }
+
+    /// A state at the current cluster version with the running job `a`.
+    fn running_job() -> (State, Job) {
+        let mut s = State::default();
+        run(&mut s, Command::SetClusterVersion { version: floe_state::command::CLUSTER_VERSION });
+        let job = Job { id: "a".into(), task_groups: vec![floe_model::TaskGroup::default()], ..Job::default() };
+        run(&mut s, Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None }));
+        let job = (**s.jobs().next().unwrap()).clone();
+        (s, job)
+    }
+
+    fn collected(mut state: State, hours: i64) -> State {
+        for command in collect(&state, later(hours), Thresholds::default()) {
+            run(&mut state, command);
+        }
+        state
+    }
+
+    #[test]
+    fn a_failed_deployment_is_kept_while_its_job_version_is_current() {
+        let (mut s, job) = running_job();
+        let (job_id, job_create_index, status) = (job.id.clone(), job.create_index, DeploymentStatus::Failed);
+        let deployment = Some(Deployment { id: "d".into(), job_id, job_create_index, status, ..Deployment::default() });
+        run(&mut s, Command::Plan(Box::new(Plan { deployment, ..Plan::default() })));
+        assert_eq!(collected(s.clone(), 99).deployments().count(), 1);
+        run(&mut s, Command::DeregisterJob { key: job.key(), purge: false, no_shutdown_delay: false });
+        assert_eq!(collected(s, 99).deployments().count(), 0);
+    }
+
+    #[test]
+    fn an_adoptable_allocation_is_kept_as_long_as_its_node() {
+        let (mut s, job) = running_job();
+        run(&mut s, Command::RegisterNode { node: Box::new(Node { id: "n".into(), ..Node::default() }) });
+        let eval = Evaluation { status: EvalStatus::Complete, ..(**s.evals().next().unwrap()).clone() };
+        let (job_id, eval_id) = (job.id.clone(), eval.id.clone());
+        let placements = vec![floe_model::Allocation { id: "x".into(), node_id: "n".into(), job_id, eval_id, ..Default::default() }];
+        run(&mut s, Command::Plan(Box::new(Plan { job: Some(Box::new(job)), placements, on_commit: vec![eval], ..Plan::default() })));
+        let updates = vec![NodeStatusUpdate { id: "n".into(), status: NodeStatus::Down, message: String::new() }];
+        run(&mut s, Command::UpdateNodeStatus { updates });
+        let stops = vec![Stop { id: "x".into(), client_status: Some(floe_model::AllocClientStatus::Lost), ..Stop::default() }];
+        run(&mut s, Command::Plan(Box::new(Plan { stops, ..Plan::default() })));
+        assert_eq!([23, 25].map(|hours| collected(s.clone(), hours).allocs().count()), [1, 0]);
     }
 
     #[test]

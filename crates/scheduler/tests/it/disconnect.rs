@@ -195,6 +195,10 @@ fn replace_false_waits_for_the_node_or_an_operator() {
         converge(&mut w);
         assert_eq!(shown(&w), format!("{node}: n1 stop/lost, n2 run/running"));
     }
+    let mut w = cut_off(&job, 2);
+    assert_eq!(after(&mut w, 61), "down: n1 run/unknown");
+    w.run(Command::RefuseClient { id: "n1".to_owned() });
+    assert_eq!(after(&mut w, 0), REPLACED);
 }
 
 #[test]
