@@ -218,6 +218,8 @@ pub mod event {
     pub const FETCHED: &str = "Fetched";
 }
 
+/// Marks a "Restart Signaled" event that deregisters the task's services before the task exits.
+pub const DEREGISTERS_DETAIL: &str = "deregisters";
 /// Marks the "Restart Signaled" events of a restart that takes down all main tasks, and so deregisters the group's services.
 pub const GROUP_RESTART_DETAIL: &str = "group_restart";
 

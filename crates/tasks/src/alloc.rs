@@ -128,9 +128,15 @@ pub enum Input {
         /// Why, for the events.
         reason: String,
     },
+    /// As [`Input::Restart`], without early deregistration or shutdown delay. It is for a task whose templates read services: tasks that list
+    /// each other would otherwise restart each other without end.
+    RestartAtOnce {
+        /// The task.
+        task: String,
+        /// Why, for the events.
+        reason: String,
+    },
     /// An operator restarts these tasks. If that leaves no main task running, the group's services are deregistered meanwhile.
-    ///
-    /// [`Input::Restart`] never does that: a template that lists its own group's service would restart its task without end.
     RestartTasks {
         /// The tasks.
         tasks: Vec<String>,
@@ -405,6 +411,9 @@ impl AllocMachine {
             Input::Restart { task, reason } if self.end.is_none() => {
                 return self.one(&task, |t| t.restart(&reason, RestartScope::Task, now));
             }
+            Input::RestartAtOnce { task, reason } if self.end.is_none() => {
+                return self.one(&task, |t| t.restart(&reason, RestartScope::Process, now));
+            }
             Input::RestartTasks { tasks, reason } if self.end.is_none() => {
                 let scope = self.restart_scope(&tasks);
                 return tasks.iter().flat_map(|name| self.one(name, |t| t.restart(&reason, scope, now))).collect();
@@ -414,7 +423,7 @@ impl AllocMachine {
                 let scope = self.restart_scope(&names);
                 return names.iter().flat_map(|name| self.one(name, |t| t.restart_in_order(&reason, scope, now))).collect();
             }
-            Input::Restart { .. } | Input::RestartTasks { .. } | Input::RestartAll(_) => {}
+            Input::Restart { .. } | Input::RestartAtOnce { .. } | Input::RestartTasks { .. } | Input::RestartAll(_) => {}
             Input::Checked { check, result } => return self.checked(&check, result, now),
             Input::Signaled { task, signal, reason } => self.note(&task, events::signaling(now, &signal, &reason)),
             Input::Template { task, message } => self.note(&task, events::template(now, &message)),

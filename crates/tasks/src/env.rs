@@ -2,7 +2,10 @@
 //!
 //! Later entries win: the cluster's own variables, then `meta`, then the job's `env`, then templates with `env = true`.
 
-use floe_model::{Allocation, Job, Node, StringMap, Task, TaskGroup, canonical, node::core_list, resources::AllocatedTaskResources};
+use floe_model::{
+    Allocation, Job, Node, StringMap, Task, TaskGroup, canonical, container_network::is_isolated, node::core_list,
+    resources::AllocatedTaskResources,
+};
 
 /// How long an interpolated text may become, so that a reference to a reference cannot blow up.
 pub const MAX_INTERPOLATED_BYTES: usize = 256 * 1024;
@@ -138,7 +141,7 @@ impl TaskEnv {
 
     /// `IP` and `ADDR` are the node's side of a port in every network mode; `PORT` is what the task binds.
     fn ports(&mut self, s: Source<'_>) {
-        let own_network = s.alloc.network_status.as_ref().filter(|network| !network.address.is_empty());
+        let own_network = s.alloc.network_status.as_ref().filter(|network| !network.address.is_empty() && is_isolated(s.group, s.task));
         for port in &s.alloc.allocated_resources.shared.ports {
             let mut set = |kinds: &[&str], value: &str| kinds.iter().for_each(|kind| self.set_labelled(kind, &port.label, value));
             let inside = if port.to > 0 { port.to } else { port.value };
@@ -275,7 +278,7 @@ mod tests {
             Allocation { id: "0123456789ab".into(), name: "a/b.web[3]".to_owned(), namespace: "default".into(), ..Allocation::default() };
         alloc.allocated_resources.shared.ports =
             vec![PortMapping { label: "web-ui".to_owned(), value: 20_001, to: 80, host_ip: "10.0.0.1".to_owned() }];
-        alloc.network_status = (mode == "bridge").then(|| AllocNetworkStatus {
+        alloc.network_status = Some(AllocNetworkStatus {
             interface_name: "eth0".to_owned(),
             address: "172.26.64.2".to_owned(),
             ..AllocNetworkStatus::default()

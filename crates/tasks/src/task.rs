@@ -31,7 +31,7 @@ use crate::{
 };
 use floe_model::{
     JobType, Nanos, Task, TaskEvent, TaskState, Timestamp,
-    alloc::{GROUP_RESTART_DETAIL, TaskPhase},
+    alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase},
 };
 pub use recover::Recovered;
 
@@ -100,7 +100,9 @@ enum Phase {
 /// How much of its group a restart takes down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestartScope {
-    /// The group's services stay registered.
+    /// The task is signalled at once, and its services stay registered until it exits.
+    Process,
+    /// The task's services are deregistered, and its shutdown delay passes. The group's services stay registered.
     Task,
     /// All main tasks restart: the group's services are deregistered, and this shutdown delay passes before the task's own.
     Group(Nanos),
@@ -320,7 +322,11 @@ impl TaskMachine {
     pub fn restart(&mut self, why: &str, scope: RestartScope, now: Timestamp) -> Vec<TaskStep> {
         match self.phase {
             Phase::Running => {
-                let (mut event, mut signal_at) = (events::restart_signaled(now, why), now.plus(self.shutdown_delay));
+                let (mut event, mut signal_at) = (events::restart_signaled(now, why), now);
+                if scope != RestartScope::Process {
+                    event.details.insert(DEREGISTERS_DETAIL.to_owned(), "true".to_owned());
+                    signal_at = signal_at.plus(self.shutdown_delay);
+                }
                 if let RestartScope::Group(delay) = scope {
                     event.details.insert(GROUP_RESTART_DETAIL.to_owned(), "true".to_owned());
                     signal_at = signal_at.plus(delay);

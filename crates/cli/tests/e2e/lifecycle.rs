@@ -177,7 +177,7 @@ fn a_task_waits_until_another_is_healthy_and_a_batch_until_it_ended() {
         said(&agent, &alloc, "t up");
         let full = agent.api().wait_alloc(&alloc, "runs", |a| state(a, "t")["State"] == "running");
         assert_eq!(order(&agent, &alloc), ["db life", "db life", "db up", "t up"]);
-        assert!(text(&event(&full, "t", "Task Setup")["DisplayMessage"]).contains("waits for task \"db\" to be healthy"));
+        assert!(text(&event(&full, "t", "Task Setup")["DisplayMessage"]).contains("waiting for task \"db\" to be healthy"));
 
         let job = batch("b", &format!("{SAYS}says ran")).task(|t| t["After"] = json!([{ "Task": "fetch", "State": "exited" }]));
         let job = also(job, "fetch", "sleep 0.3; says ran", |_| {});

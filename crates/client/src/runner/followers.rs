@@ -26,6 +26,7 @@ pub(crate) enum News {
     /// They say something else, while the task runs.
     Changed {
         restart: bool,
+        reads_services: bool,
         signals: BTreeSet<String>,
         scripts: Vec<ChangeScript>,
         /// What changed, for the events.
@@ -94,6 +95,7 @@ impl Runner {
         match news {
             News::Told(message) => self.tell(Input::Template { task, message }),
             News::Rendered(record) => _ = self.followers.rendered.insert(task, record),
+            News::Changed { restart: true, reads_services: true, reason, .. } => self.tell(Input::RestartAtOnce { task, reason }),
             News::Changed { restart: true, reason, .. } => self.tell(Input::Restart { task, reason }),
             News::Changed { signals, scripts, reason, done, .. } => {
                 self.signal_of_templates(&task, &signals, &reason);

@@ -129,8 +129,12 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
     spec.user = Some(task.user.clone()).filter(|u| !u.is_empty());
     spec.kill_signal = named_signal(task).unwrap_or_else(default_kill_signal);
     let variables = paths_of_task(alloc.job_id.as_str(), &alloc.task_group, name);
-    let stores =
-        shared.config.stores.iter().map(|(store, settings)| (*store, settings.folders_of(&alloc.namespace, &alloc.job_id))).collect();
+    let stores = shared
+        .config
+        .stores
+        .iter()
+        .map(|(store, settings)| (*store, settings.readable_prefixes(*store, &alloc.namespace, &alloc.job_id)))
+        .collect();
     let folders = Folders { root: paths.root, own, seen };
     let stencil = Stencil { env: env.clone(), templates: task.templates.clone(), folders, secrets_are_new, variables, stores };
     let address = if netns.is_some() { alloc.network_status.as_ref().map(|n| n.address.clone()) } else { Some(node_address(shared)) };

@@ -281,7 +281,8 @@ impl Templates {
             let names: Vec<&str> = changed.iter().map(|t| t.dest_path.as_str()).collect();
             let reason = format!("rendered templates changed: {}", names.join(", "));
             let done = CancellationToken::new();
-            self.tell(News::Changed { restart, signals, scripts, reason, done: done.clone().drop_guard() }).await;
+            let reads_services = pass.reads.iter().any(|read| matches!(read, Dependency::Service(_) | Dependency::Services));
+            self.tell(News::Changed { restart, reads_services, signals, scripts, reason, done: done.clone().drop_guard() }).await;
             // Until then another change waits, and an agent that starts anew runs the scripts again.
             done.cancelled().await;
         }

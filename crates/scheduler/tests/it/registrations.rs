@@ -3,7 +3,7 @@
 use crate::support::{World, node, service, static_port};
 use floe_model::{
     AllocClientStatus, Job, TaskEvent, TaskState,
-    alloc::{GROUP_RESTART_DETAIL, TaskPhase, event},
+    alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase, event},
     service::Service,
 };
 use floe_state::{Command, command::AllocUpdate};
@@ -74,10 +74,13 @@ fn services_follow_the_nodes_address_from_version_13() {
 
 #[test]
 fn a_restart_deregisters_until_the_next_start_from_version_13() {
-    let [of_task, started] =
+    let [at_once, started] =
         [event::RESTART_SIGNALED, event::STARTED].map(|t| TaskEvent { event_type: t.to_owned(), ..TaskEvent::default() });
-    let of_group = TaskEvent { details: [(GROUP_RESTART_DETAIL.to_owned(), "true".to_owned())].into(), ..of_task.clone() };
+    let marked =
+        |keys: &[&str]| TaskEvent { details: keys.iter().map(|key| ((*key).to_owned(), "true".to_owned())).collect(), ..at_once.clone() };
+    let (of_task, of_group) = (marked(&[DEREGISTERS_DETAIL]), marked(&[DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL]));
     for (version, events, listed) in [
+        (13, vec![at_once], vec!["a", "task"]),
         (13, vec![started.clone(), of_task], vec!["a"]),
         (13, vec![of_group.clone()], vec![]),
         (13, vec![of_group.clone(), started], vec!["a", "task"]),

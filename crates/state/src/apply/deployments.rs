@@ -13,7 +13,10 @@ impl Writer<'_> {
     pub(super) fn count_health(&mut self, old: Option<&Allocation>, new: &Allocation) {
         // The deployment that it left is over: an update of its job or the end of its own ended it.
         let old = old.filter(|o| o.deployment_id == new.deployment_id);
-        let healthy = healthy_now(new) - old.map_or(0, healthy_now);
+        let skips_unknown = self.state.cluster_version() >= crate::disconnect::DISCONNECTS;
+        let count =
+            |a: &Allocation| if skips_unknown && a.client_status == floe_model::AllocClientStatus::Unknown { 0 } else { healthy_now(a) };
+        let healthy = count(new) - old.map_or(0, count);
         let has_verdict = verdict(new) != old.and_then(verdict);
         if new.deployment_id.is_empty() || (healthy == 0 && !has_verdict) {
             return;
@@ -106,5 +109,5 @@ fn verdict(alloc: &Allocation) -> Option<bool> {
 
 /// One while it is healthy and neither stopped nor ended: its successor is healthy in its place, not beside it.
 fn healthy_now(alloc: &Allocation) -> i64 {
-    i64::from(alloc.is_healthy() && !alloc.is_terminal() && alloc.client_status != floe_model::AllocClientStatus::Unknown)
+    i64::from(alloc.is_healthy() && !alloc.is_terminal())
 }

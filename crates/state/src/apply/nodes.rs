@@ -56,10 +56,10 @@ impl Writer<'_> {
             self.reconnect_allocs(&id);
         }
         self.follow_node_address(&id);
+        self.adopt_volumes(&id);
         if reconnects {
             return Ok(Outcome::Evals(self.eval_node_as(&id, EvalTrigger::Reconnect)));
         }
-        self.adopt_volumes(&id);
         Ok(Outcome::Evals(if returns || other_devices || other_networks { self.eval_node(&id) } else { Vec::new() }))
     }
 
@@ -68,6 +68,10 @@ impl Writer<'_> {
         for update in updates {
             let Some(node) = self.state.node(&update.id) else { continue };
             if node.status == update.status {
+                // A revoked node never returns to the allocations that were kept for it.
+                if update.status == NodeStatus::Down && self.state.is_agent_refused(update.id.as_str()) {
+                    evals.extend(self.disconnect_allocs(&update.id, update.status));
+                }
                 continue;
             }
             let mut node = (**node).clone();

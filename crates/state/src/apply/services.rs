@@ -7,7 +7,7 @@ use super::writer::{Writer, service_key};
 use crate::{command::TASKS_IN_ORDER, succession::MAX_SUCCESSORS};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, Node, NodeId, NodeStatus, ServiceRegistration, TaskGroup, TaskState,
-    alloc::{GROUP_RESTART_DETAIL, TaskPhase},
+    alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase},
     endpoint::{endpoint, readdressed},
     service::{PROVIDER_NATIVE, Service},
 };
@@ -124,7 +124,9 @@ fn wanted(alloc: &Allocation, node: &Node, version: u32) -> Wanted {
             wanted.by_id.insert(registration.id.clone(), registration);
         }
     };
-    let is_restarting = |state: &TaskState| version >= DYNAMIC_SERVICES && state.pending_restart().is_some();
+    let is_restarting = |state: &TaskState| {
+        version >= DYNAMIC_SERVICES && state.pending_restart().is_some_and(|event| event.details.contains_key(DEREGISTERS_DETAIL))
+    };
     let mut restarts = alloc.task_states.values().filter_map(TaskState::pending_restart);
     let is_group_restarting = version >= DYNAMIC_SERVICES && restarts.any(|event| event.details.contains_key(GROUP_RESTART_DETAIL));
     for service in group.services.iter().filter(|_| !is_group_restarting && (version < TASKS_IN_ORDER || serves(alloc, group))) {

@@ -1,13 +1,34 @@
-//! Restarts that an operator requests.
+//! Restarts that an operator or a template requests.
 
 use crate::{
     api::event,
     files::floe,
+    following::following,
     job::{seconds, web},
     world::{eventually, world},
 };
 use serde_json::json;
 use std::{fs, thread};
+
+#[test]
+fn a_task_that_lists_its_own_service_stays_registered_while_a_template_restarts_it() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let peer = web("peer").script("trap 'echo signaled' INT; while [ ! -e /local/go ]; do sleep 0.1; done").task(|t| {
+            t["KillTimeout"] = json!(seconds(30));
+            t["Services"] = json!([{ "Name": "peer", "PortLabel": "http" }]);
+        });
+        let peer = following(peer, "{{ len (nomadService \"peer\") }}", "local/peers", |t| {
+            t["ChangeMode"] = json!("restart");
+            t["Wait"] = json!({ "Min": seconds(1), "Max": seconds(1) });
+        });
+        let alloc = agent.api().run_one(&peer);
+        agent.api().wait_output(&alloc, "t", "signaled");
+        agent.api().wait_alloc(&alloc, "reports the restart", |a| a.to_string().contains("Restart Signaled"));
+        assert_eq!(agent.api().get("/v1/service/peer")[0]["AllocID"], alloc.as_str());
+        fs::write(agent.data().join(format!("alloc/{alloc}/t/local/go")), "").unwrap();
+    });
+}
 
 #[test]
 fn a_restart_deregisters_then_delays_and_returns_after_the_exit() {
