@@ -147,3 +147,21 @@ fn names_are_unique() {
     }
     check(&FILE);
 }
+
+#[test]
+fn the_reference_page_pairs_names_as_the_parser_does() {
+    let job = FILE.child("job").unwrap().schema;
+    let mut checked = 0;
+    for section in include_str!("../../../../docs/reference/jobs.md").split("\n## `").skip(1) {
+        let path = section.split('`').next().unwrap();
+        let schema = path.split('.').filter(|name| *name != "job").fold(job, |schema, name| schema.child(name).unwrap().schema);
+        for row in section.lines().filter_map(|line| line.strip_prefix("| `")) {
+            let mut cells = row.split('`').step_by(2);
+            let (name, json) = (cells.next().unwrap().rsplit('.').next().unwrap(), cells.next().unwrap());
+            let wire = schema.attr(name).map(|a| a.wire).or_else(|| schema.child(name).map(|c| c.wire));
+            assert!(wire.is_some_and(|wire| wire == json || wire.starts_with('~')), "{path}.{name} is {wire:?}, not {json}");
+            checked += 1;
+        }
+    }
+    assert!(checked > 200, "only {checked} rows were found");
+}
