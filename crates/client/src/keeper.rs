@@ -163,7 +163,11 @@ impl Keeper {
     /// Allocations that must end before `new` may start: its ancestors, and those that hold its ports, devices or processors, or a volume that only one
     /// may write. The servers count them as ended from the moment when they decide so.
     fn in_the_way(&self, new: &Allocation, ancestors: &[AllocId]) -> Vec<watch::Receiver<bool>> {
-        let ports = |a: &Allocation| a.allocated_resources.shared.ports.iter().map(|p| p.value).collect::<Vec<_>>();
+        let node = self.shared.node();
+        let ports = |a: &Allocation| {
+            let held = a.allocated_resources.shared.ports.iter();
+            held.map(|p| (p.value, floe_model::host_network::current_address(a, &node, p).to_owned())).collect::<Vec<_>>()
+        };
         let volumes = |a: &Allocation| a.job.as_deref().map(|job| used_by(job, a)).unwrap_or_default();
         let cores = |a: &Allocation| a.allocated_resources.tasks.values().flat_map(|t| t.cpu.reserved_cores.clone()).collect::<Vec<_>>();
         let wanted = (ports(new), devices(new), volumes(new), cores(new));

@@ -10,6 +10,7 @@
 //! | looker ([`devices`]) | the folders of devices, every ten seconds | the node, for the registrar, when they changed |
 //! | looker ([`volumes`]) | the folders of volumes, every ten seconds | the same |
 //! | looker ([`drivers`]) | programs of the machine and services of the operator's, every ten seconds | the same |
+//! | network monitor ([`networking`]) | nftables and the bridge, every two seconds; addresses | repairs; the node, when its addresses or problems change |
 //! | room maker ([`disk`]) | how full the disk is, every ten seconds | folders of allocations that have ended, removed |
 //! | disk watch ([`disk`]) | allocations' folders, what the disk has free | ends of allocations that take too much |
 //! | image keeper ([`node`]) | time | images that nobody uses any more, removed |
@@ -42,12 +43,14 @@ mod keeper;
 mod link;
 mod logs;
 mod metadata;
+mod networking;
 mod node;
 mod packages;
 mod paths;
 mod place;
 mod program;
 mod reconcile;
+pub mod recovery;
 mod report;
 mod runner;
 mod secrets;
@@ -68,5 +71,6 @@ pub use floe_forward::{
 };
 pub use floe_images::{Credentials, Keep, RegistrySettings, Settings as PullSettings};
 pub use floe_template::Store;
+pub use networking::{HostInterface, HostNetwork, HostNetworks};
 pub use node::{Client, StartError, end_leftovers};
 pub use values::stores::address as store_address;

@@ -15,6 +15,7 @@
 //! | [`variable`] | variables, which root keys seal |
 //! | [`acl`] | policies, tokens, and what their holders may do |
 //! | [`artifact`] | where artifacts come from |
+//! | [`disconnect`] | what happens to an allocation whose node is unreachable |
 //! | [`canonical`] | fills in the defaults |
 //! | [`validate`] | the rules a job must keep |
 //! | [`support`] | what floe does not act on yet, refused by name |
@@ -30,16 +31,20 @@ mod macros;
 pub mod acl;
 pub mod alloc;
 pub mod artifact;
+pub mod bind_mount;
 pub mod canonical;
 pub mod change;
 pub mod consul;
+pub mod container_network;
 pub mod declared;
 pub mod deployment;
 pub mod device;
 pub mod diff;
+pub mod disconnect;
 pub mod endpoint;
 pub mod eval;
 pub mod group;
+pub mod host_network;
 pub mod host_volume;
 pub mod ids;
 pub mod job;

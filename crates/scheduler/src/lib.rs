@@ -33,6 +33,7 @@ pub mod explain;
 pub mod explanation;
 mod feasible;
 mod generic;
+mod host_networks;
 mod place;
 mod ports;
 pub mod preview;
@@ -46,7 +47,7 @@ mod words;
 
 pub use explain::explain;
 pub use explanation::Explanation;
-pub use feasible::BRIDGE_ATTRIBUTE;
+pub use feasible::{BRIDGE_ATTRIBUTE, covers_node};
 pub use preview::{Preview, preview};
 
 use draft::Draft;

@@ -1,9 +1,9 @@
 //! Host ports: fixed ones are checked, dynamic ones are drawn from the node's range.
 
-use crate::{chance::Chance, feasible};
+use crate::{chance::Chance, host_networks};
 use floe_model::{
-    Node,
-    network::{DEFAULT_HOST_NETWORK, NetworkMode, NetworkResource, Port, PortMapping},
+    Node, host_network,
+    network::{DEFAULT_HOST_NETWORK, NetworkResource, Port, PortMapping},
 };
 use floe_state::fit::Usage;
 
@@ -16,17 +16,11 @@ pub(crate) struct PortConflict(pub(crate) String);
 
 /// The address under which the node's ports are reached by default; empty when it is not known, which stands for all addresses.
 pub(crate) fn default_ip(node: &Node) -> &str {
-    let of_host = |n: &&NetworkResource| !n.ip.is_empty() && n.network_mode() == NetworkMode::Host;
-    let attribute = || node.attributes.get("unique.network.ip-address").map(String::as_str);
-    let networks = &node.node_resources.networks;
-    networks.iter().find(of_host).map(|n| n.ip.as_str()).or_else(attribute).unwrap_or_default()
+    host_network::address(node, DEFAULT_HOST_NETWORK).unwrap_or_default()
 }
 
 fn ip_of<'a>(port: &Port, node: &'a Node) -> &'a str {
-    match port.host_network.as_str() {
-        "" | DEFAULT_HOST_NETWORK => default_ip(node),
-        name => feasible::host_network_ip(node, name).unwrap_or_default(),
-    }
+    host_networks::address(port, node).unwrap_or_default()
 }
 
 /// A number for each port of `network`, in the order of [`NetworkResource::ports`].
@@ -39,6 +33,10 @@ pub(crate) fn assign(network: &NetworkResource, node: &Node, usage: &Usage, chan
         let ip = ip_of(port, node);
         let number =
             u16::try_from(port.value).map_err(|_| PortConflict(format!("ports: {} ({}) is not a valid port", port.value, port.label)))?;
+        if host_networks::reserved_ports(node, ip).contains(&number) {
+            let name = host_networks::name(port, node);
+            return Err(PortConflict(format!("ports: {number} ({}) reserved in host network {name:?}", port.label)));
+        }
         if is_taken(usage, &chosen, number, ip) {
             return Err(PortConflict(format!("ports: {number} ({}) in use", port.label)));
         }
@@ -47,7 +45,8 @@ pub(crate) fn assign(network: &NetworkResource, node: &Node, usage: &Usage, chan
     let fixed: Vec<u16> = network.reserved_ports.iter().filter_map(|p| u16::try_from(p.value).ok()).collect();
     for port in &network.dynamic_ports {
         let ip = ip_of(port, node);
-        let free = |n: u16| !fixed.contains(&n) && !is_taken(usage, &chosen, n, ip);
+        let reserved = host_networks::reserved_ports(node, ip);
+        let free = |n: u16| !fixed.contains(&n) && reserved.binary_search(&n).is_err() && !is_taken(usage, &chosen, n, ip);
         let number = draw(node.dynamic_port_range(), free, chance)
             .ok_or_else(|| PortConflict(format!("ports: no dynamic port left ({})", port.label)))?;
         chosen.push((number, ip));
@@ -83,6 +82,7 @@ pub(crate) fn mappings(network: &NetworkResource, node: &Node, numbers: &[u16]) 
             port.to = port.value;
         }
         let host_ip = ip_of(port, node).to_owned();
+        port.host_network = host_networks::name(port, node).to_owned();
         mappings.push(PortMapping { label: port.label.clone(), value: port.value, to: port.to, host_ip });
     }
     (mappings, given)
@@ -150,6 +150,23 @@ mod tests {
     fn dynamic_ports_avoid_the_groups_own_fixed_ones() {
         let wanted = network(&[port("a", 100, 0)], &[port("b", 0, 0)]);
         assert_eq!(assign(&wanted, &node(100, 101), &Usage::default(), &mut chance()), Ok(vec![100, 101]));
+    }
+
+    #[test]
+    fn a_host_network_has_its_own_ports_and_reservations() {
+        let mut n = node(100, 103);
+        let info = floe_model::node::HostNetworkInfo { reserved_ports: "22,100-102".to_owned(), ..Default::default() };
+        n.host_networks.insert("public".to_owned(), info);
+        n.attributes.insert(host_network::address_attribute("public"), "203.0.113.1".to_owned());
+        n.meta.insert("edge".to_owned(), "public".to_owned());
+        let public = |label, value| Port { host_network: "${meta.edge}".to_owned(), ..port(label, value, 0) };
+        let wanted = network(&[public("a", 80), port("b", 22, 0)], &[public("c", 0)]);
+        assert_eq!(assign(&wanted, &n, &holding(&[80, 103]), &mut chance()), Ok(vec![80, 22, 103]));
+        let (mapped, given) = mappings(&wanted, &n, &[80, 22, 103]);
+        assert_eq!(mapped.iter().map(|m| m.host_ip.as_str()).collect::<Vec<_>>(), ["203.0.113.1", "10.0.0.1", "203.0.113.1"]);
+        assert_eq!(given.reserved_ports[0].host_network, "public");
+        let conflict = assign(&network(&[public("ssh", 22)], &[]), &n, &Usage::default(), &mut chance()).unwrap_err();
+        assert_eq!(conflict.0, "ports: 22 (ssh) reserved in host network \"public\"");
     }
 
     #[test]

@@ -21,6 +21,12 @@ fn list(lines: &[String]) -> String {
 /// # Errors
 /// With all reasons why it is not taken.
 pub fn admit(job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Rejection> {
+    floe_model::container_network::apply_default(job, None);
+    admit_with_networks(job, unknown)
+}
+
+/// Like [`admit`], for a job whose containers' networks are already decided.
+pub(crate) fn admit_with_networks(job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Rejection> {
     // What a client sends of the servers' own fields is not believed.
     change::clear_server_fields(job);
     canonical::canonicalize(job);

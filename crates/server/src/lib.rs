@@ -24,6 +24,7 @@ mod autoscaler;
 mod backup;
 pub mod http;
 pub mod https;
+mod job_network;
 mod keyring;
 mod leader;
 mod nodes;
@@ -38,7 +39,7 @@ mod signers;
 mod worker;
 
 pub use autoscaler::{AutoscalerConfig, PrometheusConfig};
-pub use backup::{RestoreError, SnapshotConfig, Target, restore, restore_by_pieces};
+pub use backup::{RestoreError, SnapshotConfig, Target, restore, restore_by_pieces, restored_tokens_warning};
 pub use nodes::Told;
 pub use reload::{ReloadRequest, Reloads};
 pub use reports::ReportError;

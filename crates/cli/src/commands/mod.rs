@@ -7,6 +7,7 @@ mod cluster;
 mod drain;
 mod job;
 mod monitor;
+mod network_status;
 mod node;
 mod node_meta;
 mod operator;
@@ -98,6 +99,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             OperatorCommand::Raft { command: RaftCommand::RemovePeer(args) } => wait(operator::remove_peer(&client(global)?, &args)),
             OperatorCommand::Raft { command: RaftCommand::AddPeer(args) } => wait(operator::add_peer(&client(global)?, &args)),
             OperatorCommand::Raft { command: RaftCommand::TransferLeadership(args) } => wait(operator::transfer(&client(global)?, &args)),
+            OperatorCommand::Reset(args) => operator::reset::command(&args),
             OperatorCommand::Recover(args) => wait(operator::recover::command(&args)),
             OperatorCommand::Ca { command: CaCommand::Status { json } } => wait(ca::status(&client(global)?, json)),
             OperatorCommand::Ca { command: CaCommand::Cert } => wait(ca::certificates(&client(global)?)),

@@ -1,7 +1,7 @@
 //! What the machine is and has, in the attribute names that constraints use.
 
 mod cpu;
-mod network;
+pub(crate) mod network;
 mod system;
 
 use crate::{config::ClientConfig, disk::quota, packages::Packages, paths::NodePaths};

@@ -4,16 +4,16 @@ use nix::ifaddrs::getifaddrs;
 use std::{fs, net::IpAddr};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Address {
-    pub(super) device: String,
-    pub(super) ip: String,
-    pub(super) prefix_len: u32,
+pub(crate) struct Address {
+    pub(crate) device: String,
+    pub(crate) ip: String,
+    pub(crate) prefix_len: u32,
 }
 
 /// The address that was asked for, else that of the default route's interface, else the first that is not loopback, else loopback.
-pub(super) fn address(wanted: Option<IpAddr>) -> Address {
+pub(crate) fn address(wanted: Option<IpAddr>) -> Address {
     let all = interfaces();
-    let default = default_device(&fs::read_to_string("/proc/self/net/route").unwrap_or_default());
+    let default = default_interface();
     let found = match wanted {
         Some(ip) => all.iter().find(|a| a.ip == ip.to_string()).cloned(),
         None => all
@@ -31,7 +31,7 @@ pub(super) fn address(wanted: Option<IpAddr>) -> Address {
 }
 
 /// IPv4 addresses; those of IPv6 come with dual-stack allocation networks.
-fn interfaces() -> Vec<Address> {
+pub(crate) fn interfaces() -> Vec<Address> {
     let Ok(all) = getifaddrs() else { return Vec::new() };
     all.filter_map(|i| {
         let ip = i.address?.as_sockaddr_in()?.ip();
@@ -39,6 +39,11 @@ fn interfaces() -> Vec<Address> {
         Some(Address { device: i.interface_name, ip: ip.to_string(), prefix_len: mask.map_or(32, |m| u32::from(m).count_ones()) })
     })
     .collect()
+}
+
+/// The interface of the default route.
+pub(crate) fn default_interface() -> Option<String> {
+    default_device(&fs::read_to_string("/proc/self/net/route").unwrap_or_default())
 }
 
 /// The interface of the route to everywhere, from `/proc/net/route`.

@@ -7,11 +7,8 @@ use crate::{
     disk,
     paths::NodePaths,
 };
-use floe_model::{
-    AllocId, Allocation,
-    network::{NetworkMode, PortMapping},
-};
-use floe_network::{AttachRequest, Attachment, PortMap, Protocol};
+use floe_model::{AllocId, Allocation, container_network::namespace_mode, network::NetworkMode};
+use floe_network::{AttachRequest, Attachment};
 use std::{
     fs,
     os::unix::fs::{DirBuilderExt, PermissionsExt},
@@ -61,7 +58,7 @@ pub(crate) async fn reconnect(shared: &Arc<Shared>, alloc: &Arc<Allocation>) -> 
 /// Whether the allocation has a network of its own.
 pub(super) fn has_own_network(alloc: &Allocation) -> bool {
     let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group));
-    group.and_then(|g| g.network()).is_some_and(|n| n.network_mode() != NetworkMode::Host)
+    group.is_some_and(|g| namespace_mode(g) != NetworkMode::Host)
 }
 
 /// The network, and what there is to tell.
@@ -137,7 +134,7 @@ async fn inherit(
 
 async fn attach(shared: &Arc<Shared>, alloc: &Allocation) -> Result<Option<Attachment>, String> {
     let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group));
-    let mode = group.and_then(|g| g.network()).map_or(NetworkMode::Host, |n| n.network_mode());
+    let mode = group.map_or(NetworkMode::Host, namespace_mode);
     let id = super::attachment_id(&alloc.id);
     let network = || shared.network.as_ref().ok_or_else(|| "this node cannot create allocation network namespaces".to_owned());
     match mode {
@@ -147,18 +144,11 @@ async fn attach(shared: &Arc<Shared>, alloc: &Allocation) -> Result<Option<Attac
             // One of a crashed attempt would be in the way; giving back what is not there is no error.
             network()?.detach(id).await.map_err(|e| words(&e))?;
             crash::point("start: no network is in the way");
-            let ports = alloc.allocated_resources.shared.ports.iter().flat_map(port_maps).collect();
+            let ports = crate::networking::port_maps(alloc, &shared.node())?;
             network()?.attach(AttachRequest { id: id.to_owned(), ports }).await.map(Some).map_err(|e| words(&e))
         }
         NetworkMode::Cni(name) | NetworkMode::Unknown(name) => Err(format!("not supported yet: network mode {name:?}")),
     }
-}
-
-/// A port leads to the allocation on every address of the host, for TCP and UDP.
-fn port_maps(port: &PortMapping) -> Vec<PortMap> {
-    let (Ok(host_port), Ok(to)) = (u16::try_from(port.value), u16::try_from(port.to.max(0))) else { return Vec::new() };
-    let container_port = if to == 0 { host_port } else { to };
-    [Protocol::Tcp, Protocol::Udp].map(|protocol| PortMap { host_ip: None, host_port, container_port, protocol }).to_vec()
 }
 
 /// Makes the folders of an allocation; those that are there already stay as they are.
@@ -194,17 +184,6 @@ fn make_folders(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocId>) 
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::*;
-
-    #[test]
-    fn a_port_leads_inside_for_both_protocols() {
-        let port = |to| PortMapping { value: 20_000, to, ..PortMapping::default() };
-        let maps = port_maps(&port(80));
-        assert_eq!(maps.len(), 2);
-        assert_eq!((maps[0].host_port, maps[0].container_port, maps[0].host_ip), (20_000, 80, None));
-        assert_eq!(port_maps(&port(0))[0].container_port, 20_000);
-        assert_eq!(port_maps(&port(-1))[1].container_port, 20_000);
-        assert!(port_maps(&PortMapping { value: 70_000, ..PortMapping::default() }).is_empty());
-    }
 
     #[test]
     fn folders_are_closed_to_others() {

@@ -2,14 +2,14 @@
 
 use super::{service, task, update, volume};
 use crate::{
-    JobType, Nanos, TaskGroup,
+    TaskGroup,
     consul::Consul,
     group::{DisconnectStrategy, EphemeralDisk},
-    network::{DEFAULT_HOST_NETWORK, NetworkMode, NetworkResource, Port},
+    network::{NetworkMode, NetworkResource, Port},
     report::{Report, labelled, quoted},
 };
 
-pub(super) fn group(r: &mut Report, job_type: JobType, group: &TaskGroup) {
+pub(super) fn group(r: &mut Report, group: &TaskGroup) {
     let TaskGroup {
         // Acted on.
         name: _,
@@ -32,32 +32,21 @@ pub(super) fn group(r: &mut Report, job_type: JobType, group: &TaskGroup) {
         migrate: _,
         networks,
         services,
-        stop_after_client_disconnect,
-        max_client_disconnect,
+        stop_after_client_disconnect: _,
+        max_client_disconnect: _,
         consul,
-        prevent_reschedule_on_lost,
+        prevent_reschedule_on_lost: _,
     } = group;
     for (i, (label, v)) in volumes.iter().enumerate() {
         r.within(labelled("volume", label, i), |r| volume::request(r, v));
     }
-    if let Some(DisconnectStrategy { stop_on_client_after: _, lost_after, replace, reconcile }) = disconnect {
-        r.within("disconnect", |r| {
-            r.refuse_if(lost_after.is_some(), "lost_after", "allocations of a node that is down are lost, and replaced; remove it");
-            r.refuse_if(*replace == Some(false), "replace", "allocations of a node that is down are replaced; remove it");
-            let best = matches!(reconcile.as_str(), "" | "best_score");
-            r.refuse_if(!best, &format!("reconcile {}", quoted(reconcile)), "the one that was placed last is kept; remove it");
-        });
-    }
+    let (None | Some(DisconnectStrategy { stop_on_client_after: _, lost_after: _, replace: _, reconcile: _ })) = disconnect;
     let (None | Some(EphemeralDisk { size_mb: _, sticky: _, migrate: _ })) = ephemeral_disk;
-    updates.iter().for_each(|u| r.within("update", |r| update(r, job_type, u)));
+    updates.iter().for_each(|u| r.within("update", |r| update(r, u)));
     networks.iter().for_each(|n| r.within("network", |r| network(r, n)));
     for (i, s) in services.iter().enumerate() {
         r.within(labelled("service", &s.name, i), |r| service::service(r, s));
     }
-    let is_set = |span: Option<Nanos>| span.is_some_and(|s| s != Nanos::ZERO);
-    r.refuse_if(is_set(*stop_after_client_disconnect), "stop_after_client_disconnect", "remove it");
-    r.refuse_if(is_set(*max_client_disconnect), "max_client_disconnect", "remove it");
-    r.refuse_if(*prevent_reschedule_on_lost == Some(true), "prevent_reschedule_on_lost", "remove it");
     r.refuse_if(asks_consul(consul.as_ref()), "consul", "services go to the cluster's own registry");
     for (i, t) in tasks.iter().enumerate() {
         r.within(labelled("task", &t.name, i), |r| task::task(r, group, t));
@@ -95,9 +84,7 @@ fn network(r: &mut Report, n: &NetworkResource) {
 }
 
 fn port(r: &mut Report, p: &Port, mode: NetworkMode<'_>) {
-    let Port { label: _, value: _, to: _, host_network, ignore_collision } = p;
+    let Port { label: _, value: _, to: _, host_network: _, ignore_collision } = p;
     r.refuse_if(mode == NetworkMode::None, "ports in mode \"none\"", "the allocation has no network; set mode to \"bridge\"");
-    let own_network = !host_network.is_empty() && host_network != DEFAULT_HOST_NETWORK;
-    r.refuse_if(own_network, &format!("host_network {}", quoted(host_network)), "there is one, \"default\"; remove it");
     r.refuse_if(*ignore_collision, "ignore_collision", "give each allocation its own port; remove it");
 }

@@ -12,10 +12,14 @@ use crate::{
 pub(super) fn key(r: &mut Report, group: &TaskGroup, driver: &str, (key, value): (&str, &Value)) {
     match key {
         "image" | "command" | "args" | "entrypoint" | "hostname" | "readonly_rootfs" | "cap_drop" | "ulimit" | "shm_size" | "sysctl"
-        | "tmpfs" | "volumes" | "dns_servers" | "dns_search_domains" | "dns_options" | "extra_hosts" | "auth" | "image_pull_timeout"
-        | "force_pull" | "pids_limit" | "cpu_hard_limit" | "cpu_cfs_period" | "memory_hard_limit" | "group_add" | "labels" | "init"
-        | "privileged" | "oom_score_adj" | "auth_soft_fail" => {}
+        | "tmpfs" | "dns_servers" | "dns_search_domains" | "dns_options" | "extra_hosts" | "auth" | "image_pull_timeout" | "force_pull"
+        | "pids_limit" | "cpu_hard_limit" | "cpu_cfs_period" | "memory_hard_limit" | "group_add" | "labels" | "init" | "privileged"
+        | "oom_score_adj" | "auth_soft_fail" => {}
         "cap_add" => capabilities(r, key, value, (false, "more are available with userns_mode = \"host\", if the node allows it")),
+        "volumes" => {
+            let literal = blocks(value).filter_map(Value::as_str).filter(|text| !text.contains("${"));
+            literal.filter_map(|text| crate::bind_mount::BindMount::parse(text).err()).for_each(|why| r.refuse_if(true, key, &why));
+        }
         "work_dir" if driver != "podman" => {}
         "working_dir" if driver != "docker" => {}
         "dns" if driver != "docker" => {}
@@ -39,7 +43,9 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, driver: &str, (key, value):
                 NetworkMode::None => "none",
                 NetworkMode::Cni(_) | NetworkMode::Unknown(_) => "",
             };
-            r.refuse_if(value != mode, key, "the task is in the network of its group; set its mode there");
+            // A single container of a host-mode group can be on the bridge as long as there are no ports to map.
+            let is_bridged_alone = value == "bridge" && mode == "host" && group.network().is_none_or(|n| n.ports().next().is_none());
+            r.refuse_if(value != mode && !is_bridged_alone, key, "the task is in the network of its group; set its mode there");
         }
         "interactive" | "tty" => r.refuse_if(*value != Value::Bool(false), key, "remove it"),
         "pid_mode" | "ipc_mode" | "uts_mode" => {
@@ -104,7 +110,11 @@ fn mount(r: &mut Report, block: &Value) {
     for options in block.get("bind_options").into_iter().flat_map(blocks) {
         r.within("bind_options", |r| known(r, options, &["propagation"]));
         let propagation = options.get("propagation").and_then(Value::as_str).unwrap_or_default();
-        r.refuse_if(!["", "private", "rprivate"].contains(&propagation), "propagation", "use a volume_mount with propagation_mode");
+        r.refuse_if(
+            !["", "private", "rprivate", "slave", "rslave"].contains(&propagation),
+            "propagation",
+            "use a volume_mount with propagation_mode",
+        );
     }
     for options in block.get("tmpfs_options").into_iter().flat_map(blocks) {
         r.within("tmpfs_options", |r| known(r, options, &["size", "mode"]));

@@ -80,7 +80,8 @@ fn wants_low_ports_of_node(group: &TaskGroup, task: &Task, added: &Value) -> boo
     let mut names = added.as_array().into_iter().flatten().filter_map(Value::as_str);
     is_container
         && task.config.get("privileged") != Some(&Value::Bool(true))
-        && group.network().is_none_or(|n| n.network_mode() == crate::network::NetworkMode::Host)
+        && !crate::container_network::is_isolated(group, task)
+        && !group.network().is_some_and(|n| n.reserved_ports.iter().any(|port| port.value < 1024))
         && names.any(|name| crate::task::capability(name) == "NET_BIND_SERVICE")
 }
 
@@ -93,7 +94,7 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
                 image::capabilities(r, key, value, (true, "or privileged = true, where the node allows that"));
             }
             (_, "cap_add") if wants_low_ports_of_node(group, task, value) => {
-                let remedy = "set the mode of the group's network to \"bridge\", where every port is open";
+                let remedy = "declare the port as a static port of the group, or set the group's network mode to \"bridge\"";
                 r.refuse_if(true, key, &format!("NET_BIND_SERVICE has no effect in host network mode; {remedy}"));
             }
             ("exec" | "raw_exec" | "nix", "command" | "args" | "work_dir") | ("nix", "packages" | "fetch_timeout") => {}

@@ -45,19 +45,12 @@ fn each_field_that_is_not_acted_on_is_refused_by_name() {
         ("/Update", json!({"Canary": 1}), g, "update -> canary: "),
         ("/TaskGroups/0/Update", json!({"AutoRevert": true}), g, "update -> auto_revert: "),
         ("/TaskGroups/0/Update", json!({"AutoPromote": true}), g, "update -> auto_promote: "),
-        ("/TaskGroups/0/Disconnect", json!({"LostAfter": "1m"}), g, "disconnect -> lost_after: "),
-        ("/TaskGroups/0/Disconnect", json!({"Replace": false}), g, "disconnect -> replace: "),
-        ("/TaskGroups/0/Disconnect", json!({"Reconcile": "longest_running"}), g, "disconnect -> reconcile \"longest_running\": "),
-        ("/TaskGroups/0/StopAfterClientDisconnect", json!("1m"), g, "stop_after_client_disconnect: "),
-        ("/TaskGroups/0/MaxClientDisconnect", json!("1m"), g, "max_client_disconnect: "),
-        ("/TaskGroups/0/PreventRescheduleOnLost", json!(true), g, "prevent_reschedule_on_lost: "),
         ("/TaskGroups/0/Consul", json!({"Cluster": "x"}), g, "consul: "),
         ("/TaskGroups/0/Networks/0/Mode", json!("cni/x"), g, "network -> mode \"cni/x\": "),
         ("/TaskGroups/0/Networks/0/CNI", json!({}), g, "network -> cni: "),
         ("/TaskGroups/0/Networks/0/Device", json!("eth0"), g, "network -> device: "),
         ("/TaskGroups/0/Networks/0/CIDR", json!("x"), g, "network -> cidr: "),
         ("/TaskGroups/0/Networks/0/IP", json!("x"), g, "network -> ip: "),
-        ("/TaskGroups/0/Networks/0/DynamicPorts/0/HostNetwork", json!("lan"), g, "network -> port \"http\" -> host_network \"lan\": "),
         ("/TaskGroups/0/Networks/0/DynamicPorts/0/IgnoreCollision", json!(true), g, "network -> port \"http\" -> ignore_collision: "),
         ("/TaskGroups/0/Services/0/Provider", json!("consul"), s, "provider \"consul\": "),
         ("/TaskGroups/0/Services/0/AddressMode", json!("driver"), s, "address_mode \"driver\": "),
@@ -402,12 +395,14 @@ fn networks_are_refused_by_their_mode() {
 }
 
 #[test]
-fn a_system_job_keeps_the_default_update() {
+fn a_system_job_takes_an_update_block_without_canaries() {
     let mut job = generate::ordinary(JobType::System);
     assert_eq!(unsupported(&canonical(job.clone())), Vec::<String>::new());
     set(&mut job, "/Update", json!({"MaxParallel": 2}));
+    assert_eq!(unsupported(&canonical(job.clone())), Vec::<String>::new());
+    set(&mut job, "/Update", json!({"MaxParallel": 2, "Canary": 50}));
     let lines = unsupported(&canonical(job));
-    assert!(lines[0].starts_with("not supported yet: group \"front\" -> update -> its settings: "), "{lines:?}");
+    assert!(lines[0].starts_with("not supported yet: group \"front\" -> update -> canary: "), "{lines:?}");
     assert_eq!(lines.len(), 1);
 }
 

@@ -16,7 +16,7 @@ use facts::{Facts, Place, Question};
 use floe_model::{
     Job, Node, TaskGroup,
     ids::{ALL_NODE_POOL, DEFAULT_NODE_POOL},
-    network::{DEFAULT_HOST_NETWORK, NetworkMode, NetworkResource},
+    network::{NetworkMode, NetworkResource},
     node::{HOST_NAMESPACES, ON_FIRST_RENDER, RUNS_SCRIPTS, allows_host_paths, allows_privileged},
     service::{Service, ServiceCheck},
     task::ChangeMode,
@@ -28,6 +28,11 @@ pub const BRIDGE_ATTRIBUTE: &str = "network.bridge";
 /// The pool that a node is in.
 pub(crate) fn pool_of(node: &Node) -> &str {
     if node.node_pool.is_empty() { DEFAULT_NODE_POOL } else { &node.node_pool }
+}
+
+/// Whether `node` is in the job's datacenters and node pool.
+pub fn covers_node(job: &Job, node: &Node) -> bool {
+    covers_datacenter(job, &node.datacenter) && covers_pool(job, pool_of(node))
 }
 
 /// Whether `job` may use nodes of this datacenter.
@@ -150,7 +155,7 @@ impl<'a> Requirements<'a> {
         if let Some(driver) = self.host_paths.filter(|d| node.attributes.get(&allows_host_paths(d)).is_some_and(|v| !is_true(v))) {
             return Some(format!("missing host path access for driver {driver:?} (client.images.host_paths)"));
         }
-        let host_network = self.network.and_then(|(n, _)| host_network_obstacle(n, node));
+        let host_network = crate::host_networks::obstacle(self.spec, node);
         let devices = || self.devices.obstacle(node).or_else(|| self.cores.obstacle(node));
         host_network.or_else(|| volumes::obstacle(self.spec, node)).or_else(devices).or_else(|| unsupported(self.spec))
     }
@@ -186,18 +191,6 @@ fn offers_network(network: &NetworkResource, node: &Node) -> bool {
         NetworkMode::Bridge => offers("bridge") || node.attributes.get(BRIDGE_ATTRIBUTE).is_some_and(|v| is_true(v)),
         NetworkMode::Cni(_) | NetworkMode::Unknown(_) => offers(&network.mode),
     }
-}
-
-fn host_network_obstacle(network: &NetworkResource, node: &Node) -> Option<String> {
-    let named = network.ports().map(|p| p.host_network.as_str()).filter(|n| !n.is_empty() && *n != DEFAULT_HOST_NETWORK);
-    named.into_iter().find(|n| host_network_ip(node, n).is_none()).map(|n| format!("missing host network {n:?}"))
-}
-
-/// The node's address in one of its named networks.
-pub(crate) fn host_network_ip<'a>(node: &'a Node, name: &str) -> Option<&'a str> {
-    let network = node.host_networks.get(name)?;
-    let on_device = |device: &str| node.node_resources.networks.iter().find(|n| n.device == device && !n.ip.is_empty());
-    on_device(&network.interface).map(|n| n.ip.as_str())
 }
 
 /// What the scheduler does not place yet. Such jobs are refused when they are registered; this keeps one that came in all the same
@@ -352,11 +345,11 @@ mod tests {
         let port = Port { label: "p".to_owned(), host_network: "public".to_owned(), ..Port::default() };
         j.task_groups[0].networks = vec![NetworkResource { dynamic_ports: vec![port], ..NetworkResource::default() }];
         let mut n = node();
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing host network \"public\"");
+        assert_eq!(obstacle(&j, &n).unwrap(), "missing host network \"public\" for port \"p\"");
         let info = HostNetworkInfo { name: "public".to_owned(), interface: "eth1".to_owned(), ..HostNetworkInfo::default() };
         n.host_networks.insert("public".to_owned(), info);
-        let network = NetworkResource { device: "eth1".to_owned(), ip: "203.0.113.1".to_owned(), ..NetworkResource::default() };
-        n.node_resources.networks.push(network);
+        assert!(obstacle(&j, &n).is_some());
+        n.attributes.insert(floe_model::host_network::address_attribute("public"), "203.0.113.1".to_owned());
         assert_eq!(obstacle(&j, &n), None);
     }
 

@@ -5,7 +5,7 @@ use super::{
     answer::{Failure, Reply},
     page::Order,
 };
-use crate::admission;
+use crate::{admission, job_network};
 use axum::http::StatusCode;
 use floe_api::types::{
     JobDeregisterResponse, JobListStub, JobRegisterRequest, JobRegisterResponse, JobValidateRequest, JobValidateResponse,
@@ -64,6 +64,17 @@ pub(super) fn submitted(ctx: &Ctx, job: Option<Job>, namespace: Namespace, path_
     Ok(job)
 }
 
+/// Admits a job against the cluster's state. Returns warnings.
+pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Failure> {
+    // A lagging follower may not have the stored version yet.
+    let state = if floe_model::container_network::relies_on_default(job) { ctx.present_state().await? } else { ctx.server()?.view() };
+    let stored = state.job(&admission::key_of(job)).cloned();
+    let mut warnings = job_network::decide(job, stored.as_deref(), state.cluster_version()).map_err(Failure::bad)?;
+    warnings.extend(admission::admit_with_networks(job, unknown).map_err(Failure::bad)?);
+    warnings.extend(job_network::warnings(job, &state));
+    Ok(warnings)
+}
+
 pub(super) async fn register(ctx: &Ctx, path_id: Option<String>) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<JobRegisterRequest>()?;
     let request = decoded.value;
@@ -74,7 +85,7 @@ pub(super) async fn register(ctx: &Ctx, path_id: Option<String>) -> Result<Reply
     if request.preserve_counts {
         admission::preserve_counts(&mut job, &ctx.server()?.view());
     }
-    let mut warnings = admission::admit(&mut job, &decoded.unknown).map_err(Failure::bad)?;
+    let mut warnings = admit(ctx, &mut job, &decoded.unknown).await?;
     let wanted = job.clone();
     let command = RegisterJob {
         job: Box::new(job),

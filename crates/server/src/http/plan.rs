@@ -5,7 +5,6 @@ use super::{
     answer::{Failure, Reply},
     jobs,
 };
-use crate::admission;
 use axum::http::StatusCode;
 use floe_api::types::{JobPlanRequest, JobPlanResponse, PlanAnnotations};
 use floe_consensus::executor;
@@ -23,7 +22,7 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<JobPlanRequest>()?;
     let JobPlanRequest { job, diff, namespace, .. } = decoded.value;
     let mut job = jobs::submitted(ctx, job, namespace, Some(id))?;
-    let warnings = admission::admit(&mut job, &decoded.unknown).map_err(Failure::bad)?;
+    let warnings = jobs::admit(ctx, &mut job, &decoded.unknown).await?;
     let server = ctx.server()?;
     let turn = tokio::time::timeout(TURN, server.plans().acquire()).await;
     let _turn = turn.map_err(|_| busy())?.map_err(|_| busy())?;

@@ -1,0 +1,108 @@
+//! Finds the node's address in each configured host network.
+
+use crate::fingerprint::network::{self, Address};
+use floe_model::{
+    Node,
+    host_network::{BIND_WILDCARD, address_attribute},
+    node::HostNetworkInfo,
+};
+use floe_network::Subnet;
+use std::{collections::BTreeMap, net::Ipv4Addr};
+
+/// The addresses on which a node publishes ports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostNetworks {
+    /// The `host_network` blocks by name.
+    pub named: BTreeMap<String, HostNetwork>,
+    /// Whether ports that name no host network are mapped on all addresses.
+    pub binds_wildcard: bool,
+}
+
+/// Selects one IPv4 address of the node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostNetwork {
+    /// The address is in one of these, if there are any.
+    pub cidrs: Vec<Subnet>,
+    /// The interface that has the address.
+    pub interface: HostInterface,
+    /// Ports that are never assigned on the address, as in `22,8000-8100`.
+    pub reserved_ports: String,
+}
+
+/// The interface of a host network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HostInterface {
+    /// Any but floe's bridge.
+    Any,
+    /// The interface of the default route.
+    DefaultRoute,
+    /// The interface with this name.
+    Named(String),
+}
+
+impl HostNetwork {
+    /// The first matching address; loopback and link-local addresses come last.
+    pub(super) fn find<'a>(&self, addresses: &'a [Address], bridge: &str) -> Option<&'a Address> {
+        let wanted = match &self.interface {
+            HostInterface::Any => None,
+            HostInterface::DefaultRoute => Some(network::default_interface()?),
+            HostInterface::Named(name) => Some(name.clone()),
+        };
+        let on_interface = addresses.iter().filter(|a| wanted.as_ref().map_or(a.device != bridge, |name| a.device == *name));
+        let parsed = on_interface.filter_map(|a| Some((a, a.ip.parse::<Ipv4Addr>().ok()?)));
+        let matching = parsed.filter(|(_, ip)| self.cidrs.is_empty() || self.cidrs.iter().any(|cidr| cidr.contains(*ip)));
+        matching.min_by_key(|(_, ip)| (ip.is_loopback(), ip.is_link_local())).map(|(address, _)| address)
+    }
+}
+
+/// Each host network with the address that it has now.
+pub(super) type Resolved = Vec<(HostNetworkInfo, Option<String>)>;
+
+impl HostNetworks {
+    pub(super) fn resolve(&self, bridge: &str) -> Resolved {
+        let addresses = if self.named.is_empty() { Vec::new() } else { network::interfaces() };
+        let resolve = |(name, network): (&String, &HostNetwork)| {
+            let found = network.find(&addresses, bridge);
+            let interface = match &network.interface {
+                HostInterface::Named(name) => name.clone(),
+                _ => found.map(|address| address.device.clone()).unwrap_or_default(),
+            };
+            let cidr = network.cidrs.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+            let info = HostNetworkInfo { name: name.clone(), cidr, interface, reserved_ports: network.reserved_ports.clone() };
+            (info, found.map(|address| address.ip.clone()))
+        };
+        self.named.iter().map(resolve).collect()
+    }
+
+    pub(super) fn write_into(&self, resolved: &Resolved, node: &mut Node) {
+        node.attributes.insert(BIND_WILDCARD.to_owned(), self.binds_wildcard.to_string());
+        for (info, address) in resolved {
+            node.host_networks.insert(info.name.clone(), info.clone());
+            if let Some(address) = address {
+                node.attributes.insert(address_attribute(&info.name), address.clone());
+            } else {
+                node.attributes.remove(&address_attribute(&info.name));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn both_the_cidr_and_the_interface_must_match() {
+        let addresses = [("lo", "127.0.0.1"), ("floe", "172.26.64.1"), ("eth0", "203.0.113.1"), ("eth0", "172.16.0.2")]
+            .map(|(device, ip)| Address { device: device.to_owned(), ip: ip.to_owned(), prefix_len: 24 });
+        let find = |cidr: &str, interface| {
+            let network = HostNetwork { cidrs: vec![cidr.parse().unwrap()], interface, reserved_ports: String::new() };
+            network.find(&addresses, "floe").map(|address| address.ip.as_str())
+        };
+        assert_eq!(find("172.16.0.0/12", HostInterface::Any), Some("172.16.0.2"));
+        assert_eq!(find("0.0.0.0/0", HostInterface::Any), Some("203.0.113.1"));
+        assert_eq!(find("127.0.0.1/32", HostInterface::Any), Some("127.0.0.1"));
+        assert_eq!(find("172.16.0.0/12", HostInterface::Named("lo".to_owned())), None);
+    }
+}

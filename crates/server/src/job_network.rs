@@ -1,0 +1,85 @@
+//! The network checks of a job submission that depend on the cluster's state.
+
+use floe_model::{
+    Job, Node, container_network,
+    host_network::{self, HOST_NETWORKS_SINCE, NETWORK_PROBLEMS},
+    network::{NetworkMode, NetworkResource},
+};
+use floe_state::State;
+
+/// How many nodes with network problems a response describes; the rest are counted.
+const MAX_NAMED_NODES: usize = 3;
+
+/// Gives containers their default network. Returns warnings.
+///
+/// While older servers remain, a job must mean the same on all of them, and an older leader would misplace named host networks and single
+/// bridged tasks. So the default waits, and those are refused.
+pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, cluster_version: u32) -> Result<Vec<String>, String> {
+    // Version 0 is a new cluster before its first command.
+    if cluster_version == 0 || cluster_version >= HOST_NETWORKS_SINCE {
+        return Ok(container_network::apply_default(job, stored));
+    }
+    let needs = format!("needs cluster version {HOST_NETWORKS_SINCE}; upgrade all servers first");
+    let mut canonical = job.clone();
+    floe_model::canonical::canonicalize(&mut canonical);
+    for group in &canonical.task_groups {
+        let mut ports = group.networks.iter().flat_map(NetworkResource::ports);
+        if let Some(port) = ports.find(|port| !host_network::is_default(&port.host_network)) {
+            return Err(format!("group {:?} -> port {:?}: host_network {needs}", group.name, port.label));
+        }
+        if container_network::has_bridged_tasks(group) {
+            return Err(format!("group {:?}: network_mode \"bridge\" outside a bridge-mode group {needs}", group.name));
+        }
+    }
+    let warning = "not all servers are upgraded, so containers without a network mode use the node's network and will keep it; \
+                   set the group's network mode to \"bridge\" to isolate them";
+    Ok(container_network::relies_on_default(job).then(|| warning.to_owned()).into_iter().collect())
+}
+
+/// Warns about nodes that could receive the job and whose bridge network does not work.
+///
+/// A firewall problem does not exclude a node from placement: its ports still answer on the node itself, which is enough for some jobs.
+pub(crate) fn warnings(job: &Job, state: &State) -> Vec<String> {
+    if !job.task_groups.iter().any(|group| container_network::namespace_mode(group) == NetworkMode::Bridge) {
+        return Vec::new();
+    }
+    let describe = |node: &Node| {
+        let problems = node.attributes.get(NETWORK_PROBLEMS).filter(|_| node.is_schedulable() && floe_scheduler::covers_node(job, node))?;
+        Some(format!("bridge networking does not work on node {:?}: {}", node.name, problems.replace('\n', "; ")))
+    };
+    let mut all = state.nodes().filter_map(|node| describe(node));
+    let mut warnings: Vec<String> = all.by_ref().take(MAX_NAMED_NODES).collect();
+    let more = all.count();
+    if more > 0 {
+        warnings.push(format!("other nodes with network problems: {more}; see floe node status NODE"));
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use serde_json::{Value, json};
+
+    /// Whether the job was changed, and the number of warnings.
+    fn decided(group: &Value, version: u32) -> Result<(bool, usize), String> {
+        let before: Job = floe_model::wire::from_value(json!({"TaskGroups": [group]})).unwrap().value;
+        let mut job = before.clone();
+        decide(&mut job, None, version).map(|warnings| (job != before, warnings.len()))
+    }
+
+    #[test]
+    fn new_network_behaviour_waits_for_all_servers() {
+        let plain = json!({"Tasks": [{"Driver": "docker"}]});
+        let versions = [12, 13, State::default().cluster_version()];
+        assert_eq!(versions.map(|version| decided(&plain, version).unwrap()), [(false, 1), (true, 0), (true, 0)]);
+        for group in [
+            json!({"Tasks": [{"Driver": "docker", "Config": {"network_mode": "bridge"}}, {"Driver": "exec"}]}),
+            json!({"Networks": [{"DynamicPorts": [{"Label": "a", "HostNetwork": "public"}]}]}),
+        ] {
+            assert!(decided(&group, 12).unwrap_err().contains("upgrade all servers"));
+            assert_eq!(decided(&group, 13), Ok((false, 0)));
+        }
+    }
+}
