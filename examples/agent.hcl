@@ -60,6 +60,7 @@ server {
   # raft_multiplier         = 1     # how much slower the servers are to call an election, 1 to 10: for networks and machines that are slow
   # min_heartbeat_ttl       = "4s" # how often a node is heard of at least; more nodes stretch it
   # heartbeat_grace         = "5s" # how much longer than that a node may be silent before it counts as down
+  # restart_grace           = "2m" # extra time for a node whose agent stopped cleanly with tasks running
   # eval_gc_threshold       = "1h"  # how long what is over can still be looked at
   # batch_eval_gc_threshold = "24h"
   # job_gc_threshold        = "4h"
@@ -182,6 +183,14 @@ client {
   # meta {
   #   rack = "r1" # jobs see it as ${meta.rack}
   # }
+
+  # Named addresses on which jobs can publish ports (docs/guide/networking.md).
+  # host_network "public" {
+  #   cidr           = "203.0.113.0/24"
+  #   interface      = "eth0"
+  #   reserved_ports = "22"
+  # }
+  # bind_wildcard_default_host_network = true # map other ports on all addresses; any host_network block turns this off
 
   # Folders of this node that jobs may ask for by name (docs/guide/volumes.md).
   # host_volume "data" {
