@@ -1,20 +1,38 @@
 //! Listening: HTTP/1 and HTTP/2 on one port, in the clear or by TLS, with bounds on headers and a clean stop.
 
-use axum::{Router, extract::Request};
+mod activity;
+mod slots;
+mod socket;
+mod upload;
+
+pub(crate) use activity::Activity;
+use activity::WatchedBody;
+use axum::{
+    Router,
+    body::{Body, HttpBody},
+    extract::Request,
+    http::Version,
+    response::Response,
+};
 use floe_rpc::{Acceptor, Caller, Stream};
+use hyper::body::Incoming;
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto::Builder,
-    service::TowerToHyperService,
 };
-use std::{net::SocketAddr, os::fd::AsFd, sync::Arc, time::Duration};
-use tokio::{net::TcpListener, sync::Semaphore};
+use slots::{Limits, Slots};
+use socket::Socket;
+use std::{
+    convert::Infallible,
+    net::SocketAddr,
+    os::fd::AsFd,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::net::{TcpListener, TcpStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tower::ServiceExt;
 
-/// How many connections an agent holds at once; at the bound new ones wait.
-pub(crate) const MAX_CONNECTIONS: usize = 4_096;
-/// How many of them are kept free for this machine's own programs, at ports for users.
-const KEPT_FOR_MACHINE: usize = 256;
 /// The largest head of a request in bytes.
 pub(crate) const MAX_HEADER_BYTES: usize = 16 * 1024;
 /// How many calls of a member may have been given up before they were looked at. Servers' calls have short deadlines: while a machine stands still, they
@@ -107,10 +125,8 @@ pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving 
     let serving = Serving { stop: CancellationToken::new(), tasks: TaskTracker::new() };
     let (stop, tasks) = (serving.stop.clone(), serving.tasks.clone());
     serving.tasks.spawn(async move {
-        let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        let from_outside = Arc::new(Semaphore::new(MAX_CONNECTIONS - KEPT_FOR_MACHINE));
+        let slots = Slots::new(if acceptor.is_for_users() { Limits::http() } else { Limits::rpc() });
         loop {
-            let Ok(permit) = room.clone().acquire_owned().await else { return };
             let accepted = tokio::select! {
                 () = stop.cancelled() => return,
                 accepted = listener.listener.accept() => accepted,
@@ -124,27 +140,58 @@ pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving 
                     continue;
                 }
             };
-            let is_outside = acceptor.is_for_users() && !peer.0.ip().to_canonical().is_loopback();
-            // Strangers who come in numbers are turned away, so that who operates the machine gets in.
-            let outside = if is_outside { from_outside.clone().try_acquire_owned().map(Some) } else { Ok(None) };
-            let Ok(outside) = outside else { continue };
+            let Some(slot) = slots.admit(peer.0.ip()) else {
+                tracing::debug!(peer = %peer.0, "refused a connection: the port is at its connection limit");
+                continue;
+            };
             // Small answers must not wait for the next ones.
             let _ = stream.set_nodelay(true);
             let (router, stop, acceptor) = (router.clone(), stop.clone(), acceptor.clone());
             tasks.spawn(async move {
-                match stop.run_until_cancelled(acceptor.accept(stream)).await {
-                    Some(Ok((stream, caller))) => connection(stream, (caller, peer), router, stop).await,
-                    Some(Err(error)) => tracing::debug!(%error, "a handshake failed"),
-                    None => {}
+                let activity = Activity::new(slot, stop.child_token());
+                let serve = async {
+                    if let Some((stream, caller)) = stop.run_until_cancelled(handshake(stream, &acceptor, &activity)).await.flatten() {
+                        connection(stream, (caller, peer), router, Stopping(stop.clone()), activity.clone()).await;
+                    }
+                };
+                tokio::select! {
+                    () = serve => {}
+                    () = activity.watch() => tracing::debug!(peer = %peer.0, "closed a stalled or excess connection"),
                 }
-                drop((permit, outside));
             });
+            // An evicted connection releases its file descriptor only when its task runs.
+            tokio::task::yield_now().await;
         }
     });
     serving
 }
 
-async fn connection(stream: Stream, (caller, peer): (Caller, Peer), router: Router, stop: CancellationToken) {
+async fn handshake(stream: TcpStream, acceptor: &Acceptor, activity: &Activity) -> Option<(Stream, Caller)> {
+    let (stream, caller) = acceptor.accept(stream).await.inspect_err(|error| tracing::debug!(%error, "a handshake failed")).ok()?;
+    // API users authenticate later, with a token.
+    if !acceptor.is_for_users() && caller != Caller::Stranger {
+        activity.authenticate();
+    }
+    activity.note_progress();
+    Some((stream, caller))
+}
+
+async fn respond(router: Router, request: Request<Incoming>, activity: Arc<Activity>) -> Result<Response, Infallible> {
+    activity.note_request();
+    let has_body = !request.body().is_end_stream();
+    // Without a certificate the RPC port offers only short calls, so their whole duration counts.
+    let _working = (request.extensions().get::<Caller>() != Some(&Caller::Stranger)).then(|| activity.work());
+    let is_http2 = request.version() == Version::HTTP_2;
+    let response = if has_body && is_http2 && request.extensions().get::<Caller>() == Some(&Caller::Trusted) {
+        upload::route(router, request.map(Body::new)).await?
+    } else {
+        router.oneshot(request).await?
+    };
+    activity.has_unread_body.store(has_body && !is_http2 && !response.status().is_success(), Ordering::Relaxed);
+    Ok(if activity.slot.is_authenticated() { response } else { response.map(|body| WatchedBody::wrap(body, activity)) })
+}
+
+async fn connection(stream: Stream, (caller, peer): (Caller, Peer), router: Router, stopping: Stopping, activity: Arc<Activity>) {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(MAX_HEADER_BYTES.max(8192) * 4);
     builder
@@ -155,14 +202,15 @@ async fn connection(stream: Stream, (caller, peer): (Caller, Peer), router: Rout
     if matches!(caller, Caller::Member(_)) {
         builder.http2().max_pending_accept_reset_streams(MAX_MEMBERS_RESETS);
     }
-    let stopping = Stopping(stop.clone());
-    let named = tower::util::MapRequest::new(router, move |mut request: Request<hyper::body::Incoming>| {
+    let (socket, draining) = (Socket::new(stream, activity.clone()), activity.draining.clone());
+    let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(caller.clone());
         request.extensions_mut().insert(stopping.clone());
         request.extensions_mut().insert(peer);
-        request
+        request.extensions_mut().insert(activity.clone());
+        respond(router.clone(), request, activity.clone())
     });
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), TowerToHyperService::new(named));
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(socket), service);
     tokio::pin!(connection);
     tokio::select! {
         result = connection.as_mut() => {
@@ -171,7 +219,7 @@ async fn connection(stream: Stream, (caller, peer): (Caller, Peer), router: Rout
             }
             return;
         }
-        () = stop.cancelled() => connection.as_mut().graceful_shutdown(),
+        () = draining.cancelled() => connection.as_mut().graceful_shutdown(),
     }
     let _ = connection.await;
 }

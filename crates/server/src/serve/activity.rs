@@ -1,0 +1,134 @@
+//! Detects stalled connections. Time in which the caller waits for the agent, as in a blocking query or a followed log, is not a stall.
+
+use super::slots::Slot;
+use axum::body::{Body, Bytes, HttpBody};
+use hyper::body::{Frame, SizeHint};
+use std::{
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
+use tokio_util::sync::CancellationToken;
+
+/// Seconds in which a new connection can authenticate before the limit per address applies, so that a burst of valid callers gets through.
+const AUTHENTICATE_SECS: u32 = 3;
+/// Seconds without progress after which a connection takes no more requests.
+const IDLE_SECS: u32 = 10;
+/// Seconds without progress after which an unfinished request or response is abandoned.
+const STALLED_SECS: u32 = 60;
+
+/// The state of one connection. Every request carries it as an extension.
+pub(crate) struct Activity {
+    pub(super) slot: Slot,
+    /// Cancelled when the connection should finish its requests and close.
+    pub(super) draining: CancellationToken,
+    /// Whether the last request was refused, and the caller may still be sending its body.
+    pub(super) has_unread_body: AtomicBool,
+    has_requested: AtomicBool,
+    quiet_secs: AtomicU32,
+    /// How many requests wait for the agent.
+    working: AtomicU32,
+}
+
+impl Activity {
+    pub(super) fn new(slot: Slot, draining: CancellationToken) -> Arc<Self> {
+        Arc::new(Self {
+            slot,
+            draining,
+            has_unread_body: false.into(),
+            has_requested: false.into(),
+            quiet_secs: 0.into(),
+            working: 0.into(),
+        })
+    }
+
+    /// Records that the caller has presented a valid certificate or ACL token.
+    pub(crate) fn authenticate(&self) {
+        self.slot.authenticate();
+    }
+
+    pub(super) fn note_request(&self) {
+        self.has_requested.store(true, Relaxed);
+        self.note_progress();
+    }
+
+    pub(super) fn note_progress(&self) {
+        self.quiet_secs.store(0, Relaxed);
+    }
+
+    /// Stops the clock until the guard is dropped.
+    pub(super) fn work(self: &Arc<Self>) -> Working {
+        self.working.fetch_add(1, Relaxed);
+        Working(self.clone())
+    }
+
+    /// Returns when the connection must close. It counts ticks, so a pause of the agent itself is not held against the caller.
+    pub(super) async fn watch(&self) {
+        let mut age_secs = 0u32;
+        while self.slot.closed.run_until_cancelled(tokio::time::sleep(Duration::from_secs(1))).await.is_some() {
+            let has_requested = self.has_requested.load(Relaxed);
+            if has_requested && self.slot.is_authenticated() {
+                // The HTTP/1 header timeout and HTTP/2 keepalives remain.
+                return std::future::pending().await;
+            }
+            age_secs = age_secs.saturating_add(1);
+            if age_secs == AUTHENTICATE_SECS {
+                self.slot.enforce_address_limit();
+            }
+            let quiet_secs = if self.working.load(Relaxed) == 0 { self.quiet_secs.fetch_add(1, Relaxed) } else { 0 };
+            if quiet_secs >= if has_requested { STALLED_SECS } else { IDLE_SECS } {
+                return;
+            }
+            if quiet_secs >= IDLE_SECS {
+                self.draining.cancel();
+            }
+        }
+    }
+}
+
+/// See [`Activity::work`].
+pub(super) struct Working(Arc<Activity>);
+
+impl Drop for Working {
+    fn drop(&mut self) {
+        self.0.note_progress();
+        self.0.working.fetch_sub(1, Relaxed);
+    }
+}
+
+/// A response body that stops the clock while it has nothing to send. The clock runs while the caller does not read.
+pub(super) struct WatchedBody {
+    body: Body,
+    activity: Arc<Activity>,
+    working: Option<Working>,
+}
+
+impl WatchedBody {
+    pub(super) fn wrap(body: Body, activity: Arc<Activity>) -> Body {
+        Body::new(Self { body, activity, working: None })
+    }
+}
+
+impl HttpBody for WatchedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let working = self.working.take().unwrap_or_else(|| self.activity.work());
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        self.working = polled.is_pending().then_some(working);
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
