@@ -30,7 +30,7 @@ pub(crate) use volume::{ClaimCommand, VolumeCommand, VolumeFileArgs, VolumeStatu
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 
-/// A NixOS-native cluster appliance: run services and batch jobs on your own machines.
+/// A NixOS-native cluster orchestrator that runs services and batch jobs, with Nomad's job language, API and CLI
 #[derive(Debug, Parser)]
 #[command(name = "floe", version = crate::VERSION, disable_help_subcommand = true, arg_required_else_help = true, after_help = EXAMPLES)]
 pub(crate) struct Cli {
@@ -49,28 +49,28 @@ const EXAMPLES: &str = "Examples:
 /// Flags of every command that talks to an agent.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Global {
-    /// The agent's address [env: FLOE_ADDR, NOMAD_ADDR] [default: http://127.0.0.1:4646]
+    /// Address of the agent's HTTP API [env: FLOE_ADDR, NOMAD_ADDR] [default: http://127.0.0.1:4646]
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) address: Option<String>,
-    /// The namespace [env: FLOE_NAMESPACE, NOMAD_NAMESPACE]
+    /// Target namespace [env: FLOE_NAMESPACE, NOMAD_NAMESPACE]
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) namespace: Option<String>,
-    /// The token to send; root on a server needs none [env: FLOE_TOKEN, NOMAD_TOKEN]
+    /// ACL token; root on a server needs none [env: FLOE_TOKEN, NOMAD_TOKEN]
     #[arg(long, global = true, value_name = "SECRET", hide_env_values = true)]
     pub(crate) token: Option<String>,
-    /// A file with the token [env: FLOE_TOKEN_FILE]
+    /// Read the ACL token from a file [env: FLOE_TOKEN_FILE]
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "token")]
     pub(crate) token_file: Option<PathBuf>,
-    /// A file with the authorities that an https:// address is trusted by, in PEM; the system's without it [env: FLOE_CACERT, NOMAD_CACERT]
+    /// PEM file of CA certificates for an https:// address; defaults to the system's CAs [env: FLOE_CACERT, NOMAD_CACERT]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca_cert: Option<PathBuf>,
-    /// Read what the server that is asked knows, which may be old; works without a leader
+    /// Allow stale reads from any server; works without a leader
     #[arg(long, global = true)]
     pub(crate) stale: bool,
-    /// Never colour the output [env: NO_COLOR, NOMAD_CLI_NO_COLOR]
+    /// Disable colored output [env: NO_COLOR, NOMAD_CLI_NO_COLOR]
     #[arg(long, global = true)]
     pub(crate) no_color: bool,
-    /// Colour the output even when it is no terminal
+    /// Use colors even if the output is not a terminal
     #[arg(long, global = true, conflicts_with = "no_color")]
     pub(crate) force_color: bool,
 }
@@ -79,81 +79,82 @@ pub(crate) struct Global {
 pub(crate) enum Command {
     /// Run an agent: a server, a client, or both
     Agent(AgentArgs),
-    /// Start a node on this machine, run a job on it, and take everything away at Ctrl-C
+    /// Run jobs on a temporary local node, and clean up on Ctrl-C
     Up(UpArgs),
-    /// Jobs: run, plan, status, scale, stop, validate, inspect, reconcile
+    /// Run, plan, inspect, scale and stop jobs
     Job {
         #[command(subcommand)]
         command: JobCommand,
     },
-    /// Allocations: status, logs, files, commands in tasks, stop, restart, signal
+    /// Inspect and control allocations: status, logs, files, exec, restart
     Alloc {
         #[command(subcommand)]
         command: AllocCommand,
     },
-    /// Nodes: status, and refusing one
+    /// Inspect and maintain nodes: status, drain, eligibility, metadata, revocation
     Node {
         #[command(subcommand)]
         command: NodeCommand,
     },
-    /// Services: list, info
+    /// Query service discovery
     Service {
         #[command(subcommand)]
         command: ServiceCommand,
     },
-    /// Groups that are scaled by themselves: their policies
+    /// Inspect autoscaling policies
     Scaling {
         #[command(subcommand)]
         command: ScalingCommand,
     },
-    /// Variables, which the servers keep sealed: put, get, list, purge
+    /// Manage encrypted variables and secrets
     Var {
         #[command(subcommand)]
         command: VarCommand,
     },
-    /// Access control: policies, and tokens that have them
+    /// Manage ACL policies and tokens
     Acl {
         #[command(subcommand)]
         command: AclCommand,
     },
-    /// Folders of nodes that outlive jobs: init, create, register, status, delete, claim
+    /// Manage dynamic host volumes
     Volume {
         #[command(subcommand)]
         command: VolumeCommand,
     },
-    /// Servers: members, and tokens for machines that are to join
+    /// List servers, and create join tokens and keys
     Server {
         #[command(subcommand)]
         command: ServerCommand,
     },
-    /// Inventories (hosts.nix): check one, compare it with the cluster, plan the way there
+    /// Check an inventory (hosts.nix), compare it with the cluster, and plan changes
     Cluster {
         #[command(subcommand)]
         command: ClusterCommand,
     },
-    /// Operate the cluster: who agrees with whom, and whether all are well
+    /// Administer the cluster: Raft peers, autopilot, CA, root keys, snapshots and recovery
     Operator {
         #[command(subcommand)]
         command: OperatorCommand,
     },
-    /// The cluster as a whole: forget what is over
+    /// Run cluster-wide maintenance
     System {
         #[command(subcommand)]
         command: SystemCommand,
     },
-    /// Configurations of agents: validate, reload
+    /// Validate or reload agent configuration
     Config {
         #[command(subcommand)]
         command: ConfigCommand,
     },
-    /// Print completions for a shell
+    /// Print a shell completion script
     Completions {
-        /// bash, elvish, fish, powershell or zsh
+        /// Target shell
         shell: clap_complete::Shell,
     },
-    /// Write the pages of the manual, one for each command
+    /// Generate man pages
     Man {
-        /// The folder to write them into
+        /// Output directory
+        #[arg(value_name = "DIR")]
         folder: PathBuf,
     },
     /// Print the version
@@ -162,21 +163,21 @@ pub(crate) enum Command {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SystemCommand {
-    /// Forget jobs, allocations and evaluations that are over, and nodes that are down, now instead of hours later
+    /// Garbage-collect dead jobs, down nodes, and finished allocations, evaluations and deployments now
     Gc,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Say what is wrong with an agent's configuration; nothing is started, and no secret needs to be there
+    /// Validate agent configuration without starting the agent; secret files need not exist
     Validate {
-        /// Files (HCL or JSON) and folders of them, as -config of floe agent; later ones win
+        /// HCL or JSON files, or directories of them; later files override earlier ones
         #[arg(required = true, value_name = "PATH")]
         paths: Vec<PathBuf>,
     },
-    /// Have an agent read its configuration again, as SIGHUP does, and say what came of it
+    /// Reload a running agent's configuration, as SIGHUP does, and report what changed
     Reload {
-        /// Print the answer as JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
@@ -184,40 +185,40 @@ pub(crate) enum ConfigCommand {
 
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct AgentArgs {
-    /// Server and client in one, on loopback; the state is kept where -data-dir says, else it is temporary
+    /// Development mode: server and client on loopback, without TLS or ACLs; state is temporary unless -data-dir is set
     #[arg(long)]
     pub(crate) dev: bool,
-    /// A configuration file (HCL or JSON) or a folder of them; may be repeated, later ones win
+    /// HCL or JSON configuration file, or a directory of them; may be repeated, and later files override earlier ones
     #[arg(long, value_name = "PATH")]
     pub(crate) config: Vec<PathBuf>,
-    /// The folder that holds the agent's state
+    /// Directory for the agent's state
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// The name of this node
+    /// Node name; defaults to the hostname
     #[arg(long, value_name = "NAME")]
     pub(crate) node: Option<String>,
-    /// The datacenter
+    /// Datacenter name; defaults to dc1
     #[arg(long, value_name = "NAME")]
     pub(crate) dc: Option<String>,
-    /// The address to listen on
+    /// Bind address of the RPC port; defaults to 127.0.0.1
     #[arg(long, value_name = "IP")]
     pub(crate) bind: Option<String>,
-    /// Run the server part
+    /// Run as a server
     #[arg(long)]
     pub(crate) server: bool,
-    /// Run the client part
+    /// Run as a client
     #[arg(long)]
     pub(crate) client: bool,
-    /// A server's RPC address, for an agent without the server part; may be repeated
+    /// RPC address of a server, for a client-only agent; may be repeated
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) servers: Vec<String>,
-    /// A server of the cluster to join, for an agent with the server part; may be repeated
+    /// RPC address of another server for this server to join; may be repeated
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) retry_join: Vec<String>,
-    /// A file with the token that lets this machine into the cluster (floe server token)
+    /// File containing a join token from `floe server token`
     #[arg(long, value_name = "FILE")]
     pub(crate) join_token_file: Option<PathBuf>,
-    /// How much to log: error, warn, info, debug or trace
+    /// Log level: error, warn, info, debug or trace
     #[arg(long, value_name = "LEVEL")]
     pub(crate) log_level: Option<String>,
     /// Log as JSON
@@ -227,85 +228,89 @@ pub(crate) struct AgentArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct UpArgs {
-    /// The job file: .nix, .hcl, .nomad or .json
+    /// Job file (.nix, .hcl, .nomad or .json), or a directory of job files, which start in name order; the directory may also hold
+    /// agent.hcl, *.volume.hcl volumes and *.nv.json variables
     pub(crate) file: PathBuf,
-    /// Keep the state here, and keep it after the end
+    /// Store state in this directory and keep it after exit
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) variables: VariableArgs,
-    /// End once the job is healthy (or, for a batch job, over) instead of waiting for Ctrl-C
+    /// Exit once the jobs are healthy, or complete for batch jobs, instead of waiting for Ctrl-C
     #[arg(long)]
     pub(crate) once: bool,
-    /// How much the agent logs: error, warn, info, debug or trace
+    /// Agent log level: error, warn, info, debug or trace
     #[arg(long, value_name = "LEVEL", default_value = "error")]
     pub(crate) log_level: String,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AllocCommand {
-    /// Show an allocation
+    /// List allocations, or show the status of one
     Status(AllocStatusArgs),
-    /// Print a task's output
+    /// Print a task's logs
     Logs(AllocLogsArgs),
-    /// Run a command beside a task's program
+    /// Run a command inside a running task
     Exec(AllocExecArgs),
-    /// List an allocation's folders, print its files
+    /// List directories and print files of an allocation
     Fs(AllocFsArgs),
-    /// Stop an allocation; it is replaced
+    /// Stop an allocation and schedule a replacement
     Stop(AllocStopArgs),
-    /// Start tasks that run anew, in place
+    /// Restart running tasks in place
     Restart(AllocRestartArgs),
-    /// Send tasks that run a signal
+    /// Send a signal to running tasks
     Signal(AllocSignalArgs),
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AllocStatusArgs {
-    /// The allocation's id or the beginning of it; all allocations when left out
+    /// Allocation ID or prefix; omit to list all allocations
     pub(crate) alloc: Option<String>,
-    /// Show only those that this expression is true of, for example 'ClientStatus == failed'
+    /// Filter expression, for example 'ClientStatus == failed'
     #[arg(long, value_name = "EXPRESSION", conflicts_with = "alloc")]
     pub(crate) filter: Option<String>,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
-    /// Leave the tasks' events out
+    /// Omit task events
     #[arg(long)]
     pub(crate) short: bool,
-    /// Show what the tasks use now
+    /// Show the tasks' current resource usage
     #[arg(long, requires = "alloc", conflicts_with = "json")]
     pub(crate) stats: bool,
-    /// Show ids in full and scores of nodes
+    /// Show full IDs and placement scores
     #[arg(long)]
     pub(crate) verbose: bool,
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AllocLogsArgs {
-    /// The allocation's id or the beginning of it (with -job: the job's id)
+    /// Allocation ID or prefix, or a job ID with -job
     pub(crate) alloc: String,
-    /// The task; needed when there are several
+    /// Task name; required if the group has several tasks
     pub(crate) task: Option<String>,
-    /// The task, as a flag
+    /// Task name, as an alternative to the positional argument
     #[arg(long = "task", value_name = "NAME", conflicts_with = "task")]
     pub(crate) task_flag: Option<String>,
-    /// Take any running allocation of this job
+    /// Treat the argument as a job ID, and use one of its running allocations
     #[arg(long)]
     pub(crate) job: bool,
     /// Print standard error
     #[arg(long)]
     pub(crate) stderr: bool,
-    /// Go on with what is written later
+    /// Print only standard output (the default, except that -f alone prints both streams)
+    #[arg(long, conflicts_with = "stderr")]
+    pub(crate) stdout: bool,
+    /// Follow: keep printing new output
     #[arg(short = 'f')]
     pub(crate) follow: bool,
-    /// Begin near the end
+    /// Start near the end
     #[arg(long)]
     pub(crate) tail: bool,
-    /// With -tail, begin this many lines before the end
+    /// With -tail, start this many lines before the end
     #[arg(short = 'n', value_name = "LINES")]
     pub(crate) lines: Option<usize>,
-    /// With -tail, begin this many bytes before the end
+    /// With -tail, start this many bytes before the end
     #[arg(short = 'c', value_name = "BYTES", conflicts_with = "lines")]
     pub(crate) bytes: Option<u64>,
 }
@@ -313,18 +318,18 @@ pub(crate) struct AllocLogsArgs {
 /// Which tasks of which allocation.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TasksArgs {
-    /// The allocation's id or the beginning of it
+    /// Allocation ID or prefix
     pub(crate) alloc: String,
-    /// The task; all that run when left out
+    /// Task name; defaults to all running tasks
     pub(crate) task: Option<String>,
-    /// The task, as a flag
+    /// Task name, as an alternative to the positional argument
     #[arg(long = "task", value_name = "NAME", conflicts_with = "task")]
     pub(crate) task_flag: Option<String>,
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AllocRestartArgs {
-    /// Begin the whole group again in its order, with prestart and poststart tasks that have ended
+    /// Restart all tasks in lifecycle order, including finished prestart and poststart tasks
     #[arg(long, conflicts_with_all = ["task", "task_flag"])]
     pub(crate) all_tasks: bool,
     #[command(flatten)]
@@ -335,61 +340,61 @@ pub(crate) struct AllocRestartArgs {
 pub(crate) struct AllocSignalArgs {
     #[command(flatten)]
     pub(crate) tasks: TasksArgs,
-    /// The signal
+    /// Signal to send
     #[arg(short = 's', value_name = "SIGNAL", default_value = "SIGKILL")]
     pub(crate) signal: String,
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AllocStopArgs {
-    /// The allocation's id or the beginning of it
+    /// Allocation ID or prefix
     pub(crate) alloc: String,
-    /// Do not wait for the shutdown_delay of the group and its tasks
+    /// Skip the shutdown_delay of groups and tasks
     #[arg(long)]
     pub(crate) no_shutdown_delay: bool,
-    /// Return once the allocation is told to stop
+    /// Return without waiting for the allocation to stop
     #[arg(long)]
     pub(crate) detach: bool,
-    /// Show ids in full
+    /// Show full IDs
     #[arg(long)]
     pub(crate) verbose: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
-    /// Show nodes, or one of them
+    /// List nodes, or show the status of one
     Status(NodeStatusArgs),
-    /// Move a node's work elsewhere, for example before its machine is restarted
+    /// Drain a node: migrate its allocations, for example before a reboot
     Drain(NodeDrainArgs),
-    /// Say whether a node takes new work; it keeps what it has
+    /// Enable or disable scheduling on a node; existing allocations keep running
     Eligibility(NodeEligibilityArgs),
-    /// Show or change what jobs see of a node as ${meta.KEY}, without a restart of its agent
+    /// Read or change node metadata (${meta.KEY}) without restarting the agent
     #[command(subcommand)]
     Meta(NodeMetaCommand),
-    /// Refuse a client for good: its certificate counts no more, and what ran there is placed elsewhere
+    /// Revoke a client's certificate permanently and reschedule its allocations
     Revoke {
-        /// The node's id, the beginning of it, or its name; the whole id of one that is not listed any more
+        /// Node ID, ID prefix or name; a node that is no longer listed needs its full ID
         node: String,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeMetaCommand {
-    /// Say something of a node, which wins over its configuration and outlives its agent
+    /// Set dynamic metadata, which overrides the configuration and survives agent restarts
     Apply {
-        /// The node's id, the beginning of it, or its name; the node of the agent that is asked when left out
+        /// Node ID, ID prefix or name; defaults to the node of the queried agent
         #[arg(long, value_name = "NODE")]
         node_id: Option<String>,
-        /// Keys to take back, with commas between them; what the configuration says of them counts no more
+        /// Comma-separated keys to unset, including keys from the configuration
         #[arg(long, value_delimiter = ',', value_name = "KEYS")]
         unset: Vec<String>,
-        /// What is so from now on
+        /// Metadata to set
         #[arg(value_name = "KEY=VALUE", required_unless_present = "unset")]
         pairs: Vec<String>,
     },
-    /// Show what is said of a node
+    /// Show a node's metadata
     Read {
-        /// The node's id, the beginning of it, or its name; the node of the agent that is asked when left out
+        /// Node ID, ID prefix or name; defaults to the node of the queried agent
         #[arg(long, value_name = "NODE")]
         node_id: Option<String>,
         /// Print JSON
@@ -400,43 +405,43 @@ pub(crate) enum NodeMetaCommand {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct NodeStatusArgs {
-    /// The node's id or the beginning of it; all nodes when left out
+    /// Node ID or prefix; omit to list all nodes
     pub(crate) node: Option<String>,
-    /// Show only those that this expression is true of, for example 'Drivers.exec.Healthy == true'
+    /// Filter expression, for example 'Drivers.exec.Healthy == true'
     #[arg(long, value_name = "EXPRESSION", conflicts_with_all = ["node", "self_"])]
     pub(crate) filter: Option<String>,
-    /// Show the node of the agent that is asked
+    /// Show the node of the queried agent
     #[arg(long = "self", conflicts_with = "node")]
     pub(crate) self_: bool,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
-    /// Leave allocations and attributes out
+    /// Omit allocations and attributes
     #[arg(long)]
     pub(crate) short: bool,
-    /// Show what the machine uses now
+    /// Show the host's current resource usage
     #[arg(long, conflicts_with = "json")]
     pub(crate) stats: bool,
-    /// Show ids in full and all attributes
+    /// Show full IDs and all attributes
     #[arg(long)]
     pub(crate) verbose: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServerCommand {
-    /// Show the servers
+    /// List the servers
     Members {
         /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Make a token that lets one machine join the cluster
+    /// Create a single-use token that lets one machine join the cluster
     Token(ServerTokenArgs),
-    /// Make the secret by which servers begin a cluster together
+    /// Generate the shared secret with which several servers bootstrap a cluster
     BootstrapSecret,
-    /// Make the key of a keyring "file" or "credential", which wraps the cluster's root keys
+    /// Generate a key-encryption key for a keyring "file" or "credential" block
     KeyringKey {
-        /// Write it into a new file of mode 0600 instead of printing it
+        /// Write the key to a new file with mode 0600 instead of printing it
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
@@ -444,13 +449,13 @@ pub(crate) enum ServerCommand {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ServerTokenArgs {
-    /// For a server rather than for a client
+    /// Create a token for a server
     #[arg(long, conflicts_with = "client")]
     pub(crate) server: bool,
-    /// For a client; this is the default
+    /// Create a token for a client (the default)
     #[arg(long)]
     pub(crate) client: bool,
-    /// How long the token counts, such as 30m or 24h
+    /// How long the token is valid, such as 30m or 24h
     #[arg(long, value_name = "DURATION", default_value = "1h")]
     pub(crate) ttl: String,
     /// Print JSON
@@ -460,92 +465,107 @@ pub(crate) struct ServerTokenArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OperatorCommand {
-    /// The servers' agreement
+    /// Manage Raft peers and leadership
     Raft {
         #[command(subcommand)]
         command: RaftCommand,
     },
-    /// The cluster's certificate authority
+    /// Inspect and rotate the cluster's certificate authority (CA)
     Ca {
         #[command(subcommand)]
         command: CaCommand,
     },
-    /// Root keys: list, rotate, remove
+    /// Manage root encryption keys
     Root {
         #[command(subcommand)]
         command: RootCommand,
     },
-    /// What looks after the servers
+    /// Inspect autopilot, which monitors, promotes and removes servers
     Autopilot {
         #[command(subcommand)]
         command: AutopilotCommand,
     },
-    /// Backups of the cluster's state: save, restore, inspect, verify, redact
+    /// Back up and restore the cluster state
     Snapshot {
         #[command(subcommand)]
         command: SnapshotCommand,
     },
-    /// Go on without a majority of servers that is gone for good, on a server whose agent is stopped
+    /// Recover from permanent loss of quorum, or of all servers; run on a server whose agent is stopped
     Recover(RecoverArgs),
+    /// Let a damaged, removed or revoked machine rejoin: stop its tasks and move its identity and state aside, keeping host volumes
+    Reset(ResetArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ResetArgs {
+    /// The data directory of the stopped agent
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: PathBuf,
+    /// Let this server bootstrap a new, empty cluster at its next start instead of rejoining
+    #[arg(long)]
+    pub(crate) new_cluster: bool,
+    /// Make the changes; without this flag the command is a dry run
+    #[arg(long)]
+    pub(crate) confirm: bool,
 }
 
 /// Without `-confirm` nothing is changed.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// The data folder of this server
+    /// This server's data directory
     #[arg(long, value_name = "DIR", required_unless_present = "from_snapshot", conflicts_with = "from_snapshot")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// No server is left: make the first one of a cluster that goes on from this snapshot, with the old authority, so that clients come back by
-    /// themselves. Its root keys must open with the keyring blocks of the configuration
+    /// Rebuild the first server from this snapshot when no server is left. The CA is kept, so clients reconnect by themselves. Needs
+    /// keyring blocks that decrypt the snapshot's root keys, or the identity that `floe operator reset` moved aside
     #[arg(long, value_name = "FILE", requires = "config", conflicts_with_all = ["survivor", "rejoin"])]
     pub(crate) from_snapshot: Option<PathBuf>,
-    /// With -from-snapshot: the configuration of this server's agent; may be given more than once
+    /// With -from-snapshot: this agent's configuration; may be repeated
     #[arg(long, value_name = "PATH", requires = "from_snapshot")]
     pub(crate) config: Vec<PathBuf>,
-    /// Another server that is left, by name or id: it may come back under its id; may be given more than once
+    /// Name or ID of another surviving server, which may rejoin under its ID; may be repeated
     #[arg(long, value_name = "SERVER", conflicts_with = "rejoin")]
     pub(crate) survivor: Vec<String>,
-    /// On another server that is left: set its log aside, so that it joins the recovered cluster. Takes the last entry of the recovered one,
-    /// as the command printed it there
+    /// On another surviving server: move its Raft log aside so that it joins the recovered cluster. Takes the last log entry that the
+    /// recovery printed
     #[arg(long, value_name = "TERM-INDEX")]
     pub(crate) rejoin: Option<String>,
-    /// Do it
+    /// Make the changes; without this flag the command is a dry run
     #[arg(long)]
     pub(crate) confirm: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RaftCommand {
-    /// Show the members of the agreement
+    /// List the Raft peers
     ListPeers {
         /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Remove a server for good; if it is to come back it joins again, with a token and a new id
+    /// Remove a server from Raft; it returns only through add-peer, or with a join token and a new ID
     RemovePeer(PeerArgs),
-    /// Take in again a server that was removed, under its id and with the data folder that it has
+    /// Add a removed server back, with its existing ID and data directory
     AddPeer(AddPeerArgs),
-    /// Have another server lead
+    /// Transfer Raft leadership to another server
     TransferLeadership(PeerArgs),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CaCommand {
-    /// Show the authorities, and how far a replacement has come
+    /// Show the CAs and the progress of a rotation
     Status {
         /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Print the authorities' certificates in PEM, for programs that speak HTTPS with a server
+    /// Print the CA certificates in PEM format, for HTTPS clients
     Cert,
-    /// Replace the authority by a new one, while everything runs on
+    /// Rotate the CA without downtime
     Rotate {
-        /// Go on to the next step without the agents that are waited for: they must join anew
+        /// Advance to the next step without the pending agents, which must then rejoin
         #[arg(long, conflicts_with = "cancel")]
         force: bool,
-        /// Give the replacement up, in its first step
+        /// Cancel a rotation that is still in its first step
         #[arg(long)]
         cancel: bool,
     },
@@ -554,10 +574,10 @@ pub(crate) enum CaCommand {
 /// Which server.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct PeerArgs {
-    /// Its id, as list-peers shows it
+    /// Server ID, as shown by list-peers
     #[arg(long, value_name = "ID", conflicts_with = "peer_address")]
     pub(crate) peer_id: Option<String>,
-    /// Its RPC address, as list-peers shows it
+    /// Server RPC address, as shown by list-peers
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) peer_address: Option<String>,
 }
@@ -565,17 +585,17 @@ pub(crate) struct PeerArgs {
 /// A server that comes back.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AddPeerArgs {
-    /// Its id: the log of its agent says it, and list-peers showed it before it was removed
+    /// Server ID, as shown in its agent's log
     #[arg(long, value_name = "ID")]
     pub(crate) peer_id: String,
-    /// Its RPC address
+    /// Server RPC address
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) peer_address: String,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AutopilotCommand {
-    /// Show whether the servers are well, and how many the cluster can lose
+    /// Show server health and failure tolerance
     Health {
         /// Print JSON
         #[arg(long)]
@@ -597,15 +617,15 @@ pub(crate) enum ServiceCommand {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ServiceInfoArgs {
-    /// The service's name
+    /// Service name
     pub(crate) service: String,
-    /// Show only those that this expression is true of, for example 'Tags contains blue'
+    /// Filter expression, for example 'Tags contains blue'
     #[arg(long, value_name = "EXPRESSION")]
     pub(crate) filter: Option<String>,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
-    /// Show ids in full
+    /// Show full IDs
     #[arg(long)]
     pub(crate) verbose: bool,
 }

@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 
 /// Commands that may be written without their noun.
-const SHORT: &[(&str, &[&str])] = &[
+pub(crate) const SHORT: &[(&str, &[&str])] = &[
     ("run", &["job", "run"]),
     ("plan", &["job", "plan"]),
     ("stop", &["job", "stop"]),

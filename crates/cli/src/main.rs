@@ -11,6 +11,8 @@ mod argv;
 mod commands;
 mod files;
 mod output;
+#[cfg(test)]
+mod reference;
 
 use clap::{CommandFactory, FromArgMatches};
 use std::process::ExitCode;

@@ -6,18 +6,18 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
-    /// Make the first token that may do everything
+    /// Create the initial management token
     Bootstrap {
         /// Print the token as JSON
         #[arg(long)]
         json: bool,
     },
-    /// Policies: apply, list, info, delete
+    /// Manage ACL policies
     Policy {
         #[command(subcommand)]
         command: PolicyCommand,
     },
-    /// Tokens: create, list, info, self, update, delete
+    /// Manage ACL tokens
     Token {
         #[command(subcommand)]
         command: TokenCommand,
@@ -26,69 +26,69 @@ pub(crate) enum AclCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PolicyCommand {
-    /// Write a policy, new or not
+    /// Create or update a policy
     Apply {
-        /// Its name
+        /// Policy name
         name: String,
-        /// The file with what it allows, in HCL or JSON; - for standard input
+        /// Policy file in HCL or JSON, or - for standard input
         file: PathBuf,
-        /// What it is for
+        /// Policy description
         #[arg(long, default_value = "")]
         description: String,
     },
-    /// Show which policies there are
+    /// List policies
     List {
-        /// Print them as JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
     /// Show a policy
     Info {
-        /// Its name
+        /// Policy name
         name: String,
     },
-    /// Forget a policy; tokens lose what it allowed
+    /// Delete a policy; tokens lose its permissions
     Delete {
-        /// Its name
+        /// Policy name
         name: String,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Make a token; its secret is shown once
+    /// Create a token; its secret is shown only once
     Create(TokenCreateArgs),
-    /// Show which tokens there are
+    /// List tokens
     List {
-        /// Print them as JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
     /// Show a token, without its secret
     Info {
-        /// Its accessor
+        /// Accessor ID of the token
         accessor: String,
-        /// Print it as JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Show the token that this command uses
+    /// Show the token in use
     #[command(name = "self")]
     Own {
-        /// Print it as JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Change a token; what is not given stays
+    /// Update a token; omitted fields keep their values
     Update {
-        /// Its accessor
+        /// Accessor ID of the token
         accessor: String,
         #[command(flatten)]
         what: TokenArgs,
     },
-    /// Forget a token: nobody gets in by it any more
+    /// Delete a token, revoking its access
     Delete {
-        /// Its accessor
+        /// Accessor ID of the token
         accessor: String,
     },
 }
@@ -97,26 +97,26 @@ pub(crate) enum TokenCommand {
 pub(crate) struct TokenCreateArgs {
     #[command(flatten)]
     pub(crate) what: TokenArgs,
-    /// How long it lives, such as 8h; without it, until it is deleted
+    /// Token lifetime, such as 8h; by default it does not expire
     #[arg(long, value_name = "DURATION", value_parser = Nanos::parse)]
     pub(crate) ttl: Option<Nanos>,
-    /// Print it as JSON
+    /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct TokenArgs {
-    /// What people call it
+    /// Token name
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// client, or management for one that may do everything
+    /// Token type: client, or management for full access
     #[arg(long = "type", value_name = "TYPE", value_parser = str::parse::<TokenKind>)]
     pub(crate) kind: Option<TokenKind>,
-    /// A policy that says what it may do; may be repeated
+    /// Policy to attach; may be repeated
     #[arg(long = "policy", value_name = "NAME")]
     pub(crate) policies: Vec<String>,
-    /// For all regions; there is one so far
+    /// Mark the token as valid in all regions (floe has a single region)
     #[arg(long)]
     pub(crate) global: bool,
 }

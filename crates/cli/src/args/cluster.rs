@@ -5,19 +5,19 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Say everything that is wrong with an inventory, and what it declares. Needs neither Nix nor an agent
-    #[command(after_help = "Exit code: 0 when the inventories can be used, 1 when one cannot.")]
+    /// Validate an inventory and summarize it; needs neither Nix nor an agent
+    #[command(after_help = "Exit code: 0 if all inventories are valid, 1 otherwise.")]
     Check(InventoryArgs),
-    /// Compare an inventory with the cluster that runs
-    #[command(after_help = "Exit code: 0 when nothing differs, 2 when something does, 1 when that cannot be told.")]
+    /// Compare an inventory with the running cluster
+    #[command(after_help = "Exit code: 0 for no differences, 2 for differences, 1 on error.")]
     Diff(InventoryArgs),
-    /// Show the steps from the cluster that runs to what an inventory declares; nothing is done
-    #[command(after_help = "Exit code: 0 when there is a plan, be it one without steps, 1 when there is none.\n\
-        Where no agent answers, the plan is that of a first start, and says so.")]
+    /// Show the steps that bring the cluster in line with an inventory, without running them
+    #[command(after_help = "Exit code: 0 if there is a plan, even an empty one, 1 otherwise.\n\
+        If no agent is reachable, the command reports that and plans a new cluster.")]
     Plan {
         #[command(flatten)]
         inventory: InventoryArgs,
-        /// Ask no cluster: show the first start of one
+        /// Plan a new cluster without contacting an agent
         #[arg(long)]
         fresh: bool,
     },
@@ -26,7 +26,7 @@ pub(crate) enum ClusterCommand {
 /// Which inventory.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct InventoryArgs {
-    /// An inventory (hosts.nix), or a folder with some; diff and plan take one
+    /// Inventory file (hosts.nix), or a directory of inventories; diff and plan take exactly one
     #[arg(value_name = "PATH")]
     pub(crate) path: PathBuf,
     /// Print JSON

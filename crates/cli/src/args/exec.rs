@@ -5,13 +5,13 @@ use clap::Args;
 /// How a command is talked with.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TalkArgs {
-    /// Pass standard input on
+    /// Forward standard input
     #[arg(short = 'i', num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) stdin: bool,
-    /// Give the command a terminal; by default if standard input and output are one
+    /// Allocate a pseudo-terminal; the default if standard input and output are terminals
     #[arg(short = 't', num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) tty: Option<bool>,
-    /// After a new line, this character and a dot let go of the command; "none" for no such character
+    /// Escape character: at the start of a line and followed by a dot, it closes the session; "none" disables it
     #[arg(short = 'e', value_name = "CHARACTER", default_value = "~", value_parser = escape)]
     pub(crate) escape: Escape,
 }
@@ -20,19 +20,19 @@ pub(crate) struct TalkArgs {
 pub(crate) struct JobActionArgs {
     #[command(flatten)]
     pub(crate) talk: TalkArgs,
-    /// The job's id or the beginning of it
+    /// Job ID or prefix
     #[arg(long, value_name = "JOB")]
     pub(crate) job: String,
-    /// Run it in this group
+    /// Task group to run the action in
     #[arg(long, value_name = "NAME")]
     pub(crate) group: Option<String>,
-    /// Run it beside this task
+    /// Task to run the action in
     #[arg(long, value_name = "NAME")]
     pub(crate) task: Option<String>,
-    /// Run it in this allocation; by default in the newest that runs
+    /// Allocation to run the action in; defaults to the newest running one
     #[arg(long, value_name = "ID")]
     pub(crate) alloc: Option<String>,
-    /// The action; those that the job has are listed when it is left out
+    /// Action name; omit to list the job's actions
     pub(crate) action: Option<String>,
 }
 
@@ -40,13 +40,13 @@ pub(crate) struct JobActionArgs {
 pub(crate) struct AllocExecArgs {
     #[command(flatten)]
     pub(crate) talk: TalkArgs,
-    /// The task; needed when there are several
+    /// Task name; required if the group has several tasks
     #[arg(long, value_name = "NAME")]
     pub(crate) task: Option<String>,
-    /// Take any running allocation of this job
+    /// Treat the argument as a job ID, and use one of its running allocations
     #[arg(long)]
     pub(crate) job: bool,
-    /// The allocation's id or the beginning of it (with -job: the job's id)
+    /// Allocation ID or prefix, or a job ID with -job
     pub(crate) alloc: String,
     /// The command and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]

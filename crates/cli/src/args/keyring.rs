@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RootCommand {
-    /// The root keys, by which the cluster seals its secrets
+    /// List, rotate and remove the root keys that encrypt variables and the CA key
     Keyring {
         #[command(subcommand)]
         command: KeyringCommand,
@@ -13,22 +13,22 @@ pub(crate) enum RootCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyringCommand {
-    /// Show the root keys; never a key itself
+    /// List root keys, without key material
     List {
-        /// Show ids in full, which key-encryption keys open each, and whether the server that is asked can
+        /// Show full IDs, the key-encryption keys that wrap each key, and whether this server can decrypt it
         #[arg(long)]
         verbose: bool,
         /// Print JSON
         #[arg(long, conflicts_with = "verbose")]
         json: bool,
     },
-    /// Make a new root key
+    /// Create a new root key
     Rotate(KeyringRotateArgs),
-    /// Forget a root key that is not active
+    /// Remove an inactive root key
     Remove {
-        /// Its id, or the beginning of it
+        /// ID or ID prefix
         id: String,
-        /// Also when something is sealed with it, which nobody can open then
+        /// Remove the key even if data is encrypted with it; that data becomes unreadable
         #[arg(long)]
         force: bool,
     },
@@ -36,16 +36,16 @@ pub(crate) enum KeyringCommand {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct KeyringRotateArgs {
-    /// Seal everything anew with it that is sealed with others
+    /// Re-encrypt all existing data with the new key
     #[arg(long, conflicts_with = "prepublish")]
     pub(crate) full: bool,
-    /// Make it the active one at once; this is the default
+    /// Activate the new key immediately (the default)
     #[arg(long, conflicts_with = "prepublish")]
     pub(crate) now: bool,
-    /// Let the servers have it now, and make it the active one after this long, such as 1h
+    /// Distribute the key now and activate it after this delay, such as 1h
     #[arg(long, value_name = "DURATION")]
     pub(crate) prepublish: Option<String>,
-    /// Show ids in full, and which key-encryption keys open it
+    /// Show the full ID and the key-encryption keys that wrap the key
     #[arg(long)]
     pub(crate) verbose: bool,
 }

@@ -7,9 +7,9 @@ use floe_model::Nanos;
 #[derive(Clone, Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct WhichNode {
-    /// The node's id, the beginning of it, or its name
+    /// Node ID, ID prefix or name
     pub(crate) node: Option<String>,
-    /// The node of the agent that is asked
+    /// Use the node of the queried agent
     #[arg(long = "self")]
     pub(crate) self_: bool,
 }
@@ -19,40 +19,40 @@ pub(crate) struct WhichNode {
 pub(crate) struct NodeDrainArgs {
     #[command(flatten)]
     pub(crate) which: WhichNode,
-    /// Begin, or go on under other terms
+    /// Start a drain, or update the current one
     #[arg(long)]
     pub(crate) enable: bool,
-    /// End the drain: the node keeps what it still has, and takes new work again
+    /// Cancel the drain; remaining allocations stay, and the node becomes eligible again
     #[arg(long)]
     pub(crate) disable: bool,
-    /// Only watch a drain that is under way
+    /// Monitor the current drain without changing it
     #[arg(long)]
     pub(crate) monitor: bool,
-    /// How long work may take to find another place before it is stopped
+    /// Time allowed for migration, after which remaining allocations are stopped
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = Nanos::parse, requires = "enable", conflicts_with_all = ["force", "no_deadline"])]
     pub(crate) deadline: Nanos,
-    /// Stop all work at once
+    /// Stop all allocations immediately
     #[arg(long, requires = "enable", conflicts_with = "no_deadline")]
     pub(crate) force: bool,
-    /// Stop nothing that finds no other place
+    /// Wait indefinitely for allocations to migrate
     #[arg(long, requires = "enable")]
     pub(crate) no_deadline: bool,
     /// Leave system jobs running
     #[arg(long, requires = "enable")]
     pub(crate) ignore_system: bool,
-    /// With -disable: take no new work yet
+    /// With -disable: keep the node ineligible for scheduling
     #[arg(long, requires = "disable")]
     pub(crate) keep_ineligible: bool,
-    /// Do not wait for the end of the drain
+    /// Return without waiting for the drain to finish
     #[arg(long, conflicts_with = "monitor")]
     pub(crate) detach: bool,
-    /// Why, for whoever looks at the node
+    /// Message to record with the drain
     #[arg(short = 'm', value_name = "MESSAGE")]
     pub(crate) message: Option<String>,
-    /// More about it; may be given several times
+    /// Metadata to record with the drain; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) meta: Vec<String>,
-    /// Taken for the sake of scripts: nothing is asked
+    /// Accepted for compatibility; the command never prompts
     #[arg(long)]
     pub(crate) yes: bool,
 }
@@ -62,10 +62,10 @@ pub(crate) struct NodeDrainArgs {
 pub(crate) struct NodeEligibilityArgs {
     #[command(flatten)]
     pub(crate) which: WhichNode,
-    /// It takes new work
+    /// Mark the node eligible for new allocations
     #[arg(long)]
     pub(crate) enable: bool,
-    /// It takes none
+    /// Mark the node ineligible for new allocations
     #[arg(long)]
     pub(crate) disable: bool,
 }

@@ -4,25 +4,25 @@ use clap::{Args, Subcommand};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct JobScaleArgs {
-    /// The job's id or the beginning of it
+    /// Job ID or prefix
     pub(crate) job: String,
-    /// The group, which can be left out where there is one, and how many allocations it is to have
+    /// Task group and its new count; the group is optional if the job has only one
     #[arg(required = true, num_args = 1..=2, value_names = ["GROUP", "COUNT"])]
     pub(crate) target: Vec<String>,
-    /// Scale only if the job's modify index is this
+    /// Scale only if the job's modify index matches
     #[arg(long, value_name = "INDEX")]
     pub(crate) check_index: Option<u64>,
     /// Return once the count is changed
     #[arg(long)]
     pub(crate) detach: bool,
-    /// Show ids in full
+    /// Show full IDs
     #[arg(long)]
     pub(crate) verbose: bool,
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ScalingEventsArgs {
-    /// The job's id or the beginning of it
+    /// Job ID or prefix
     pub(crate) job: String,
     /// Print JSON
     #[arg(long)]
@@ -31,7 +31,7 @@ pub(crate) struct ScalingEventsArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ScalingCommand {
-    /// Policies: list, info
+    /// List and show scaling policies
     Policy {
         #[command(subcommand)]
         command: ScalingPolicyCommand,
@@ -40,9 +40,9 @@ pub(crate) enum ScalingCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ScalingPolicyCommand {
-    /// Show which groups are scaled by themselves
+    /// List scaling policies
     List {
-        /// Show those of this job only
+        /// Filter by job
         #[arg(long, value_name = "ID")]
         job: Option<String>,
         /// Print JSON
@@ -51,7 +51,7 @@ pub(crate) enum ScalingPolicyCommand {
     },
     /// Show a policy
     Info {
-        /// Its id or the beginning of it
+        /// Policy ID or prefix
         id: String,
         /// Print JSON
         #[arg(long)]

@@ -5,46 +5,46 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Save the cluster's state to a file
+    /// Save a snapshot of the cluster state to a file
     Save(SnapshotSaveArgs),
-    /// Replace the cluster's state by what is in a file
+    /// Replace the cluster state with a snapshot, and list the ACL tokens that it brings back
     Restore {
-        /// The file
+        /// Snapshot file
         file: PathBuf,
-        /// Replace the jobs of a cluster by a snapshot of another one, or by a redacted one
+        /// Allow a redacted snapshot, or one from another cluster, to replace existing jobs
         #[arg(long)]
         force: bool,
     },
-    /// Show what is in a file
+    /// Show a snapshot's metadata, tables and root keys
     Inspect {
-        /// The file
+        /// Snapshot file
         file: PathBuf,
         /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Write a copy without what may be secret: environments, templates, arguments, metadata, the jobs' sources
+    /// Copy a snapshot without possible secrets: environment variables, templates, arguments, metadata and job sources
     Redact {
-        /// The file
+        /// Snapshot file
         file: PathBuf,
-        /// The copy to write
+        /// Output file
         copy: PathBuf,
-        /// Write over a file that is there
+        /// Overwrite an existing file
         #[arg(long)]
         overwrite: bool,
     },
-    /// Check that a file is whole and can be read, without any agent
+    /// Verify a snapshot's integrity; needs no agent
     Verify {
-        /// The file
+        /// Snapshot file
         file: PathBuf,
     },
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SnapshotSaveArgs {
-    /// The file to write; when left out, floe-DATE.snap in the present folder
+    /// Output file; defaults to floe-DATE.snap in the current directory
     pub(crate) file: Option<PathBuf>,
-    /// Write over a file that is there
+    /// Overwrite an existing file
     #[arg(long)]
     pub(crate) overwrite: bool,
 }

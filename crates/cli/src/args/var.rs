@@ -4,26 +4,26 @@ use clap::{Args, Subcommand, ValueEnum};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum VarCommand {
-    /// Write a variable
+    /// Create or replace a variable
     Put(VarPutArgs),
-    /// Show a variable with what it holds
+    /// Show a variable and its items
     Get(VarGetArgs),
-    /// Show which variables there are, without what they hold
+    /// List variables, without their items
     List {
-        /// Only those whose paths begin so
+        /// Path prefix
         prefix: Option<String>,
-        /// Only those that this is true of, such as 'Path contains "db"'
+        /// Filter expression, for example 'Path contains "db"'
         #[arg(long, value_name = "EXPRESSION")]
         filter: Option<String>,
-        /// How to print it
-        #[arg(long, value_name = "FORM", default_value = "table")]
+        /// Output format
+        #[arg(long, value_name = "FORMAT", default_value = "table")]
         out: ListForm,
     },
-    /// Forget a variable
+    /// Delete a variable permanently
     Purge {
-        /// Its path
+        /// Variable path
         path: String,
-        /// Only if its modify index is this
+        /// Delete only if the modify index matches
         #[arg(long, value_name = "INDEX")]
         check_index: Option<u64>,
     },
@@ -31,33 +31,33 @@ pub(crate) enum VarCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct VarPutArgs {
-    /// Where it is, such as nomad/jobs/web; left out when a specification names it
+    /// Variable path, such as nomad/jobs/web, or a JSON specification that includes the path
     #[arg(value_name = "PATH | @FILE | -")]
     pub(crate) target: String,
-    /// What it holds: KEY=VALUE, or KEY=@FILE for what a file holds (\@ for a value that begins so); also @FILE or - for a specification in JSON,
+    /// KEY=VALUE, or KEY=@FILE to read the value from a file (write \@ for a literal leading @); @FILE or - reads a JSON specification,
     /// {"Items": {"KEY": "VALUE"}}
     #[arg(value_name = "ITEM")]
     pub(crate) items: Vec<String>,
-    /// Only if its modify index is this; 0: only if it does not exist
+    /// Write only if the modify index matches; 0 requires a new variable
     #[arg(long, value_name = "INDEX", conflicts_with = "force")]
     pub(crate) check_index: Option<u64>,
-    /// Whatever the specification says of its modify index
+    /// Ignore the modify index in the specification
     #[arg(long)]
     pub(crate) force: bool,
-    /// How to print what was written
-    #[arg(long, value_name = "FORM", default_value = "table")]
+    /// Output format
+    #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub(crate) out: VarForm,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct VarGetArgs {
-    /// Its path
+    /// Variable path
     pub(crate) path: String,
-    /// Print the value of this item alone
+    /// Print only the value of this item
     #[arg(long, value_name = "KEY", conflicts_with = "out")]
     pub(crate) item: Option<String>,
-    /// How to print it
-    #[arg(long, value_name = "FORM", default_value = "table")]
+    /// Output format
+    #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub(crate) out: VarForm,
 }
 
@@ -73,7 +73,7 @@ pub(crate) enum VarForm {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ListForm {
     Table,
-    /// The paths alone
+    /// Paths only
     Terse,
     Json,
 }

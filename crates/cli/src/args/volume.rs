@@ -5,35 +5,35 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
-    /// Write an example of a specification
+    /// Write an example volume specification
     Init {
-        /// Where to; volume.host.hcl or volume.host.json when nothing is given
+        /// Output file; defaults to volume.host.hcl or volume.host.json
         file: Option<PathBuf>,
-        /// The type of the volume: host
+        /// Volume type; only host is supported
         #[arg(long = "type", value_name = "TYPE", default_value = "host")]
         kind: String,
-        /// In JSON
+        /// Write JSON instead of HCL
         #[arg(long)]
         json: bool,
     },
-    /// Have a node make a volume
+    /// Create a host volume on a node
     Create(VolumeFileArgs),
-    /// Make a folder known that a node has already
+    /// Register an existing directory on a node as a host volume
     Register(VolumeFileArgs),
-    /// Show a volume, or all
+    /// List volumes, or show the status of one
     Status(VolumeStatusArgs),
-    /// Remove a volume with what is in it; of one that was registered the folder stays
+    /// Delete a volume and its data; a registered volume's directory is kept
     Delete {
-        /// Its id, the beginning of it, or its name
+        /// Volume ID, ID prefix or name
         volume: String,
-        /// The type of the volume: host
+        /// Volume type; only host is supported
         #[arg(long = "type", value_name = "TYPE", default_value = "host")]
         kind: String,
-        /// Forget it, too, where its node is gone for good or fails to remove it
+        /// Remove the volume from the cluster state even if its node is gone or fails to delete it
         #[arg(long)]
         force: bool,
     },
-    /// Volumes that allocations keep coming back to: list, delete
+    /// Manage the claims that bind allocations to sticky volumes
     Claim {
         #[command(subcommand)]
         command: ClaimCommand,
@@ -42,12 +42,12 @@ pub(crate) enum VolumeCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct VolumeFileArgs {
-    /// The specification: .hcl, .json or .nix; - for standard input
+    /// Volume specification (.hcl, .json or .nix), or - for standard input
     pub(crate) file: PathBuf,
-    /// The id of a volume that is there, to make it as the specification says now
+    /// Update the existing volume with this ID
     #[arg(long, value_name = "ID")]
     pub(crate) id: Option<String>,
-    /// Taken for the sake of scripts: the answer comes when the node is done
+    /// Accepted for compatibility; the command always waits for the node
     #[arg(long)]
     pub(crate) detach: bool,
     /// Print the volume as JSON
@@ -57,50 +57,50 @@ pub(crate) struct VolumeFileArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct VolumeStatusArgs {
-    /// Its id, the beginning of it, or its name; all volumes when nothing is given
+    /// Volume ID, ID prefix or name; omit to list all volumes
     pub(crate) volume: Option<String>,
-    /// The type of the volumes: host
+    /// Volume type; only host is supported
     #[arg(long = "type", value_name = "TYPE", default_value = "host")]
     pub(crate) kind: String,
-    /// Only those of this node: its id, the beginning of it, or its name
+    /// Filter by node ID, ID prefix or name
     #[arg(long, value_name = "NODE", conflicts_with = "volume")]
     pub(crate) node: Option<String>,
-    /// Only those in this node pool
+    /// Filter by node pool
     #[arg(long, value_name = "POOL", conflicts_with = "volume")]
     pub(crate) node_pool: Option<String>,
-    /// Whole ids
+    /// Show full IDs
     #[arg(long)]
     pub(crate) verbose: bool,
-    /// Print the answer as JSON
+    /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClaimCommand {
-    /// Show which allocation keeps coming back to which volume
+    /// List sticky volume claims
     List {
-        /// Only those of this job
+        /// Filter by job
         #[arg(long, value_name = "ID")]
         job: Option<String>,
-        /// Only those of this group
+        /// Filter by task group
         #[arg(long, value_name = "NAME")]
         group: Option<String>,
-        /// Only those of volumes of this name
+        /// Filter by volume name
         #[arg(long, value_name = "NAME")]
         volume_name: Option<String>,
-        /// Whole ids
+        /// Show full IDs
         #[arg(long)]
         verbose: bool,
-        /// Print the answer as JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Forget a claim: what takes the allocation's place next may have another volume
+    /// Delete a claim, so that the next replacement allocation may use another volume
     Delete {
-        /// Its id, or the beginning of it
+        /// ID or ID prefix
         claim: String,
-        /// Taken for the sake of scripts: nothing is asked
+        /// Accepted for compatibility; the command never prompts
         #[arg(short = 'y')]
         yes: bool,
     },

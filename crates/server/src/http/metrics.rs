@@ -32,20 +32,28 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
         samples.extend(of_state(&server.view()));
         let counts = server.leader().counts().await;
         samples.extend([
-            sample("nomad_nomad_broker_total_ready", "evaluations that wait for a worker", counts.broker.ready),
-            sample("nomad_nomad_broker_total_unacked", "evaluations that workers hold", counts.broker.delivered),
-            sample("nomad_nomad_broker_total_pending", "evaluations behind another of their job", counts.broker.behind),
-            sample("nomad_nomad_broker_total_waiting", "evaluations that wait for a moment", counts.broker.waiting),
-            sample("nomad_nomad_blocked_evals_total_blocked", "evaluations that wait for capacity", counts.blocked),
-            sample("nomad_nomad_heartbeat_active", "nodes whose heartbeats this leader watches", counts.watched_nodes),
+            sample("nomad_nomad_broker_total_ready", "Evaluations ready for a scheduler worker", counts.broker.ready),
+            sample("nomad_nomad_broker_total_unacked", "Evaluations being processed by scheduler workers", counts.broker.delivered),
+            sample(
+                "nomad_nomad_broker_total_pending",
+                "Evaluations queued behind another evaluation of the same job",
+                counts.broker.behind,
+            ),
+            sample("nomad_nomad_broker_total_waiting", "Evaluations delayed until a later time", counts.broker.waiting),
+            sample("nomad_nomad_blocked_evals_total_blocked", "Evaluations blocked until capacity is available", counts.blocked),
+            sample("nomad_nomad_heartbeat_active", "Nodes whose heartbeats this leader tracks", counts.watched_nodes),
         ]);
         samples.extend(server.snapshots().into_iter().flat_map(|(target, status)| of_snapshots(target, status, server.now())));
-        samples.push(sample("floe_root_keys", "root keys", server.view().root_keys().count()));
-        samples.push(sample("floe_root_keys_closed", "root keys that this server cannot open", server.root_keys().closed().len()));
+        samples.push(sample("floe_root_keys", "Root keys in the keyring", server.view().root_keys().count()));
+        samples.push(sample("floe_root_keys_closed", "Root keys that this server cannot decrypt", server.root_keys().closed().len()));
         let status = server.consensus().status();
-        samples.push(sample("nomad_raft_appliedIndex", "place in the log of the last applied entry", server.view().log_index()));
-        samples.push(sample("floe_raft_term", "the present term", status.term));
-        samples.push(sample("floe_raft_is_leader", "1 when this server leads", u8::from(status.leader.is_some_and(|l| l.id == status.id))));
+        samples.push(sample("nomad_raft_appliedIndex", "Index of the last applied Raft log entry", server.view().log_index()));
+        samples.push(sample("floe_raft_term", "Current Raft term", status.term));
+        samples.push(sample(
+            "floe_raft_is_leader",
+            "1 if this server is the Raft leader, otherwise 0",
+            u8::from(status.leader.is_some_and(|l| l.id == status.id)),
+        ));
     }
     if let Some(node) = ctx.agent.node.get() {
         samples.extend(node.samples());
@@ -63,14 +71,14 @@ fn sample<N: TryInto<u64>>(name: &'static str, help: &'static str, value: N) -> 
 /// What the snapshot agent does, for each place that it keeps snapshots in. How old the newest one is only the leader knows.
 fn of_snapshots(target: &'static str, status: SnapshotStatus, now: Timestamp) -> Vec<Sample> {
     let mut samples = vec![
-        sample("floe_snapshot_made_total", "snapshots that this server has kept since it started", status.made),
-        sample("floe_snapshot_failures_total", "snapshots that this server could not keep since it started", status.failures),
-        sample("floe_snapshot_size_bytes", "size of the last snapshot that this server has kept", status.bytes),
+        sample("floe_snapshot_made_total", "Scheduled snapshots saved since this server started", status.made),
+        sample("floe_snapshot_failures_total", "Scheduled snapshots that failed since this server started", status.failures),
+        sample("floe_snapshot_size_bytes", "Size of the last snapshot that this server saved", status.bytes),
     ];
     if let Some(last) = status.last {
         let age = u64::try_from(now.since(last).as_millis() / 1000).unwrap_or(0);
-        samples.push(sample("floe_snapshot_age_seconds", "age of the newest snapshot", age));
-        samples.push(sample("floe_snapshot_kept", "snapshots that are kept", status.kept));
+        samples.push(sample("floe_snapshot_age_seconds", "Age of the newest snapshot, reported by the leader", age));
+        samples.push(sample("floe_snapshot_kept", "Retained snapshots, reported by the leader", status.kept));
     }
     samples.iter_mut().for_each(|sample| sample.labels.push(("target", target.to_owned())));
     samples
@@ -83,16 +91,16 @@ fn of_state(state: &State) -> Vec<Sample> {
     }
     let mut samples = Vec::new();
     for (status, count) in jobs {
-        let name = match status {
-            JobStatus::Pending => "nomad_nomad_job_status_pending",
-            JobStatus::Running => "nomad_nomad_job_status_running",
-            JobStatus::Dead => "nomad_nomad_job_status_dead",
+        let (name, help) = match status {
+            JobStatus::Pending => ("nomad_nomad_job_status_pending", "Jobs with status pending"),
+            JobStatus::Running => ("nomad_nomad_job_status_running", "Jobs with status running"),
+            JobStatus::Dead => ("nomad_nomad_job_status_dead", "Jobs with status dead"),
         };
-        samples.push(sample(name, "jobs by status", count));
+        samples.push(sample(name, help, count));
     }
     let ready = state.nodes().filter(|n| n.status == NodeStatus::Ready).count();
-    samples.push(sample("floe_nodes_ready", "nodes that are ready", ready));
-    samples.push(sample("floe_nodes", "nodes that are known", state.nodes().count()));
+    samples.push(sample("floe_nodes_ready", "Nodes with status ready", ready));
+    samples.push(sample("floe_nodes", "Registered nodes in any status", state.nodes().count()));
     samples
 }
 

@@ -1,0 +1,47 @@
+//! docs/reference/metrics.md, from the source files that build samples: each metric name there is followed by its help text.
+
+use super::{in_repository, sources};
+use std::collections::BTreeMap;
+
+const INTRO: &str = "# Prometheus metrics
+
+Every agent serves its own metrics at `/v1/metrics?format=prometheus`. The route needs no ACL token. The API listens on loopback unless
+[`addresses.http`](agent.md#addresses) is set.
+
+```yaml
+scrape_configs:
+  - job_name: floe
+    metrics_path: /v1/metrics
+    params:
+      format: [prometheus]
+    static_configs:
+      - targets: [\"127.0.0.1:4646\"]
+```
+
+All metrics are exposed as gauges, including the cumulative ones, which restart at zero with the agent.
+
+- Evaluation and heartbeat metrics are meaningful only on the leader.
+- `floe_snapshot_*` metrics need a `snapshot` block. Their `target` label names the kind of storage.
+- `floe_log_forwarder_*` metrics need a `client.log_forward` block. Their `forwarder` label is the block's name.
+";
+
+fn metrics_in(source: &str) -> impl Iterator<Item = (&str, &str)> {
+    ["\"nomad_", "\"floe_"].into_iter().flat_map(|prefix| source.match_indices(prefix)).map(|(at, _)| {
+        match source.split_at(at).1.split('"').skip(1).take(3).collect::<Vec<_>>().as_slice() {
+            [name, comma, help] if comma.trim() == "," && !help.is_empty() => (*name, *help),
+            found => panic!("a metric name must be followed by its help text: {found:?}"),
+        }
+    })
+}
+
+#[test]
+fn the_page_is_current() {
+    let mut text = INTRO.to_owned();
+    for (title, dir) in [("Server", "crates/server/src"), ("Client", "crates/client/src")] {
+        let files = sources(&in_repository(dir));
+        let metrics: BTreeMap<_, _> = files.iter().filter(|file| file.contains("Sample {")).flat_map(|file| metrics_in(file)).collect();
+        text += &format!("\n## {title} metrics\n\n| Metric | Description |\n|---|---|\n");
+        text.extend(metrics.iter().map(|(name, help)| format!("| `{name}` | {help} |\n")));
+    }
+    super::assert_page_is_current("metrics", &text);
+}
