@@ -387,7 +387,12 @@ impl Route {
     pub fn enters_nodes(&self) -> bool {
         matches!(
             self,
-            Route::ClientFiles(..) | Route::ExecAllocation(_) | Route::SetClientMetadata | Route::ClientGc | Route::GcAllocation(_)
+            Route::ClientFiles(..)
+                | Route::ExecAllocation(_)
+                | Route::RunAction(_)
+                | Route::SetClientMetadata
+                | Route::ClientGc
+                | Route::GcAllocation(_)
         )
     }
 

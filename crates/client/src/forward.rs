@@ -72,11 +72,11 @@ pub(crate) async fn finish(forwarders: &Forwarders, registry: &Registry, only: O
 /// How a forwarder does, for monitoring.
 pub(crate) fn samples(status: Status) -> Vec<Sample> {
     let figures = [
-        ("floe_log_forwarder_up", "1 when what tasks write is taken", u64::from(status.problem.is_none())),
-        ("floe_log_forwarder_sent_lines", "lines that were taken since the forwarder started", status.sent_lines),
-        ("floe_log_forwarder_refused_lines", "lines that were refused for good since the forwarder started", status.refused_lines),
-        ("floe_log_forwarder_lost_bytes", "bytes of logs that were removed before they were forwarded", status.lost_bytes),
-        ("floe_log_forwarder_behind_bytes", "bytes of logs that are still to be forwarded", status.behind_bytes),
+        ("floe_log_forwarder_up", "1 if the destination accepts logs, otherwise 0", u64::from(status.problem.is_none())),
+        ("floe_log_forwarder_sent_lines", "Lines delivered since the forwarder started", status.sent_lines),
+        ("floe_log_forwarder_refused_lines", "Lines permanently rejected since the forwarder started", status.refused_lines),
+        ("floe_log_forwarder_lost_bytes", "Log bytes deleted before they were forwarded", status.lost_bytes),
+        ("floe_log_forwarder_behind_bytes", "Log bytes waiting to be forwarded", status.behind_bytes),
     ];
     let labels = vec![("forwarder", status.name)];
     figures.into_iter().map(|(name, help, value)| Sample { name, help, labels: labels.clone(), value: value as f64 }).collect()

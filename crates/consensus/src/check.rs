@@ -31,8 +31,7 @@ pub enum Divergence {
     /// The majority has another state.
     #[error(
         "the state of this server differs from that of {agreed} of {voters} voters at entry {index}, in {tables}; nothing is applied any more. Its \
-         state must not be used: remove this server from the cluster (floe operator raft remove-peer), move its data folder away, and let it join as a new \
-         one, with a token (floe server token)"
+         state must not be used: stop the agent and run `floe operator reset -data-dir DIR`, which keeps host volumes and shows how to rejoin"
     )]
     Minority {
         /// The entry.
@@ -47,8 +46,8 @@ pub enum Divergence {
     /// The reports cannot make a majority.
     #[error(
         "the states of the servers differ at entry {index}, in {tables}, and no majority of the {voters} voters agrees, so nobody can tell which is \
-         right; nothing is applied any more on any of them. Choose the server whose state is to count (stale reads show it), move the \
-         data folders of the others away, and go on with that one alone: floe operator recover"
+         right; nothing is applied any more on any of them. Stop all servers. On the one whose state you want to keep, run \
+         `floe operator recover -data-dir DIR` and start it. On the others, run `floe operator reset -data-dir DIR`"
     )]
     Undecided {
         /// The entry.

@@ -60,8 +60,8 @@ pub enum OpenError {
     },
     /// The log begins after the state ends: entries between are gone.
     #[error(
-        "open server: the log begins after entry {purged}, but the newest whole snapshot ends at {snapshot}; move the server folder away and \
-         restart: a server gets its state back from the other servers; a single server restores a snapshot: floe operator snapshot restore"
+        "open server: the log begins after entry {purged}, but the newest intact snapshot ends at {snapshot}; stop the agent and run \
+         `floe operator reset -data-dir DIR`, which keeps host volumes and shows how to rejoin the cluster or restore a backup"
     )]
     Hole {
         /// The last entry that the log does not have any more.
@@ -71,8 +71,8 @@ pub enum OpenError {
     },
     /// The log is of another server than the key.
     #[error(
-        "open server: the log is of server {kept}, but this server's key makes it {own}; put back the key that belongs to this log, or the \
-         folder that belongs to this key; for a new server move the server folder away, remove {kept} from its cluster and let this one join"
+        "open server: the Raft log belongs to server {kept}, but this server's identity is {own}; restore the matching identity file, or remove \
+         {kept} from its cluster, stop the agent and run `floe operator reset -data-dir DIR`"
     )]
     OtherServer {
         /// The server of the log.

@@ -94,8 +94,8 @@ pub enum Obstacle<Id> {
     },
     /// Somebody waits for a server that is not there.
     #[error(
-        "{who} waits for server {first} to begin the cluster, and none of the servers has that id: if it lost its disk, remove the data \
-         folders of all servers that wait (they hold nothing yet), and start again"
+        "{who} waits for server {first} to begin the cluster, and none of the servers has that id: if it lost its disk, stop all waiting \
+         servers, run `floe operator reset -data-dir DIR -confirm` on each, and start them again"
     )]
     Gone {
         /// Who waits: an address, or this server.

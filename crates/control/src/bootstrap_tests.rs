@@ -63,7 +63,7 @@ fn configurations_that_do_not_fit_are_named() {
 #[test]
 fn a_first_that_is_gone_is_named() {
     let words = why(step(Some(1), waits(3, Some(9)), waits(2, Some(1))));
-    assert!(words[0].starts_with("b waits for server 9") && words[0].contains("remove the data folders"), "{words:?}");
+    assert!(words[0].starts_with("b waits for server 9") && words[0].contains("floe operator reset"), "{words:?}");
     assert!(why(step(Some(9), waits(3, Some(3)), waits(2, None)))[0].starts_with("this server waits for server 9"));
 }
 

@@ -20,7 +20,7 @@ use verifier::{Presenter, Verifier, Wanted};
 pub enum CredentialsError {
     /// It is for another key.
     #[error(
-        "the certificate is for the key of {certificate}, and this agent's key is that of {ours}: restore both files together, or join again"
+        "the certificate is for the key of {certificate}, and this agent's key is that of {ours}: restore the identity file, or run `floe operator reset -data-dir DIR` to join again"
     )]
     OtherKey {
         /// The id of the certificate's key.
@@ -29,7 +29,9 @@ pub enum CredentialsError {
         ours: AgentId,
     },
     /// Those whom the agent trusts would refuse it.
-    #[error("the agent's own certificate is not accepted by the authorities that it trusts itself: join the cluster again")]
+    #[error(
+        "the agent's own certificate is not valid under the CAs that it trusts: check the clock, or run `floe operator reset -data-dir DIR` to join the cluster again"
+    )]
     Own(#[source] PeerError),
 }
 

@@ -19,7 +19,9 @@ const PKCS8_PREFIX: [u8; 16] = [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// They are not an Ed25519 key in PKCS#8.
-    #[error("this is not an Ed25519 key in PKCS#8: restore the agent's key file, or remove it and join the cluster again")]
+    #[error(
+        "this is not an Ed25519 key in PKCS#8: restore the agent's identity file, or run `floe operator reset -data-dir DIR` to join the cluster again"
+    )]
     Malformed,
 }
 

@@ -28,7 +28,7 @@ pub enum PeerError {
     },
     /// Of our cluster, as it says, but by none of its authorities that we trust.
     #[error(
-        "no authority that this agent trusts signed the certificate of {name}: after a change of the cluster's authority, the one that has not heard of it must join again"
+        "no authority that this agent trusts signed the certificate of {name}: after a change of the cluster's authority, the one that has not heard of it must join again (`floe operator reset -data-dir DIR`)"
     )]
     UnknownAuthority {
         /// Who, as it says.
@@ -36,7 +36,7 @@ pub enum PeerError {
     },
     /// Its time is over.
     #[error(
-        "the certificate of {name} ended at {not_after}, and this machine's clock says {now}: if this clock is right, let {name} join again; if not, set it"
+        "the certificate of {name} ended at {not_after}, and this machine's clock says {now}: if this clock is right, let {name} join again (`floe operator reset -data-dir DIR`); if not, set it"
     )]
     Expired {
         /// Whose.
@@ -74,7 +74,7 @@ pub enum PeerError {
     },
     /// The id in the certificate is not that of its key.
     #[error(
-        "the certificate of {name} is written for {written}, but its key has the id {key}: it was not made by floe; let {name} join again"
+        "the certificate of {name} is written for {written}, but its key has the id {key}: it was not made by floe; let {name} join again (`floe operator reset -data-dir DIR`)"
     )]
     ForeignId {
         /// Whose.
@@ -85,7 +85,7 @@ pub enum PeerError {
         key: AgentId,
     },
     /// Signed by the authority, but not a certificate to connect with.
-    #[error("the certificate of {name} is not one to connect with ({flaw}): let {name} join again")]
+    #[error("the certificate of {name} is not one to connect with ({flaw}): let {name} join again (`floe operator reset -data-dir DIR`)")]
     Unusable {
         /// Whose.
         name: Name,

@@ -17,7 +17,9 @@ pub enum TrustError {
     #[error("{0} CAs are given, and at most {MAX_AUTHORITIES} are allowed: remove those that are no longer used")]
     TooMany(usize),
     /// One is not an authority's certificate as floe makes it.
-    #[error("the authority's certificate cannot be used: {0}; restore the file, or join the cluster again")]
+    #[error(
+        "the authority's certificate cannot be used: {0}; restore the file, or run `floe operator reset -data-dir DIR` to join the cluster again"
+    )]
     Malformed(&'static str),
     /// They are of several clusters.
     #[error("the CAs are of two clusters, {0} and {1}: keep those of one")]

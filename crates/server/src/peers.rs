@@ -150,8 +150,8 @@ pub async fn announce(
         if consensus.status().is_removed && !was_removed {
             tracing::warn!(
                 id = %own,
-                "this server was removed from the cluster; to come back it joins as a new one: remove its data folder, and start it with a token; \
-                 or take it in again as it is (floe operator raft add-peer)"
+                "this server was removed from the cluster; to rejoin under a new ID, stop the agent and run `floe operator reset -data-dir DIR`; \
+                 or add it back with its current state (floe operator raft add-peer)"
             );
         }
         was_removed = consensus.status().is_removed;

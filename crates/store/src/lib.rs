@@ -38,8 +38,8 @@ pub use snapshot::{SnapshotError, SnapshotFile, SnapshotId, SnapshotStore};
 pub type Cause = std::sync::Arc<dyn std::error::Error + Send + Sync>;
 
 /// What to do about a damaged file of a server.
-pub(crate) const SERVER_ADVICE: &str = "move it away and restart: a server gets its state back from the other servers; \
-                                        a single server restores a snapshot: floe operator snapshot restore";
+pub(crate) const SERVER_ADVICE: &str = "stop the agent and run `floe operator reset -data-dir DIR`, which keeps host volumes and shows how to \
+                                        rejoin the cluster or restore a backup";
 
 /// Redb's page cache for one file, in bytes. Its default of 1 GiB suits a database; here all hot data is in memory already.
 pub(crate) const PAGE_CACHE_BYTES: usize = 4 << 20;

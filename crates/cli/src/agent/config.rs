@@ -5,8 +5,10 @@ mod artifacts;
 mod autoscaler;
 mod bootstrap;
 mod check;
+mod dev_key;
 mod drivers;
 mod file;
+mod host_networks;
 mod images;
 mod keyring;
 mod logs;
@@ -85,6 +87,8 @@ pub(crate) struct AgentConfig {
     pub(crate) bootstrap_secret: Option<BootstrapSecret>,
     /// What wraps the root keys.
     pub(crate) keks: Vec<KekConfig>,
+    /// Started by `-dev` or `floe up`.
+    pub(crate) is_dev: bool,
     /// Servers of the cluster that this server belongs to, `host:port`.
     pub(crate) retry_join: Vec<String>,
     pub(crate) http_port: u16,
@@ -106,6 +110,7 @@ pub(crate) struct AgentConfig {
     pub(crate) external_drivers: Vec<floe_runtime::ExternalDriver>,
     /// Folders that jobs may ask for.
     pub(crate) host_volumes: BTreeMap<String, floe_client::HostVolume>,
+    pub(crate) host_networks: floe_client::HostNetworks,
     /// Where logs of tasks are sent.
     pub(crate) log_forwarders: BTreeMap<String, floe_client::LogForwarder>,
     /// Stores outside of the cluster that templates read.
@@ -202,6 +207,7 @@ impl AgentConfig {
             images: images::settings(&file.client.images)?,
             artifacts: artifacts::settings(&file.client.artifact)?,
             external_drivers: drivers::configured(&file.client.drivers)?,
+            host_networks: host_networks::configured(&file.client)?,
             host_volumes: volumes::configured(&file.client.host_volumes)?,
             log_forwarders: logs::forwarders(&file.client.log_forward)?,
             stores: stores::configured(file.vault.as_ref(), file.consul.as_ref(), client)?,
@@ -224,6 +230,7 @@ impl AgentConfig {
             bootstrap_secret: bootstrap::secret(&file.server)?,
             keks: keyring::configs(&file.keyring, server)?,
             retry_join,
+            is_dev: args.dev,
             temporary_name: "floe-dev",
             bind,
             server,
@@ -256,7 +263,11 @@ impl AgentConfig {
     pub(crate) fn heartbeat(&self) -> Timing {
         let default = Timing::default();
         let server = &self.file.server;
-        Timing { min_ttl: server.min_heartbeat_ttl.unwrap_or(default.min_ttl), grace: server.heartbeat_grace.unwrap_or(default.grace) }
+        Timing {
+            min_ttl: server.min_heartbeat_ttl.unwrap_or(default.min_ttl),
+            grace: server.heartbeat_grace.unwrap_or(default.grace),
+            restart_grace: server.restart_grace.unwrap_or(default.restart_grace),
+        }
     }
 
     /// When a new server votes, and when a dead one is removed.
@@ -279,14 +290,16 @@ impl AgentConfig {
         snapshot::config(&self.file.snapshot)
     }
 
-    /// Reads the keys that wrap the root keys; `None` when there are no `keyring` blocks. They must lie outside of `data`. What ends with the
-    /// process has a key that does, too.
+    /// Reads the keys that wrap the root keys; `None` when there are no `keyring` blocks. They must lie outside of `data`. Development mode
+    /// generates a key if it has none.
     pub(crate) fn open_keks(&self, data: &Path) -> anyhow::Result<Option<Keks>> {
-        if !self.keks.is_empty() {
-            return Ok(Some(Keks::open(self.keks.clone(), Some(data))?));
+        if self.is_dev && self.keks.is_empty() {
+            if self.data_dir.is_none() {
+                return Ok(Some(Keks::throwaway()?));
+            }
+            dev_key::create(data)?;
         }
-        let ends_with_us = self.data_dir.is_none();
-        Ok(if ends_with_us { Some(Keks::throwaway()?) } else { None })
+        dev_key::open_with(&self.keks, data)
     }
 
     /// The terms on which this node's work moves when the machine goes down, if it is to.

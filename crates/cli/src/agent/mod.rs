@@ -15,7 +15,7 @@ mod temporary;
 mod waiting;
 
 pub(crate) use config::{AgentConfig, Mode};
-pub(crate) use identity::Heir;
+pub(crate) use identity::{Heir, reset};
 pub(crate) use logging::start_logging;
 pub(crate) use reload::words as reloaded_words;
 pub(crate) use run::{Agent, Ending, Interrupts};

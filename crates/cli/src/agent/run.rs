@@ -31,7 +31,6 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::{Arc, PoisonError, RwLock},
-    time::Duration,
 };
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
@@ -43,8 +42,6 @@ use tokio_util::sync::CancellationToken;
 const DEFAULT_GC_DISK_PERCENT: u8 = 80;
 /// The most time that tasks have to end after their kill signal.
 const DEFAULT_MAX_KILL_TIMEOUT: Nanos = Nanos::from_secs(30);
-/// How long after its registration a client has found its drivers, and started what waited for it.
-const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
 /// How an agent ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +76,8 @@ pub(crate) struct Agent {
     /// Its configuration as its API shows it.
     shown: Arc<RwLock<serde_json::Value>>,
     _bridge: Option<BridgeLock>,
+    /// Keeps other agents and offline commands out of the data directory.
+    _lock: DataFolder,
 }
 
 /// What the parts of an agent share.
@@ -137,6 +136,7 @@ impl Agent {
             shown: Arc::new(RwLock::new(shown_config(config, &path))),
             folder: path,
             _bridge: bridge,
+            _lock: folder.clone(),
         };
         let rpc = config.advertised(rpc_listener.address);
         let common = Common { config, folder: &folder, identity, channels: Channels::new(security.clone()), security, http, rpc };
@@ -191,10 +191,6 @@ impl Agent {
         if config.client {
             let client = Client::start(client_config(common, servers), common.folder).await?;
             self.client = Some(client.clone());
-            // No election is to wait for a disk to bring its code.
-            if !config.server {
-                tokio::spawn(self.stop.clone().run_until_cancelled_owned(shed_start(client.clone())));
-            }
             let _ = agent.node.set(Arc::new(client));
         }
         let known = common.rpc.parse::<SocketAddr>().ok().map(|known| known.ip());
@@ -316,7 +312,11 @@ impl Agent {
             if ending == Ending::Everything || self.temporary.is_some() {
                 client.end("the agent is stopping").await;
             } else {
-                client.leave().await;
+                let ((), shuts_down) = tokio::join!(client.leave(), super::departure::machine_goes_down());
+                // Tasks end with their machine, so a grace would only delay their replacement.
+                if !shuts_down {
+                    client.announce_restart().await;
+                }
             }
         }
         if let Some(server) = &self.server {
@@ -332,15 +332,6 @@ impl Agent {
         if let Some(temporary) = &self.temporary {
             temporary.remove();
         }
-    }
-}
-
-/// Gives back the code that only the start needed, once that is over: it is most of what an idle client holds.
-async fn shed_start(client: Client) {
-    client.wait_registered().await;
-    tokio::time::sleep(SETTLED_AFTER).await;
-    if let Ok(Err(error)) = tokio::task::spawn_blocking(floe_runtime::page_out_program).await {
-        tracing::debug!(error = floe_runtime::chain(&error), "failed to release startup memory");
     }
 }
 
@@ -414,7 +405,8 @@ async fn open_consensus(common: &Common<'_>, peers: &Peers) -> anyhow::Result<Co
         consensus.shutdown().await;
         bail!(
             "this server has been a member of the cluster, but its log is gone, and without it the server must not come back under the same id (it could \
-             vote twice): remove the data folder and let it join again with a token (floe server token), or restore the whole folder"
+             vote twice): stop the agent and run `floe operator reset -data-dir DIR`, which keeps host volumes and shows how to join again with a token \
+             or restore a backup"
         );
     }
     Ok(consensus)
@@ -496,6 +488,7 @@ fn client_config(common: &Common<'_>, servers: Servers) -> ClientConfig {
         servers,
         advertise_ip: client.advertise_ip.parse().ok(),
         network: config.network.clone(),
+        host_networks: config.host_networks.clone(),
         raw_exec: config.raw_exec,
         host_namespaces: config.host_namespaces,
         external_drivers: config.external_drivers.clone(),

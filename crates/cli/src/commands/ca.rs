@@ -44,7 +44,7 @@ pub(super) async fn rotate(client: &ApiClient, force: bool, cancel: bool) -> any
     let query: Vec<(&str, String)> = query.map(|(name, given)| (name, given.to_string())).collect();
     let _: serde_json::Value = client.put("/v1/operator/ca/rotate", &query, &()).await?.value;
     output::line(match (force, cancel) {
-        (true, _) => "Advanced to the next step; agents that were still pending must rejoin",
+        (true, _) => "Advanced to the next step; skipped agents must rejoin (`floe operator reset -data-dir DIR`)",
         (_, true) => "CA rotation cancelled; the current CA stays active",
         _ => "CA rotation started; floe operator ca status shows its progress",
     });

@@ -29,6 +29,7 @@ pub(super) async fn status(client: &ApiClient, args: &NodeStatusArgs) -> anyhow:
     }
     let allocs = client.node_allocations(&id).await?;
     head(&node, args.verbose);
+    super::network_status::problems(&node);
     if args.stats {
         usage::of_node(client, &id).await?;
     }
@@ -37,6 +38,7 @@ pub(super) async fn status(client: &ApiClient, args: &NodeStatusArgs) -> anyhow:
     }
     resources(&node, &allocs);
     devices(&node, &allocs);
+    super::network_status::host_networks(&node);
     volumes(&node, args.verbose);
     allocations(&allocs, args.verbose);
     events(&node);
@@ -101,7 +103,7 @@ pub(super) async fn revoke(client: &ApiClient, node: &str) -> anyhow::Result<Exi
     let _: serde_json::Value = client.put(&format!("/v1/operator/node/{id}/revoke"), &[], &()).await?.value;
     output::line(format!("Node {id} is revoked"));
     output::note(
-        "its tasks run on there until the machine is restarted; to use it again, remove its data folder then, and let it join with a token",
+        "this does not stop the tasks on that machine; to stop them and rejoin, stop its agent and run `floe operator reset -data-dir DIR` there",
     );
     Ok(ExitCode::SUCCESS)
 }

@@ -241,7 +241,10 @@ fn a_cut_off_database_is_named_and_left_alone() {
                 fs::write(&path, &whole[..length]).unwrap();
                 let outcome = if length == 0 && file.starts_with("client") { None } else { Some(run(agent.command_for_reading())) };
                 if let Some(outcome) = outcome {
-                    outcome.fails(1, &[path.to_str().unwrap(), "move it away"]);
+                    outcome.fails(
+                        1,
+                        &[path.to_str().unwrap(), if file.starts_with("client") { "move it away" } else { "floe operator reset" }],
+                    );
                     assert_eq!(fs::read(&path).unwrap().len(), length, "the damaged file was changed");
                 }
             }

@@ -309,17 +309,15 @@ fn servers_that_joined_after_the_backup_are_refused_by_what_goes_on_from_it() {
         for server in &late {
             eventually("it hears that it is over, and what to do", || {
                 let log = server.log();
-                (log.contains("from a backup of which this cluster")
-                    && log.contains("remove its data folder")
-                    && log.contains("was removed"))
-                .then_some(())
+                (log.contains("which was replaced by cluster") && log.contains("floe operator reset") && log.contains("was removed"))
+                    .then_some(())
             });
         }
         // They are a majority of the old cluster, and make none.
         eventually("they carry nothing out", || (!write(&late[0], "in-a-second-cluster")).then_some(()));
         eventually("the new one says who was refused", || {
             let log = new.log();
-            (log.contains("(s2 at ") && log.contains("(s3 at ") && log.contains("join as a new server with a token")).then_some(())
+            (log.contains("(s2 at ") && log.contains("(s3 at ") && log.contains("cannot join with its old state")).then_some(())
         });
         wait_voters(&new, &["s4"]);
         assert_eq!(jobs_of(&new), ["before"]);
@@ -334,9 +332,7 @@ fn servers_that_joined_after_the_backup_are_refused_by_what_goes_on_from_it() {
         assert_eq!(jobs_of(&late[0]), ["before"]);
         // What was recovered still meets the other one at times, and does not mind.
         late[1].launch();
-        eventually("the last one hears it again", || {
-            (late[1].log().matches("from a backup of which this cluster").count() > 1).then_some(())
-        });
+        eventually("the last one hears it again", || (late[1].log().matches("which was replaced by cluster").count() > 1).then_some(()));
         wait_voters(&new, &["s2", "s4"]);
         written(&late[0], "after");
         late[1].terminate();

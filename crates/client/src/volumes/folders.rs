@@ -13,7 +13,7 @@ use std::{
 #[derive(Clone, Debug)]
 pub(crate) struct Folders {
     /// What the agent keeps.
-    data: PathBuf,
+    pub(super) data: PathBuf,
     /// Where volumes are made, and may be registered.
     pub(super) volumes: PathBuf,
     /// Programs that make volumes.

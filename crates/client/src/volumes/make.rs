@@ -3,7 +3,7 @@
 //! What was begun is brought to its end, whoever waits for it. The record is written before the volume is offered, and goes after the folder: an agent that
 //! dies in between leaves nothing that the same request does not find again.
 
-use super::{Folders, MadeVolume, mkdir, plugin};
+use super::{Folders, MadeVolume, manifest, mkdir, plugin};
 use crate::{crash, db::Change, runner::Shared};
 use floe_api::node::{MadeHostVolume, NodeError};
 use floe_model::{HostVolume, VolumeId, host_volume::MKDIR};
@@ -68,6 +68,7 @@ pub(crate) async fn make(shared: Arc<Shared>, volume: HostVolume) -> Result<Made
             }
             return Err(why);
         }
+        manifest::update(&shared).await;
         Ok(MadeHostVolume { host_path, capacity_bytes })
     })
     .await
@@ -82,6 +83,7 @@ pub(crate) async fn remove(shared: Arc<Shared>, volume: HostVolume) -> Result<()
         write(&shared, vec![Change::NoVolume(volume.id.clone())]).await?;
         crash::point("volume: forgotten");
         shared.host_volumes.send_modify(|offered| _ = Arc::make_mut(offered).made.remove(&volume.id));
+        manifest::update(&shared).await;
         Ok(())
     })
     .await

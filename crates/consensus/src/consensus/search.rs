@@ -151,8 +151,7 @@ impl Consensus {
     /// What to do when nobody leads.
     pub(crate) fn advice(&self) -> String {
         if self.peers().is_removed() {
-            return "this server was removed from the cluster; stop it, or move its server folder away and let it join again with a new key \
-                    pair"
+            return "this server was removed from the cluster; to rejoin, stop the agent and run `floe operator reset -data-dir DIR`"
                 .to_owned();
         }
         let metrics = self.raft().metrics().borrow_watched().clone();

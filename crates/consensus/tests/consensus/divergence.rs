@@ -68,7 +68,7 @@ async fn one_that_differs_stops_whether_it_leads_or_not() {
         write(&right, 0, 2 * EVERY).await;
         let divergence = diverged(&wrong).await;
         assert!(matches!(&divergence, Divergence::Minority { agreed: 2, voters: 3, tables, .. } if tables == "nodes"), "{divergence}");
-        assert!(divergence.to_string().contains("move its data folder away"), "{divergence}");
+        assert!(divergence.to_string().contains("`floe operator reset -data-dir DIR`"), "{divergence}");
         // It shows nothing of what came after, and the others go on.
         let last_seen = wrong.view().index();
         write(&right, 100, 101 + EVERY).await;

@@ -92,7 +92,7 @@ async fn without_a_whole_snapshot_a_purged_log_is_refused() {
     }
     let error = Consensus::open(few(dir.path())).await.err().unwrap();
     assert!(matches!(error, OpenError::Hole { snapshot: 0, .. }), "{error:?}");
-    assert!(error.to_string().contains("floe operator snapshot restore"), "{error}");
+    assert!(error.to_string().contains("floe operator reset"), "{error}");
 }
 
 #[tokio::test]

@@ -5,11 +5,13 @@ mod bucket;
 mod folder;
 mod restore;
 mod target;
+mod tokens;
 
 pub use agent::SnapshotConfig;
 pub(crate) use agent::{SnapshotAgents, SnapshotStatus};
 pub use restore::{RestoreError, restore, restore_by_pieces};
 pub use target::Target;
+pub use tokens::restored_tokens_warning;
 
 use crate::Server;
 use floe_consensus::ReadError;

@@ -184,7 +184,7 @@ fn forbidden(words: &str) -> Failure {
 }
 
 /// The token of a request; an empty one is none.
-fn shown_token(headers: &HeaderMap) -> Option<&str> {
+pub(super) fn shown_token(headers: &HeaderMap) -> Option<&str> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let bearer = || text(header::AUTHORIZATION.as_str())?.strip_prefix("Bearer ");
     text(TOKEN_HEADER).or_else(bearer).map(str::trim).filter(|token| !token.is_empty())

@@ -30,6 +30,8 @@ mod packages;
 mod page;
 mod plan;
 pub(crate) mod proxy;
+#[cfg(test)]
+mod reference;
 mod scaling;
 mod services;
 mod snapshot;
@@ -138,6 +140,10 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
     let need = need_of(&route);
     // Who is well is told to everybody, also when nobody can say whose a token is.
     let who = if need == Need::Nothing { Who::Unknown } else { Who::asks(&agent, Shown::by(&request)).await? };
+    let connection = request.extensions().get::<Arc<crate::serve::Activity>>().cloned();
+    if let (Some(connection), Who::Operator(_) | Who::Holder(_, Some(_))) = (&connection, &who) {
+        connection.authenticate();
+    }
     if agent.server.is_none() && !(answers_alone(&agent, &route) && need.is_met_anywhere(&who, &request)) {
         if request.headers().contains_key(proxy::PASSED_ON) {
             // To pass it on once more could go round for ever.
@@ -145,7 +151,12 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
             return Err(Failure::text(StatusCode::SERVICE_UNAVAILABLE, words));
         }
         access::check_passing(&who, &route, &request)?;
-        return proxy::to_server(&agent, request, &who, route.max_body()).await;
+        let server_checks_token = need != Need::Nothing && access::shown_token(request.headers()).is_some();
+        let response = proxy::to_server(&agent, request, &who, route.max_body()).await?;
+        if let Some(connection) = connection.filter(|_| server_checks_token && response.status().is_success()) {
+            connection.authenticate();
+        }
+        return Ok(response);
     }
     if let Route::ExecAllocation(id) = route {
         // Its body, if it has one, goes on for as long as the program does.

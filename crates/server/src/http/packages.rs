@@ -65,6 +65,6 @@ async fn elsewhere(ctx: &Ctx, path: &str, missing: &NodeError) -> Result<Reply, 
         let answer = tokio::time::timeout(ANSWERS_WITHIN, proxy::to_agent(&ctx.agent, &node, path, None)).await;
         answer.ok()?.ok().filter(|answer| answer.status() == StatusCode::OK)
     };
-    let mut answers = std::pin::pin!(stream::iter(nodes).map(ask).buffer_unordered(ASKED_AT_ONCE).filter_map(async |answer| answer));
+    let mut answers = std::pin::pin!(stream::iter(nodes).map(ask).buffer_unordered(ASKED_AT_ONCE).filter_map(std::future::ready));
     answers.next().await.map(Reply::Raw).ok_or_else(|| failure(missing))
 }

@@ -47,8 +47,12 @@ fn save_failure(error: SaveError) -> Failure {
 pub(super) async fn restore(ctx: &Ctx) -> Result<Reply, Failure> {
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
     let server = ctx.server()?;
+    // Without a leader the restore fails too, with its own message.
+    let before = server.consensus().linearizable().await.unwrap_or_else(|_| server.view());
     let restored = backup::restore(server.consensus(), ctx.body.clone(), force).await.map_err(restore_failure)?;
-    let warnings = closed_keys(server).await;
+    let tokens = backup::restored_tokens_warning(&before, &server.view(), server.now());
+    let keys = Some(closed_keys(server).await).filter(|warning| !warning.is_empty());
+    let warnings = keys.into_iter().chain(tokens).collect::<Vec<_>>().join("\n");
     let response = SnapshotRestoreResponse { content_digest: restored.digest.to_string(), index: restored.index, warnings };
     Reply::written(&response, restored.index)
 }

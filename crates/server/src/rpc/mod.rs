@@ -78,6 +78,7 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
     let of_members = Router::new()
         .route(rpc::REGISTER, post(nodes::register))
         .route(rpc::HEARTBEAT, post(nodes::heartbeat))
+        .route(rpc::RESTARTING, post(nodes::restarting))
         .route(rpc::REPORT, post(nodes::report))
         .route(rpc::DESIRED, post(nodes::desired))
         .route(rpc::VALUES, post(values::ask))
@@ -167,10 +168,15 @@ async fn clients_do_not_operate(Extension(caller): Extension<Caller>, request: R
 }
 
 fn is_for_servers(request: &Request) -> bool {
-    const NOT_FOR_CLIENTS: [&str; 5] = ["/v1/agent/reload", "/v1/operator/", "/v1/system/", "/v1/var/", "/v1/vars"];
+    const NOT_FOR_CLIENTS: [&str; 6] = ["/v1/acl/", "/v1/agent/reload", "/v1/operator/", "/v1/system/", "/v1/var/", "/v1/vars"];
     let path = request.uri().path();
     let route = Method::parse(request.method().as_str()).and_then(|method| Route::parse(method, path).ok());
-    route.is_some_and(|route| route.enters_nodes()) || NOT_FOR_CLIENTS.iter().any(|start| path.starts_with(start))
+    match route {
+        // It only describes the token that the request carries.
+        Some(Route::OwnAclToken) => false,
+        Some(route) if route.enters_nodes() => true,
+        _ => NOT_FOR_CLIENTS.iter().any(|start| path.starts_with(start)),
+    }
 }
 
 async fn servers_only(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
@@ -323,7 +329,7 @@ mod tests {
         server.propose(Command::RefuseAgent { id: "another".to_owned() }).await.unwrap();
         let (status, said) = says(Keypair::generate().id(), "another").await;
         assert_eq!(status, StatusCode::GONE, "{said}");
-        assert!(said.contains("from a backup of which this cluster") && said.contains("remove its data folder"), "{said}");
+        assert!(said.contains("which was replaced by cluster") && said.contains("floe operator reset"), "{said}");
         assert_eq!(server.consensus().members().len(), 1, "nobody was taken in");
         let own = server.consensus().cluster().unwrap().to_string();
         assert_eq!(says(Keypair::generate().id(), "").await.0, StatusCode::OK, "a new machine has no log");
@@ -345,6 +351,33 @@ mod tests {
             assert_ne!(answer(Role::Server, path).await, StatusCode::FORBIDDEN, "{path}");
         }
         assert_eq!(answer(Role::Client, "/v1/jobs").await, StatusCode::OK);
+        server.stop().await;
+    }
+
+    /// ACLs are off here, so every caller has the permissions of a management token.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_client_identity_cannot_run_job_actions_or_manage_acls() {
+        let folder = tempfile::tempdir().unwrap();
+        let (server, _, port) = port_of(folder.path(), &Keypair::generate()).await;
+        let is_refused = async |role: Role, method: &str, path: &str| {
+            let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
+            port.clone().layer(Extension(member(role))).oneshot(request).await.unwrap().status() == StatusCode::FORBIDDEN
+        };
+        for (method, path) in [
+            ("GET", "/v1/job/a/action?action=b"),
+            ("GET", "/v1/job/a/b/action/"),
+            ("PUT", "/v1/acl/bootstrap"),
+            ("POST", "/v1/acl/token"),
+            ("GET", "/v1/acl/tokens"),
+            ("DELETE", "/v1/acl/token/a"),
+            ("PUT", "/v1/acl/policy/a"),
+            ("GET", "/v1/acl/policies"),
+        ] {
+            assert!(is_refused(Role::Client, method, path).await && !is_refused(Role::Server, method, path).await, "{method} {path}");
+        }
+        for path in ["/v1/acl/token/self", "/v1/job/a/actions"] {
+            assert!(!is_refused(Role::Client, "GET", path).await, "{path}");
+        }
         server.stop().await;
     }
 

@@ -95,21 +95,21 @@ pub(super) async fn here_is_server(
 async fn of_one_agreement(members: &Members, id: &ServerId, here: &HereIsServer) -> Result<(), Failure> {
     let consensus = members.server.consensus();
     let Some(own) = consensus.cluster().filter(|own| !here.cluster.is_empty() && own.as_str() != here.cluster) else { return Ok(()) };
-    let who = format!("server {id} ({} at {}) is of cluster {}", here.name, here.rpc, here.cluster);
+    let who = format!("server {id} ({} at {}) is a member of cluster {}", here.name, here.rpc, here.cluster);
     let (status, why) = if members.server.view().is_agent_refused(&here.cluster) && is_refused_now(members, &here.cluster).await? {
         (
             StatusCode::GONE,
             format!(
-                "{who}, from a backup of which this cluster {own} goes on: it is not taken in with what it has; stop it, remove its data folder, and let \
-                 it join as a new server with a token (floe server token -server)"
+                "{who}, which was replaced by cluster {own}, recovered from its backup: it cannot join with its old state; stop it and run \
+                 `floe operator reset -data-dir DIR` there"
             ),
         )
     } else {
         (
             StatusCode::CONFLICT,
             format!(
-                "{who}, and {} of cluster {own}, under the same authority: one of the two was recovered from the other, or from a backup of it; stop the \
-                 servers of the one that is over, remove their data folders, and let them join the other with tokens (floe server token -server)",
+                "{who}, and {} of cluster {own}, under the same CA: one of the two was recovered from the other, or from a backup of it; stop the \
+                 servers of the obsolete one, run `floe operator reset -data-dir DIR` on each, and let them join the other with tokens (floe server token -server)",
                 members.server.config().name
             ),
         )

@@ -7,6 +7,7 @@ mod allocs;
 mod authorities;
 mod collect;
 mod deployments;
+mod disconnect;
 mod drain;
 mod evals;
 mod host_volumes;
@@ -19,6 +20,7 @@ mod scaling;
 mod services;
 mod tokens;
 mod variables;
+mod volume_adoption;
 mod writer;
 
 use crate::{
@@ -98,6 +100,8 @@ impl Writer<'_> {
             Command::EvaluateJob { key } => self.evaluate_job(key),
             Command::RegisterNode { node } => self.register_node(node),
             Command::UpdateNodeStatus { updates } => self.update_node_status(updates),
+            Command::MarkRestarting { node } => self.mark_restarting(node),
+            Command::ExpireDisconnected { node } => self.expire_disconnected(node),
             Command::DeleteNodes { ids } => self.delete_nodes(ids),
             Command::UpdateAllocs { updates } => self.update_allocs(updates),
             Command::StopAlloc { id, no_shutdown_delay } => self.stop_alloc(id, *no_shutdown_delay),

@@ -45,6 +45,7 @@ impl Writer<'_> {
     pub(super) fn refuse_agent(&mut self, id: &str) -> Result<Outcome, Refusal> {
         self.check_room_for_refused(id)?;
         self.state.refused_agents.insert(id.to_owned(), ());
+        self.reassign_volumes();
         Ok(Outcome::Done)
     }
 
@@ -58,6 +59,7 @@ impl Writer<'_> {
     pub(super) fn refuse_client(&mut self, id: &str) -> Result<Outcome, Refusal> {
         self.check_room_for_refused(id)?;
         self.state.refused_clients.insert(id.to_owned(), ());
+        self.reassign_volumes();
         let message = "Node's certificate revoked".to_owned();
         self.update_node_status(&[NodeStatusUpdate { id: id.into(), status: NodeStatus::Down, message }])
     }

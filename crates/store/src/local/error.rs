@@ -26,8 +26,8 @@ pub enum LocalError {
     },
     /// What is on disk is not what was written.
     #[error(
-        "client state {path} is damaged ({what}); move it away and restart: the node registers under a new id, and its allocations are \
-         placed anew"
+        "client state {path} is damaged ({what}); move it away and restart the agent: the node keeps its ID and host volumes, and its tasks \
+         restart"
     )]
     Damaged {
         /// The file.

@@ -280,8 +280,8 @@ impl SnapshotStore {
         for file in self.list()? {
             match file.read() {
                 Ok(snapshot) => return Ok(Some(snapshot)),
-                Err(damage @ SnapshotError::Damaged { .. }) => {
-                    tracing::warn!("{damage}; falling back to an older snapshot, if there is one");
+                Err(SnapshotError::Damaged { file: name, flaw }) => {
+                    tracing::warn!("snapshot {name} is damaged ({flaw}); falling back to an older snapshot or the Raft log");
                     self.set_aside(file.id);
                 }
                 Err(other) => return Err(other),

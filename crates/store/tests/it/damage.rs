@@ -111,7 +111,7 @@ fn the_message_names_the_file_and_says_what_to_do() {
         let error = LogStore::open(&folder).err().unwrap_or_else(|| panic!("{} bytes were taken for a log", content.len()));
         let text = error.to_string();
         assert!(matches!(error, LogError::Damaged { .. }), "{error:?}");
-        assert!(text.contains("server/raft.redb") && text.contains("floe operator snapshot restore"), "{text}");
+        assert!(text.contains("server/raft.redb") && text.contains("floe operator reset"), "{text}");
         assert_eq!(std::fs::read(&path).unwrap(), content, "the evidence was left alone");
     }
 }

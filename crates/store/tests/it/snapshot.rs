@@ -70,7 +70,7 @@ fn a_damaged_one_is_named_and_the_older_one_serves() {
         std::fs::write(&newest, &bad).unwrap();
         let error = snapshots.list().unwrap()[0].read().unwrap_err();
         assert!(matches!(error, SnapshotError::Damaged { .. }), "{error:?}");
-        assert!(error.to_string().contains("2-3.snap") && error.to_string().contains("operator snapshot restore"), "{error}");
+        assert!(error.to_string().contains("2-3.snap") && error.to_string().contains("floe operator reset"), "{error}");
         assert_eq!(snapshots.newest().unwrap().unwrap().id, id(1));
         assert_eq!(files(&dir), ["1-3.snap", "2-3.snap.damaged"], "it is set aside, not thrown away");
     }

@@ -336,16 +336,21 @@ fn the_example_has_every_setting_and_its_comments_are_true() {
 /// What the NixOS modules know of the agent's keys. They refuse at evaluation what the agent would refuse on the machine.
 #[test]
 fn the_nixos_modules_know_the_same_keys() {
-    let list: Value = serde_json::from_str(include_str!("../../../../../modules/keys.json")).unwrap();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../modules/keys.json");
+    let list: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     let known = serde_json::to_value(ConfigFile::default()).unwrap();
     let mut known: Vec<&String> = known.as_object().unwrap().keys().collect();
     known.sort();
     let mut not_yet = [NOT_YET, KEYS_NOT_YET].concat();
     not_yet.sort_unstable();
+    if std::env::var_os("ACCEPT").is_some() {
+        let current = serde_json::json!({ "known": known, "notYet": not_yet, "reloadable": RELOADABLE });
+        return std::fs::write(path, format!("{current:#}\n")).unwrap();
+    }
     assert_eq!(
         list,
         serde_json::json!({ "known": known, "notYet": not_yet, "reloadable": RELOADABLE }),
-        "bring modules/keys.json in line with ConfigFile, and with the lists of what is not there yet and of what changes without a restart"
+        "modules/keys.json is stale: run this test with ACCEPT=1"
     );
 }
 

@@ -106,7 +106,12 @@ impl IdentityFile {
             bail!("{} is readable by other users: chmod 0600 it, and check whether the key was exposed", what());
         }
         let bytes = Zeroizing::new(crate::files::read_bounded(&self.path, MAX_BYTES).with_context(what)?);
-        let damaged = || format!("{} is damaged: restore it, or remove it and join the cluster again with a token", what());
+        let damaged = || {
+            format!(
+                "{} is damaged: restore it, or stop the agent and run `floe operator reset -data-dir DIR` to join the cluster again",
+                what()
+            )
+        };
         rmp_serde::from_slice(&bytes).map(Some).with_context(damaged)
     }
 

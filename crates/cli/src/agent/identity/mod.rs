@@ -8,6 +8,7 @@ mod bootstrap;
 mod file;
 mod join;
 mod renew;
+pub(crate) mod reset;
 
 use super::{config::AgentConfig, waiting::Meanwhile};
 pub(crate) use again::Heir;
@@ -51,16 +52,21 @@ pub(super) async fn open(config: &AgentConfig, data: &Path, meanwhile: &Meanwhil
     let (record, servers) = match found {
         Some(record) if !is_new => (record, Vec::new()),
         begun => {
+            // Before a join token is spent.
+            if config.server {
+                refuse_foreign_log(&file)?;
+            }
             let (record, servers) = make(config, &file, begun, meanwhile).await?;
             file.save(&record)?;
             (record, servers)
         }
     };
+    // It has no effect once there is an identity.
+    let _ = std::fs::remove_file(data.join(reset::REJOIN_MARKER));
     if config.server && record.role()? == Role::Client {
         bail!(
-            "this machine is a client of the cluster and cannot run a server with that identity: stop it, remove {} (its tasks are placed anew), and join \
-             with a token for a server (floe server token)",
-            file.path().display()
+            "this machine is a client of the cluster and cannot run a server with that identity: stop the agent, run \
+             `floe operator reset -data-dir DIR`, and join with a token for a server (floe server token -server)"
         );
     }
     let what = || format!("identity file {}", file.path().display());
@@ -92,7 +98,6 @@ async fn make(
     match &config.join_token {
         Some(token) => join::join(config, token, &begin()?.key, &[], meanwhile).await,
         None if config.server && config.bootstrap_expect > 1 => {
-            refuse_foreign_log(file)?;
             let Begun { key, record } = begin()?;
             match bootstrap::wait(config, file, &key, &record, meanwhile).await? {
                 bootstrap::Outcome::First(founders) => {
@@ -109,7 +114,7 @@ async fn make(
             if config.server { " -server" } else { "" }
         ),
         None if config.server && config.retry_join.is_empty() => {
-            refuse_foreign_log(file)?;
+            reset::refuse_bootstrap(file)?;
             Ok((found(config, &Keypair::generate())?, Vec::new()))
         }
         None if config.server => bail!(
@@ -148,7 +153,7 @@ fn refuse_foreign_log(file: &IdentityFile) -> anyhow::Result<()> {
     if file.path().with_file_name("server").join("raft.redb").exists() {
         bail!(
             "this data directory has a Raft log but no matching identity: restore the file {}; if the log was created with TLS off, start \
-             with tls.rpc = false; for a new cluster use another directory",
+             with tls.rpc = false; otherwise stop the agent and run `floe operator reset -data-dir DIR`",
             file.path().display()
         );
     }

@@ -2,6 +2,7 @@
 
 pub(super) mod keyring;
 pub(super) mod recover;
+pub(super) mod reset;
 pub(super) mod snapshot;
 
 use crate::{

@@ -35,7 +35,7 @@ pub(in crate::commands) async fn command(args: &RecoverArgs) -> anyhow::Result<E
     let has_log = log.try_exists().with_context(|| format!("look for {} (run this as root, or as the agent's user)", log.display()))?;
     let is_set_aside = args.rejoin.is_some() && data_dir.join(ASIDE).is_dir();
     if !has_log && !is_set_aside {
-        bail!("{} is not the data folder of a server; -data-dir is what the agent's data_dir is", data_dir.display());
+        bail!("{} is not a server's data directory; -data-dir must be the agent's data_dir", data_dir.display());
     }
     let folder = DataFolder::open(data_dir)?;
     match &args.rejoin {
@@ -46,7 +46,7 @@ pub(in crate::commands) async fn command(args: &RecoverArgs) -> anyhow::Result<E
 
 async fn survey(folder: &DataFolder) -> anyhow::Result<Survey> {
     let folder = folder.clone();
-    Ok(tokio::task::spawn_blocking(move || Survey::of(&folder)).await.context("read the data folder")??)
+    Ok(tokio::task::spawn_blocking(move || Survey::of(&folder)).await.context("read the data directory")??)
 }
 
 async fn recover(args: &RecoverArgs, folder: DataFolder) -> anyhow::Result<ExitCode> {
@@ -57,14 +57,14 @@ async fn recover(args: &RecoverArgs, folder: DataFolder) -> anyhow::Result<ExitC
     let names = given_up.iter().map(|m| format!("{} ({})", m.address.name, m.id)).collect::<Vec<_>>().join(", ");
     let mut text = format!(
         "This server becomes the only voter of a new cluster, with all entries up to {}. Entries that were acknowledged without this server are lost; \
-         entries that were under way may be carried out. Recover on the server whose last entry has the highest term, and among those the highest \
-         index: run this command without -confirm on each that is left, and compare.\n",
+         entries that were in flight may be applied. Recover on the server whose last entry has the highest term, and among those the highest \
+         index: run this command without -confirm on each surviving server, and compare.\n",
         written(survey.last)
     );
     if !names.is_empty() {
         text += &format!(
-            "\nRefused from then on, under their ids: {names}. Be sure that they do not run, and never start them again with their old data \
-             folders: where they cannot reach this server, a majority of them would go on as the old cluster.\n"
+            "\nThese servers are removed permanently: {names}. Make sure that they are stopped, and run `floe operator reset -data-dir DIR` on each \
+             before it starts again: if they cannot reach this server, a majority of them would continue as the old cluster.\n"
         );
     }
     if !survivors.is_empty() {
@@ -94,7 +94,7 @@ async fn rejoin(args: &RecoverArgs, data_dir: &Path, folder: DataFolder, recover
         show(&survey);
         if survey.last > recovered {
             bail!(
-                "the last entry of this server is {}, after {} of the recovered one: it has entries that were lost there. Keep this folder; recovering \
+                "the last entry of this server is {}, after {} of the recovered one: it has entries that were lost there. Keep this data directory; recovering \
                  here instead keeps more",
                 written(survey.last),
                 written(recovered)
@@ -104,7 +104,7 @@ async fn rejoin(args: &RecoverArgs, data_dir: &Path, folder: DataFolder, recover
     let aside = free_name(data_dir)?;
     output::line(format!(
         "The log and the snapshots of this server are set aside as {}, and it joins the recovered cluster under its id: name the recovered server in \
-         retry_join, and start the agent. What its client runs goes on.\n",
+         retry_join, and start the agent. Its tasks keep running.\n",
         aside.display()
     ));
     if !args.confirm {
@@ -151,8 +151,8 @@ fn find(survey: &Survey, named: &str) -> anyhow::Result<ServerId> {
     let found: Vec<&Member> = survey.members.iter().filter(|m| m.id.as_str() == named || m.address.name == named).collect();
     match found.as_slice() {
         [one] => Ok(one.id.clone()),
-        [] => bail!("{named} is no member of this server's cluster; take a name or an id of the list above"),
-        _ => bail!("{named} is the name of several members; take the id"),
+        [] => bail!("{named} is not a member of this server's cluster; use a name or ID from the list above"),
+        _ => bail!("{named} is the name of several members; use the ID"),
     }
 }
 

@@ -29,17 +29,21 @@ use std::{
     process::ExitCode,
 };
 
+const NO_CA_KEY: &str = "it does not hold the CA key, because the cluster had no keyring. Start a new cluster (on a server that was reset, first run \
+    `floe operator reset -data-dir DIR -new-cluster -confirm`), run `floe operator snapshot restore FILE`, and revoke the old nodes. Then reset the \
+    other machines and let them join";
+
 pub(super) async fn command(args: &RecoverArgs, file: &Path) -> anyhow::Result<ExitCode> {
     let config = AgentConfig::load(&AgentArgs { config: args.config.clone(), ..AgentArgs::default() })?;
     let data = empty_folder(&config)?;
     let bytes = read_bounded(file, MAX_ARCHIVE_BYTES).with_context(|| format!("read {}", file.display()))?;
     let archive = whole(&bytes).with_context(|| file.display().to_string())?;
-    let keks = config.open_keks(&data)?.context(
-        "the configuration has no keyring block: name the key-encryption keys that open the snapshot's root keys \
-         (floe operator snapshot inspect shows which)",
-    )?;
-    let authorities = open(&archive, &keks).await.context("go on from the snapshot")?;
+    let authorities = ca_keys(&config, &data, &archive).await.context("recover from the snapshot")?;
     show(&archive, &authorities, &data);
+    let now = floe_model::Timestamp(output::now_nanos());
+    if let Some(tokens) = floe_server::restored_tokens_warning(&State::default(), &archive.state, now) {
+        output::warning(&tokens);
+    }
     if !args.confirm {
         output::line("Nothing was changed. To do it, run the same command with -confirm.");
         return Ok(ExitCode::SUCCESS);
@@ -49,7 +53,8 @@ pub(super) async fn command(args: &RecoverArgs, file: &Path) -> anyhow::Result<E
         fill(&config, &data, &heir, bytes, &given_up(&archive)).await?;
         heir.save()
     };
-    made.await.with_context(|| format!("nothing came of it; remove what was begun in {}, and try again", data.display()))?;
+    made.await
+        .with_context(|| format!("recovery failed; run `floe operator reset -data-dir {} -confirm` and try again", data.display()))?;
     output::line(format!(
         "Done: this is server {} now, the only one. Start its agent; clients find it at the addresses that they have in client.servers. Then let \
          other servers join, with tokens (floe server token -server).",
@@ -58,7 +63,7 @@ pub(super) async fn command(args: &RecoverArgs, file: &Path) -> anyhow::Result<E
     Ok(ExitCode::SUCCESS)
 }
 
-/// The data folder of the configuration, which nobody has used.
+/// The configured data directory. It may hold host volumes, but no agent state.
 fn empty_folder(config: &AgentConfig) -> anyhow::Result<PathBuf> {
     if !config.server || !config.tls {
         bail!(
@@ -66,15 +71,11 @@ fn empty_folder(config: &AgentConfig) -> anyhow::Result<PathBuf> {
         );
     }
     let data = config.data_dir.clone().context("the configuration names no data_dir")?;
-    let is_used = match std::fs::read_dir(&data) {
-        Ok(mut entries) => entries.next().is_some(),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => false,
-        Err(error) => return Err(error).with_context(|| format!("data folder {}", data.display())),
-    };
+    let is_used = ["identity", "server", "client/state.redb"].iter().any(|name| data.join(name).exists());
     if is_used {
         bail!(
-            "the data folder {} is not empty: take another one, or move what is there away. If it is that of a server of the old cluster, go on from \
-             its log instead: floe operator recover -data-dir {}",
+            "the data directory {} is not empty. If its Raft log is intact, recover from that instead, with `floe operator recover -data-dir DIR`. \
+             Otherwise run `floe operator reset -data-dir {}` first",
             data.display(),
             data.display()
         );
@@ -82,11 +83,23 @@ fn empty_folder(config: &AgentConfig) -> anyhow::Result<PathBuf> {
     Ok(data)
 }
 
+/// The CA keys from the snapshot. A cluster without a keyring has them only in its servers' identity files.
+async fn ca_keys(config: &AgentConfig, data: &Path, archive: &Archive) -> anyhow::Result<Vec<Authority>> {
+    if archive.metadata.redacted {
+        bail!("it is redacted and holds no keys; use the original snapshot");
+    }
+    if archive.state.sealed_authorities().next().is_none() {
+        return crate::agent::reset::former_ca_keys(data, &archive.metadata.servers).context(NO_CA_KEY);
+    }
+    let keks = config.open_keks(data)?.context(
+        "the configuration has no keyring block: add the key-encryption keys that decrypt the snapshot's root keys \
+         (floe operator snapshot inspect lists them)",
+    )?;
+    open(archive, &keks).await
+}
+
 /// The authorities of the snapshot's cluster, that which signs first.
 async fn open(archive: &Archive, keks: &Keks) -> anyhow::Result<Vec<Authority>> {
-    if archive.metadata.redacted {
-        bail!("it is redacted, so there are no keys in it; take the snapshot that it was made from");
-    }
     let mut authorities = Vec::new();
     for sealed in in_order(&archive.state)? {
         authorities.push(open_authority(&archive.state, &sealed, keks).await?);
@@ -102,25 +115,22 @@ fn in_order(state: &State) -> anyhow::Result<Vec<SealedAuthority>> {
             let trusted = known.trusted();
             let missing = |der: &&&[u8]| state.sealed_authority(der).is_none();
             if let Some(signer) = trusted.first().filter(missing) {
-                bail!("it does not hold the key of authority {}, which signs; take a later one", Fingerprint::of(signer));
+                bail!("it does not hold the key of CA {}, which signs; take a later one", Fingerprint::of(signer));
             }
             trusted.into_iter().filter_map(|der| state.sealed_authority(der)).map(|sealed| (**sealed).clone()).collect()
         }
     };
     if found.is_empty() {
-        bail!(
-            "it does not hold the authority's key: it was made before there was a root key. Begin a new cluster, restore it there, and let all machines \
-             join anew (docs/guide/backup.md)"
-        );
+        bail!(NO_CA_KEY);
     }
     Ok(found)
 }
 
 async fn open_authority(state: &State, sealed: &SealedAuthority, keks: &Keks) -> anyhow::Result<Authority> {
     let id = &sealed.key.key;
-    let row = state.root_key(id).with_context(|| format!("root key {id}, with which the authority's key is sealed, is not in it"))?;
+    let row = state.root_key(id).with_context(|| format!("root key {id}, which encrypts the CA key, is not in it"))?;
     let root = keks.unwrap(id, &row.wraps).await?;
-    let key = root.open(&authority_context(&sealed.certificate), &sealed.key).context("open the authority's key")?;
+    let key = root.open(&authority_context(&sealed.certificate), &sealed.key).context("decrypt the CA key")?;
     Ok(Authority::from_parts(&sealed.certificate, &key)?)
 }
 
@@ -128,9 +138,9 @@ fn show(archive: &Archive, authorities: &[Authority], data: &Path) {
     let m = &archive.metadata;
     let all = authorities.iter().map(|authority| authority.fingerprint().to_string()).collect::<Vec<_>>().join(", ");
     output::line(format!(
-        "The snapshot is of cluster {}, from {}, index {}. Its root keys open, and it holds the key of authority {all}.\n\n{} becomes the data folder \
-         of the first and only server of a cluster that goes on from it. What was changed after the snapshot is lost. Clients come back by themselves, if \
-         they find this server at an address that they know (client.servers), and end what the snapshot does not have.\n",
+        "The snapshot is of cluster {}, from {}, index {}. The key of CA {all} is available.\n\n{} becomes the data directory of the only \
+         server of the recovered cluster. Changes made after the snapshot are lost. Clients reconnect by themselves if this server has an address \
+         that they know (client.servers), and stop allocations that are not in the snapshot.\n",
         m.cluster_id,
         output::moment(m.created.0),
         m.index,
@@ -138,8 +148,8 @@ fn show(archive: &Archive, authorities: &[Authority], data: &Path) {
     ));
     if !m.servers.is_empty() {
         output::line(format!(
-            "Refused from then on: the old servers {}, and all that joined after the snapshot was made. Be sure that they do not run, and never start \
-             them again with their old data folders: clients that know their addresses would go to them.\n",
+            "Removed permanently: the old servers {}, and all that joined after the snapshot was made. Make sure that they are stopped, and run \
+             `floe operator reset -data-dir DIR` on each before it starts again: otherwise clients could connect to them.\n",
             m.servers.join(", ")
         ));
     }
@@ -207,7 +217,7 @@ mod tests {
         let mut state = State::default();
         let wraps = vec![Wrapped { kek: "a".to_owned(), bytes: vec![1] }];
         change(&mut state, KeyringChange::Put(NewKey { id: KeyId::from("k"), wraps, after: None, activation: Activation::Now }));
-        assert!(in_order(&state).unwrap_err().to_string().contains("does not hold the authority's key"));
+        assert!(in_order(&state).unwrap_err().to_string().contains("does not hold the CA key"));
         seal(&mut state, b"old");
         assert_eq!(certificates(&state), [b"old".to_vec()]);
         run(&mut state, Command::BeginRotation { present: b"old".to_vec(), next: b"new".to_vec() });

@@ -1,0 +1,35 @@
+//! What `floe operator reset` leaves in a data directory: the old identity, and a marker that keeps a former server from bootstrapping a second
+//! cluster by accident.
+
+use super::IdentityFile;
+use anyhow::bail;
+use floe_pki::{Authority, Keypair};
+use std::path::Path;
+
+/// The marker's file name.
+pub(crate) const REJOIN_MARKER: &str = "rejoin-required";
+/// The start of the names of the directories that hold the old files.
+pub(crate) const BACKUP_PREFIX: &str = "before-reset.";
+
+/// The agent ID and the CA keys in the identity file of `dir`, if it is readable. Only servers have CA keys.
+pub(crate) fn identity_in(dir: &Path) -> Option<(String, Vec<Authority>)> {
+    let record = IdentityFile::at(dir).load().ok()??;
+    Some((Keypair::from_pkcs8(&record.key).ok()?.id().to_string(), record.keys().ok()?))
+}
+
+/// The CA keys of a reset identity in `data` that belonged to one of these servers.
+pub(crate) fn former_ca_keys(data: &Path, servers: &[String]) -> Option<Vec<Authority>> {
+    let backups = std::fs::read_dir(data).ok()?.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(BACKUP_PREFIX));
+    backups.filter_map(|entry| identity_in(&entry.path())).find(|(id, _)| servers.contains(id)).map(|(_, keys)| keys)
+}
+
+pub(super) fn refuse_bootstrap(file: &IdentityFile) -> anyhow::Result<()> {
+    if file.path().with_file_name(REJOIN_MARKER).exists() {
+        bail!(
+            "this server was reset and does not bootstrap a new cluster by itself. To rejoin, set join_token_file and server.retry_join. To restore a \
+             backup, run `floe operator recover -from-snapshot FILE -config CONFIG -confirm`. To start an empty cluster, run \
+             `floe operator reset -data-dir DIR -new-cluster -confirm`"
+        );
+    }
+    Ok(())
+}

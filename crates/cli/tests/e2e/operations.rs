@@ -1,0 +1,5 @@
+//! Recovery advice, connection limits and development defaults.
+
+mod connections;
+mod dev_variables;
+mod recovery;

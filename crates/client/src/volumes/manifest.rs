@@ -1,0 +1,91 @@
+//! A second copy of the node's ID and dynamic host volumes, outside the client database, so that the volumes are found again when the database
+//! is lost. The database is authoritative: the copy is read only into an empty one.
+
+use super::MadeVolume;
+use crate::runner::Shared;
+use floe_model::NodeId;
+use serde::{Deserialize, Serialize};
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, Read, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::Path,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+const FILE_NAME: &str = "host_volumes.json";
+/// Above the size of a node's maximum number of volumes with the longest paths.
+const MAX_BYTES: u64 = 16 << 20;
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    pub(crate) node_id: NodeId,
+    pub(crate) volumes: Vec<MadeVolume>,
+}
+
+impl Manifest {
+    /// The copy in a data directory. An unreadable one is logged and treated as absent.
+    pub(crate) fn load(data: &Path) -> Option<Self> {
+        let path = data.join(FILE_NAME);
+        let read = File::open(&path).and_then(|file| Ok(serde_json::from_reader(io::BufReader::new(file.take(MAX_BYTES)))?));
+        if let Err(error) = &read
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(path = %path.display(), %error, "ignoring the unreadable host volume manifest");
+        }
+        read.ok()
+    }
+
+    /// Replaces the copy atomically. A failure is only logged: the node works without it.
+    pub(crate) fn save(&self, data: &Path) {
+        if Self::load(data).as_ref() != Some(self)
+            && let Err(error) = self.write(data)
+        {
+            tracing::warn!(path = %data.join(FILE_NAME).display(), %error, "failed to write the host volume manifest");
+        }
+    }
+
+    fn write(&self, data: &Path) -> io::Result<()> {
+        let temporary = data.join(FILE_NAME).with_extension("new");
+        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        file.write_all(&serde_json::to_vec_pretty(self)?)?;
+        file.sync_all()?;
+        fs::rename(temporary, data.join(FILE_NAME))?;
+        File::open(data)?.sync_all()
+    }
+}
+
+/// Saves the volumes that the node offers now.
+pub(super) async fn update(shared: &Arc<Shared>) {
+    /// Keeps an older list from overwriting a newer one.
+    static WRITER: Mutex<()> = Mutex::new(());
+    let shared = shared.clone();
+    let save = move || {
+        let _writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
+        let folders = &shared.volume_maker.folders;
+        let volumes = shared.host_volumes.borrow().made.values().map(|volume| folders.kept(volume)).collect();
+        Manifest { node_id: shared.node().id.clone(), volumes }.save(&folders.data);
+    };
+    let _ = tokio::task::spawn_blocking(save).await;
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+    use super::*;
+
+    #[test]
+    fn a_truncated_manifest_is_ignored_and_rewritten() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = vec![MadeVolume { id: "1".into(), name: "données".to_owned(), path: "1".into() }];
+        let manifest = Manifest { node_id: "n".into(), volumes };
+        manifest.save(dir.path());
+        let whole = fs::read(dir.path().join(FILE_NAME)).unwrap();
+        for length in 0..whole.len() {
+            fs::write(dir.path().join(FILE_NAME), &whole[..length]).unwrap();
+            assert_eq!(Manifest::load(dir.path()), None);
+        }
+        manifest.save(dir.path());
+        assert_eq!(Manifest::load(dir.path()), Some(manifest));
+    }
+}
