@@ -47,10 +47,11 @@ impl Signers {
         Ok(())
     }
 
-    /// Forgets all but those with these certificates.
-    pub fn retain(&self, certificates: &[Vec<u8>]) {
-        let wanted: Vec<Fingerprint> = certificates.iter().map(|der| Fingerprint::of(der)).collect();
-        self.0.known.write().unwrap_or_else(PoisonError::into_inner).retain(|authority| wanted.contains(&authority.fingerprint()));
+    /// Drops the keys of the CAs that were `trusted` and are no longer `wanted`. A key in neither list stays: it may belong to a rotation that
+    /// this server has just started, and be the only copy.
+    pub fn retire(&self, trusted: &[Vec<u8>], wanted: &[Vec<u8>]) {
+        let retired: Vec<Fingerprint> = trusted.iter().filter(|der| !wanted.contains(der)).map(|der| Fingerprint::of(der)).collect();
+        self.0.known.write().unwrap_or_else(PoisonError::into_inner).retain(|authority| !retired.contains(&authority.fingerprint()));
     }
 
     /// The authority that signs now, if this server has its key already.
@@ -59,5 +60,22 @@ impl Signers {
             None => self.all().into_iter().next(),
             Some(authorities) => authorities.trusted().first().and_then(|certificate| self.find(certificate)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use floe_model::{Nanos, Timestamp};
+
+    #[test]
+    fn finishing_one_rotation_keeps_the_key_of_the_next() {
+        let cluster = "65e30dc8-a75f-419a-ab58-c9e0ec78e77a".parse().unwrap();
+        let keys = [(); 3].map(|()| Authority::create(cluster, Timestamp(1 << 60), Nanos::from_secs(60)).unwrap());
+        let [old, current, next] = keys.each_ref().map(|key| key.certificate().to_vec());
+        let signers = Signers::new(keys.into(), |_| Ok(()));
+        signers.retire(&[current.clone(), old.clone()], std::slice::from_ref(&current));
+        assert_eq!([old, current, next].map(|certificate| signers.find(&certificate).is_some()), [false, true, true]);
     }
 }

@@ -103,7 +103,7 @@ async fn adopt(identity: &Identity, servers: &Servers, server: Option<&Server>, 
         false => next_certificate(identity, servers, &wanted.certificates).await?,
     };
     if let Some(signers) = &identity.signers {
-        signers.retain(&wanted.certificates);
+        signers.retire(&trusted, &wanted.certificates);
     }
     take(identity, certificate, &wanted.certificates, |record| record.authorities_round = wanted.round)?;
     tracing::info!(signer = %credentials.issuer(), trusted = wanted.certificates.len(), "updated this machine to the cluster's current \
