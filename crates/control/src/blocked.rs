@@ -2,9 +2,10 @@
 //!
 //! A node that comes, changes or loses an allocation may have room now. Which blocked evaluations that helps is not worth a prediction
 //! at the size of small clusters: all of those whose job could run in the node's pool and datacenter are looked at again, each at most
-//! once per change, and those that still fit nowhere are blocked again.
+//! once per change, and those that still fit nowhere are blocked again. That writes nothing unless the reasons have changed.
 
 use floe_model::{EvalId, EvalStatus, Evaluation, JobKey, NodeId};
+use floe_state::Plan;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// How many evaluations may be blocked at once; beyond, the lowest priority is refused and counted. It stays blocked in the state.
@@ -75,6 +76,19 @@ impl Blocked {
     pub fn is_empty(&self) -> bool {
         self.evals.is_empty()
     }
+}
+
+/// `eval` with its new snapshot index, if `plan` only blocks it again for the same reasons. Such a plan need not be committed: a new leader
+/// retries every blocked evaluation anyway.
+pub fn still_blocked(eval: &Evaluation, plan: &Plan) -> Option<Evaluation> {
+    let [answer] = plan.on_commit.as_slice() else { return None };
+    if eval.status != EvalStatus::Blocked || !plan.is_empty() || !plan.evals.is_empty() {
+        return None;
+    }
+    let is_same = (answer.id == eval.id && answer.status == eval.status)
+        && answer.failed_tg_allocs == eval.failed_tg_allocs
+        && answer.queued_allocations == eval.queued_allocations;
+    is_same.then(|| Evaluation { snapshot_index: answer.snapshot_index, ..eval.clone() })
 }
 
 #[cfg(test)]

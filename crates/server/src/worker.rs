@@ -2,7 +2,7 @@
 
 use crate::leader::LeaderHandle;
 use floe_consensus::{Consensus, ProposeError, executor};
-use floe_control::Delivery;
+use floe_control::{Delivery, blocked::still_blocked};
 use floe_model::{Evaluation, JobType};
 use floe_scheduler::{Decision, Request, Scheduler, plan_attempts};
 use floe_state::{Command, Outcome, State};
@@ -16,6 +16,8 @@ const REST: Duration = Duration::from_millis(100);
 enum End {
     /// It is answered (or no longer ours to answer).
     Answered,
+    /// It still fits nowhere, and nothing was written.
+    StillBlocked(Arc<Evaluation>),
     /// The log could not be written: somebody should try again.
     TryAgain,
 }
@@ -29,6 +31,7 @@ pub(crate) async fn run(consensus: Consensus, leader: LeaderHandle, stop: Cancel
         };
         match work(&consensus, &leader, &delivery, &mut scheduler).await {
             Ok(End::Answered) => leader.ack(&delivery).await,
+            Ok(End::StillBlocked(eval)) => leader.reblock(eval, delivery.token).await,
             Ok(End::TryAgain) => leader.nack(&delivery).await,
             Err(error) => {
                 tracing::warn!(eval = %delivery.eval.id, %error, "failed to commit the plan");
@@ -44,6 +47,9 @@ async fn work(consensus: &Consensus, leader: &LeaderHandle, delivery: &Delivery,
     for _ in 0..plan_attempts(eval.job_type) {
         let Some(view) = view_at(consensus, based_on).await else { return Ok(End::TryAgain) };
         let Some(decision) = decide(scheduler, consensus, view, eval.clone()).await else { return Ok(End::TryAgain) };
+        if let Some(eval) = still_blocked(eval, &decision.plan) {
+            return Ok(End::StillBlocked(Arc::new(eval)));
+        }
         if !leader.is_outstanding(delivery).await {
             return Ok(End::Answered);
         }

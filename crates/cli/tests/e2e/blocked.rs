@@ -141,3 +141,25 @@ fn a_node_tells_its_drivers_and_what_it_is() {
         assert!(status.contains("docker, exec, oci, podman, raw_exec") && status.contains("ready"), "{status}");
     });
 }
+
+#[test]
+fn jobs_that_still_do_not_fit_cost_no_writes() {
+    world(|world| {
+        let agent = small_node(world);
+        let api = agent.api();
+        let holder = with_memory("holder", 120);
+        api.run_one(&holder);
+        let huge: Vec<Job> = (0..20).map(|n| with_memory(&format!("huge-{n}"), 10 * MEMORY)).collect();
+        let waiting = with_memory("waiting", 120);
+        for job in huge.iter().chain([&waiting]) {
+            api.evaluate(job);
+        }
+        let evaluations = || huge.iter().map(|job| api.get(&job.path("/evaluations"))).collect::<Vec<_>>();
+        let before = evaluations();
+        api.wait_status(&api.run_one(&with_memory("small", 20).kind("batch").script("true")), "complete");
+        // The last one was blocked again without a write, and must still wake.
+        api.stop(&holder);
+        api.wait("it is placed", &waiting.path("/allocations"), |all| all.as_array()?.first().map(id));
+        assert_eq!(evaluations(), before);
+    });
+}

@@ -148,7 +148,7 @@ impl Desk {
         if broker::wants(&eval) {
             self.broker.enqueue(eval, now);
         } else if eval.status == EvalStatus::Blocked {
-            // A blocked evaluation that a worker looked at again is written once more when it still fits nowhere.
+            // A blocked evaluation that a worker looked at again is written once more when its reasons have changed.
             self.broker.forget(&eval.id);
             if let Some(eval) = self.blocked.block(eval) {
                 self.broker.enqueue(eval, now);
@@ -156,11 +156,16 @@ impl Desk {
         }
     }
 
-    pub(super) fn request(&mut self, request: Request) {
+    pub(super) fn request(&mut self, request: Request, now: Timestamp) {
         match request {
             Request::Dequeue { types, reply } => self.idle_workers.push_back((types, reply)),
             Request::Ack { eval, token } => {
                 self.broker.ack(&eval, token);
+            }
+            Request::Reblock { eval, token } => {
+                if self.broker.ack(&eval.id, token) {
+                    self.take(eval, now);
+                }
             }
             Request::Nack { eval, token } if planted::is_on(Bug::FailedEvaluationIsDone) => {
                 self.broker.ack(&eval, token);

@@ -10,9 +10,9 @@ use desk::Desk;
 use floe_api::rpc::{AskTurn, Turn};
 use floe_consensus::{Consensus, EventError, Leadership, executor};
 use floe_control::{Delivery, broker::BrokerCounts};
-use floe_model::{EvalId, JobType, NodeId};
+use floe_model::{EvalId, Evaluation, JobType, NodeId};
 use floe_state::{Command, State};
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -29,6 +29,7 @@ const COLLECT_EVERY: Duration = Duration::from_secs(5 * 60);
 pub(crate) enum Request {
     Dequeue { types: &'static [JobType], reply: oneshot::Sender<Delivery> },
     Ack { eval: EvalId, token: u64 },
+    Reblock { eval: Arc<Evaluation>, token: u64 },
     Nack { eval: EvalId, token: u64 },
     IsOutstanding { eval: EvalId, token: u64, reply: oneshot::Sender<bool> },
     Heard { node: NodeId, reply: oneshot::Sender<u64> },
@@ -63,6 +64,9 @@ impl LeaderHandle {
     }
     pub(crate) async fn ack(&self, delivery: &Delivery) {
         let _ = self.requests.send(Request::Ack { eval: delivery.eval.id.clone(), token: delivery.token }).await;
+    }
+    pub(crate) async fn reblock(&self, eval: Arc<Evaluation>, token: u64) {
+        let _ = self.requests.send(Request::Reblock { eval, token }).await;
     }
     pub(crate) async fn nack(&self, delivery: &Delivery) {
         let _ = self.requests.send(Request::Nack { eval: delivery.eval.id.clone(), token: delivery.token }).await;
@@ -174,7 +178,7 @@ async fn lead(
                 Err(EventError::Closed) => return std::ops::ControlFlow::Break(()),
             },
             request = inbox.recv() => match request {
-                Some(request) => desk.request(request),
+                Some(request) => desk.request(request, consensus.now()),
                 None => return std::ops::ControlFlow::Break(()),
             },
         }
