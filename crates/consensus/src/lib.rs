@@ -68,6 +68,7 @@ pub mod status;
 mod stop;
 pub mod timings;
 mod together;
+mod watchers;
 mod wish;
 
 #[cfg(test)]
@@ -88,6 +89,7 @@ pub use server_id::{Server, ServerAddress, ServerId};
 pub use stamp::{Clock, Entropy, OsEntropy, SystemClock};
 pub use status::{Peer, Status};
 pub use timings::Timings;
+pub use watchers::Subscription;
 
 #[doc(hidden)]
 pub use floe_store::planted;

@@ -18,7 +18,7 @@ use crate::{
     stop::StopCell,
 };
 use floe_state::{
-    Command, Outcome, State,
+    Change, Command, Outcome, State,
     command::{CLUSTER_VERSION, DigestReport},
 };
 use floe_store::{
@@ -144,22 +144,22 @@ impl Machine {
 
     /// Applies a batch, shows the outcome, answers.
     fn apply_batch(&mut self, batch: Vec<EntryResponder>) -> Result<(), ApplyError> {
-        let mut events = Vec::new();
+        let (mut changes, mut events) = (Vec::new(), Vec::new());
         let mut answers: Vec<(ApplyResponder, Answered)> = Vec::new();
         for (entry, responder) in batch {
-            let (outcome, event) = self.apply_entry(entry)?;
+            let (outcome, event) = self.apply_entry(entry, &mut changes)?;
             events.extend(event);
             let index = self.applied.state.index();
             answers.extend(responder.map(|r| (r, Answered { index, outcome })));
         }
-        self.publisher.publish(self.applied.state.clone(), events);
+        self.publisher.publish(self.applied.state.clone(), changes, events);
         for (responder, answer) in answers {
             responder.send(answer);
         }
         Ok(())
     }
 
-    fn apply_entry(&mut self, entry: Entry) -> Result<(Outcome, Option<Event>), ApplyError> {
+    fn apply_entry(&mut self, entry: Entry, changes: &mut Vec<Change>) -> Result<(Outcome, Option<Event>), ApplyError> {
         let index = position(&entry.log_id).index;
         if self.is_broken {
             return Err(ApplyError::Broken { index });
@@ -167,13 +167,15 @@ impl Machine {
         let done = match entry.payload {
             Payload::Normal(wish) => {
                 let wish = wish.decode(index).inspect_err(|_| self.is_broken = true)?;
-                self.apply_command(index, &wish)?
+                self.apply_command(index, &wish, changes)?
             }
             Payload::Blank => {
                 self.applied.state.skip(index);
                 (Outcome::Done, None)
             }
             Payload::Membership(membership) => {
+                // Streams end when this server is removed.
+                changes.push(Change::Everything);
                 self.applied.state.skip(index);
                 self.applied.membership = StoredMembership::new(Some(entry.log_id), membership);
                 (Outcome::Done, None)
@@ -205,7 +207,12 @@ impl Machine {
         self.stop.fail(error)
     }
 
-    fn apply_command(&mut self, index: u64, wish: &floe_state::Entry) -> Result<(Outcome, Option<Event>), ApplyError> {
+    fn apply_command(
+        &mut self,
+        index: u64,
+        wish: &floe_state::Entry,
+        changes: &mut Vec<Change>,
+    ) -> Result<(Outcome, Option<Event>), ApplyError> {
         if planted::is_on(Bug::EntryAfterSnapshotSkipped) && self.follows_snapshot(index) {
             self.applied.state.skip(index);
             return Ok((Outcome::Done, None));
@@ -229,6 +236,7 @@ impl Machine {
         if let Command::ReportDigest(report) = &wish.command {
             self.compare(report)?;
         }
+        changes.extend_from_slice(&applied.effects.changes);
         let is_heard = self.publisher.has_subscribers() && !applied.effects.changes.is_empty();
         let event = is_heard.then(|| Event { index, effects: applied.effects, state: self.applied.state.clone() });
         Ok((applied.outcome, event))
@@ -316,7 +324,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.applied = Applied { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
         self.check.replaced();
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some((meta, own));
-        self.publisher.publish(self.applied.state.clone(), Vec::new());
+        self.publisher.publish(self.applied.state.clone(), vec![Change::Everything], Vec::new());
         Ok(())
     }
 

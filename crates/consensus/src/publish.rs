@@ -1,7 +1,8 @@
 //! What watchers see: the newest state, and what each entry changed, in order.
 
-use floe_state::{Effects, State};
-use std::sync::Arc;
+use crate::watchers::{Subscription, Watchers};
+use floe_state::{Change, Effects, State, Topic};
+use std::sync::{Arc, Weak};
 use tokio::sync::{broadcast, watch};
 
 /// How many events a subscriber may be behind. One past it and the subscriber is told that it lagged.
@@ -54,6 +55,7 @@ impl Events {
 #[derive(Clone)]
 pub(crate) struct Publisher {
     views: watch::Sender<State>,
+    watchers: Arc<Watchers>,
     events: broadcast::Sender<Arc<Event>>,
 }
 
@@ -61,20 +63,24 @@ pub(crate) struct Publisher {
 #[derive(Clone)]
 pub(crate) struct Published {
     views: watch::Receiver<State>,
+    watchers: Weak<Watchers>,
     events: broadcast::WeakSender<Arc<Event>>,
 }
 
 pub(crate) fn channel(state: State) -> (Publisher, Published) {
     let views = watch::Sender::new(state);
     let events = broadcast::Sender::new(EVENT_BACKLOG);
-    let published = Published { views: views.subscribe(), events: events.downgrade() };
-    (Publisher { views, events }, published)
+    let watchers = Arc::default();
+    let published = Published { views: views.subscribe(), watchers: Arc::downgrade(&watchers), events: events.downgrade() };
+    (Publisher { views, watchers, events }, published)
 }
 
 impl Publisher {
     /// Shows the state, then the events that led to it: who hears of an event finds it in the view.
-    pub(crate) fn publish(&self, state: State, events: Vec<Event>) {
+    pub(crate) fn publish(&self, state: State, changes: Vec<Change>, events: Vec<Event>) {
+        let topics = Topic::changed(changes, &self.views.borrow(), &state);
         self.views.send_replace(state);
+        self.watchers.wake(topics);
         for event in events {
             // Nobody need listen.
             let _ = self.events.send(Arc::new(event));
@@ -93,6 +99,9 @@ impl Published {
     }
     pub(crate) fn watch(&self) -> watch::Receiver<State> {
         self.views.clone()
+    }
+    pub(crate) fn subscribe(&self, topics: Vec<Topic>) -> Subscription {
+        Subscription::new(self.watchers.clone(), topics)
     }
     pub(crate) fn events(&self) -> Events {
         let receiver = match self.events.upgrade() {
@@ -119,11 +128,11 @@ mod tests {
         let (publisher, published) = channel(State::default());
         let (mut at_limit, mut past) = (published.events(), published.events());
         let backlog = EVENT_BACKLOG as u64;
-        publisher.publish(State::default(), (0..backlog).map(event).collect());
+        publisher.publish(State::default(), Vec::new(), (0..backlog).map(event).collect());
         for index in 0..backlog {
             assert_eq!(at_limit.next().await.unwrap().index, index);
         }
-        publisher.publish(State::default(), vec![event(backlog)]);
+        publisher.publish(State::default(), Vec::new(), vec![event(backlog)]);
         assert_eq!(past.next().await.unwrap_err(), EventError::Lagged { missed: 1 });
         assert_eq!(past.next().await.unwrap().index, 1, "it goes on after what was missed");
         drop(publisher);

@@ -6,7 +6,7 @@ use crate::{
 };
 use floe_api::rpc::{Desired, Lease, Report};
 use floe_model::{AllocId, Node, NodeId, Timestamp};
-use floe_state::{Command, State};
+use floe_state::{Change, Command, State, Topic};
 use std::collections::BTreeMap;
 
 /// What a node says of itself must make sense before it gets into the state.
@@ -76,6 +76,15 @@ impl Told {
     /// A node that knows these allocations, by the index of their last change, from a state of that index.
     pub fn already(known: BTreeMap<AllocId, u64>, index: u64) -> Self {
         Self { known, not_before: index, is_first: true }
+    }
+
+    /// The topics whose changes can bring news after `state`.
+    pub(crate) fn topics(&self, state: &State, node: &NodeId) -> Vec<Topic> {
+        // A successor may be on any node.
+        if state.index() < self.not_before || state.allocs_of_node(node).any(|alloc| state.awaits_successor(alloc)) {
+            return vec![Topic::Index];
+        }
+        vec![Topic::AllocsOf(node.clone()), Topic::Row(Change::Node(node.clone()))]
     }
 
     /// What the node does not know yet; `None` when it knows everything. It hears that an allocation is to stop when that need not wait any more

@@ -22,6 +22,7 @@
 //! | [`archive`] | a backup as a file |
 //! | [`restore`] | what a restore keeps, and which backups are refused |
 //! | `table`, [`digest`] | rows with the sum of their hashes; what a state amounts to, to compare servers by |
+//! | `topic` | [`Topic`]: what watchers wait for |
 //! | [`ids`] | ids from a seed |
 //! | [`keyring`] | root keys, and what is sealed with them |
 //! | [`variables`] | variables: small secrets under paths |
@@ -61,6 +62,7 @@ pub mod state;
 pub mod succession;
 mod table;
 pub mod tokens;
+mod topic;
 mod unpack;
 pub mod variables;
 
@@ -69,3 +71,4 @@ pub use command::{Command, Entry, Outcome, Stamp};
 pub use digest::Digest;
 pub use plan::Plan;
 pub use state::{State, Table};
+pub use topic::Topic;

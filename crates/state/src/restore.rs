@@ -159,7 +159,7 @@ pub enum RestoreRefusal {
     Unreadable(String),
     /// It is of another cluster, and this one has something to lose.
     #[error(
-        "restore the snapshot: it is from cluster {snapshot}, but this is cluster {cluster}, whose jobs would be lost; nothing was \
+        "restore the snapshot: it is from cluster {snapshot}, but this is cluster {cluster}, whose jobs and variables would be lost; nothing was \
          changed. To replace them, restore with -force"
     )]
     Foreign {

@@ -76,7 +76,9 @@ fn keys_are_rotated_prepublished_and_removed() {
         assert!(shown.contains("active") && shown.contains("file:") | shown.contains("key:"), "{shown}");
         eventually("the first one is inactive", || (state_of(&servers[2], &first)? == "inactive").then_some(()));
         keyring(world, &servers[2], &["remove", &first]).fails(1, &["encrypted with root key", "-full"]);
+        keyring(world, &servers[2], &["rotate", "-prepublish", "1h"]).ok();
         keyring(world, &servers[2], &["rotate", "-full"]).ok();
+        assert!(keys(&servers[2]).unwrap().iter().all(|key| key["State"] != "prepublished"), "an older key would become active");
         let third = id(&settled(&servers[0]));
         assert_eq!(state_of(&servers[0], &first).as_deref(), Some("inactive"), "all is sealed anew");
         for old in keys(&servers[0]).unwrap().iter().map(id).filter(|id| *id != third) {

@@ -180,7 +180,12 @@ impl Consensus {
         self.inner.stamper.draw()
     }
 
-    /// The state whenever it changes, for blocking queries. Clone what `borrow` gives at once: apply waits as long as it is held.
+    /// Wakes when one of `topics` changes: for blocking queries and streams.
+    pub fn subscribe(&self, topics: Vec<floe_state::Topic>) -> crate::Subscription {
+        self.inner.published.subscribe(topics)
+    }
+
+    /// The state whenever it changes. Clone what `borrow` gives at once: apply waits as long as it is held.
     pub fn watch(&self) -> watch::Receiver<State> {
         self.inner.published.watch()
     }

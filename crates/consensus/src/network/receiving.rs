@@ -136,7 +136,7 @@ mod tests {
     fn pieces_make_a_whole_in_their_order_only() {
         let mut partial = None;
         assert_eq!(gather(&mut partial, piece(1, 5, 0, b"abc")).unwrap(), None);
-        assert!(gather(&mut partial, piece(1, 5, 2, b"c")).unwrap_err().contains("does not follow the 3 bytes"));
+        assert!(gather(&mut partial, piece(1, 5, 2, b"c")).unwrap_err().contains("does not follow the 3 of 5 bytes"));
         assert!(gather(&mut partial, piece(1, 5, 3, b"def")).unwrap_err().contains("does not follow"), "more than it said");
         assert!(gather(&mut partial, piece(1, 6, 3, b"de")).unwrap_err().contains("unknown or superseded"), "another length than it said");
         assert!(gather(&mut partial, piece(2, 5, 3, b"de")).unwrap_err().contains("unknown or superseded"), "of another transfer");

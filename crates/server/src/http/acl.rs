@@ -13,7 +13,7 @@ use floe_model::{
     Timestamp,
     acl::{MAX_POLICIES_OF_TOKEN, MAX_RULES_BYTES, MAX_TOKEN_TTL, MIN_TOKEN_TTL, Policy, Token, TokenKind, check_policy_name, check_words},
 };
-use floe_state::{Command, State, Table, acl::AclChange};
+use floe_state::{Change, Command, State, Table, acl::AclChange};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -49,7 +49,7 @@ pub(super) async fn policies(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn policy(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     refuse_without_control(ctx)?;
-    ctx.read(Table::AclPolicies, POLICY, |state| state.policy(&name).map(|p| (p.modify_index, AclPolicy::from(&**p)))).await
+    ctx.read(Change::Policy(name.clone()), POLICY, |state| state.policy(&name).map(|p| (p.modify_index, AclPolicy::from(&**p)))).await
 }
 
 pub(super) async fn put_policy(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
@@ -88,7 +88,7 @@ pub(super) async fn tokens(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn token(ctx: &Ctx, accessor: String) -> Result<Reply, Failure> {
     refuse_without_control(ctx)?;
-    ctx.read(Table::AclTokens, TOKEN, |state| state.token(&accessor).map(|t| (t.modify_index, AclToken::from(&**t)))).await
+    ctx.read(Change::Token(accessor.clone()), TOKEN, |state| state.token(&accessor).map(|t| (t.modify_index, AclToken::from(&**t)))).await
 }
 
 /// The token that was shown.

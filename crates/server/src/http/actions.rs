@@ -4,12 +4,12 @@ use super::{Agent, Ctx, access::Who, answer::Failure, exec};
 use axum::{extract::Request, http::StatusCode, response::Response};
 use floe_api::{Query, client::escape, types::JobAction};
 use floe_model::{AllocClientStatus, AllocId, JobKey, task::Action};
-use floe_state::{State, Table};
+use floe_state::{Change, State};
 
 /// The actions of a job.
 pub(super) async fn list(ctx: &Ctx, id: String) -> Result<super::answer::Reply, Failure> {
     let key = ctx.job_key(&id);
-    ctx.read(Table::Jobs, "job", |state| {
+    ctx.read(Change::Job(key.clone()), "job", |state| {
         let job = state.job(&key)?;
         let tasks = job.task_groups.iter().flat_map(|group| group.tasks.iter().map(move |task| (group, task)));
         let named = tasks.flat_map(|(group, task)| {

@@ -8,7 +8,7 @@ use super::{
 };
 use floe_api::types::{AllocStopResponse, AllocationListStub};
 use floe_model::{AllocId, Allocation, DeploymentId, EvalId, NodeId};
-use floe_state::{Command, State, Table};
+use floe_state::{Change, Command, State, Table};
 use std::sync::Arc;
 
 /// Lists allocations in their short form, with the parts that are asked for.
@@ -35,7 +35,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = AllocId::from(id);
-    ctx.read(Table::Allocs, "alloc", |state| state.alloc(&id).map(|a| (a.modify_index, a.clone()))).await
+    ctx.read(Change::Alloc(id.clone()), "alloc", |state| state.alloc(&id).map(|a| (a.modify_index, a.clone()))).await
 }
 
 pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {

@@ -6,7 +6,7 @@ use super::{
     page::Order,
 };
 use floe_model::{Deployment, DeploymentId};
-use floe_state::{State, Table};
+use floe_state::{Change, State, Table};
 use std::sync::Arc;
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -17,7 +17,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = DeploymentId::from(id);
-    ctx.read(Table::Deployments, "deployment", |state| state.deployment(&id).map(|d| (d.modify_index, d.clone()))).await
+    ctx.read(Change::Deployment(id.clone()), "deployment", |state| state.deployment(&id).map(|d| (d.modify_index, d.clone()))).await
 }
 
 pub(super) async fn of_job(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -36,5 +36,5 @@ pub(super) async fn latest_of_job(ctx: &Ctx, id: String) -> Result<Reply, Failur
     let key = ctx.job_key(&id);
     // When the latest is forgotten an older one takes its place, whose own index would go back.
     let find = |state: &State| Some((state.table_index(Table::Deployments), state.latest_deployment(&key).cloned()));
-    ctx.read(Table::Deployments, "deployment", find).await
+    ctx.read_across(&[Table::Deployments], "deployment", find).await
 }

@@ -6,7 +6,7 @@ use super::{
     page::Order,
 };
 use floe_model::{EvalId, Evaluation};
-use floe_state::Table;
+use floe_state::{Change, Table};
 use std::sync::Arc;
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -30,7 +30,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = EvalId::from(id);
     let related = ctx.query.flag("related").map_err(Failure::bad)?;
-    ctx.read(Table::Evals, "eval", |state| {
+    ctx.read(Change::Eval(id.clone()), "eval", |state| {
         let mut eval = (**state.eval(&id)?).clone();
         if related {
             let others = [&eval.next_eval, &eval.previous_eval, &eval.blocked_eval];

@@ -99,7 +99,7 @@ fn parse(query: &Query, alloc: AllocId, asked_by: String) -> Result<ExecRequest,
 
 fn asked_by(parts: &Parts, passed_on: bool) -> String {
     let told = parts.headers.get(ASKED_BY).filter(|_| passed_on).and_then(|by| by.to_str().ok()).map(str::to_owned);
-    told.unwrap_or_else(|| parts.extensions.get::<Peer>().map_or_else(|| "somebody".to_owned(), |peer| peer.0.to_string()))
+    told.unwrap_or_else(|| parts.extensions.get::<Peer>().map_or_else(|| "unknown".to_owned(), |peer| peer.0.to_string()))
 }
 
 /// A page of another site must not open a websocket here from the browser of somebody who may: browsers say where a page is from, and ask nobody

@@ -12,7 +12,7 @@ use floe_api::types::{
     JobVersionsResponse, JobsParseRequest,
 };
 use floe_model::{EvalId, Job, JobKey, Namespace, TaskGroup, acl::Capability, canonical, wire};
-use floe_state::{Command, Outcome, State, Table, command::RegisterJob};
+use floe_state::{Change, Command, Outcome, State, Table, command::RegisterJob};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
@@ -153,7 +153,7 @@ pub(super) fn validate(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
-    ctx.read(Table::Jobs, "job", |state| state.job(&key).map(|j| (j.modify_index, j.clone()))).await
+    ctx.read(Change::Job(key.clone()), "job", |state| state.job(&key).map(|j| (j.modify_index, j.clone()))).await
 }
 
 pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -189,7 +189,7 @@ fn deregistered(outcome: Outcome, index: u64) -> Result<Reply, Failure> {
 
 pub(super) async fn summary(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
-    ctx.read(Table::Jobs, "job", |state| {
+    ctx.read_across(SUMMARY_TABLES, "job", |state| {
         let index = SUMMARY_TABLES.iter().map(|t| state.table_index(*t)).max().unwrap_or(0);
         state.job_summary(&key).map(|summary| (index, summary))
     })
@@ -206,7 +206,7 @@ pub(super) async fn versions(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     }
     let with_diffs = ctx.query.flag("diffs").map_err(Failure::bad)?;
     let key = ctx.job_key(&id);
-    ctx.read(Table::Jobs, "job versions", |state| {
+    ctx.read(Change::Job(key.clone()), "job versions", |state| {
         let versions = state.job_versions(&key);
         let index = versions.first()?.modify_index;
         let successive = versions.iter().zip(versions.iter().skip(1)).filter(|_| with_diffs);
@@ -219,7 +219,7 @@ pub(super) async fn versions(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 pub(super) async fn submission(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
     let version = ctx.query.number("version").map_err(Failure::bad)?;
-    ctx.read(Table::Jobs, "job source", |state| {
+    ctx.read(Change::Job(key.clone()), "job source", |state| {
         let job = state.job(&key)?;
         Some((job.modify_index, state.submission(&key, version.unwrap_or(job.version))?.clone()))
     })

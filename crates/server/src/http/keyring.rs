@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use floe_api::types::{KeyringRotateResponse, RootKeyMeta};
 use floe_model::{Nanos, Timestamp, keyring::KeyId};
 use floe_state::{
-    Command, State,
+    Command, State, Topic,
     keyring::{Activation, KeyState, KeyringChange, WrappedKey},
 };
 
@@ -20,7 +20,7 @@ pub(super) const MAX_PREPUBLISHED: Nanos = Nanos::from_hours(365 * 24);
 
 /// The root keys, oldest first.
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
-    let (state, meta) = ctx.state_after(State::index).await?;
+    let (state, meta) = ctx.state_after(vec![Topic::Index], State::index).await?;
     let server = ctx.server()?;
     if state.root_keys().next().is_none() && server.keks().is_none() {
         return Err(Failure::bad(NO_KEK));
@@ -54,6 +54,14 @@ pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
     // Whom this server saw active must be what all agree on.
     let unread = |e: floe_consensus::ReadError| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string());
     server.consensus().linearizable().await.map_err(unread)?;
+    if activation == Activation::Full {
+        // A prepublished key is as exposed as the keys that a full rotation retires, and would become active later.
+        let is_prepublished = |key: &&std::sync::Arc<WrappedKey>| matches!(key.state, KeyState::Prepublished { .. });
+        let ids: Vec<KeyId> = server.view().root_keys().filter(is_prepublished).map(|key| key.id.clone()).collect();
+        for id in ids {
+            server.propose(Command::Keyring(Box::new(KeyringChange::Delete { id, force: false }))).await?;
+        }
+    }
     let (id, index) = keyring::make(server, activation).await.map_err(failure)?;
     let state = server.view();
     let key = state.root_key(&id).ok_or_else(|| Failure::not_found("root key"))?;

@@ -7,7 +7,7 @@ use super::{
 };
 use floe_api::types::{NodeDrainRequest, NodeEligibilityRequest, NodeListStub, NodeUpdateResponse};
 use floe_model::{Node, NodeId, node::SchedulingEligibility};
-use floe_state::{Command, Outcome, State, Table, drain::DrainChange};
+use floe_state::{Change, Command, Outcome, State, Table, drain::DrainChange};
 use std::sync::Arc;
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -31,7 +31,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = NodeId::from(id);
-    ctx.read(Table::Nodes, "node", |state| state.node(&id).map(|n| (n.modify_index, n.clone()))).await
+    ctx.read(Change::Node(id.clone()), "node", |state| state.node(&id).map(|n| (n.modify_index, n.clone()))).await
 }
 
 /// Begins or ends a drain.

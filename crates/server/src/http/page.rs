@@ -6,7 +6,7 @@ use super::{
 };
 use floe_api::{Filter, Query};
 use floe_model::{Allocation, Deployment, Evaluation, Job, Namespace, Node, ServiceRegistration, ids::DEFAULT_NAMESPACE};
-use floe_state::{State, Table};
+use floe_state::{State, Table, Topic};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::Serialize;
 use std::sync::Arc;
@@ -164,7 +164,8 @@ impl Ctx {
         show: impl Fn(&State, &T) -> U,
     ) -> Result<Reply, Failure> {
         let page = Page::parse(&self.query, order)?;
-        let (state, meta) = self.state_after(|state| tables.iter().map(|t| state.table_index(*t)).max().unwrap_or(0)).await?;
+        let topics = tables.iter().copied().map(Topic::Table).collect();
+        let (state, meta) = self.state_after(topics, |state| tables.iter().map(|t| state.table_index(*t)).max().unwrap_or(0)).await?;
         let rows = rows(&state).map_err(|failure| failure.with_meta(meta))?;
         let cut = || page.cut(rows, |row| show(&state, row));
         let (rows, next) = if page.filter.is_some() { aside(cut)? } else { cut()? };

@@ -85,12 +85,12 @@ pub(super) async fn policy(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     check(&found.map_or_else(|| Namespace::from(DEFAULT_NAMESPACE), |row| row.job.namespace.clone()))?;
     // It may be there only later, and of another namespace.
     let find = |state: &State| OfGroup::all(state).find(|row| row.id == id && check(&row.job.namespace).is_ok());
-    ctx.read(Table::Jobs, "scaling policy", |state| find(state).map(|row| (row.job.modify_index, row.policy))).await
+    ctx.read_across(&[Table::Jobs], "scaling policy", |state| find(state).map(|row| (row.job.modify_index, row.policy))).await
 }
 
 pub(super) async fn status(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
-    ctx.read(Table::Jobs, "job", |state| {
+    ctx.read_across(STATUS_TABLES, "job", |state| {
         let job = state.job(&key)?;
         let index = STATUS_TABLES.iter().map(|table| state.table_index(*table)).max().unwrap_or(0);
         Some((index, status_of(state, job)))

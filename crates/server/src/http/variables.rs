@@ -18,7 +18,7 @@ use floe_model::{
     variable::{self, check_items, check_path},
 };
 use floe_state::{
-    Command, Outcome, State, Table,
+    Change, Command, Outcome, State, Table, Topic,
     command::Refusal,
     variables::{VariableChange, VariableRefusal},
 };
@@ -58,7 +58,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
 pub(super) async fn read(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
     let key = key(ctx, path)?;
     let index = |state: &State| state.variable(&key).map_or_else(|| state.table_index(Table::Variables), |row| row.modify_index);
-    let (state, meta) = ctx.state_after(index).await?;
+    let (state, meta) = ctx.state_after(vec![Topic::Row(Change::Variable(key.clone()))], index).await?;
     match state.variable(&key) {
         Some(row) => Reply::read(&opened(ctx.server()?, row).await?, meta),
         None => Err(Failure::not_found(WHAT).with_meta(meta)),

@@ -63,7 +63,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = VolumeId::from(id);
     check_owner(ctx, &id)?;
-    ctx.read(Table::HostVolumes, WHAT, |state| {
+    ctx.read_across(TABLES, WHAT, |state| {
         let row = state.host_volume(&id)?;
         let volume = HostVolume { state: state.standing(row), ..(**row).clone() };
         let allocations = state.users_of_volume(row).map(|a| AllocationListStub::from(&**a)).collect();

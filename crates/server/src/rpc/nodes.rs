@@ -15,7 +15,7 @@ use axum::{
 use floe_api::rpc::{self, AskTurn, Heartbeat, KEEPALIVE_MS, Lease, MAX_REPORTED, RegisterNode, Report, WatchDesired};
 use floe_model::NodeId;
 use floe_rpc::Caller;
-use floe_state::{Command, State};
+use floe_state::{Command, Topic};
 use futures::stream;
 use std::time::Duration;
 
@@ -126,7 +126,7 @@ pub(super) async fn desired(
     if server.view().node(&watch.node_id).is_none() {
         return Err((StatusCode::NOT_FOUND, format!("node {:?} is not registered", watch.node_id)));
     }
-    let changes = server.consensus().watch();
+    let changes = server.consensus().subscribe(vec![Topic::Index]);
     let watcher = Watcher { changes, server, node: watch.node_id, told: Told::already(watch.known, watch.index) };
     let frames = stream::try_unfold(watcher, |mut w| async move { Ok::<_, std::io::Error>(w.next().await?.map(|frame| (frame, w))) });
     Ok(Body::from_stream(frames).into_response())
@@ -135,7 +135,7 @@ pub(super) async fn desired(
 /// One node's stream: what it knows, and what it is told next.
 struct Watcher {
     server: Server,
-    changes: tokio::sync::watch::Receiver<State>,
+    changes: floe_consensus::Subscription,
     node: NodeId,
     told: Told,
 }
@@ -146,15 +146,17 @@ impl Watcher {
         let keepalive = tokio::time::sleep(Duration::from_millis(KEEPALIVE_MS));
         tokio::pin!(keepalive);
         loop {
-            self.changes.borrow_and_update();
+            let view = self.server.view();
+            self.changes.follow(self.told.topics(&view, &self.node));
             // A server that was removed hears no more of what nodes should do.
-            if self.server.view().is_agent_refused(self.node.as_str()) || self.server.consensus().status().is_removed {
+            if view.is_agent_refused(self.node.as_str()) || self.server.consensus().status().is_removed {
                 return Ok(None);
             }
-            if let Some(desired) = self.told.news(&self.server.view(), &self.node, self.server.consensus().now()) {
+            if let Some(desired) = self.told.news(&view, &self.node, self.server.consensus().now()) {
                 let message = rmp_serde::to_vec_named(&desired).map_err(std::io::Error::other)?;
                 return rpc::frame(&message).map(Some).map_err(std::io::Error::other);
             }
+            drop(view);
             tokio::select! {
                 changed = self.changes.changed() => if changed.is_err() { return Ok(None) },
                 () = &mut keepalive => return rpc::frame(&[]).map(Some).map_err(std::io::Error::other),

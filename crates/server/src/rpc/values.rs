@@ -15,7 +15,7 @@ use axum::{
 use floe_api::rpc::{AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VARIABLE, Value, Values, VariableValue, Want};
 use floe_model::{Allocation, NodeId, ServiceRegistration, VariableKey, variable};
 use floe_rpc::Caller;
-use floe_state::{State, Table};
+use floe_state::{State, Table, Topic};
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash, Hasher},
@@ -40,10 +40,9 @@ pub(super) async fn ask(Shared(members): Shared<Members>, Extension(caller): Ext
 
 async fn wait(server: &Server, asked: &AskValues) -> Result<Values, Failure> {
     let deadline = Instant::now() + Duration::from_millis(asked.wait_ms.min(MAX_WAIT_MS));
-    let mut changes = server.consensus().watch();
+    let mut changes = server.consensus().subscribe(vec![Topic::Index]);
     let mut looked_at = None;
     loop {
-        changes.borrow_and_update();
         let view = server.view();
         if server.consensus().status().is_removed || view.is_agent_refused(asked.node_id.as_str()) {
             return Err(unavailable(REMOVED));
@@ -54,7 +53,7 @@ async fn wait(server: &Server, asked: &AskValues) -> Result<Values, Failure> {
                 return Err(unavailable(format!("this server is at index {}, but {} was requested", view.index(), asked.index)));
             }
         } else {
-            // Most entries change none of these.
+            changes.follow(vec![Topic::Table(Table::Variables), Topic::Table(Table::Services)]);
             let standing = (view.table_index(Table::Variables), view.table_index(Table::Services), view.restored().index);
             let values = if looked_at == Some(standing) { Vec::new() } else { news(server, &view, asked).await };
             looked_at = Some(standing);

@@ -73,3 +73,23 @@ async fn the_index_of_a_list_does_not_go_back_when_rows_go() {
     }
     world.end().await;
 }
+
+/// A read that watched the wrong topic would only respond when its wait ends.
+#[tokio::test]
+async fn reads_and_node_streams_wake_when_their_rows_change() {
+    let world = World::full().await;
+    let view = world.server.view();
+    let alloc = view.allocs().find(|alloc| alloc.job_id == "web").unwrap();
+    let of_job =
+        ["", "/versions", "/actions", "/summary", "/scale", "/allocations", "/evaluations"].map(|part| format!("/v1/job/web{part}"));
+    let paths = of_job.into_iter().chain([format!("/v1/allocation/{}", alloc.id)]);
+    let paths: Vec<String> = paths.map(|path| format!("{path}?index={}&wait=5m", view.index())).collect();
+    let subscribe = |node| world.server.consensus().subscribe(vec![floe_state::Topic::AllocsOf(node)]);
+    let (mut own, mut other) = (subscribe(alloc.node_id.clone()), subscribe("other".into()));
+    let reads = futures::future::join_all(paths.iter().map(|path| world.get(path)));
+    let all = async { tokio::join!(reads, own.changed(), world.delete("/v1/job/web")) };
+    let (answers, woken, _) = tokio::time::timeout(std::time::Duration::from_secs(60), all).await.unwrap();
+    assert!(woken.is_ok() && answers.iter().all(|answer| answer.index() > view.index()));
+    assert!(futures::FutureExt::now_or_never(other.changed()).is_none());
+    world.end().await;
+}

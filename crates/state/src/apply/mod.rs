@@ -49,7 +49,7 @@ pub struct Effects {
 }
 
 /// One thing that changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "each variant is the table, with the key of the row")]
 pub enum Change {
     Job(JobKey),

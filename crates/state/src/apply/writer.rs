@@ -4,7 +4,7 @@ use super::{Change, Effects};
 use crate::{
     host_volumes::ClaimKey,
     ids::IdSource,
-    state::{ServiceKey, State, TRACKED_JOB_VERSIONS, Table},
+    state::{ServiceKey, State, TRACKED_JOB_VERSIONS},
 };
 use floe_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, EvalStatus, EvalTrigger, Evaluation, Job, JobKey, Node, NodeId,
@@ -24,8 +24,8 @@ pub(super) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn touch(&mut self, table: Table, change: Change) {
-        if let Some(index) = self.state.table_index.get_mut(table as usize) {
+    fn touch(&mut self, change: Change) {
+        if let Some(index) = change.table().and_then(|table| self.state.table_index.get_mut(table as usize)) {
             *index = self.index;
         }
         self.effects.changes.push(change);
@@ -42,7 +42,7 @@ impl Writer<'_> {
             self.state.job_versions.remove(&(key.clone(), old.version));
             self.state.submissions.remove(&(key.clone(), old.version));
         }
-        self.touch(Table::Jobs, Change::Job(key));
+        self.touch(Change::Job(key));
         job
     }
 
@@ -55,9 +55,9 @@ impl Writer<'_> {
             self.state.job_versions.remove(&(key.clone(), version));
             self.state.submissions.remove(&(key.clone(), version));
         }
-        self.touch(Table::Jobs, Change::Job(key.clone()));
+        self.touch(Change::Job(key.clone()));
         if self.state.scaling_events.remove(key).is_some() {
-            self.touch(Table::ScalingEvents, Change::Scaling(key.clone()));
+            self.touch(Change::Scaling(key.clone()));
         }
         self.forget_claims(|claim| claim.job_key() == *key);
     }
@@ -66,12 +66,12 @@ impl Writer<'_> {
         node.modify_index = self.index;
         let id = node.id.clone();
         self.state.set_node(Arc::new(node));
-        self.touch(Table::Nodes, Change::Node(id));
+        self.touch(Change::Node(id));
     }
 
     pub(super) fn remove_node(&mut self, id: &NodeId) {
         if self.state.unset_node(id) {
-            self.touch(Table::Nodes, Change::Node(id.clone()));
+            self.touch(Change::Node(id.clone()));
         }
     }
 
@@ -82,7 +82,7 @@ impl Writer<'_> {
         let id = alloc.id.clone();
         let alloc = Arc::new(alloc);
         let old = self.state.set_alloc(alloc.clone());
-        self.touch(Table::Allocs, Change::Alloc(id));
+        self.touch(Change::Alloc(id));
         self.sync_services(&alloc);
         self.relieve(&alloc);
         self.count_health(old.as_deref(), &alloc);
@@ -90,7 +90,7 @@ impl Writer<'_> {
 
     pub(super) fn remove_alloc(&mut self, id: &AllocId) {
         if self.state.unset_alloc(id) {
-            self.touch(Table::Allocs, Change::Alloc(id.clone()));
+            self.touch(Change::Alloc(id.clone()));
             self.remove_services(id);
         }
     }
@@ -104,13 +104,13 @@ impl Writer<'_> {
         eval.modify_time = self.now.0;
         let id = eval.id.clone();
         self.state.set_eval(Arc::new(eval));
-        self.touch(Table::Evals, Change::Eval(id.clone()));
+        self.touch(Change::Eval(id.clone()));
         id
     }
 
     pub(super) fn remove_eval(&mut self, id: &EvalId) {
         if self.state.unset_eval(id) {
-            self.touch(Table::Evals, Change::Eval(id.clone()));
+            self.touch(Change::Eval(id.clone()));
         }
     }
 
@@ -123,12 +123,12 @@ impl Writer<'_> {
         deployment.modify_time = self.now.0;
         let id = deployment.id.clone();
         self.state.set_deployment(Arc::new(deployment));
-        self.touch(Table::Deployments, Change::Deployment(id));
+        self.touch(Change::Deployment(id));
     }
 
     pub(super) fn remove_deployment(&mut self, id: &DeploymentId) {
         if self.state.unset_deployment(id) {
-            self.touch(Table::Deployments, Change::Deployment(id.clone()));
+            self.touch(Change::Deployment(id.clone()));
         }
     }
 
@@ -139,24 +139,24 @@ impl Writer<'_> {
         }
         let change = Change::Service { namespace: service.namespace.clone(), name: service.service_name.clone() };
         self.state.set_service(Arc::new(service));
-        self.touch(Table::Services, change);
+        self.touch(change);
     }
 
     pub(super) fn remove_service(&mut self, key: &ServiceKey) {
         let Some(service) = self.state.unset_service(key) else { return };
         let change = Change::Service { namespace: service.namespace.clone(), name: service.service_name.clone() };
-        self.touch(Table::Services, change);
+        self.touch(change);
     }
 
     pub(super) fn put_variable(&mut self, variable: Variable) {
         let key = variable.key.clone();
         self.state.set_variable(Arc::new(variable));
-        self.touch(Table::Variables, Change::Variable(key));
+        self.touch(Change::Variable(key));
     }
 
     pub(super) fn remove_variable(&mut self, key: &VariableKey) {
         if self.state.unset_variable(key) {
-            self.touch(Table::Variables, Change::Variable(key.clone()));
+            self.touch(Change::Variable(key.clone()));
         }
     }
 
@@ -167,12 +167,12 @@ impl Writer<'_> {
         (volume.modify_index, volume.modify_time) = (self.index, self.now.0);
         let id = volume.id.clone();
         self.state.host_volumes.insert(id.clone(), Arc::new(volume));
-        self.touch(Table::HostVolumes, Change::HostVolume(id));
+        self.touch(Change::HostVolume(id));
     }
 
     pub(super) fn remove_host_volume(&mut self, id: &VolumeId) {
         if self.state.host_volumes.remove(id).is_some() {
-            self.touch(Table::HostVolumes, Change::HostVolume(id.clone()));
+            self.touch(Change::HostVolume(id.clone()));
         }
     }
 
@@ -183,12 +183,12 @@ impl Writer<'_> {
         claim.modify_index = self.index;
         let change = Change::VolumeClaim(claim.id.clone());
         self.state.volume_claims.insert(ClaimKey::of(&claim), Arc::new(claim));
-        self.touch(Table::VolumeClaims, change);
+        self.touch(change);
     }
 
     pub(super) fn remove_claim(&mut self, key: &ClaimKey) {
         if let Some(claim) = self.state.volume_claims.remove(key) {
-            self.touch(Table::VolumeClaims, Change::VolumeClaim(claim.id.clone()));
+            self.touch(Change::VolumeClaim(claim.id.clone()));
         }
     }
 
@@ -196,14 +196,14 @@ impl Writer<'_> {
         policy.modify_index = self.index;
         let name = policy.name.clone();
         self.state.acl_policies.insert(name.clone(), Arc::new(policy));
-        self.touch(Table::AclPolicies, Change::Policy(name));
+        self.touch(Change::Policy(name));
     }
 
     /// Says whether there was one.
     pub(super) fn remove_policy(&mut self, name: &str) -> bool {
         let was_there = self.state.acl_policies.remove(name).is_some();
         if was_there {
-            self.touch(Table::AclPolicies, Change::Policy(name.to_owned()));
+            self.touch(Change::Policy(name.to_owned()));
         }
         was_there
     }
@@ -212,12 +212,12 @@ impl Writer<'_> {
         token.modify_index = self.index;
         let change = Change::Token(token.accessor.clone());
         self.state.acl_tokens.insert(token.hash.clone(), Arc::new(token));
-        self.touch(Table::AclTokens, change);
+        self.touch(change);
     }
 
     pub(super) fn remove_token(&mut self, hash: &str) {
         if let Some(token) = self.state.acl_tokens.remove(hash) {
-            self.touch(Table::AclTokens, Change::Token(token.accessor.clone()));
+            self.touch(Change::Token(token.accessor.clone()));
         }
     }
 
@@ -225,7 +225,7 @@ impl Writer<'_> {
         events.modify_index = self.index;
         let key = events.key();
         self.state.scaling_events.insert(key.clone(), Arc::new(events));
-        self.touch(Table::ScalingEvents, Change::Scaling(key));
+        self.touch(Change::Scaling(key));
     }
 
     /// A new evaluation of `job`, written.
