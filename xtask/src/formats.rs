@@ -11,6 +11,7 @@ const REPLICATED: &[&str] = &["state::Entry", "state::State", "consensus/src/ser
 /// Records that only one machine reads: client state, shim records, images, log cursors and identity files.
 const LOCAL: &[&str] = &[
     "client::Change",
+    "client/src/volumes/manifest.rs",
     "store/src/local/mod.rs",
     "runtime/src/records.rs",
     "runtime/src/spec.rs",
