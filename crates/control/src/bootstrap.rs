@@ -94,7 +94,7 @@ pub enum Obstacle<Id> {
     },
     /// Somebody waits for a server that is not there.
     #[error(
-        "{who} waits for server {first} to begin the cluster, and none of the servers has that id: if it lost its disk, stop all waiting \
+        "{who} waits for server {first} to bootstrap the cluster, and none of the servers has that id: if it lost its disk, stop all waiting \
          servers, run `floe operator reset -data-dir DIR -confirm` on each, and start them again"
     )]
     Gone {

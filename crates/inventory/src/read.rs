@@ -154,7 +154,7 @@ fn read_error(error: &EvalError, is_function: bool) -> ReadError {
     let text = text.join("\n");
     // A file outside of the folder is nothing that floe reads, and nothing to Nix. What floe's part of lib does not have, nixpkgs' may.
     let is_outside =
-        error.kind == ErrorKind::File && error.message.contains("is refused:") || error.message.contains("leaves the job file's folder");
+        error.kind == ErrorKind::File && error.message.contains("is refused:") || error.message.contains("leaves the job file's directory");
     let is_of_lib = is_function && error.kind == ErrorKind::Evaluation && error.message.starts_with("attribute '");
     match error.kind == ErrorKind::Unsupported || is_outside || is_of_lib {
         true => ReadError::NeedsNix(text),

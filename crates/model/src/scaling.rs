@@ -432,7 +432,7 @@ mod tests {
             ("threshold", json!({"upper_bound": 1, "delta": 1.5}), "delta: expected a whole number"),
             ("threshold", json!({"upper_bound": 1, "delta": 1, "within_bounds_trigger": 7}), "must be from 1 to 6"),
             ("fixed-value", json!({"value": -1}), "must not be below 0"),
-            ("app-sizing-avg", json!({}), "not supported yet: it"),
+            ("app-sizing-avg", json!({}), "not supported yet: this strategy"),
         ] {
             let said = strategy(kind, fields);
             assert!(said.contains(why), "{said}");

@@ -18,13 +18,13 @@ pub struct NixPath {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
     /// It begins with `/`.
-    #[error("the absolute path '{0}' is refused: only files in the job file's folder can be used")]
+    #[error("the absolute path '{0}' is refused: only files in the job file's directory can be used")]
     Absolute(String),
     /// It begins with `~`.
-    #[error("the path '{0}' in a home folder is refused: only files in the job file's folder can be used")]
+    #[error("the path '{0}' in a home directory is refused: only files in the job file's directory can be used")]
     Home(String),
     /// Its `..` parts lead out of the folder.
-    #[error("the path '{0}' leaves the job file's folder: move the file into it")]
+    #[error("the path '{0}' leaves the job file's directory: move the file into it")]
     LeavesFolder(String),
     /// It is longer than [`MAX_PATH_BYTES`].
     #[error("the path has {0} bytes, the most is {MAX_PATH_BYTES}")]
@@ -132,7 +132,7 @@ pub enum FilesError {
     #[error("no such file")]
     NotFound,
     /// A folder is there; `import` then tries its `default.nix`.
-    #[error("it is a folder")]
+    #[error("it is a directory")]
     IsFolder,
     /// The file has more bytes than were asked for.
     #[error("it has more than {0} bytes")]

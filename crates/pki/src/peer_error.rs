@@ -28,7 +28,7 @@ pub enum PeerError {
     },
     /// Of our cluster, as it says, but by none of its authorities that we trust.
     #[error(
-        "no authority that this agent trusts signed the certificate of {name}: after a change of the cluster's authority, the one that has not heard of it must join again (`floe operator reset -data-dir DIR`)"
+        "no CA that this agent trusts signed the certificate of {name}: an agent that missed a CA rotation must rejoin (`floe operator reset -data-dir DIR`)"
     )]
     UnknownAuthority {
         /// Who, as it says.

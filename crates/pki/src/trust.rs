@@ -18,7 +18,7 @@ pub enum TrustError {
     TooMany(usize),
     /// One is not an authority's certificate as floe makes it.
     #[error(
-        "the authority's certificate cannot be used: {0}; restore the file, or run `floe operator reset -data-dir DIR` to join the cluster again"
+        "the CA certificate cannot be used: {0}; restore the file, or run `floe operator reset -data-dir DIR` to join the cluster again"
     )]
     Malformed(&'static str),
     /// They are of several clusters.

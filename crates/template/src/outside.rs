@@ -66,7 +66,7 @@ fn is_in(path: &str, folder: &str) -> bool {
 
 fn refusal(path: &str, store: Store, folders: &[String]) -> String {
     let may =
-        if folders.is_empty() { "nothing there".to_owned() } else { format!("{} and what is below: put it there", folders.join(", ")) };
+        if folders.is_empty() { "nothing there".to_owned() } else { format!("{} and their subpaths: put it there", folders.join(", ")) };
     format!(
         "the job may not read {path:?} of {store}; on this node it may read {may}, or ask the operator to add a path to {}.paths",
         store.block()

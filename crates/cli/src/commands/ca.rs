@@ -10,7 +10,7 @@ pub(super) async fn status(client: &ApiClient, json: bool) -> anyhow::Result<Exi
         output::json(&reply)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let mut rows = vec![["Authority", "Signs", "From", "Until"].map(output::bold).to_vec()];
+    let mut rows = vec![["CA", "Signs", "From", "Until"].map(output::bold).to_vec()];
     for authority in &reply.authorities {
         let (from, until) = (authority.not_before.to_string(), authority.not_after.to_string());
         rows.push(vec![authority.fingerprint.clone(), authority.signs.to_string(), from, until]);

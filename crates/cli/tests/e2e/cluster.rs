@@ -308,7 +308,7 @@ fn a_server_that_was_removed_is_taken_in_again_under_its_id() {
         add("11111111-1111-8111-8111-111111111111", &address).fails(1, &["was removed from this cluster", "floe server token -server"]);
         let out = operator(&["remove-peer", "-peer-id", id]);
         assert!(out.stderr.contains("2 voters: the cluster tolerates no failure"), "{out:#?}");
-        eventually("it knows", || servers[2].log().contains("take it in again as it is").then_some(()));
+        eventually("it knows", || servers[2].log().contains("add it back with its current state").then_some(()));
         written(&servers[0], "meanwhile");
         add(id, "nowhere").fails(1, &["is not an RPC address"]);
         for round in 0..2 {

@@ -228,7 +228,8 @@ fn completions_and_the_manual_are_written() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         world.floe(&["man", folder.to_str().unwrap()]).ok();
-        for (page, says) in [("floe.1", "cluster appliance"), ("floe-job-run.1", "detach"), ("floe-operator-raft-list-peers.1", "raft")] {
+        for (page, says) in [("floe.1", "cluster orchestrator"), ("floe-job-run.1", "detach"), ("floe-operator-raft-list-peers.1", "raft")]
+        {
             let page = std::fs::read_to_string(folder.join(page)).unwrap();
             assert!(page.contains(".TH floe") && page.contains(says), "{page}");
         }

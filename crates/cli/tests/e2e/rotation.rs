@@ -115,7 +115,7 @@ fn the_authority_is_replaced_while_everything_runs_on() {
         );
         // Who was away trusts nobody that is there, and says so; so does a token of before.
         away.launch();
-        eventually("the one that was away says why", || away.log().contains("no authority that this agent trusts signed").then_some(()));
+        eventually("the one that was away says why", || away.log().contains("no CA that this agent trusts signed").then_some(()));
         away.terminate();
         fs::remove_dir_all(away.data()).unwrap();
         world.file("c3.token", unused);
@@ -180,7 +180,7 @@ fn who_is_waited_for_is_named_and_can_be_left_behind() {
         client.kill();
         client.launch();
         eventually("the client that was left behind says why", || {
-            client.log().contains("no authority that this agent trusts signed").then_some(())
+            client.log().contains("no CA that this agent trusts signed").then_some(())
         });
         client.terminate();
         world.agent("c2").client_of(&servers[0]).start();

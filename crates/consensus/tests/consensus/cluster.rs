@@ -204,7 +204,7 @@ async fn a_log_of_another_server_is_refused() {
     config.start = Start::Join;
     let refused = Consensus::open(config).await.err().unwrap();
     let text = refused.to_string();
-    assert!(text.contains("the log is of server id-a, but this server's key makes it id-b") && !text.contains("  "), "{text}");
+    assert!(text.contains("belongs to server id-a, but this server's identity is id-b") && !text.contains("  "), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -31,8 +31,8 @@ fn those_that_come_along_are_plain_data_and_right() {
 fn mistakes_are_found_here_too() {
     let trio = SHIPPED[1].1;
     let errors = |text: &str| checked(text)["errors"].to_string();
-    assert!(errors(&trio.replace("10.0.0.2", "10.0.0.1")).contains("is the address of one, too"));
-    assert!(errors(&trio.replace("rack = \"r2\"", "rack = 2")).contains("hosts.three.meta: write a set of strings"));
-    assert!(errors(&trio.replace("role = \"both\"", "role = \"bath\"")).contains("is no role; give one of server, client, both"));
-    assert!(errors("{ cluster.name = \"x\"; hosts.a = { address = \"10.0.0\"; role = \"both\"; }; }").contains("is no IP address"));
+    assert!(errors(&trio.replace("10.0.0.2", "10.0.0.1")).contains("is the address of one as well"));
+    assert!(errors(&trio.replace("rack = \"r2\"", "rack = 2")).contains("hosts.three.meta: must be a set of strings"));
+    assert!(errors(&trio.replace("role = \"both\"", "role = \"bath\"")).contains("is not a role"));
+    assert!(errors("{ cluster.name = \"x\"; hosts.a = { address = \"10.0.0\"; role = \"both\"; }; }").contains("is not an IP address"));
 }

@@ -37,7 +37,7 @@ async fn list(client: &ApiClient, json: bool, verbose: bool) -> anyhow::Result<E
 fn show(keys: &[RootKeyMeta], verbose: bool) {
     let mut head = vec!["Key", "State", "Create Time", "Publish Time"];
     if verbose {
-        head.extend(["Sealed", "Key-Encryption Keys"]);
+        head.extend(["Encrypts", "Key-Encryption Keys"]);
     }
     let mut rows = vec![head.into_iter().map(output::bold).collect::<Vec<_>>()];
     for key in keys {

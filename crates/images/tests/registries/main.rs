@@ -1,8 +1,8 @@
 //! Registries, honest and otherwise, and the store that is filled from them. Needs root, as everything that unpacks layers.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
-#[path = "registries/hosted.rs"]
 mod hosted;
+#[path = "../support"]
 mod support {
     pub(crate) mod registry;
 }
