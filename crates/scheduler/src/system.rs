@@ -80,7 +80,9 @@ impl<'a> Run<'a, '_> {
     fn group(&mut self, position: usize, group: &'a TaskGroup, allocs: &[&'a Arc<Allocation>]) {
         self.draft.queued.entry(group.name.clone()).or_default();
         if let Some(rollout) = &self.rollout {
-            self.room = rollout.batch_size(group, allocs.iter().map(|alloc| &***alloc));
+            // An allocation that this evaluation stops will never report its health.
+            let stays = |alloc: &&Allocation| lost(self.request.view, alloc).is_none() && alloc.desired_transition.migrate != Some(true);
+            self.room = rollout.batch_size(group, allocs.iter().map(|alloc| &***alloc).filter(stays));
         }
         let mut by_node: BTreeMap<&NodeId, Vec<&Allocation>> = BTreeMap::new();
         for alloc in allocs {

@@ -292,3 +292,30 @@ fn giving_up_fails_the_evaluation_and_leaves_a_blocked_one() {
     w.wake();
     assert_eq!((w.live("web").len(), queued(&w)), (8, 1));
 }
+
+#[test]
+fn a_system_update_continues_when_the_node_of_its_batch_goes_down() {
+    let spec = Spec {
+        count: 1,
+        version: 0,
+        cpu: 300,
+        max_parallel: 1,
+        port: false,
+        distinct: false,
+        linux: false,
+        spread: false,
+        dc1: false,
+        gpus: 0,
+    };
+    let mut w = World::with_nodes(3).of_today();
+    w.register(&spec.job(JobType::System));
+    w.settle();
+    w.all_run("web", Some(true));
+    w.register(&Spec { version: 1, ..spec }.job(JobType::System));
+    w.settle();
+    let updated = |w: &World| w.live("web").iter().find(|a| a.job.as_ref().unwrap().version == 1).map(|a| a.node_id.clone());
+    let first = updated(&w).unwrap();
+    w.node_status(first.as_str(), NodeStatus::Down);
+    w.settle();
+    assert!(updated(&w).is_some_and(|next| next != first));
+}
