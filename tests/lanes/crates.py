@@ -10,6 +10,8 @@ import re
 import shlex
 
 TIMEOUT_SECONDS = 300
+# The guest kernel has no legacy iptables. That test runs on the host, and does not depend on cgroups.
+OPTIONS = "--test-threads 2 --skip both_iptables_backends"
 
 
 def links():
@@ -30,7 +32,7 @@ for path in executables:
 total = 0
 for path in (path for path in executables if not path.endswith("!")):
     with subtest(os.path.basename(path)):
-        status, output = machine.execute(f"cd /root && {shlex.quote(path)} --test-threads 2 2>&1", timeout=TIMEOUT_SECONDS)
+        status, output = machine.execute(f"cd /root && {shlex.quote(path)} {OPTIONS} 2>&1", timeout=TIMEOUT_SECONDS)
         passed = re.search(r"^test result: ok\. (\d+) passed", output, re.MULTILINE)
         if status != 0 or not passed:
             machine.log(output[-8000:])
