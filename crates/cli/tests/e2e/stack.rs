@@ -67,8 +67,8 @@ fn up_refuses_a_bad_directory_before_it_starts_anything() {
         world.floe(&["up", directory, "-var", "typo=1"]).fails(1, &["NOMAD_VAR_"]);
         world.file("project/b.json", &job);
         world.floe(&["up", directory]).fails(1, &["b.json", "more than once"]);
-        world.file("project/a.nv.json", r#"{"Items": {"a": "b"}}"#);
-        world.floe(&["up", directory]).fails(1, &["a.nv.json", "Path"]);
+        world.file("project/A.NV.JSON", r#"{"Items": {"a": "b"}}"#);
+        world.floe(&["up", directory]).fails(1, &["A.NV.JSON", "Path"]);
     });
 }
 

@@ -44,7 +44,7 @@ impl Project {
     }
 
     fn add(&mut self, file: &Path, variables: &VariableArgs) -> anyhow::Result<()> {
-        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        let name = file.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
         match name.split('.').collect::<Vec<_>>()[..] {
             ["", ..] | ["flake", "nix"] => {}
             ["agent", "hcl" | "json"] => self.agent_config.push(file.to_owned()),
