@@ -1,5 +1,6 @@
 //! A typed client of the API.
 
+mod call;
 mod error;
 mod exec;
 mod files;

@@ -16,7 +16,10 @@ use axum::{
     extract::Request,
     http::{HeaderMap, StatusCode, header},
 };
-use floe_api::{Query, Route, TOKEN_HEADER};
+use floe_api::{
+    Query, Route, TOKEN_HEADER,
+    route::{Permission, ServedBy},
+};
 use floe_model::{
     AllocId, Allocation, DeploymentId, EvalId, Job, Namespace, NodeId,
     acl::{ANONYMOUS, Area, Capability, Level, Rights, Token, TokenKind, VariableCapability},
@@ -201,108 +204,16 @@ async fn find(server: &Server, hash: &str) -> Result<(State, Arc<Token>), Failur
     Ok((state, token))
 }
 
-/// What an action needs.
+/// The permission that a request requires, and the object that it applies to.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Need<'r> {
-    /// Nothing.
-    Nothing,
-    /// What its handler says.
-    Own,
-    /// A capability in the namespace that the query names.
-    In(Capability),
-    /// A capability in the namespace of an allocation.
-    Alloc(&'r str, Capability),
-    /// A capability in the namespace of an evaluation.
-    Eval(&'r str, Capability),
-    /// A capability in the namespace of a deployment.
-    Deployment(&'r str, Capability),
-    /// To read or to change what belongs to no namespace.
-    Area(Area, Level),
-    /// To do something with a variable.
-    Variable(&'r str, VariableCapability),
-    /// To be on this machine, or a member of the cluster.
-    Nearness,
-    /// A management token.
-    Management,
+pub(super) struct Need<'r> {
+    pub(super) permission: Permission,
+    object: &'r str,
 }
 
-/// What each action needs.
+/// What the route table requires for a request.
 pub(super) fn need_of(route: &Route) -> Need<'_> {
-    use Capability as C;
-    match route {
-        Route::StatusLeader | Route::StatusPeers | Route::Regions | Route::AgentHealth | Route::Metrics => Need::Nothing,
-        // The handlers look at the token, and narrow the list.
-        Route::OwnAclToken | Route::Variables | Route::ScalingPolicy(_) => Need::Own,
-        Route::Jobs => Need::In(C::ListJobs),
-        Route::ParseJob | Route::ValidateJob => Need::In(C::ParseJob),
-        Route::RegisterJob | Route::UpdateJob(_) => Need::In(C::RegisterJob),
-        Route::DeleteJob(_) => Need::In(C::DeregisterJob),
-        Route::EvaluateJob(_) => Need::In(C::EvaluateJob),
-        Route::PlanJob(_) => Need::In(C::PlanJob),
-        Route::JobScaling(_) => Need::In(C::ReadJobScaling),
-        Route::ScaleJob(_) => Need::In(C::ScaleJob),
-        Route::ScalingPolicies => Need::In(C::ListScalingPolicies),
-        Route::Job(_)
-        | Route::JobAllocations(_)
-        | Route::JobEvaluations(_)
-        | Route::JobDeployments(_)
-        | Route::JobDeployment(_)
-        | Route::JobSummary(_)
-        | Route::JobVersions(_)
-        | Route::JobSubmission(_)
-        | Route::JobActions(_)
-        | Route::JobServices(_)
-        | Route::Allocations
-        | Route::Evaluations
-        | Route::Deployments
-        | Route::Services
-        | Route::Service(_) => Need::In(C::ReadJob),
-        Route::Allocation(id) | Route::AllocationServices(id) | Route::AllocationStats(id) => Need::Alloc(id, C::ReadJob),
-        Route::StopAllocation(id) | Route::RestartAllocation(id) | Route::SignalAllocation(id) => Need::Alloc(id, C::AllocLifecycle),
-        Route::GcAllocation(id) => Need::Alloc(id, C::GcAllocation),
-        Route::ClientLogs(id) => Need::Alloc(id, C::ReadLogs),
-        Route::ClientFiles(_, id) => Need::Alloc(id, C::ReadFs),
-        Route::ExecAllocation(id) => Need::Alloc(id, C::AllocExec),
-        Route::RunAction(_) => Need::In(C::AllocExec),
-        Route::Evaluation(id) | Route::EvaluationAllocations(id) => Need::Eval(id, C::ReadJob),
-        Route::Deployment(id) | Route::DeploymentAllocations(id) => Need::Deployment(id, C::ReadJob),
-        Route::Nodes | Route::Node(_) | Route::NodeAllocations(_) | Route::AgentMembers | Route::ClientStats | Route::ClientMetadata => {
-            Need::Area(Area::Node, Level::Read)
-        }
-        Route::DrainNode(_) | Route::NodeEligibility(_) | Route::SetClientMetadata | Route::ClientGc => {
-            Need::Area(Area::Node, Level::Write)
-        }
-        Route::AgentSelf => Need::Area(Area::Agent, Level::Read),
-        Route::ReloadAgent => Need::Area(Area::Agent, Level::Write),
-        Route::RaftConfiguration | Route::AutopilotHealth | Route::Authority | Route::RootKeys => Need::Area(Area::Operator, Level::Read),
-        Route::RaftRemovePeer
-        | Route::RaftAddPeer
-        | Route::RaftTransfer
-        | Route::RevokeNode(_)
-        | Route::RotateAuthority
-        | Route::RotateRootKey
-        | Route::RemoveRootKey(_) => Need::Area(Area::Operator, Level::Write),
-        // Who lets a server in, or has the whole state, could do everything by that.
-        Route::JoinToken | Route::SaveSnapshot | Route::RestoreSnapshot | Route::CollectGarbage => Need::Management,
-        Route::Variable(path) => Need::Variable(path, VariableCapability::Read),
-        Route::PutVariable(path) => Need::Variable(path, VariableCapability::Write),
-        Route::DeleteVariable(path) => Need::Variable(path, VariableCapability::Destroy),
-        Route::Volumes | Route::HostVolume(_) | Route::VolumeClaims => Need::In(C::HostVolumeRead),
-        Route::CreateHostVolume => Need::In(C::HostVolumeCreate),
-        Route::RegisterHostVolume => Need::In(C::HostVolumeRegister),
-        Route::DeleteHostVolume(_) | Route::DeleteVolumeClaim(_) => Need::In(C::HostVolumeDelete),
-        Route::ClientPackages(_) => Need::Nearness,
-        Route::BootstrapAcl
-        | Route::AclPolicies
-        | Route::AclPolicy(_)
-        | Route::PutAclPolicy(_)
-        | Route::DeleteAclPolicy(_)
-        | Route::AclTokens
-        | Route::CreateAclToken
-        | Route::AclToken(_)
-        | Route::UpdateAclToken(_)
-        | Route::DeleteAclToken(_) => Need::Management,
-    }
+    Need { permission: route.spec().permission, object: route.object().unwrap_or_default() }
 }
 
 /// Takes off what only agents say of a request, when it comes from somebody else.
@@ -322,22 +233,16 @@ pub(super) fn check_passing(who: &Who, route: &Route, request: &Request) -> Resu
     if who.is_operator() {
         return Ok(());
     }
-    match need_of(route) {
-        Need::Nearness if !is_near(request) => return Err(who.denied(NEAR)),
-        Need::Management | Need::Area(Area::Operator, _) | Need::Variable(..) => {
+    let spec = route.spec();
+    match spec.permission {
+        Permission::LocalOrMember if !is_near(request) => return Err(who.denied(NEAR)),
+        permission if permission.is_privileged() => {
             return Err(forbidden("Permission denied: this agent is a client and does not forward operator requests; use a server agent"));
         }
         _ => {}
     }
-    let is_about_agent = match route {
-        Route::AgentSelf | Route::ReloadAgent | Route::ClientStats | Route::ClientMetadata | Route::SetClientMetadata | Route::ClientGc => {
-            true
-        }
-        // A conversation cannot be passed on, and servers would refuse it.
-        Route::ExecAllocation(_) | Route::RunAction(_) => true,
-        _ => false,
-    };
-    if is_about_agent {
+    // Forwarded, these would describe another agent. A WebSocket cannot be forwarded at all.
+    if matches!(spec.served_by, ServedBy::Agent | ServedBy::Node) || spec.options.websocket {
         return Err(forbidden(
             "Permission denied: this agent is a client, and only root on its machine may make this request; use a server agent",
         ));
@@ -348,17 +253,19 @@ pub(super) fn check_passing(who: &Who, route: &Route, request: &Request) -> Resu
 impl Need<'_> {
     /// What the rows of a list must allow, too.
     pub(super) fn capability(&self) -> Option<Capability> {
-        match self {
-            Need::In(wanted) | Need::Alloc(_, wanted) | Need::Eval(_, wanted) | Need::Deployment(_, wanted) => Some(*wanted),
+        match &self.permission {
+            Permission::Namespace(wanted) | Permission::Alloc(wanted) | Permission::Eval(wanted) | Permission::Deployment(wanted) => {
+                Some(*wanted)
+            }
             // Those of nodes are allocations, which are of jobs.
-            Need::Area(Area::Node, Level::Read) => Some(Capability::ReadJob),
+            Permission::Area(Area::Node, Level::Read) => Some(Capability::ReadJob),
             _ => None,
         }
     }
 
     /// Whether an agent without the server part can say that somebody may.
     pub(super) fn is_met_anywhere(&self, who: &Who, request: &Request) -> bool {
-        who.is_operator() || *self == Need::Nothing || *self == Need::Nearness && is_near(request)
+        who.is_operator() || self.permission == Permission::Public || self.permission == Permission::LocalOrMember && is_near(request)
     }
 
     /// Refuses whom this is not allowed to.
@@ -374,28 +281,29 @@ impl Need<'_> {
         let in_namespace = |namespace: String, wanted: Capability| {
             if who.may(&namespace, wanted) { Ok(()) } else { Err(who.denied(&format!("{wanted} in namespace {namespace:?}"))) }
         };
-        match *self {
-            Need::Nothing | Need::Own => Ok(()),
-            Need::Nearness if is_near(request) => Ok(()),
-            Need::In(wanted) => in_namespace(query.namespace().to_string(), wanted),
-            Need::Alloc(id, wanted) => in_namespace(namespace(state.alloc(&AllocId::from(id)).map(|a| &a.namespace)), wanted),
-            Need::Eval(id, wanted) => in_namespace(namespace(state.eval(&EvalId::from(id)).map(|e| &e.namespace)), wanted),
-            Need::Deployment(id, wanted) => {
+        let id = self.object;
+        match self.permission {
+            Permission::Public | Permission::Handler => Ok(()),
+            Permission::LocalOrMember if is_near(request) => Ok(()),
+            Permission::Namespace(wanted) => in_namespace(query.namespace().to_string(), wanted),
+            Permission::Alloc(wanted) => in_namespace(namespace(state.alloc(&AllocId::from(id)).map(|a| &a.namespace)), wanted),
+            Permission::Eval(wanted) => in_namespace(namespace(state.eval(&EvalId::from(id)).map(|e| &e.namespace)), wanted),
+            Permission::Deployment(wanted) => {
                 in_namespace(namespace(state.deployment(&DeploymentId::from(id)).map(|d| &d.namespace)), wanted)
             }
-            Need::Area(area, level) => {
+            Permission::Area(area, level) => {
                 let name = format!("{area:?}").to_lowercase();
                 if who.has(|r| r.may_area(area, level)) { Ok(()) } else { Err(who.denied(&format!("{name}:{level}"))) }
             }
             // The body may name the namespace, and the handler looks again.
-            Need::Variable(path, VariableCapability::Write)
-                if query.get("namespace").is_none() && who.has(|r| r.may_variable_anywhere(path, VariableCapability::Write)) =>
+            Permission::Variable(VariableCapability::Write)
+                if query.get("namespace").is_none() && who.has(|r| r.may_variable_anywhere(id, VariableCapability::Write)) =>
             {
                 Ok(())
             }
-            Need::Variable(path, wanted) => who.check_variable(query.namespace().as_str(), path, wanted),
-            Need::Nearness => Err(who.denied(NEAR)),
-            Need::Management => Err(who.denied("a management token")),
+            Permission::Variable(wanted) => who.check_variable(query.namespace().as_str(), id, wanted),
+            Permission::LocalOrMember => Err(who.denied(NEAR)),
+            Permission::Management => Err(who.denied("a management token")),
         }
     }
 }

@@ -30,8 +30,6 @@ mod packages;
 mod page;
 mod plan;
 pub(crate) mod proxy;
-#[cfg(test)]
-mod reference;
 mod scaling;
 mod services;
 mod snapshot;
@@ -42,7 +40,7 @@ mod waiting;
 
 use crate::{reload::Reloads, server::Server};
 pub use access::AccessControl;
-use access::{Need, Shown, Who, need_of};
+use access::{Shown, Who, need_of};
 use answer::{Failure, Reply};
 use axum::{
     Router,
@@ -51,7 +49,10 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use floe_api::{Method, NodeApi, Query, Route, RouteError};
+use floe_api::{
+    Method, NodeApi, Query, Route, RouteError,
+    route::{Permission, ServedBy},
+};
 use floe_model::{acl::Capability, host_volume::Wish};
 use floe_rpc::{Security, Servers};
 use floe_state::{
@@ -139,7 +140,7 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
     })?;
     let need = need_of(&route);
     // Who is well is told to everybody, also when nobody can say whose a token is.
-    let who = if need == Need::Nothing { Who::Unknown } else { Who::asks(&agent, Shown::by(&request)).await? };
+    let who = if need.permission == Permission::Public { Who::Unknown } else { Who::asks(&agent, Shown::by(&request)).await? };
     let connection = request.extensions().get::<Arc<crate::serve::Activity>>().cloned();
     if let (Some(connection), Who::Operator(_) | Who::Holder(_, Some(_))) = (&connection, &who) {
         connection.authenticate();
@@ -151,7 +152,7 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
             return Err(Failure::text(StatusCode::SERVICE_UNAVAILABLE, words));
         }
         access::check_passing(&who, &route, &request)?;
-        let server_checks_token = need != Need::Nothing && access::shown_token(request.headers()).is_some();
+        let server_checks_token = need.permission != Permission::Public && access::shown_token(request.headers()).is_some();
         let response = proxy::to_server(&agent, request, &who, route.max_body()).await?;
         if let Some(connection) = connection.filter(|_| server_checks_token && response.status().is_success()) {
             connection.authenticate();
@@ -234,10 +235,7 @@ fn plain_health(agent: &Agent, path: &str) -> Option<Response> {
 
 /// Whether an agent without a server part answers this by itself.
 fn answers_alone(agent: &Agent, route: &Route) -> bool {
-    match route {
-        Route::AgentSelf | Route::AgentHealth | Route::ReloadAgent | Route::Metrics => true,
-        route => route.is_of_node() && agent.node.get().is_some(),
-    }
+    route.spec().served_by == ServedBy::Agent || route.is_of_node() && agent.node.get().is_some()
 }
 
 /// How long a client may take to send a body.
@@ -261,104 +259,12 @@ async fn read_body(body: Body, limit: usize) -> Result<Bytes, Failure> {
 }
 
 async fn run(ctx: &Ctx, route: Route) -> Result<Reply, Failure> {
-    match route {
-        Route::Jobs => jobs::list(ctx).await,
-        Route::RegisterJob => jobs::register(ctx, None).await,
-        Route::UpdateJob(id) => jobs::register(ctx, Some(id)).await,
-        Route::ParseJob => jobs::parse(ctx),
-        Route::ValidateJob => jobs::validate(ctx),
-        Route::Job(id) => jobs::read(ctx, id).await,
-        Route::DeleteJob(id) => jobs::stop(ctx, id).await,
-        Route::EvaluateJob(id) => jobs::evaluate(ctx, id).await,
-        Route::PlanJob(id) => plan::plan(ctx, id).await,
-        Route::JobScaling(id) => scaling::status(ctx, id).await,
-        Route::ScaleJob(id) => scaling::scale(ctx, id).await,
-        Route::ScalingPolicies => scaling::policies(ctx).await,
-        Route::ScalingPolicy(id) => scaling::policy(ctx, id).await,
-        Route::JobSummary(id) => jobs::summary(ctx, id).await,
-        Route::JobVersions(id) => jobs::versions(ctx, id).await,
-        Route::JobSubmission(id) => jobs::submission(ctx, id).await,
-        Route::JobActions(id) => actions::list(ctx, id).await,
-        Route::JobServices(id) => services::of_job(ctx, id).await,
-        Route::JobAllocations(id) => allocs::of_job(ctx, id).await,
-        Route::JobEvaluations(id) => evals::of_job(ctx, id).await,
-        Route::JobDeployments(id) => deployments::of_job(ctx, id).await,
-        Route::JobDeployment(id) => deployments::latest_of_job(ctx, id).await,
-        Route::Allocations => allocs::list(ctx).await,
-        Route::Allocation(id) => allocs::read(ctx, id).await,
-        Route::AllocationServices(id) => services::of_alloc(ctx, id).await,
-        Route::StopAllocation(id) => allocs::stop(ctx, id).await,
-        Route::DrainNode(id) => nodes::drain(ctx, id).await,
-        Route::NodeEligibility(id) => nodes::eligibility(ctx, id).await,
-        Route::Evaluations => evals::list(ctx).await,
-        Route::Evaluation(id) => evals::read(ctx, id).await,
-        Route::EvaluationAllocations(id) => allocs::of_eval(ctx, id).await,
-        Route::Deployments => deployments::list(ctx).await,
-        Route::Deployment(id) => deployments::read(ctx, id).await,
-        Route::DeploymentAllocations(id) => allocs::of_deployment(ctx, id).await,
-        Route::Nodes => nodes::list(ctx).await,
-        Route::Node(id) => nodes::read(ctx, id).await,
-        Route::NodeAllocations(id) => allocs::of_node(ctx, id).await,
-        Route::Services => services::list(ctx).await,
-        Route::Service(name) => services::read(ctx, name).await,
-        Route::ClientLogs(id) => logs::read(ctx, id).await,
-        Route::ClientFiles(action, id) => files::answer(ctx, action, id).await,
-        Route::ExecAllocation(_) | Route::RunAction(_) => Err(Failure::bad("exec requires a websocket")),
-        Route::ClientGc => gc::all(ctx).await,
-        Route::CollectGarbage => gc::everywhere(ctx).await,
-        Route::GcAllocation(id) => gc::alloc(ctx, id).await,
-        Route::ClientStats => usage::of_host(ctx).await,
-        Route::ClientMetadata => metadata::read(ctx).await,
-        Route::SetClientMetadata => metadata::change(ctx).await,
-        Route::ClientPackages(file) => packages::read(ctx, file).await,
-        Route::AllocationStats(id) => usage::of_alloc(ctx, id).await,
-        Route::RestartAllocation(id) => act::restart(ctx, id).await,
-        Route::SignalAllocation(id) => act::signal(ctx, id).await,
-        Route::StatusLeader => agent::leader(ctx),
-        Route::StatusPeers => agent::peers(ctx),
-        Route::Regions => agent::regions(ctx),
-        Route::AgentSelf => agent::about(ctx).await,
-        Route::AgentMembers => agent::members(ctx).await,
-        Route::AgentHealth => agent::health_reply(ctx),
-        Route::ReloadAgent => agent::reload(ctx).await,
-        Route::Metrics => metrics::read(ctx).await,
-        Route::RaftConfiguration => operator::configuration(ctx),
-        Route::RaftRemovePeer => operator::remove(ctx).await,
-        Route::RaftAddPeer => operator::add(ctx).await,
-        Route::RaftTransfer => operator::transfer(ctx).await,
-        Route::AutopilotHealth => operator::health(ctx).await,
-        Route::Authority => authority::status(ctx).await,
-        Route::RotateAuthority => authority::rotate(ctx).await,
-        Route::RootKeys => keyring::list(ctx).await,
-        Route::RotateRootKey => keyring::rotate(ctx).await,
-        Route::RemoveRootKey(id) => keyring::remove(ctx, id).await,
-        Route::Variables => variables::list(ctx).await,
-        Route::Variable(path) => variables::read(ctx, path).await,
-        Route::PutVariable(path) => variables::put(ctx, path).await,
-        Route::DeleteVariable(path) => variables::delete(ctx, path).await,
-        Route::Volumes => volumes::list(ctx).await,
-        Route::CreateHostVolume => volumes::put(ctx, Wish::Create).await,
-        Route::RegisterHostVolume => volumes::put(ctx, Wish::Register).await,
-        Route::HostVolume(id) => volumes::read(ctx, id).await,
-        Route::DeleteHostVolume(id) => volumes::delete(ctx, id).await,
-        Route::VolumeClaims => volumes::claims(ctx).await,
-        Route::DeleteVolumeClaim(id) => volumes::delete_claim(ctx, id).await,
-        Route::RevokeNode(id) => operator::revoke(ctx, id).await,
-        Route::JoinToken => operator::join_token(ctx).await,
-        Route::BootstrapAcl => acl::bootstrap(ctx).await,
-        Route::AclPolicies => acl::policies(ctx).await,
-        Route::AclPolicy(name) => acl::policy(ctx, name).await,
-        Route::PutAclPolicy(name) => acl::put_policy(ctx, name).await,
-        Route::DeleteAclPolicy(name) => acl::delete_policy(ctx, name).await,
-        Route::AclTokens => acl::tokens(ctx).await,
-        Route::OwnAclToken => acl::own_token(ctx),
-        Route::CreateAclToken => acl::create_token(ctx).await,
-        Route::AclToken(accessor) => acl::token(ctx, accessor).await,
-        Route::UpdateAclToken(accessor) => acl::update_token(ctx, accessor).await,
-        Route::DeleteAclToken(accessor) => acl::delete_token(ctx, accessor).await,
-        Route::SaveSnapshot => snapshot::save(ctx).await,
-        Route::RestoreSnapshot => snapshot::restore(ctx).await,
-    }
+    floe_api::call_handler!(ctx, route)
+}
+
+/// `dispatch` takes over WebSocket routes before it reads a body.
+fn websocket_only(_: &Ctx, _id: String) -> Result<Reply, Failure> {
+    Err(Failure::bad("exec requires a websocket"))
 }
 
 impl Ctx {

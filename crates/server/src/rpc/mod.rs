@@ -168,15 +168,9 @@ async fn clients_do_not_operate(Extension(caller): Extension<Caller>, request: R
 }
 
 fn is_for_servers(request: &Request) -> bool {
-    const NOT_FOR_CLIENTS: [&str; 6] = ["/v1/acl/", "/v1/agent/reload", "/v1/operator/", "/v1/system/", "/v1/var/", "/v1/vars"];
     let path = request.uri().path();
     let route = Method::parse(request.method().as_str()).and_then(|method| Route::parse(method, path).ok());
-    match route {
-        // It only describes the token that the request carries.
-        Some(Route::OwnAclToken) => false,
-        Some(route) if route.enters_nodes() => true,
-        _ => NOT_FOR_CLIENTS.iter().any(|start| path.starts_with(start)),
-    }
+    route.is_some_and(|route| route.spec().is_restricted())
 }
 
 async fn servers_only(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {

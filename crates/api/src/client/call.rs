@@ -1,0 +1,59 @@
+//! Typed calls of any route in the table.
+
+use super::{ANSWER_TIMEOUT, Answer, ApiClient, ApiError, Body, answer};
+use crate::{
+    Method,
+    query::MAX_WAIT,
+    route::{Endpoint, RouteSpec},
+};
+use bytes::Bytes;
+use floe_model::Nanos;
+use futures::{StreamExt, stream::BoxStream};
+use reqwest::Response;
+use serde::{Serialize, de::DeserializeOwned};
+
+impl ApiClient {
+    /// Calls a route, as in `client.call(endpoint::Job(id), &[], &())`. An idempotent write is retried if its response is lost.
+    ///
+    /// # Errors
+    /// As [`ApiClient::get`].
+    pub async fn call<E>(&self, endpoint: E, query: &[(&str, String)], body: &E::Request) -> Result<Answer<E::Response>, ApiError>
+    where
+        E: Endpoint<Request: Serialize, Response: DeserializeOwned>,
+    {
+        let path = endpoint.path();
+        let body = Some(Body::json(&path, body)?).filter(|body| body.bytes != "null");
+        answer(&path, self.send_to(E::SPEC, &path, query, body).await?).await
+    }
+
+    /// Calls a route and returns its response body as it arrives, without a deadline.
+    ///
+    /// # Errors
+    /// As [`ApiClient::get`]. Each chunk may fail too.
+    pub async fn stream<E: Endpoint<Request = ()>>(
+        &self,
+        endpoint: E,
+        query: &[(&str, String)],
+    ) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
+        let path = endpoint.path();
+        let chunks = self.send(http_method(E::SPEC), &path, query, None, None).await?.bytes_stream();
+        Ok(chunks.map(move |chunk| chunk.map_err(|e| ApiError::BadAnswer { path: path.clone(), cause: e.to_string() })).boxed())
+    }
+
+    async fn send_to(&self, spec: &RouteSpec, path: &str, query: &[(&str, String)], body: Option<Body>) -> Result<Response, ApiError> {
+        let parameter = |wanted: &str| query.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value);
+        if spec.options.idempotent && parameter("idempotency_token").is_none() {
+            return self.write(http_method(spec), path, query, body).await;
+        }
+        let wait = parameter("index").map(|_| parameter("wait").and_then(|wait| Nanos::parse(wait).ok()).unwrap_or(MAX_WAIT).to_std());
+        self.send(http_method(spec), path, query, body, Some(ANSWER_TIMEOUT + wait.unwrap_or_default())).await
+    }
+}
+
+fn http_method(spec: &RouteSpec) -> reqwest::Method {
+    match spec.method {
+        Method::Get => reqwest::Method::GET,
+        Method::Put => reqwest::Method::PUT,
+        Method::Delete => reqwest::Method::DELETE,
+    }
+}

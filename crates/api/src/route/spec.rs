@@ -1,0 +1,185 @@
+//! What the route table declares about a route.
+
+use super::{Method, Route};
+use floe_model::acl::{Area, Capability, Level, VariableCapability};
+
+/// The permission that a route requires. The first path parameter identifies the object.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Permission {
+    /// None. The token is not even looked up.
+    Public,
+    /// The token must be valid, and the handler checks the rest.
+    Handler,
+    /// A capability in the namespace that the query names.
+    Namespace(Capability),
+    /// A capability in the namespace of an allocation.
+    Alloc(Capability),
+    /// A capability in the namespace of an evaluation.
+    Eval(Capability),
+    /// A capability in the namespace of a deployment.
+    Deployment(Capability),
+    /// Access to objects outside namespaces.
+    Area(Area, Level),
+    /// A capability on a variable.
+    Variable(VariableCapability),
+    /// A loopback connection or an agent's certificate.
+    LocalOrMember,
+    /// A management token.
+    Management,
+}
+
+impl Permission {
+    /// Whether it guards cluster administration or secrets, which never pass through a client agent.
+    pub const fn is_privileged(self) -> bool {
+        matches!(self, Self::Management | Self::Area(Area::Operator, _) | Self::Variable(_))
+    }
+}
+
+impl std::fmt::Display for Permission {
+    /// As Markdown, for the API reference.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Public => f.write_str("none"),
+            Self::Handler => f.write_str("see description"),
+            Self::Namespace(wanted) | Self::Alloc(wanted) | Self::Eval(wanted) | Self::Deployment(wanted) => write!(f, "`{wanted}`"),
+            Self::Area(area, level) => f.write_str(&format!("`{area:?}:{level}`").to_lowercase()),
+            Self::Variable(wanted) => write!(f, "variable `{wanted}`"),
+            Self::LocalOrMember => f.write_str("loopback or cluster member"),
+            Self::Management => f.write_str("management token"),
+        }
+    }
+}
+
+/// Which agent responds, and so where a request is forwarded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServedBy {
+    /// Any server. Clients forward the request.
+    Server,
+    /// The agent that receives the request.
+    Agent,
+    /// The node that receives the request, or the one that `node_id` names.
+    Node,
+    /// The node that holds the allocation or file.
+    Owner,
+}
+
+/// In place of a body type: bytes that are not JSON.
+#[derive(Clone, Copy, Debug)]
+pub struct Raw;
+
+/// In place of a response type: a stream of JSON values, one per line.
+#[derive(Clone, Copy, Debug)]
+pub struct Lines<T>(std::marker::PhantomData<T>);
+
+/// One entry of the route table.
+#[derive(Clone, Copy, Debug)]
+pub struct RouteSpec {
+    /// The name of its endpoint type.
+    pub name: &'static str,
+    /// Its section in the API reference.
+    pub section: &'static str,
+    /// Its description, as Markdown.
+    pub summary: &'static str,
+    /// Its method.
+    pub method: Method,
+    /// Its path. `{name}` matches one segment, and `{name*}` one or more.
+    pub path: &'static str,
+    /// The permission that it requires.
+    pub permission: Permission,
+    /// Which agent responds.
+    pub served_by: ServedBy,
+    /// Everything else.
+    pub options: Options,
+}
+
+impl RouteSpec {
+    /// Whether servers refuse the request from a client agent, whatever its token.
+    pub fn is_restricted(&self) -> bool {
+        self.options.restricted || self.permission.is_privileged()
+    }
+
+    /// The path, with its parameters replaced in order.
+    pub fn path_with(&self, values: &[&str]) -> String {
+        let mut values = values.iter();
+        let fill = |segment: &str| match segment.starts_with('{').then(|| values.next()).flatten() {
+            Some(value) => crate::client::escape(value),
+            None => segment.to_owned(),
+        };
+        self.path.split('/').map(fill).collect::<Vec<_>>().join("/")
+    }
+}
+
+/// The optional properties of a route. In the table, each is written as a call of the method of the same name.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "the methods document the fields")]
+pub struct Options {
+    pub blocking: bool,
+    pub list: bool,
+    pub idempotent: bool,
+    pub restricted: bool,
+    pub websocket: bool,
+    pub max_body: usize,
+    pub query: &'static str,
+    pub aliases: &'static [(Method, &'static str)],
+}
+
+impl Options {
+    pub(super) const DEFAULT: Self = Self {
+        blocking: false,
+        list: false,
+        idempotent: false,
+        restricted: false,
+        websocket: false,
+        max_body: crate::MAX_BODY_BYTES,
+        query: "",
+        aliases: &[],
+    };
+
+    /// It takes `index`, `wait` and `stale`.
+    pub(super) const fn blocking(self) -> Self {
+        Self { blocking: true, ..self }
+    }
+    /// It is a blocking query that also takes a filter and pagination.
+    pub(super) const fn list(self) -> Self {
+        Self { list: true, ..self.blocking() }
+    }
+    /// It takes an idempotency token.
+    pub(super) const fn idempotent(self) -> Self {
+        Self { idempotent: true, ..self }
+    }
+    /// Servers refuse it from client agents. A privileged permission implies this.
+    pub(super) const fn restricted(self) -> Self {
+        Self { restricted: true, ..self }
+    }
+    /// It upgrades to a WebSocket, and its types are those of the frames.
+    pub(super) const fn websocket(self) -> Self {
+        Self { websocket: true, ..self }
+    }
+    /// Its body limit, in bytes.
+    pub(super) const fn max_body(self, max_body: usize) -> Self {
+        Self { max_body, ..self }
+    }
+    /// Its own query parameters, separated by spaces: `name`, `name:bool`, `name:int` or `name:list`.
+    pub(super) const fn query(self, query: &'static str) -> Self {
+        Self { query, ..self }
+    }
+    /// Other methods and paths that reach it.
+    pub(super) const fn aliases(self, aliases: &'static [(Method, &'static str)]) -> Self {
+        Self { aliases, ..self }
+    }
+}
+
+/// A route with its path parameters and body types, for [`ApiClient::call`](crate::ApiClient::call).
+pub trait Endpoint {
+    /// The request body; `()` for none.
+    type Request;
+    /// The response body.
+    type Response;
+    /// Its entry in the route table.
+    const SPEC: &'static RouteSpec;
+    /// The escaped path.
+    fn path(&self) -> String;
+}
+
+/// Builds a route from its decoded path parameters.
+pub(super) type Constructor = fn(&mut dyn FnMut() -> String) -> Route;

@@ -1,0 +1,49 @@
+//! Routes: ACL policies and tokens.
+
+routes! {
+    acl "ACL policies and tokens";
+
+    /// Create the initial management token. Call it as root on a server, with `floe acl bootstrap`.
+    BootstrapAcl: Put "/v1/acl/bootstrap", Management, Server,
+        types::AclBootstrapRequest => types::AclToken, [], acl::bootstrap().await;
+
+    /// List policies.
+    AclPolicies: Get "/v1/acl/policies", Management, Server,
+        () => Vec<types::AclPolicyListStub>, [list], acl::policies().await;
+
+    /// Read a policy.
+    AclPolicy(name): Get "/v1/acl/policy/{name}", Management, Server,
+        () => types::AclPolicy, [blocking], acl::policy(name).await;
+
+    /// Create or update a policy.
+    PutAclPolicy(name): Put "/v1/acl/policy/{name}", Management, Server,
+        types::AclPolicy => (), [], acl::put_policy(name).await;
+
+    /// Delete a policy.
+    DeleteAclPolicy(name): Delete "/v1/acl/policy/{name}", Management, Server,
+        () => (), [], acl::delete_policy(name).await;
+
+    /// List tokens.
+    AclTokens: Get "/v1/acl/tokens", Management, Server,
+        () => Vec<types::AclToken>, [list], acl::tokens().await;
+
+    /// Create a token. Only this response contains its secret.
+    CreateAclToken: Put "/v1/acl/token", Management, Server,
+        types::AclToken => types::AclToken, [], acl::create_token().await;
+
+    /// Read the request's own token. Any valid token may do so.
+    OwnAclToken: Get "/v1/acl/token/self", Handler, Server,
+        () => types::AclToken, [], acl::own_token();
+
+    /// Read a token.
+    AclToken(accessor): Get "/v1/acl/token/{accessor}", Management, Server,
+        () => types::AclToken, [blocking], acl::token(accessor).await;
+
+    /// Update a token.
+    UpdateAclToken(accessor): Put "/v1/acl/token/{accessor}", Management, Server,
+        types::AclToken => types::AclToken, [], acl::update_token(accessor).await;
+
+    /// Delete a token.
+    DeleteAclToken(accessor): Delete "/v1/acl/token/{accessor}", Management, Server,
+        () => (), [], acl::delete_token(accessor).await;
+}

@@ -1,0 +1,46 @@
+//! Routes: Logs and files.
+
+routes! {
+    files "Logs and files";
+
+    /// Stream a task's logs. Parameters: `task`, `type` (`stdout` or `stderr`), `follow`, `origin`, `offset`, `plain`.
+    ClientLogs(id): Get "/v1/client/fs/logs/{alloc}", Alloc(Cap::ReadLogs), Owner,
+        () => Raw, [query("task type follow:bool origin offset:int plain:bool")], logs::read(id).await;
+}
+
+// These share the variant `Route::ClientFiles` and its handler.
+
+endpoint! {
+    "Logs and files"
+    /// List the directory at `path`.
+    ListFiles(alloc): Get "/v1/client/fs/ls/{alloc}", Alloc(Cap::ReadFs), Owner,
+        () => Vec<node::AllocFileInfo>, [restricted, query("path")]
+}
+
+endpoint! {
+    "Logs and files"
+    /// Read the metadata of the file at `path`.
+    StatFile(alloc): Get "/v1/client/fs/stat/{alloc}", Alloc(Cap::ReadFs), Owner,
+        () => node::AllocFileInfo, [restricted, query("path")]
+}
+
+endpoint! {
+    "Logs and files"
+    /// Read the file at `path`.
+    CatFile(alloc): Get "/v1/client/fs/cat/{alloc}", Alloc(Cap::ReadFs), Owner,
+        () => Raw, [restricted, query("path")]
+}
+
+endpoint! {
+    "Logs and files"
+    /// Read `limit` bytes from `offset` of the file at `path`.
+    ReadFileAt(alloc): Get "/v1/client/fs/readat/{alloc}", Alloc(Cap::ReadFs), Owner,
+        () => Raw, [restricted, query("path offset:int limit:int")]
+}
+
+endpoint! {
+    "Logs and files"
+    /// Stream the file at `path`. Parameters: `follow`, `origin`, `offset`, `plain`.
+    StreamFile(alloc): Get "/v1/client/fs/stream/{alloc}", Alloc(Cap::ReadFs), Owner,
+        () => Raw, [restricted, query("path follow:bool origin offset:int plain:bool")]
+}

@@ -1,0 +1,45 @@
+//! Routes: Nodes.
+
+routes! {
+    nodes "Nodes";
+
+    /// List nodes. Parameters: `resources`, `os`.
+    Nodes: Get "/v1/nodes", Area(Area::Node, Level::Read), Server,
+        () => Vec<types::NodeListStub>, [list, query("resources:bool os:bool")], nodes::list().await;
+
+    /// Read a node.
+    Node(id): Get "/v1/node/{id}", Area(Area::Node, Level::Read), Server,
+        () => model::Node, [blocking], nodes::read(id).await;
+
+    /// List a node's allocations.
+    NodeAllocations(id): Get "/v1/node/{id}/allocations", Area(Area::Node, Level::Read), Server,
+        () => Vec<model::Allocation>, [list], allocs::of_node(id).await;
+
+    /// Start, update or cancel a drain.
+    DrainNode(id): Put "/v1/node/{id}/drain", Area(Area::Node, Level::Write), Server,
+        types::NodeDrainRequest => types::NodeUpdateResponse, [idempotent], nodes::drain(id).await;
+
+    /// Set a node's scheduling eligibility.
+    NodeEligibility(id): Put "/v1/node/{id}/eligibility", Area(Area::Node, Level::Write), Server,
+        types::NodeEligibilityRequest => types::NodeUpdateResponse, [idempotent], nodes::eligibility(id).await;
+
+    /// Read the resource usage of this host, or of `node_id`.
+    ClientStats: Get "/v1/client/stats", Area(Area::Node, Level::Read), Node,
+        () => node::HostStats, [query("node_id")], usage::of_host().await;
+
+    /// Read the metadata of this node, or of `node_id`.
+    ClientMetadata: Get "/v1/client/metadata", Area(Area::Node, Level::Read), Node,
+        () => node::NodeMetadata, [query("node_id")], metadata::read().await;
+
+    /// Set or unset dynamic node metadata.
+    SetClientMetadata: Put "/v1/client/metadata", Area(Area::Node, Level::Write), Node,
+        node::NodeMetadataRequest => node::NodeMetadata, [restricted, query("node_id")], metadata::change().await;
+
+    /// Delete the directories of terminal allocations on this node, or on `node_id`. `GET` also works.
+    ClientGc: Put "/v1/client/gc", Area(Area::Node, Level::Write), Node,
+        () => Value, [restricted, query("node_id"), aliases(&[(Method::Get, "/v1/client/gc")])], gc::all().await;
+
+    /// Read a file of the Nix binary cache that the nodes' stores form.
+    ClientPackages(file): Get "/v1/client/nix/{file*}", LocalOrMember, Owner,
+        () => Raw, [], packages::read(file).await;
+}

@@ -1,0 +1,33 @@
+//! Routes: CA, root keys and snapshots.
+
+routes! {
+    operator "CA, root keys and snapshots";
+
+    /// Read the CAs and the progress of a rotation.
+    Authority: Get "/v1/operator/ca", Area(Area::Operator, Level::Read), Server,
+        () => types::AuthorityReply, [], authority::status().await;
+
+    /// Start a CA rotation. `force` skips pending agents; `cancel` aborts the first step.
+    RotateAuthority: Put "/v1/operator/ca/rotate", Area(Area::Operator, Level::Write), Server,
+        () => (), [query("force:bool cancel:bool")], authority::rotate().await;
+
+    /// List root keys, without key material.
+    RootKeys: Get "/v1/operator/keyring/keys", Area(Area::Operator, Level::Read), Server,
+        () => Vec<types::RootKeyMeta>, [blocking], keyring::list().await;
+
+    /// Create a root key. `full` re-encrypts all data; `publish_time` delays activation.
+    RotateRootKey: Put "/v1/operator/keyring/rotate", Area(Area::Operator, Level::Write), Server,
+        () => types::KeyringRotateResponse, [query("full:bool publish_time:int")], keyring::rotate().await;
+
+    /// Remove an inactive root key. `force` removes one that is in use.
+    RemoveRootKey(id): Delete "/v1/operator/keyring/key/{id}", Area(Area::Operator, Level::Write), Server,
+        () => (), [query("force:bool")], keyring::remove(id).await;
+
+    /// Download a snapshot of the cluster state.
+    SaveSnapshot: Get "/v1/operator/snapshot", Management, Server,
+        () => Raw, [query("stale:bool")], snapshot::save().await;
+
+    /// Restore the snapshot in the body. `force` allows a redacted or foreign one. `Warnings` lists the ACL tokens that it brings back.
+    RestoreSnapshot: Put "/v1/operator/snapshot", Management, Server,
+        Raw => types::SnapshotRestoreResponse, [max_body(crate::MAX_SNAPSHOT_BODY_BYTES), query("force:bool")], snapshot::restore().await;
+}

@@ -1,0 +1,21 @@
+//! Routes: Variables.
+
+routes! {
+    variables "Variables";
+
+    /// List the variables on which the token has `list`, without their items.
+    Variables: Get "/v1/vars", Handler, Server,
+        () => Vec<types::VariableMetadata>, [list, restricted], variables::list().await;
+
+    /// Read a variable.
+    Variable(path): Get "/v1/var/{path*}", Variable(VariableCapability::Read), Server,
+        () => types::Variable, [blocking], variables::read(path).await;
+
+    /// Create or replace a variable. With `cas`, a different modify index returns 409.
+    PutVariable(path): Put "/v1/var/{path*}", Variable(VariableCapability::Write), Server,
+        types::Variable => types::Variable, [idempotent, query("cas:int")], variables::put(path).await;
+
+    /// Delete a variable. Parameter: `cas`.
+    DeleteVariable(path): Delete "/v1/var/{path*}", Variable(VariableCapability::Destroy), Server,
+        () => (), [idempotent, query("cas:int")], variables::delete(path).await;
+}
