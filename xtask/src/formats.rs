@@ -74,7 +74,9 @@ pub(crate) fn check(current: &Current, records: &BTreeMap<u32, String>) -> Vec<S
                     let is_change = if sign == "+" { recorded.insert(member.to_owned()) } else { recorded.remove(member) };
                     let is_replicated = member.starts_with("raft ");
                     let is_new_field = sign == "+" && member.contains(": ") && older_types.contains(type_of(member));
-                    let changes_digests = is_replicated && is_new_field && !member.contains("skip_serializing_if");
+                    // A new table is left out of the digest while it is empty.
+                    let is_table = type_of(member) == "state::State";
+                    let changes_digests = is_replicated && is_new_field && !is_table && !member.contains("skip_serializing_if");
                     [
                         (!is_change, "this changes nothing"),
                         (!has_test, "name the test of its version gate or migration above it, as `test NAME`"),

@@ -66,69 +66,13 @@ impl State {
     /// same one. Costs the same however much the state holds.
     pub fn digest(&self) -> Digest {
         let staging = self.staging.as_ref().map(|s| (&s.id, s.total, s.staged(), s.touched));
-        let indexes = (self.log_index, self.offset, self.table_index);
+        let indexes = (self.log_index, self.offset, self.stored_table_indexes());
         Digest::of(&(indexes, self.cluster_version, &self.restored, staging, self.table_digests()))
     }
 
-    /// The digest of each table's rows, by the table's name; always in the same order. What an empty table has is the same for all.
+    /// The digest of each table's rows, by the table's name; always in the same order. Tables newer than version 12 are left out while empty.
     pub fn table_digests(&self) -> Vec<(&'static str, Digest)> {
-        // All fields are named, so that a table that is added is not forgotten here.
-        let State {
-            log_index: _,
-            offset: _,
-            cluster_version: _,
-            table_index: _,
-            jobs,
-            job_versions,
-            submissions,
-            nodes,
-            allocs,
-            evals,
-            deployments,
-            services,
-            variables,
-            host_volumes,
-            volume_claims,
-            acl_policies,
-            acl_tokens,
-            scaling_events,
-            join_tokens,
-            refused_agents,
-            refused_clients,
-            founding,
-            authorities,
-            root_keys,
-            sealed_authorities,
-            restored: _,
-            staging: _,
-            requests,
-            request_order: _,
-            derived: _,
-        } = self;
-        vec![
-            ("jobs", jobs.digest()),
-            ("job_versions", job_versions.digest()),
-            ("submissions", submissions.digest()),
-            ("nodes", nodes.digest()),
-            ("allocs", allocs.digest()),
-            ("evals", evals.digest()),
-            ("deployments", deployments.digest()),
-            ("services", services.digest()),
-            ("variables", variables.digest()),
-            ("host_volumes", host_volumes.digest()),
-            ("volume_claims", volume_claims.digest()),
-            ("acl_policies", acl_policies.digest()),
-            ("acl_tokens", acl_tokens.digest()),
-            ("scaling_events", scaling_events.digest()),
-            ("join_tokens", join_tokens.digest()),
-            ("refused_agents", refused_agents.digest()),
-            ("refused_clients", refused_clients.digest()),
-            ("founding", Digest::of(&founding.as_deref())),
-            ("authorities", Digest::of(&authorities.as_deref())),
-            ("requests", requests.digest()),
-            ("root_keys", root_keys.digest()),
-            ("sealed_authorities", sealed_authorities.digest()),
-        ]
+        self.listed_tables().map(|(table, rows)| (table.name, rows.checksum())).collect()
     }
 }
 

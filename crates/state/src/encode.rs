@@ -6,21 +6,14 @@
 
 use crate::{
     command::CLUSTER_VERSION,
-    host_volumes::ClaimKey,
-    keyring::{SealedAuthority, WrappedKey, fingerprint},
+    declare::AnyTable,
     pack::{pack, pack_lean, pack_list},
     state::{State, TABLES},
     table::Row,
-    tokens::JoinToken,
+    tables::DECLARATIONS,
     unpack::{Fields, in_turn},
 };
-use floe_model::{
-    Allocation, Job, JobKey,
-    acl::{Policy, Token},
-    host_volume::{HostVolume, VolumeClaim},
-    job::JobSubmission,
-    scaling::JobScalingEvents,
-};
+use floe_model::{Allocation, Job, JobKey, job::JobSubmission};
 use serde::Serialize;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -83,7 +76,7 @@ impl<'a> JobPool<'a> {
 /// The fields of a snapshot's body, one after the other.
 struct Body {
     bytes: Vec<u8>,
-    fields: u16,
+    fields: Vec<&'static str>,
 }
 
 impl Body {
@@ -91,32 +84,34 @@ impl Body {
     const COUNT_AT: std::ops::Range<usize> = 13..15;
 
     fn new() -> Self {
-        Self { bytes: [MAGIC.as_slice(), &FORMAT.to_be_bytes(), &[0xde, 0, 0]].concat(), fields: 0 }
+        Self { bytes: [MAGIC.as_slice(), &FORMAT.to_be_bytes(), &[0xde, 0, 0]].concat(), fields: Vec::new() }
     }
 
-    fn name(&mut self, name: &str) {
+    fn name(&mut self, name: &'static str) {
         pack(name, &mut self.bytes);
-        self.fields += 1;
+        self.fields.push(name);
     }
 
-    fn field(&mut self, name: &str, value: &impl Serialize) {
+    fn field(&mut self, name: &'static str, value: &impl Serialize) {
         self.name(name);
         pack(value, &mut self.bytes);
     }
 
     /// Each row as `write` writes it.
-    fn rows<T>(&mut self, name: &str, rows: impl ExactSizeIterator<Item = T>, mut write: impl FnMut(T, &mut Vec<u8>)) {
+    fn rows<T>(&mut self, name: &'static str, rows: impl ExactSizeIterator<Item = T>, mut write: impl FnMut(T, &mut Vec<u8>)) {
         self.name(name);
         pack_list(rows.len(), &mut self.bytes);
         rows.for_each(|row| write(row, &mut self.bytes));
     }
 
-    fn table<'a, T: Serialize + 'a>(&mut self, name: &str, rows: impl ExactSizeIterator<Item = &'a Arc<T>>) {
-        self.rows(name, rows, |row, into| pack(&**row, into));
+    fn table(&mut self, name: &'static str, rows: &dyn AnyTable) {
+        self.name(name);
+        rows.encode(&mut self.bytes);
     }
 
     fn finish(mut self) -> Vec<u8> {
-        self.bytes.get_mut(Self::COUNT_AT).unwrap_or_default().copy_from_slice(&self.fields.to_be_bytes());
+        let count = u16::try_from(self.fields.len()).expect("invariant: there are few tables");
+        self.bytes.get_mut(Self::COUNT_AT).unwrap_or_default().copy_from_slice(&count.to_be_bytes());
         self.bytes
     }
 }
@@ -126,7 +121,7 @@ impl State {
     pub fn encode(&self) -> Vec<u8> {
         let mut pool = JobPool::default();
         let mut body = Body::new();
-        let (first, later) = self.table_index.split_at(FIRST_TABLES);
+        let (first, later) = self.stored_table_indexes().split_at(FIRST_TABLES);
         body.field("index", &self.log_index);
         body.field("offset", &self.offset);
         body.field("cluster_version", &self.cluster_version);
@@ -141,26 +136,20 @@ impl State {
         });
         body.field("jobs", &pool.jobs);
         body.rows("submissions", self.submissions.iter(), |((job, version), text), into| pack(&(job, version, &**text), into));
-        body.table("nodes", self.nodes.values());
+        body.table("nodes", &self.nodes);
         body.rows("evals", self.evals.values(), |eval, into| pack_lean(&**eval, "", into));
-        body.table("deployments", self.deployments.values());
-        body.table("services", self.services.values());
-        body.table("variables", self.variables.values());
-        body.table("host_volumes", self.host_volumes.values());
-        body.table("volume_claims", self.volume_claims.values());
-        body.table("acl_policies", self.acl_policies.values());
-        body.table("acl_tokens", self.acl_tokens.values());
-        body.table("scaling_events", self.scaling_events.values());
-        body.table("join_tokens", self.join_tokens.values());
-        body.rows("refused_agents", self.refused_agents.keys(), pack);
-        body.rows("refused_clients", self.refused_clients.keys(), pack);
-        body.field("founding", &self.founding.as_deref());
-        body.field("restored", &self.restored);
-        body.field("staging", &self.staging.as_deref());
-        body.table("requests", self.requests.values());
-        body.field("authorities", &self.authorities.as_deref());
-        body.table("root_keys", self.root_keys.values());
-        body.table("sealed_authorities", self.sealed_authorities.values());
+        for (table, rows) in self.listed_tables() {
+            // Job versions were written above, as "versions".
+            if table.name != "job_versions" && !body.fields.contains(&table.name) {
+                body.table(table.name, rows);
+            }
+            // Released snapshots have these fields here.
+            if table.name == "founding" {
+                body.field("restored", &self.restored);
+                body.field("staging", &self.staging.as_deref());
+                body.table("requests", &self.requests);
+            }
+        }
         body.finish()
     }
 
@@ -211,8 +200,6 @@ fn build(body: &Fields<'_>, spread: Spread) -> Result<State, DecodeError> {
         table_index: table_index(&first, &later),
         restored: body.get("restored")?,
         staging: body.get::<Option<_>>("staging")?.map(Arc::new),
-        founding: body.get::<Option<_>>("founding")?.map(Arc::new),
-        authorities: body.get::<Option<_>>("authorities")?.map(Arc::new),
         ..State::default()
     };
     fill_workload(&mut state, body, spread)?;
@@ -260,38 +247,14 @@ fn fill_rest(state: &mut State, body: &Fields<'_>) -> Result<(), DecodeError> {
     for variable in body.get::<Vec<_>>("variables")? {
         state.set_variable(Arc::new(variable));
     }
-    for volume in body.get::<Vec<HostVolume>>("host_volumes")? {
-        state.host_volumes.insert(volume.id.clone(), Arc::new(volume));
-    }
-    for claim in body.get::<Vec<VolumeClaim>>("volume_claims")? {
-        state.volume_claims.insert(ClaimKey::of(&claim), Arc::new(claim));
-    }
-    for policy in body.get::<Vec<Policy>>("acl_policies")? {
-        state.acl_policies.insert(policy.name.clone(), Arc::new(policy));
-    }
-    for token in body.get::<Vec<Token>>("acl_tokens")? {
-        state.acl_tokens.insert(token.hash.clone(), Arc::new(token));
-    }
-    for events in body.get::<Vec<JobScalingEvents>>("scaling_events")? {
-        state.scaling_events.insert(events.key(), Arc::new(events));
-    }
     for id in body.get::<Vec<_>>("refused_agents")? {
         state.refused_agents.insert(id, ());
     }
     for id in body.get::<Vec<_>>("refused_clients")? {
         state.refused_clients.insert(id, ());
     }
-    for key in body.get::<Vec<WrappedKey>>("root_keys")? {
-        state.root_keys.insert(key.id.clone(), Arc::new(key));
-    }
-    for sealed in body.get::<Vec<SealedAuthority>>("sealed_authorities")? {
-        state.sealed_authorities.insert(fingerprint(&sealed.certificate), Arc::new(sealed));
-    }
     for request in body.get::<Vec<_>>("requests")? {
         state.set_request(request);
     }
-    for token in body.get::<Vec<JoinToken>>("join_tokens")? {
-        state.join_tokens.insert(token.hash.clone(), Arc::new(token));
-    }
-    Ok(())
+    DECLARATIONS.iter().try_for_each(|table| (table.load)(state, body))
 }

@@ -11,7 +11,8 @@
 //! | module | holds |
 //! |---|---|
 //! | [`command`] | what can be asked of the state: [`Command`], and what comes back: [`Outcome`] |
-//! | [`state`] | [`State`]: tables, derived indexes, reads |
+//! | `tables`, `declare` | the declaration of each table, and the macro behind it |
+//! | [`state`] | reads of the [`State`] |
 //! | [`apply`] | the one way to change it |
 //! | [`plan`] | what a scheduler proposes |
 //! | `index` | which rows belong to a node or a job, and the sums over them; kept in step with every row |
@@ -43,6 +44,7 @@ pub mod archive;
 pub mod authorities;
 pub mod command;
 pub mod content;
+mod declare;
 pub mod digest;
 pub mod disconnect;
 pub mod drain;
@@ -61,6 +63,7 @@ pub mod scaling;
 pub mod state;
 pub mod succession;
 mod table;
+mod tables;
 pub mod tokens;
 mod topic;
 mod unpack;

@@ -14,9 +14,10 @@
 use crate::{
     Digest, State,
     archive::{MAX_ARCHIVE_BYTES, Metadata},
+    declare::Backup,
     keyring,
     keyring::MAX_ROOT_KEYS,
-    state::TABLES,
+    state::BASE_TABLES,
 };
 use floe_model::{Nanos, Timestamp};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -300,18 +301,14 @@ impl State {
             log_index: self.log_index,
             offset: index - self.log_index,
             cluster_version: self.cluster_version,
-            // Who waits for any table to change hears of it.
-            table_index: [index; TABLES],
-            join_tokens: self.join_tokens.clone(),
+            // `State::table_index` falls back on the restore's index for the others.
+            table_index: std::array::from_fn(|table| if table < BASE_TABLES { index } else { 0 }),
             refused_agents,
             refused_clients,
-            authorities: self.authorities.clone(),
-            founding: self.founding.clone(),
             restored,
             staging: None,
             root_keys,
-            sealed_authorities: self.sealed_authorities.clone(),
-            ..backup
+            ..backup.with_tables_of(self, &[Backup::Kept, Backup::Excluded])
         })
     }
 }

@@ -1,98 +1,27 @@
-//! The tables, the indexes that are derived from them, and reads.
+//! Reads of the state.
 
 use crate::{
     authorities::Authorities,
     fit::Usage,
-    host_volumes::ClaimKey,
-    index::Index,
-    keyring::{SealedAuthority, WrappedKey},
-    requests::Request,
-    restore::{Restored, Staging},
-    table::Rows,
     tokens::{Founding, JoinToken},
 };
 use floe_model::{
-    AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Job, JobKey, Namespace, Node, NodeId, ServiceRegistration, Variable,
-    VariableKey, VolumeId,
-    acl::{Policy, Token},
-    host_volume::{HostVolume, VolumeClaim},
+    AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Job, JobKey, Namespace, Node, NodeId, ServiceRegistration,
     job::{JobSubmission, JobSummary, TaskGroupSummary},
-    keyring::KeyId,
-    scaling::JobScalingEvents,
 };
-use imbl::OrdMap;
 use std::sync::Arc;
 
-/// A table of the state; each remembers the index that last changed it, for blocking queries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[allow(missing_docs, reason = "each variant is the table that it names")]
-pub enum Table {
-    Jobs,
-    Nodes,
-    Allocs,
-    Evals,
-    Deployments,
-    Services,
-    Variables,
-    HostVolumes,
-    VolumeClaims,
-    AclPolicies,
-    AclTokens,
-    ScalingEvents,
-}
+pub(crate) use crate::tables::TABLES;
+pub use crate::tables::{State, Table};
 
-/// How many tables there are.
-pub(crate) const TABLES: usize = 12;
+/// How many table indexes cluster version 12 has. Later ones are stored only once their tables have been written.
+pub(crate) const BASE_TABLES: usize = 12;
 
 /// How many versions of a job are kept, beside the tagged ones.
 pub const TRACKED_JOB_VERSIONS: usize = 6;
 
 /// A service registration is found by namespace, name and id.
 pub(crate) type ServiceKey = (Namespace, String, String);
-
-/// Everything that the servers agree on. A clone is a snapshot: O(1), and never changes.
-#[derive(Clone, Debug, Default)]
-pub struct State {
-    /// The place in the log of the last entry that was applied.
-    pub(crate) log_index: u64,
-    /// How far the index that everybody sees is ahead of it; grows with each restore.
-    pub(crate) offset: u64,
-    pub(crate) cluster_version: u32,
-    pub(crate) table_index: [u64; TABLES],
-    pub(crate) jobs: Rows<JobKey, Arc<Job>>,
-    pub(crate) job_versions: Rows<(JobKey, u64), Arc<Job>>,
-    pub(crate) submissions: Rows<(JobKey, u64), Arc<JobSubmission>>,
-    pub(crate) nodes: Rows<NodeId, Arc<Node>>,
-    pub(crate) allocs: Rows<AllocId, Arc<Allocation>>,
-    pub(crate) evals: Rows<EvalId, Arc<Evaluation>>,
-    pub(crate) deployments: Rows<DeploymentId, Arc<Deployment>>,
-    pub(crate) services: Rows<ServiceKey, Arc<ServiceRegistration>>,
-    pub(crate) variables: Rows<VariableKey, Arc<Variable>>,
-    pub(crate) host_volumes: Rows<VolumeId, Arc<HostVolume>>,
-    pub(crate) volume_claims: Rows<ClaimKey, Arc<VolumeClaim>>,
-    pub(crate) acl_policies: Rows<String, Arc<Policy>>,
-    /// By the hashes of their secrets.
-    pub(crate) acl_tokens: Rows<String, Arc<Token>>,
-    pub(crate) scaling_events: Rows<JobKey, Arc<JobScalingEvents>>,
-    pub(crate) join_tokens: Rows<String, Arc<JoinToken>>,
-    /// Servers, each with the client that may run in it.
-    pub(crate) refused_agents: Rows<String, ()>,
-    pub(crate) refused_clients: Rows<String, ()>,
-    pub(crate) founding: Option<Arc<Founding>>,
-    pub(crate) authorities: Option<Arc<Authorities>>,
-    pub(crate) root_keys: Rows<KeyId, Arc<WrappedKey>>,
-    /// By the fingerprints of their certificates.
-    pub(crate) sealed_authorities: Rows<String, Arc<SealedAuthority>>,
-    /// The newest restore.
-    pub(crate) restored: Restored,
-    /// The pieces of a restore that is under way.
-    pub(crate) staging: Option<Arc<Staging>>,
-    pub(crate) requests: Rows<String, Arc<Request>>,
-    /// The ids of `requests` by index, oldest first. Derived; never encoded.
-    pub(crate) request_order: OrdMap<u64, String>,
-    /// Derived from the tables; never encoded.
-    pub(crate) derived: Index,
-}
 
 impl State {
     /// The index of the last entry that was applied, as rows, answers and everybody outside of the log count: it never goes back, and is above the
@@ -106,7 +35,12 @@ impl State {
     }
     /// The index of the last entry that changed `table`.
     pub fn table_index(&self, table: Table) -> u64 {
-        self.table_index.get(table as usize).copied().unwrap_or(0)
+        self.table_index.get(table as usize).copied().unwrap_or(0).max(self.restored.index)
+    }
+    /// The table indexes for snapshots and digests.
+    pub(crate) fn stored_table_indexes(&self) -> &[u64] {
+        let unused = self.table_index.iter().skip(BASE_TABLES).rev().take_while(|index| **index == 0).count();
+        self.table_index.split_at(TABLES - unused).0
     }
     /// The version of commands that may be written; zero before the first entry.
     pub fn cluster_version(&self) -> u32 {

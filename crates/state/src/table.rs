@@ -1,18 +1,7 @@
 //! A table's rows, with the sum of their hashes. A row comes and goes only through [`Rows`], so none is forgotten in the sum.
 
-use crate::{
-    digest::Digest,
-    keyring::{SealedAuthority, WrappedKey},
-    requests::Request,
-    tokens::JoinToken,
-};
-use floe_model::{
-    Allocation, Deployment, Evaluation, Job, Node, ServiceRegistration, Variable,
-    acl::{Policy, Token},
-    host_volume::{HostVolume, VolumeClaim},
-    job::JobSubmission,
-    scaling::JobScalingEvents,
-};
+use crate::{digest::Digest, requests::Request};
+use floe_model::{Allocation, Deployment, Evaluation, Job, Node, ServiceRegistration, Variable, job::JobSubmission};
 use imbl::OrdMap;
 use serde::Serialize;
 use std::{borrow::Borrow, ops::RangeBounds, sync::Arc};
@@ -26,33 +15,16 @@ pub(crate) trait Row {
 /// Rows that are hashed as they are written in snapshots.
 macro_rules! rows_as_written {
     ($($row:ty),*) => {$(
-        impl Row for $row {
-            fn digest(&self, key: &impl Serialize) -> Digest {
-                Digest::of(&(key, self))
+        impl $crate::table::Row for $row {
+            fn digest(&self, key: &impl serde::Serialize) -> $crate::Digest {
+                $crate::Digest::of(&(key, self))
             }
         }
     )*};
 }
+pub(crate) use rows_as_written;
 
-rows_as_written!(
-    Job,
-    JobSubmission,
-    Node,
-    Evaluation,
-    Deployment,
-    ServiceRegistration,
-    Variable,
-    HostVolume,
-    VolumeClaim,
-    Policy,
-    Token,
-    JobScalingEvents,
-    JoinToken,
-    Request,
-    WrappedKey,
-    SealedAuthority,
-    ()
-);
+rows_as_written!(Job, JobSubmission, Node, Evaluation, Deployment, ServiceRegistration, Variable, Request, ());
 
 impl<T: Row> Row for Arc<T> {
     fn digest(&self, key: &impl Serialize) -> Digest {

@@ -30,24 +30,3 @@ impl Topic {
         Some(topics)
     }
 }
-
-impl Change {
-    /// The row's table; `None` for [`Change::Everything`].
-    pub fn table(&self) -> Option<Table> {
-        Some(match self {
-            Change::Job(_) => Table::Jobs,
-            Change::Node(_) => Table::Nodes,
-            Change::Alloc(_) => Table::Allocs,
-            Change::Eval(_) => Table::Evals,
-            Change::Deployment(_) => Table::Deployments,
-            Change::Service { .. } => Table::Services,
-            Change::Variable(_) => Table::Variables,
-            Change::HostVolume(_) => Table::HostVolumes,
-            Change::VolumeClaim(_) => Table::VolumeClaims,
-            Change::Policy(_) => Table::AclPolicies,
-            Change::Token(_) => Table::AclTokens,
-            Change::Scaling(_) => Table::ScalingEvents,
-            Change::Everything => return None,
-        })
-    }
-}

@@ -116,14 +116,7 @@ impl Desk {
                 Change::Alloc(id) => room |= state.alloc(id).is_none_or(|a| a.is_terminal()),
                 // What may be given out now, or goes to somebody else.
                 Change::HostVolume(_) | Change::VolumeClaim(_) => room = true,
-                Change::Job(_)
-                | Change::Deployment(_)
-                | Change::Service { .. }
-                | Change::Variable(_)
-                | Change::Policy(_)
-                | Change::Token(_)
-                | Change::Scaling(_)
-                | Change::Everything => {}
+                _ => {}
             }
         }
         if room {

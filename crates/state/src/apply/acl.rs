@@ -12,7 +12,7 @@ impl Writer<'_> {
         match change {
             AclChange::PutPolicy(policy) => self.write_policy(policy)?,
             AclChange::DeletePolicy { name } => {
-                if !self.remove_policy(name) {
+                if self.remove::<Policy>(name).is_none() {
                     return Err(AclRefusal::PolicyNotFound(name.clone()).into());
                 }
             }
@@ -24,35 +24,34 @@ impl Writer<'_> {
                 let Token { name, kind, policies, global, .. } = wanted.clone();
                 let token = Token { name, kind, policies, global, ..(**old).clone() };
                 self.check_policies_of(&token)?;
-                self.put_token(token);
+                self.put(token);
             }
             AclChange::DeleteToken { accessor } => {
                 let hash = self.state.token(accessor).ok_or(AclRefusal::TokenNotFound)?.hash.clone();
-                self.remove_token(&hash);
+                self.remove::<Token>(&hash);
             }
         }
         Ok(Outcome::Done)
     }
 
     fn write_policy(&mut self, policy: &Policy) -> Result<(), AclRefusal> {
-        let old = self.state.policy(&policy.name).map(|old| old.create_index);
-        if old.is_none() && self.state.acl_policies.len() >= MAX_POLICIES {
+        if self.state.policy(&policy.name).is_none() && self.state.acl_policies.len() >= MAX_POLICIES {
             return Err(AclRefusal::TooManyPolicies);
         }
-        self.put_policy(Policy { create_index: old.unwrap_or(self.index), ..policy.clone() });
+        self.put(policy.clone());
         Ok(())
     }
 
     fn create_token(&mut self, token: &Token) -> Result<(), AclRefusal> {
         let over = self.state.tokens().filter(|t| t.is_expired(self.now)).map(|t| t.hash.clone());
         for hash in over.collect::<Vec<_>>() {
-            self.remove_token(&hash);
+            self.remove::<Token>(&hash);
         }
         if self.state.acl_tokens.len() >= MAX_TOKENS {
             return Err(AclRefusal::TooManyTokens);
         }
         self.check_policies_of(token)?;
-        self.put_token(Token { create_index: self.index, ..token.clone() });
+        self.put(Token { create_index: self.index, ..token.clone() });
         Ok(())
     }
 

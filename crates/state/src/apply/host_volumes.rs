@@ -27,7 +27,7 @@ impl Writer<'_> {
                 if self.unused_volume(id)?.state != HostVolumeState::Pending {
                     return Err(HostVolumeRefusal::NotClosed(id.clone()).into());
                 }
-                self.remove_host_volume(id);
+                self.remove::<HostVolume>(id);
                 self.forget_claims(|claim| claim.volume_id == *id);
             }
             HostVolumeChange::DeleteClaim { id } => {
@@ -131,6 +131,6 @@ impl Writer<'_> {
 
     pub(super) fn forget_claims(&mut self, is_gone: impl Fn(&VolumeClaim) -> bool) {
         let gone: Vec<ClaimKey> = self.state.volume_claims().filter(|claim| is_gone(claim)).map(|claim| ClaimKey::of(claim)).collect();
-        gone.iter().for_each(|key| self.remove_claim(key));
+        gone.iter().for_each(|key| drop(self.remove::<VolumeClaim>(key)));
     }
 }

@@ -29,8 +29,9 @@ use crate::{
     requests::{Request, RequestId},
     state::State,
 };
-use floe_model::{AllocId, DeploymentId, EvalId, JobKey, NodeId, VariableKey, VolumeId};
 use writer::Writer;
+
+pub use crate::tables::Change;
 
 /// What an entry did.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,31 +47,6 @@ pub struct Applied {
 pub struct Effects {
     /// The changes.
     pub changes: Vec<Change>,
-}
-
-/// One thing that changed.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs, reason = "each variant is the table, with the key of the row")]
-pub enum Change {
-    Job(JobKey),
-    Node(NodeId),
-    Alloc(AllocId),
-    Eval(EvalId),
-    Deployment(DeploymentId),
-    Service {
-        namespace: floe_model::Namespace,
-        name: String,
-    },
-    Variable(VariableKey),
-    HostVolume(VolumeId),
-    VolumeClaim(String),
-    Policy(String),
-    /// What became of the counts of a job.
-    Scaling(JobKey),
-    /// By its accessor.
-    Token(String),
-    /// A backup was restored: every row of every table may be another one.
-    Everything,
 }
 
 impl State {

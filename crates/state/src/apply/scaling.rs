@@ -78,7 +78,7 @@ impl Writer<'_> {
         let of_group = events.groups.entry(wish.group.clone()).or_default();
         of_group.insert(0, event);
         of_group.truncate(MAX_EVENTS);
-        self.put_scaling_events(events);
+        self.put(events);
     }
 
     /// Gives the groups of a job that is registered again the counts that they were scaled to, as far as their policies allow those. A group that is scaled no
@@ -94,7 +94,7 @@ impl Writer<'_> {
             }
         }
         if events.last_scaled != known.last_scaled {
-            self.put_scaling_events(events);
+            self.put(events);
         }
     }
 }

@@ -2,14 +2,13 @@
 
 use super::{Change, Effects};
 use crate::{
-    host_volumes::ClaimKey,
+    declare::{KeyOf, Storage, Writable},
     ids::IdSource,
     state::{ServiceKey, State, TRACKED_JOB_VERSIONS},
 };
 use floe_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, EvalStatus, EvalTrigger, Evaluation, Job, JobKey, Node, NodeId,
-    ServiceRegistration, Timestamp, Variable, VariableKey, VolumeId,
-    acl::{Policy, Token},
+    ServiceRegistration, Timestamp, Variable, VariableKey,
     host_volume::{HostVolume, VolumeClaim},
     scaling::JobScalingEvents,
 };
@@ -24,11 +23,26 @@ pub(super) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn touch(&mut self, change: Change) {
+    pub(super) fn touch(&mut self, change: Change) {
         if let Some(index) = change.table().and_then(|table| self.state.table_index.get_mut(table as usize)) {
             *index = self.index;
         }
         self.effects.changes.push(change);
+    }
+
+    /// Inserts or replaces a row, sets its indexes and notifies its watchers.
+    pub(super) fn put<R: Writable>(&mut self, mut row: R) {
+        let (key, change, table) = (R::KEY(&row), R::CHANGE(&row), R::table(self.state));
+        row.stamp(table.find(&key).map(|old| &**old), self.index);
+        table.set(key, Arc::new(row));
+        self.touch(change);
+    }
+
+    /// Removes and returns a row, and notifies its watchers.
+    pub(super) fn remove<R: Writable>(&mut self, key: &KeyOf<R>) -> Option<Arc<R>> {
+        let old = R::table(self.state).unset(key)?;
+        self.touch(R::CHANGE(&old));
+        Some(old)
     }
 
     /// Writes a job as the present version, and keeps the newest [`TRACKED_JOB_VERSIONS`] and all tagged ones.
@@ -56,9 +70,7 @@ impl Writer<'_> {
             self.state.submissions.remove(&(key.clone(), version));
         }
         self.touch(Change::Job(key.clone()));
-        if self.state.scaling_events.remove(key).is_some() {
-            self.touch(Change::Scaling(key.clone()));
-        }
+        self.remove::<JobScalingEvents>(key);
         self.forget_claims(|claim| claim.job_key() == *key);
     }
 
@@ -164,68 +176,15 @@ impl Writer<'_> {
         if volume.create_index == 0 {
             (volume.create_index, volume.create_time) = (self.index, self.now.0);
         }
-        (volume.modify_index, volume.modify_time) = (self.index, self.now.0);
-        let id = volume.id.clone();
-        self.state.host_volumes.insert(id.clone(), Arc::new(volume));
-        self.touch(Change::HostVolume(id));
-    }
-
-    pub(super) fn remove_host_volume(&mut self, id: &VolumeId) {
-        if self.state.host_volumes.remove(id).is_some() {
-            self.touch(Change::HostVolume(id.clone()));
-        }
+        volume.modify_time = self.now.0;
+        self.put(volume);
     }
 
     pub(super) fn put_claim(&mut self, mut claim: VolumeClaim) {
         if claim.create_index == 0 {
             claim.create_index = self.index;
         }
-        claim.modify_index = self.index;
-        let change = Change::VolumeClaim(claim.id.clone());
-        self.state.volume_claims.insert(ClaimKey::of(&claim), Arc::new(claim));
-        self.touch(change);
-    }
-
-    pub(super) fn remove_claim(&mut self, key: &ClaimKey) {
-        if let Some(claim) = self.state.volume_claims.remove(key) {
-            self.touch(Change::VolumeClaim(claim.id.clone()));
-        }
-    }
-
-    pub(super) fn put_policy(&mut self, mut policy: Policy) {
-        policy.modify_index = self.index;
-        let name = policy.name.clone();
-        self.state.acl_policies.insert(name.clone(), Arc::new(policy));
-        self.touch(Change::Policy(name));
-    }
-
-    /// Says whether there was one.
-    pub(super) fn remove_policy(&mut self, name: &str) -> bool {
-        let was_there = self.state.acl_policies.remove(name).is_some();
-        if was_there {
-            self.touch(Change::Policy(name.to_owned()));
-        }
-        was_there
-    }
-
-    pub(super) fn put_token(&mut self, mut token: Token) {
-        token.modify_index = self.index;
-        let change = Change::Token(token.accessor.clone());
-        self.state.acl_tokens.insert(token.hash.clone(), Arc::new(token));
-        self.touch(change);
-    }
-
-    pub(super) fn remove_token(&mut self, hash: &str) {
-        if let Some(token) = self.state.acl_tokens.remove(hash) {
-            self.touch(Change::Token(token.accessor.clone()));
-        }
-    }
-
-    pub(super) fn put_scaling_events(&mut self, mut events: JobScalingEvents) {
-        events.modify_index = self.index;
-        let key = events.key();
-        self.state.scaling_events.insert(key.clone(), Arc::new(events));
-        self.touch(Change::Scaling(key));
+        self.put(claim);
     }
 
     /// A new evaluation of `job`, written.

@@ -14,7 +14,7 @@
 
 mod error;
 mod metadata;
-mod redact;
+pub(crate) mod redact;
 
 pub use error::ArchiveError;
 pub use metadata::{Metadata, Origin};

@@ -5,8 +5,12 @@
 //! text that a job was made from. Of variables, which are sealed, nothing is left but their names. What is there
 //! stays there: keys, counts, names, resources, networks, statuses, times and indexes. Tokens open nothing any more. Nodes are as they were: every client can read them.
 
-use crate::{State, table::Rows};
-use floe_model::{Job, JobKey, StringMap, Value, acl::Token, job::JobSubmission, wire};
+use crate::{
+    State,
+    declare::{Keyed, Storage},
+    tables::DECLARATIONS,
+};
+use floe_model::{Job, JobKey, StringMap, Value, acl::Token, job::JobSubmission, scaling::JobScalingEvents, wire};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// What stands where something was.
@@ -45,9 +49,8 @@ impl State {
     /// # Errors
     /// When a job cannot be written and read back; nothing of it is shown then.
     pub fn redacted(&self) -> Result<State, RedactError> {
-        // Wrapped and sealed as they are, keys are nobody's business.
-        let (root_keys, sealed_authorities) = (Rows::default(), Rows::default());
-        let mut state = State { root_keys, sealed_authorities, authorities: None, ..self.for_backup() };
+        let mut state = self.for_backup();
+        DECLARATIONS.iter().for_each(|table| (table.redact)(&mut state));
         let mut jobs = Jobs::default();
         for (key, row) in self.jobs.iter() {
             state.jobs.insert(key.clone(), jobs.redact(row)?);
@@ -68,30 +71,43 @@ impl State {
             (variable.items.nonce, variable.items.bytes) = (Vec::new(), Vec::new());
             state.set_variable(Arc::new(variable));
         }
-        for (key, row) in self.host_volumes.iter() {
-            let mut volume = (**row).clone();
-            volume.parameters.values_mut().for_each(hide);
-            state.host_volumes.insert(key.clone(), Arc::new(volume));
-        }
         for (key, row) in self.services.iter() {
             let mut service = (**row).clone();
             service.tags.iter_mut().for_each(hide);
             state.services.insert(key.clone(), Arc::new(service));
         }
-        for (key, row) in self.scaling_events.iter() {
-            let mut events = (**row).clone();
-            for event in events.groups.values_mut().flatten() {
-                hide(&mut event.message);
-                event.meta.clear();
-            }
-            state.scaling_events.insert(key.clone(), Arc::new(events));
-        }
-        state.acl_tokens = Rows::default();
-        for row in self.acl_tokens.values() {
-            let token = Token { hash: format!("{REDACTED} {}", row.accessor), ..(**row).clone() };
-            state.acl_tokens.insert(token.hash.clone(), Arc::new(token));
-        }
         Ok(state)
+    }
+}
+
+/// For a table without secrets.
+pub(crate) fn keep<T>(_: &mut T) {}
+
+/// For a table with shared rows or derived indexes, which [`State::redacted`] rewrites itself.
+pub(crate) fn separately<T>(_: &mut T) {}
+
+/// Drops all rows.
+pub(crate) fn clear<T: Default>(table: &mut T) {
+    *table = T::default();
+}
+
+/// Rewrites each row.
+pub(crate) fn edit<T: Storage<Row: Keyed<Table = T> + Clone>>(table: &mut T, redact: fn(&mut T::Row)) {
+    for row in std::mem::take(table).all() {
+        let mut row = (**row).clone();
+        redact(&mut row);
+        table.set(<T::Row as Keyed>::KEY(&row), Arc::new(row));
+    }
+}
+
+pub(crate) fn token(token: &mut Token) {
+    token.hash = format!("{REDACTED} {}", token.accessor);
+}
+
+pub(crate) fn scaling_events(events: &mut JobScalingEvents) {
+    for event in events.groups.values_mut().flatten() {
+        hide(&mut event.message);
+        event.meta.clear();
     }
 }
 
@@ -138,7 +154,7 @@ fn hide_texts(value: &mut Value) {
 }
 
 /// That there was nothing is no secret.
-fn hide(text: &mut String) {
+pub(crate) fn hide(text: &mut String) {
     if !text.is_empty() {
         REDACTED.clone_into(text);
     }

@@ -28,6 +28,7 @@ fn released_logs_replay_to_the_same_state() {
             }
         }
         let released = State::decode(snapshot).unwrap();
+        assert!(form != FORM || state.encode() == snapshot, "{name}: the snapshot encoding changed");
         assert_eq!(state.table_digests(), released.table_digests(), "{name}");
         assert_eq!(state.digest(), released.digest(), "{name}");
     }

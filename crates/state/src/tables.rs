@@ -1,0 +1,152 @@
+//! The replicated tables. Snapshots, digests, backups, restores, redaction and watch topics follow from these declarations.
+//!
+//! A table is a `Rows<Key, Arc<Row>>`. A singleton is an `Option<Arc<Row>>` with the key `()`. The attributes, in this order:
+//!
+//! - `table`: the first released cluster version that has it, its [`Backup`](crate::declare::Backup) kind, and its redaction.
+//! - `topic`: the variants to add to [`Table`] and [`Change`].
+//! - `rows`: the row type and its key. The older tables without it have derived indexes or shared rows, and [`crate::encode`] loads them.
+//! - `write`: enables `Writer::put` and `Writer::remove`. `put` sets `modify_index`, and the `created` field if one is named.
+//!
+//! Names and order are part of the snapshot format. Add new tables at the end.
+
+use crate::{
+    archive::redact::{self, clear, edit, keep, separately},
+    authorities::Authorities,
+    declare::tables,
+    host_volumes::ClaimKey,
+    index::Index,
+    keyring::{SealedAuthority, WrappedKey, fingerprint},
+    requests::Request,
+    restore::{Restored, Staging},
+    state::ServiceKey,
+    table::Rows,
+    tokens::{Founding, JoinToken},
+};
+use floe_model::{
+    AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Job, JobKey, Namespace, Node, NodeId, ServiceRegistration, Variable,
+    VariableKey, VolumeId,
+    acl::{Policy, Token},
+    host_volume::{HostVolume, VolumeClaim},
+    job::JobSubmission,
+    keyring::KeyId,
+    scaling::JobScalingEvents,
+};
+use imbl::OrdMap;
+use std::sync::Arc;
+
+tables! {
+    /// Everything that the servers agree on. A clone is a snapshot: O(1), and never changes.
+    #[derive(Clone, Debug, Default)]
+    pub struct State {
+        /// The log index of the last applied entry.
+        log_index: u64,
+        /// How far the public index is ahead of `log_index`; grows with each restore.
+        offset: u64,
+        cluster_version: u32,
+        table_index: [u64; TABLES],
+        /// The latest restore.
+        restored: Restored,
+        /// The chunks of a restore in progress.
+        staging: Option<Arc<Staging>>,
+        /// The IDs of `requests` by index, oldest first. Derived; never encoded.
+        request_order: OrdMap<u64, String>,
+        /// Derived from the tables; never encoded.
+        derived: Index,
+
+        #[table(since = 12, backup = Content, redact = separately)]
+        #[topic(Jobs, Job(JobKey))]
+        jobs: Rows<JobKey, Arc<Job>>,
+
+        #[table(since = 12, backup = Content, redact = separately)]
+        job_versions: Rows<(JobKey, u64), Arc<Job>>,
+
+        #[table(since = 12, backup = Content, redact = separately)]
+        submissions: Rows<(JobKey, u64), Arc<JobSubmission>>,
+
+        #[table(since = 12, backup = Content, redact = keep)]
+        #[topic(Nodes, Node(NodeId))]
+        nodes: Rows<NodeId, Arc<Node>>,
+
+        #[table(since = 12, backup = Content, redact = separately)]
+        #[topic(Allocs, Alloc(AllocId))]
+        allocs: Rows<AllocId, Arc<Allocation>>,
+
+        #[table(since = 12, backup = Content, redact = keep)]
+        #[topic(Evals, Eval(EvalId))]
+        evals: Rows<EvalId, Arc<Evaluation>>,
+
+        #[table(since = 12, backup = Content, redact = keep)]
+        #[topic(Deployments, Deployment(DeploymentId))]
+        deployments: Rows<DeploymentId, Arc<Deployment>>,
+
+        #[table(since = 12, backup = Content, redact = separately)]
+        #[topic(Services, Service { namespace: Namespace, name: String })]
+        services: Rows<ServiceKey, Arc<ServiceRegistration>>,
+
+        #[table(since = 12, backup = Content, redact = separately)]
+        #[topic(Variables, Variable(VariableKey))]
+        variables: Rows<VariableKey, Arc<Variable>>,
+
+        #[table(since = 12, backup = Content, redact = |rows| edit(rows, |row| row.parameters.values_mut().for_each(redact::hide)))]
+        #[topic(HostVolumes, HostVolume(VolumeId))]
+        #[rows(HostVolume, key = |row| row.id.clone())]
+        #[write(change = |row| Change::HostVolume(row.id.clone()))]
+        host_volumes: Rows<VolumeId, Arc<HostVolume>>,
+
+        #[table(since = 12, backup = Content, redact = keep)]
+        #[topic(VolumeClaims, VolumeClaim(String))]
+        #[rows(VolumeClaim, key = ClaimKey::of)]
+        #[write(change = |row| Change::VolumeClaim(row.id.clone()))]
+        volume_claims: Rows<ClaimKey, Arc<VolumeClaim>>,
+
+        #[table(since = 12, backup = Content, redact = keep)]
+        #[topic(AclPolicies, Policy(String))]
+        #[rows(Policy, key = |row| row.name.clone())]
+        #[write(change = |row| Change::Policy(row.name.clone()), created = create_index)]
+        acl_policies: Rows<String, Arc<Policy>>,
+
+        #[table(since = 12, backup = Content, redact = |rows| edit(rows, redact::token))]
+        #[topic(AclTokens, Token(String))]
+        #[rows(Token, key = |row| row.hash.clone())]
+        #[write(change = |row| Change::Token(row.accessor.clone()))]
+        acl_tokens: Rows<String, Arc<Token>>,
+
+        #[table(since = 12, backup = Content, redact = |rows| edit(rows, redact::scaling_events))]
+        #[topic(ScalingEvents, Scaling(JobKey))]
+        #[rows(JobScalingEvents, key = JobScalingEvents::key)]
+        #[write(change = |row| Change::Scaling(row.key()))]
+        scaling_events: Rows<JobKey, Arc<JobScalingEvents>>,
+
+        #[table(since = 12, backup = Excluded, redact = clear)]
+        #[rows(JoinToken, key = |row| row.hash.clone())]
+        join_tokens: Rows<String, Arc<JoinToken>>,
+
+        /// Servers, each with the client that may run in it.
+        #[table(since = 12, backup = Merged, redact = keep)]
+        refused_agents: Rows<String, ()>,
+
+        #[table(since = 12, backup = Merged, redact = keep)]
+        refused_clients: Rows<String, ()>,
+
+        #[table(since = 12, backup = Excluded, redact = clear)]
+        #[rows(Founding, key = |_| ())]
+        founding: Option<Arc<Founding>>,
+
+        #[table(since = 12, backup = Kept, redact = clear)]
+        #[rows(Authorities, key = |_| ())]
+        authorities: Option<Arc<Authorities>>,
+
+        #[table(since = 12, backup = Replaced, redact = keep)]
+        requests: Rows<String, Arc<Request>>,
+
+        #[table(since = 12, backup = Merged, redact = clear)]
+        #[rows(WrappedKey, key = |row| row.id.clone())]
+        root_keys: Rows<KeyId, Arc<WrappedKey>>,
+
+        #[table(since = 12, backup = Kept, redact = clear)]
+        #[rows(SealedAuthority, key = |row| fingerprint(&row.certificate))]
+        sealed_authorities: Rows<String, Arc<SealedAuthority>>,
+
+        // New tables go above this line.
+    }
+}
