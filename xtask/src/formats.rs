@@ -18,8 +18,8 @@ const LOCAL: &[&str] = &[
     "runtime/src/shim/external.rs",
     "images/src/store.rs",
     "forward/src/table.rs",
-    "cli/src/agent/identity/file.rs",
-    "cli/src/agent/departure.rs",
+    "agent/src/identity/file.rs",
+    "agent/src/departure.rs",
 ];
 
 /// What the source says today.

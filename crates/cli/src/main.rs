@@ -5,7 +5,6 @@
 //! `nomad` it behaves the same, so that scripts and fingers need not change.
 #![forbid(unsafe_code)]
 
-mod agent;
 mod args;
 mod argv;
 mod commands;
@@ -15,6 +14,7 @@ mod output;
 mod reference;
 
 use clap::{CommandFactory, FromArgMatches};
+use floe_agent as agent;
 use std::process::ExitCode;
 
 // Planted defects are for the simulation. A build of anything else that turned their feature on must not end in a binary.

@@ -91,7 +91,7 @@ fn the_page_is_current() {
         _ => panic!("expected KEY | DEFAULT | DESCRIPTION: {line}"),
     };
     let mut page = Page {
-        source: sources(&in_repository("crates/cli/src/agent/config")).concat(),
+        source: sources(&in_repository("crates/agent/src/config")).concat(),
         descriptions: table.lines().filter(|line| !line.is_empty()).map(entry).collect(),
         undescribed: Vec::new(),
         text: include_str!("agent_intro.md").to_owned(),

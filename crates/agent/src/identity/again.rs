@@ -7,7 +7,7 @@ use floe_server::rpc::CERTIFICATE_LIFETIME;
 use std::{path::Path, sync::Arc};
 
 /// Who is to be the first server. Nothing of it is on disk yet.
-pub(crate) struct Heir {
+pub struct Heir {
     file: IdentityFile,
     record: Record,
     id: AgentId,
@@ -18,7 +18,7 @@ impl Heir {
     ///
     /// # Errors
     /// When there is no authority, it has ended, or the configured name cannot be certified.
-    pub(crate) fn new(config: &AgentConfig, data: &Path, authorities: Vec<Authority>) -> anyhow::Result<Self> {
+    pub fn new(config: &AgentConfig, data: &Path, authorities: Vec<Authority>) -> anyhow::Result<Self> {
         let key = Keypair::generate();
         let signer = authorities.first().context("there is no CA")?;
         let request = Request::verify(&key.request(&name(config)?)).context("issue this server's certificate")?;
@@ -37,7 +37,7 @@ impl Heir {
     }
 
     /// Its id.
-    pub(crate) fn id(&self) -> AgentId {
+    pub fn id(&self) -> AgentId {
         self.id
     }
 
@@ -45,7 +45,7 @@ impl Heir {
     ///
     /// # Errors
     /// When the file cannot be written.
-    pub(crate) fn save(&self) -> anyhow::Result<()> {
+    pub fn save(&self) -> anyhow::Result<()> {
         self.file.save(&self.record)
     }
 }

@@ -11,7 +11,7 @@ const PARTS: [&str; 9] =
 const LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
 
 /// How much is written; it can be changed.
-pub(crate) struct LogLevel(reload::Handle<EnvFilter, Registry>);
+pub struct LogLevel(reload::Handle<EnvFilter, Registry>);
 
 impl LogLevel {
     /// Goes by `level` from now on, which [`check_level`] took.
@@ -31,7 +31,7 @@ pub(super) fn check_level(level: &str) -> anyhow::Result<()> {
 }
 
 /// Starts logging: `level` for floe's own parts, warnings for libraries. `FLOE_LOG` (a filter as `floe_client=debug`) wins.
-pub(crate) fn start_logging(level: &str, json: bool) -> anyhow::Result<LogLevel> {
+pub fn start_logging(level: &str, json: bool) -> anyhow::Result<LogLevel> {
     let (filter, handle) = reload::Layer::new(filter(level)?);
     let registry = tracing_subscriber::registry().with(filter);
     if json {

@@ -45,7 +45,7 @@ const DEFAULT_MAX_KILL_TIMEOUT: Nanos = Nanos::from_secs(30);
 
 /// How an agent ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub enum Ending {
     /// Tasks run on.
     Leave,
     /// Tasks end, and nothing stays behind.
@@ -55,13 +55,14 @@ pub(crate) enum Ending {
 }
 
 /// A running agent.
-pub(crate) struct Agent {
+pub struct Agent {
     server: Option<Server>,
     client: Option<Client>,
     servings: Vec<Serving>,
     /// Ends what looks after identity and membership.
     stop: CancellationToken,
-    pub(crate) http: SocketAddr,
+    /// The local address of the HTTP API.
+    pub http: SocketAddr,
     folder: PathBuf,
     mode: Mode,
     temporary: Option<Temporary>,
@@ -94,7 +95,7 @@ struct Common<'a> {
 
 impl Agent {
     /// Starts what the configuration asks for. `around` hears of it when that waits for others.
-    pub(crate) async fn start(config: &AgentConfig, around: &Around) -> anyhow::Result<Agent> {
+    pub async fn start(config: &AgentConfig, around: &Around) -> anyhow::Result<Agent> {
         if config.client {
             Self::check_host()?;
             // A unit's UMask=0077 would close folders that tasks come by (/run/floe, their root file systems), and be the tasks' own. What is secret is made
@@ -279,19 +280,19 @@ impl Agent {
     }
 
     /// Waits until the node is known to the servers.
-    pub(crate) async fn wait_ready(&self) {
+    pub async fn wait_ready(&self) {
         if let Some(client) = &self.client {
             client.wait_registered().await;
         }
     }
 
     /// The folder that holds the agent's state.
-    pub(crate) fn folder(&self) -> &Path {
+    pub fn folder(&self) -> &Path {
         &self.folder
     }
 
     /// Why a part stopped, once one does.
-    pub(crate) async fn failure(&self) -> String {
+    pub async fn failure(&self) -> String {
         match &self.server {
             Some(server) => loop {
                 match server.consensus().stopped().await {
@@ -305,7 +306,7 @@ impl Agent {
     }
 
     /// Stops everything in an order in which nobody loses what he needs.
-    pub(crate) async fn stop(&self, ending: Ending) {
+    pub async fn stop(&self, ending: Ending) {
         self.stop.cancel();
         if let Some(client) = &self.client {
             // Nobody would find tasks again whose folder goes.
@@ -346,11 +347,11 @@ pub(super) async fn wait_for_end(agent: &Agent, interrupts: &mut Interrupts) -> 
 
 /// Ctrl-C, SIGTERM, and for what ends with its terminal SIGHUP. They count from the moment this is made: one that comes while an agent starts
 /// does not end the process before it has tidied up.
-pub(crate) struct Interrupts(Vec<Signal>);
+pub struct Interrupts(Vec<Signal>);
 
 impl Interrupts {
     /// Listens from now on.
-    pub(crate) fn listen() -> anyhow::Result<Self> {
+    pub fn listen() -> anyhow::Result<Self> {
         Self::to(&[SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()])
     }
 
@@ -364,7 +365,7 @@ impl Interrupts {
     }
 
     /// Waits for the next one.
-    pub(crate) async fn next(&mut self) {
+    pub async fn next(&mut self) {
         futures::future::select_all(self.0.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
     }
 }
@@ -491,6 +492,8 @@ fn client_config(common: &Common<'_>, servers: Servers) -> ClientConfig {
         host_networks: config.host_networks.clone(),
         raw_exec: config.raw_exec,
         host_namespaces: config.host_namespaces,
+        containers: config.containers.clone(),
+        cni: config.cni.clone(),
         external_drivers: config.external_drivers.clone(),
         cdi_folders: match &client.cdi_spec_dirs {
             Some(folders) => folders.iter().map(PathBuf::from).collect(),
@@ -546,7 +549,7 @@ fn shown_config(config: &AgentConfig, folder: &Path) -> serde_json::Value {
 
 impl Agent {
     /// Checks that tasks can run here before anything is started, so that the message is about that.
-    pub(crate) fn check_host() -> anyhow::Result<()> {
+    pub fn check_host() -> anyhow::Result<()> {
         let problems = floe_runtime::preflight();
         if problems.is_empty() {
             return Ok(());

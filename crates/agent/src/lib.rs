@@ -1,8 +1,11 @@
 //! The agent: configuration, the parts that it starts, and how it stops.
+#![forbid(unsafe_code)]
 
 mod api;
+mod args;
 mod config;
 mod departure;
+pub mod files;
 mod host;
 mod identity;
 mod inhibitor;
@@ -14,30 +17,38 @@ mod run;
 mod temporary;
 mod waiting;
 
-pub(crate) use config::{AgentConfig, Mode};
-pub(crate) use identity::{Heir, reset};
-pub(crate) use logging::start_logging;
-pub(crate) use reload::words as reloaded_words;
-pub(crate) use run::{Agent, Ending, Interrupts};
-pub(crate) use waiting::Around;
+pub use args::AgentArgs;
+pub use config::{AgentConfig, Mode};
+pub use identity::{Heir, reset};
+pub use logging::{LogLevel, start_logging};
+pub use reload::words as reloaded_words;
+pub use run::{Agent, Ending, Interrupts};
+pub use waiting::Around;
 
-use crate::args::AgentArgs;
 use anyhow::Context;
 use floe_server::Reloads;
 use notify::Supervisor;
 use reload::{Reloader, Requests};
 use std::{
+    io::Write,
     path::{Path, PathBuf},
     process::ExitCode,
 };
 
-/// See [`identity::IdentityFile::forget_membership`]. `data` is the data folder of an agent that does not run.
-pub(crate) fn forget_membership(data: &Path) -> anyhow::Result<()> {
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Prints a warning at any log level, even before logging starts.
+fn warning(text: &str) {
+    let _ = writeln!(std::io::stderr(), "Warning: {text}");
+}
+
+/// Clears the record that a stopped agent, with the data directory `data`, was a Raft member.
+pub fn forget_membership(data: &Path) -> anyhow::Result<()> {
     identity::IdentityFile::at(data).forget_membership()
 }
 
 /// Refuses what `floe agent` would refuse of its configuration before it starts anything.
-pub(crate) fn validate(paths: Vec<PathBuf>) -> anyhow::Result<()> {
+pub fn validate(paths: Vec<PathBuf>) -> anyhow::Result<()> {
     if let Some(missing) = paths.iter().find(|path| !path.exists()) {
         anyhow::bail!("there is no {}", missing.display());
     }
@@ -45,7 +56,7 @@ pub(crate) fn validate(paths: Vec<PathBuf>) -> anyhow::Result<()> {
 }
 
 /// `floe agent`.
-pub(crate) fn command(args: &AgentArgs) -> anyhow::Result<ExitCode> {
+pub fn command(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     let config = AgentConfig::load(args)?;
     let log_level = start_logging(&config.log_level, config.log_json)?;
     let mut reloader = Reloader::new(args, &config, log_level)?;

@@ -8,10 +8,10 @@ mod bootstrap;
 mod file;
 mod join;
 mod renew;
-pub(crate) mod reset;
+pub mod reset;
 
 use super::{config::AgentConfig, waiting::Meanwhile};
-pub(crate) use again::Heir;
+pub use again::Heir;
 use anyhow::{Context, bail};
 pub(super) use file::IdentityFile;
 use file::Record;

@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn the_example_has_every_option() {
-        const EXAMPLE: &str = include_str!("../../../../../examples/agent.hcl");
+        const EXAMPLE: &str = include_str!("../../../../examples/agent.hcl");
         let Value::Object(block) = serde_json::to_value(LogForwardBlock::default()).unwrap() else { unreachable!() };
         for key in block.keys() {
             assert!(EXAMPLE.lines().any(|l| l.trim_start_matches(['#', ' ']).starts_with(key)), "examples/agent.hcl does not have {key}");

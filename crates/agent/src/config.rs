@@ -5,6 +5,7 @@ mod artifacts;
 mod autoscaler;
 mod bootstrap;
 mod check;
+mod containers;
 mod dev_key;
 mod drivers;
 mod file;
@@ -48,7 +49,7 @@ const DRAIN_DEADLINE: Nanos = Nanos::from_mins(10);
 
 /// What becomes of the tasks when the agent ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub enum Mode {
     /// They run on; the next agent finds them.
     Leave,
     /// They end with the agent, and nothing stays behind.
@@ -57,16 +58,18 @@ pub(crate) enum Mode {
 
 /// An agent's configuration, complete.
 #[derive(Clone, Debug)]
-pub(crate) struct AgentConfig {
-    pub(crate) region: String,
+pub struct AgentConfig {
+    /// The region name.
+    pub region: String,
     pub(crate) datacenter: String,
-    pub(crate) name: String,
+    /// The node name.
+    pub name: String,
     /// `None` for a temporary folder.
-    pub(crate) data_dir: Option<PathBuf>,
+    pub data_dir: Option<PathBuf>,
     /// What a temporary folder is called.
-    pub(crate) temporary_name: &'static str,
+    pub temporary_name: &'static str,
     /// Where the RPC port is.
-    pub(crate) bind: IpAddr,
+    pub bind: IpAddr,
     /// Where the HTTP API is on this machine.
     pub(crate) http_bind: IpAddr,
     /// Where others reach it, if they do.
@@ -74,7 +77,7 @@ pub(crate) struct AgentConfig {
     /// Where others reach the RPC port, when that is not where it listens: an address, or address and port.
     pub(crate) advertise_rpc: Option<String>,
     /// Agents prove to each other who they are, and nobody can listen.
-    pub(crate) tls: bool,
+    pub tls: bool,
     /// Whether it is looked who asks something of the API.
     pub(crate) acl: bool,
     /// What lets this machine into a cluster.
@@ -91,17 +94,24 @@ pub(crate) struct AgentConfig {
     pub(crate) is_dev: bool,
     /// Servers of the cluster that this server belongs to, `host:port`.
     pub(crate) retry_join: Vec<String>,
-    pub(crate) http_port: u16,
-    pub(crate) rpc_port: u16,
+    /// The port of the HTTP API.
+    pub http_port: u16,
+    /// The RPC port.
+    pub rpc_port: u16,
     pub(crate) log_level: String,
     pub(crate) log_json: bool,
-    pub(crate) server: bool,
+    /// Whether the server is enabled.
+    pub server: bool,
     pub(crate) client: bool,
     pub(crate) file: ConfigFile,
-    pub(crate) network: NetworkConfig,
-    pub(crate) mode: Mode,
+    /// The bridge network.
+    pub network: NetworkConfig,
+    /// What happens to tasks when the agent stops.
+    pub mode: Mode,
     pub(crate) raw_exec: bool,
     pub(crate) host_namespaces: bool,
+    pub(crate) containers: floe_client::ContainerPolicy,
+    pub(crate) cni: floe_client::CniSettings,
     /// Images of containers.
     pub(crate) images: floe_client::ImageSettings,
     /// What tasks have downloaded for them.
@@ -125,7 +135,7 @@ pub(crate) struct AgentConfig {
 
 impl AgentConfig {
     /// Reads files and flags, and finds the addresses of this machine that they name.
-    pub(crate) fn load(args: &AgentArgs) -> anyhow::Result<Self> {
+    pub fn load(args: &AgentArgs) -> anyhow::Result<Self> {
         Self::read(args, &Machine::This)
     }
 
@@ -238,12 +248,19 @@ impl AgentConfig {
             mode,
             raw_exec,
             host_namespaces: file.client.host_namespaces.unwrap_or(false),
+            containers: containers::policy(&file.client)?,
+            cni: containers::cni(&file.client)?,
             file,
         })
     }
 
+    /// Overrides `client.cgroup_parent`.
+    pub fn set_cgroup_parent(&mut self, name: &str) {
+        name.clone_into(&mut self.file.client.cgroup_parent);
+    }
+
     /// Where others reach the RPC port that listens at `bound`.
-    pub(crate) fn advertised(&self, bound: SocketAddr) -> String {
+    pub fn advertised(&self, bound: SocketAddr) -> String {
         match &self.advertise_rpc {
             None => bound.to_string(),
             Some(address) => match address.parse::<IpAddr>() {
@@ -292,7 +309,7 @@ impl AgentConfig {
 
     /// Reads the keys that wrap the root keys; `None` when there are no `keyring` blocks. They must lie outside of `data`. Development mode
     /// generates a key if it has none.
-    pub(crate) fn open_keks(&self, data: &Path) -> anyhow::Result<Option<Keks>> {
+    pub fn open_keks(&self, data: &Path) -> anyhow::Result<Option<Keks>> {
         if self.is_dev && self.keks.is_empty() {
             if self.data_dir.is_none() {
                 return Ok(Some(Keks::throwaway()?));
@@ -374,6 +391,10 @@ fn network(client: &ClientBlock) -> anyhow::Result<NetworkConfig> {
     if !client.netns_dir.is_empty() {
         network.netns_dir = PathBuf::from(&client.netns_dir);
     }
+    if !client.bridge_network_subnet_ipv6.is_empty() {
+        network.subnet_ipv6 = Some(client.bridge_network_subnet_ipv6.parse().context("client.bridge_network_subnet_ipv6")?);
+    }
+    network.isolate = client.bridge_network_isolate_namespaces.unwrap_or(false);
     network.hairpin = client.bridge_network_hairpin_mode.unwrap_or(network.hairpin);
     network.validate().context("client network")?;
     Ok(network)

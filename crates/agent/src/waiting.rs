@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Whom an agent speaks with about itself.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Around {
+pub struct Around {
     /// Who started it.
     pub(crate) supervisor: Supervisor,
     /// Has its configuration read again.

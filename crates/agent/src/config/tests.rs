@@ -314,7 +314,7 @@ fn what_begins_a_cluster_is_checked_before_anything_is_started() {
 
 #[test]
 fn the_example_has_every_setting_and_its_comments_are_true() {
-    const EXAMPLE: &str = include_str!("../../../../../examples/agent.hcl");
+    const EXAMPLE: &str = include_str!("../../../../examples/agent.hcl");
     for key in keys(&serde_json::to_value(ConfigFile::default()).unwrap()) {
         assert!(EXAMPLE.lines().any(|l| l.trim_start_matches(['#', ' ']).starts_with(&key)), "examples/agent.hcl does not have {key}");
     }

@@ -79,14 +79,14 @@ impl Record {
 
 /// Where the identity is kept. Only root may read it.
 #[derive(Clone, Debug)]
-pub(in crate::agent) struct IdentityFile {
+pub(crate) struct IdentityFile {
     path: PathBuf,
     /// One change at a time.
     turn: Arc<Mutex<()>>,
 }
 
 impl IdentityFile {
-    pub(in crate::agent) fn at(data: &Path) -> Self {
+    pub(crate) fn at(data: &Path) -> Self {
         Self { path: data.join(NAME), turn: Arc::default() }
     }
 
@@ -138,7 +138,7 @@ impl IdentityFile {
     }
 
     /// Notes that this server is a member from now on.
-    pub(in crate::agent) fn note_membership(&self) -> anyhow::Result<()> {
+    pub(crate) fn note_membership(&self) -> anyhow::Result<()> {
         if self.was_member()? {
             return Ok(());
         }
@@ -146,12 +146,12 @@ impl IdentityFile {
     }
 
     /// This server begins anew: without a log, under its id, in a cluster that lets it. For one whose part in the agreement ended with its cluster.
-    pub(in crate::agent) fn forget_membership(&self) -> anyhow::Result<()> {
+    pub(crate) fn forget_membership(&self) -> anyhow::Result<()> {
         self.edit(|record| (record.was_member, record.is_founder) = (false, false))
     }
 
     /// Whether this server has been a member.
-    pub(in crate::agent) fn was_member(&self) -> anyhow::Result<bool> {
+    pub(crate) fn was_member(&self) -> anyhow::Result<bool> {
         Ok(self.load()?.is_some_and(|r| r.was_member))
     }
 }

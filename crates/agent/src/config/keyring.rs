@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn the_example_has_every_option() {
-        const EXAMPLE: &str = include_str!("../../../../../examples/agent.hcl");
+        const EXAMPLE: &str = include_str!("../../../../examples/agent.hcl");
         let blocks = [
             serde_json::to_value(FileBlock::default()),
             serde_json::to_value(CredentialBlock::default()),

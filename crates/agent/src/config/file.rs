@@ -185,6 +185,11 @@ wire! {
         "meta" meta: StringMap,
         "raw_exec" raw_exec: Option<bool>,
         "host_namespaces" host_namespaces: Option<bool>,
+        "allow_caps" allow_caps: Option<Vec<String>>,
+        "cni_path" cni_path: String,
+        "cni_config_dir" cni_config_dir: String,
+        "bridge_network_subnet_ipv6" bridge_network_subnet_ipv6: String,
+        "bridge_network_isolate_namespaces" bridge_network_isolate_namespaces: Option<bool>,
         "cdi_spec_dirs" cdi_spec_dirs: Option<Vec<String>>,
         "advertise_ip" advertise_ip: String,
         "cgroup_parent" cgroup_parent: String,
@@ -279,6 +284,11 @@ wire! {
         "sources" sources: Option<Vec<String>>,
         "host_paths" host_paths: Option<bool>,
         "privileged" privileged: Option<bool>,
+        "allow_caps" allow_caps: Option<Vec<String>>,
+        "allow_runtimes" allow_runtimes: Vec<String>,
+        "allow_unconfined" allow_unconfined: Option<bool>,
+        "auth_config" auth_config: String,
+        "auth_helper" auth_helper: String,
         "registry" registry: BTreeMap<String, RegistryBlock>,
     }
 

@@ -5,7 +5,7 @@ use anyhow::{Context, anyhow, bail};
 use floe_client::{HostInterface, HostNetwork, HostNetworks};
 use floe_model::node::parse_port_list;
 use floe_network::{Subnet, config::MAX_INTERFACE_NAME};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 const MAX_NAME_BYTES: usize = 128;
 /// The spellings of "the default route's interface" in Nomad's address templates, without white space.
@@ -34,13 +34,8 @@ fn host_network(name: &str, block: &HostNetworkBlock) -> anyhow::Result<HostNetw
     Ok(HostNetwork { cidrs, interface: interface(&block.interface)?, reserved_ports: block.reserved_ports.clone() })
 }
 
-fn cidr(text: &str) -> anyhow::Result<Subnet> {
-    if text.contains(':') {
-        bail!("not supported yet: IPv6 cidr {text:?}; use an IPv4 network");
-    }
-    let parts = text.split_once('/').and_then(|(ip, bits)| Some((ip.parse::<Ipv4Addr>().ok()?, bits.parse::<u8>().ok()?)));
-    let Some((ip, bits @ 0..=32)) = parts else { bail!("cidr {text:?} is not a network; write it like 10.0.0.0/16") };
-    Ok(Subnet::new(ip & Subnet::new(ip, bits).mask(), bits))
+fn cidr(text: &str) -> anyhow::Result<Subnet<IpAddr>> {
+    text.parse::<Subnet<IpAddr>>().map(Subnet::truncated).map_err(|_| anyhow!("cidr {text:?} is not a network; write it like 10.0.0.0/16"))
 }
 
 fn interface(text: &str) -> anyhow::Result<HostInterface> {

@@ -22,7 +22,7 @@ const ANSWER: Duration = Duration::from_secs(15);
 const MAX_ANSWER_BYTES: usize = 64 << 10;
 
 /// Keeps the certificate young until `stop`.
-pub(in crate::agent) async fn renew_in_time(identity: Arc<Identity>, servers: Servers, stop: CancellationToken) {
+pub(crate) async fn renew_in_time(identity: Arc<Identity>, servers: Servers, stop: CancellationToken) {
     loop {
         if now() >= identity.credentials.validity().renew_at() {
             match renew(&identity, &servers).await {
@@ -44,12 +44,7 @@ async fn renew(identity: &Identity, servers: &Servers) -> anyhow::Result<()> {
 }
 
 /// Goes by the authorities that the servers name, until `stop`. `server` is this agent's own part, on a server: it needs their keys, too.
-pub(in crate::agent) async fn follow_authorities(
-    identity: Arc<Identity>,
-    servers: Servers,
-    server: Option<Server>,
-    stop: CancellationToken,
-) {
+pub(crate) async fn follow_authorities(identity: Arc<Identity>, servers: Servers, server: Option<Server>, stop: CancellationToken) {
     let mut said = String::new();
     loop {
         let pause = match stop.run_until_cancelled(follow(&identity, &servers, server.as_ref())).await {

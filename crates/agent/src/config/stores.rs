@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn the_example_has_every_option_and_its_defaults() {
-        const EXAMPLE: &str = include_str!("../../../../../examples/agent.hcl");
+        const EXAMPLE: &str = include_str!("../../../../examples/agent.hcl");
         for (name, block) in
             [("vault", serde_json::to_value(VaultBlock::default())), ("consul", serde_json::to_value(ConsulBlock::default()))]
         {

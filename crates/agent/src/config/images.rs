@@ -23,7 +23,14 @@ pub(super) fn settings(block: &ImagesBlock) -> anyhow::Result<ImageSettings> {
         max_bytes: block.max_mb.map_or(default.keep.max_bytes, |mb| mb.saturating_mul(1 << 20)),
     };
     let sources = block.sources.as_ref().map(|s| s.iter().map(PathBuf::from).collect());
-    let pulls = PullSettings { registries: registries.collect::<anyhow::Result<_>>()?, sources: sources.unwrap_or(default.sources), keep };
+    let set = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    let docker_auth = floe_client::DockerAuth { config: set(&block.auth_config).map(PathBuf::from), helper: set(&block.auth_helper) };
+    let pulls = PullSettings {
+        docker_auth,
+        registries: registries.collect::<anyhow::Result<_>>()?,
+        sources: sources.unwrap_or(default.sources),
+        keep,
+    };
     if let Err(why) = pulls.check() {
         bail!("client.images: {why}");
     }

@@ -54,7 +54,7 @@ fn clear(path: &Path) -> anyhow::Result<()> {
     let lock = DataFolder::open(path)?;
     let ended = floe_client::end_leftovers(path).map_err(|e| anyhow::anyhow!("clear {}: {e}", path.display()))?;
     if ended > 0 {
-        crate::output::warning(&format!("stopped {ended} task{} of an earlier agent that was killed", if ended == 1 { "" } else { "s" }));
+        crate::warning(&format!("stopped {ended} task{} of an earlier agent that was killed", if ended == 1 { "" } else { "s" }));
     }
     std::fs::remove_dir_all(path).with_context(|| format!("remove {}", path.display()))?;
     drop(lock);

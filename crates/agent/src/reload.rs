@@ -107,7 +107,7 @@ impl<'a> Reloader<'a> {
 }
 
 /// What came of it, in words.
-pub(crate) fn words(reloaded: &AgentReloaded) -> String {
+pub fn words(reloaded: &AgentReloaded) -> String {
     let changed = match reloaded.changed.as_slice() {
         [] => "configuration reloaded".to_owned(),
         options => format!("configuration reloaded: {} changed", options.join(", ")),
