@@ -74,7 +74,7 @@ impl fmt::Display for Protocol {
 }
 
 /// A namespace that belongs to an allocation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Attachment {
     /// As in the request.
     pub id: String,
@@ -84,6 +84,9 @@ pub struct Attachment {
     pub link: Option<Link>,
     /// As in the request.
     pub ports: Vec<PortMap>,
+    /// What CNI plugins added to the namespace. The client runs them and sets this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cni: Option<Box<floe_model::alloc::AllocNetworkStatus>>,
 }
 
 /// The pair of interfaces that ties a namespace to the bridge.
@@ -131,8 +134,10 @@ pub enum RequestError {
         /// Protocol of the port.
         protocol: Protocol,
     },
-    /// IPv6 port maps will come later.
-    #[error("attachment `{id}` publishes a port on {host_ip}: IPv6 port maps are not supported yet, give an IPv4 address or none")]
+    /// An IPv6 port map that the bridge cannot serve.
+    #[error(
+        "attachment `{id}` publishes a port on {host_ip}: an IPv6 port map needs client.bridge_network_subnet_ipv6 and an address other than ::1"
+    )]
     Ipv6 {
         /// The attachment.
         id: String,
@@ -141,12 +146,12 @@ pub enum RequestError {
     },
 }
 
-/// A port map after validation: IPv4, and "all addresses" written in one way.
+/// A port map after validation: "all addresses" written in one way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Port {
     pub(crate) protocol: Protocol,
     pub(crate) host_port: u16,
-    pub(crate) host_ip: Option<Ipv4Addr>,
+    pub(crate) host_ip: Option<IpAddr>,
     pub(crate) container_port: u16,
 }
 
@@ -181,13 +186,11 @@ fn check_port(id: &str, map: &PortMap) -> Result<Port, RequestError> {
     if map.host_port == 0 || map.container_port == 0 {
         return Err(RequestError::PortZero { id: id.into() });
     }
-    let host_ip = match map.host_ip {
-        None | Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) => None,
-        Some(IpAddr::V4(address)) => Some(address),
-        Some(host_ip @ IpAddr::V6(_)) => {
-            return Err(RequestError::Ipv6 { id: id.into(), host_ip });
-        }
-    };
+    let host_ip = map.host_ip.filter(|ip| !ip.is_unspecified());
+    // The kernel never routes ::1 off the loopback interface.
+    if let Some(host_ip) = host_ip.filter(|ip| ip.is_ipv6() && ip.is_loopback()) {
+        return Err(RequestError::Ipv6 { id: id.into(), host_ip });
+    }
     Ok(Port { protocol: map.protocol, host_port: map.host_port, host_ip, container_port: map.container_port })
 }
 
@@ -223,10 +226,10 @@ mod tests {
     }
 
     #[test]
-    fn port_zero_and_ipv6_are_refused() {
+    fn port_zero_and_the_ipv6_loopback_are_refused() {
         assert!(matches!(check_ports("a", &[map(None, 0)]), Err(RequestError::PortZero { .. })));
         let error = check_ports("a", &[map(Some("::1"), 80)]).unwrap_err();
-        assert!(error.to_string().contains("not supported yet"), "{error}");
+        assert!(error.to_string().contains("other than ::1"), "{error}");
     }
 
     #[test]
@@ -248,6 +251,7 @@ mod tests {
         let attachment = Attachment {
             id: "a".into(),
             netns: "/run/floe/netns/a".into(),
+            cni: None,
             link: Some(Link {
                 interface: INTERFACE.into(),
                 host_interface: "fl0".into(),
@@ -259,6 +263,7 @@ mod tests {
         };
         let text = serde_json::to_string(&attachment).unwrap();
         assert!(text.contains(r#""protocol":"tcp""#), "{text}");
+        assert!(!text.contains("cni"), "{text}");
         assert_eq!(serde_json::from_str::<Attachment>(&text).unwrap(), attachment);
     }
 }

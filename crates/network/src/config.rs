@@ -2,12 +2,12 @@
 //!
 //! Pure: nothing here asks the kernel anything.
 
-use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
-use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+
+pub use crate::subnet::Subnet;
 
 /// Longest name of a network interface (the kernel's `IFNAMSIZ` less the closing NUL), in bytes.
 pub const MAX_INTERFACE_NAME: usize = 15;
@@ -26,6 +26,10 @@ pub struct NetworkConfig {
     pub bridge: String,
     /// Addresses of the allocations; the first one is the bridge's and the allocations' gateway.
     pub subnet: Subnet,
+    /// Makes the bridge dual-stack. An allocation has the same offset in both subnets.
+    pub subnet_ipv6: Option<Subnet<Ipv6Addr>>,
+    /// Whether attachments reach each other's addresses only within a [zone](crate::Network::set_zones).
+    pub isolate: bool,
     /// Name of the nftables table (family `ip`); everything in it is ours.
     pub table: String,
     /// Directory of the named network namespaces; everything in it is ours.
@@ -46,6 +50,8 @@ impl Default for NetworkConfig {
             table: "floe".into(),
             netns_dir: "/run/floe/netns".into(),
             mtu: None,
+            subnet_ipv6: None,
+            isolate: false,
             hairpin: true,
             host_netns: None,
         }
@@ -68,10 +74,13 @@ pub enum ConfigError {
     #[error("mtu {0} is not usable: use {min} to {max} bytes", min = MTU.start(), max = MTU.end())]
     Mtu(u32),
     /// The subnet is not written as an IPv4 network.
-    #[error("subnet `{0}` is not an IPv4 network such as 172.26.64.0/20")]
+    #[error("subnet `{0}` is not a network such as 172.26.64.0/20 or fd00:f10e::/64")]
     SubnetSyntax(String),
-    /// IPv6 will come later.
-    #[error("subnet `{0}` is not supported yet: only IPv4 subnets are")]
+    /// The IPv6 subnet cannot hold the allocations.
+    #[error("subnet {0} is not usable: use a unique local or global network of /48 to /112 without host bits, such as fd00:f10e::/64")]
+    SubnetIpv6(Subnet<Ipv6Addr>),
+    /// An IPv6 subnet in place of an IPv4 one, or the reverse.
+    #[error("subnet `{0}` is of the wrong address family: IPv4 and IPv6 subnets are set separately")]
     SubnetFamily(String),
     /// The subnet is too small or too large.
     #[error(
@@ -111,7 +120,32 @@ impl NetworkConfig {
         if let Some(mtu) = self.mtu.filter(|mtu| !MTU.contains(mtu)) {
             return Err(ConfigError::Mtu(mtu));
         }
+        let is_usable = |subnet: &Subnet<Ipv6Addr>| {
+            let is_global = subnet.network.to_bits() >> 125 == 1;
+            (is_global || subnet.network.is_unique_local()) && (48..=112).contains(&subnet.prefix_len) && subnet.truncated() == *subnet
+        };
+        if let Some(subnet) = self.subnet_ipv6.filter(|subnet| !is_usable(subnet)) {
+            return Err(ConfigError::SubnetIpv6(subnet));
+        }
         self.subnet.validate()
+    }
+
+    /// The bridge's subnets, IPv4 first.
+    #[must_use]
+    pub fn subnets(&self) -> Vec<Subnet<IpAddr>> {
+        std::iter::once(self.subnet.any()).chain(self.subnet_ipv6.map(Subnet::any)).collect()
+    }
+
+    /// The IPv6 address of the allocation with this IPv4 address, if the bridge is dual-stack.
+    #[must_use]
+    pub fn ipv6_of(&self, address: Ipv4Addr) -> Option<Ipv6Addr> {
+        Some(self.subnet_ipv6?.nth(address.to_bits() & !self.subnet.mask().to_bits()))
+    }
+
+    /// All addresses of the allocation with this IPv4 address.
+    #[must_use]
+    pub fn addresses_of(&self, address: Ipv4Addr) -> Vec<IpAddr> {
+        std::iter::once(address.into()).chain(self.ipv6_of(address).map(IpAddr::V6)).collect()
     }
 }
 
@@ -125,63 +159,7 @@ fn is_table_name(name: &str) -> bool {
     (1..=MAX_TABLE_NAME).contains(&name.len()) && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
 }
 
-/// An IPv4 network such as `172.26.64.0/20`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Subnet {
-    network: Ipv4Addr,
-    prefix_len: u8,
-}
-
 impl Subnet {
-    /// A network from its address and prefix length; [`NetworkConfig::validate`] judges it.
-    #[must_use]
-    pub fn new(network: Ipv4Addr, prefix_len: u8) -> Self {
-        Self { network, prefix_len: prefix_len.min(32) }
-    }
-
-    /// The network's address.
-    #[must_use]
-    pub fn network(self) -> Ipv4Addr {
-        self.network
-    }
-
-    /// Number of leading bits that all its addresses share.
-    #[must_use]
-    pub fn prefix_len(self) -> u8 {
-        self.prefix_len
-    }
-
-    /// The bits that all addresses share, as a mask.
-    #[must_use]
-    pub fn mask(self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(u32::MAX.checked_shl(32 - u32::from(self.prefix_len)).unwrap_or(0))
-    }
-
-    /// The first usable address: the bridge's.
-    #[must_use]
-    pub fn gateway(self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.network.to_bits().saturating_add(1))
-    }
-
-    /// The last address of the network.
-    #[must_use]
-    pub fn broadcast(self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.network.to_bits() | !self.mask().to_bits())
-    }
-
-    /// Whether `address` lies in the network.
-    #[must_use]
-    pub fn contains(self, address: Ipv4Addr) -> bool {
-        address.to_bits() & self.mask().to_bits() == self.network.to_bits() & self.mask().to_bits()
-    }
-
-    /// Whether the two networks share an address.
-    #[must_use]
-    pub fn overlaps(self, other: Self) -> bool {
-        self.contains(other.network) || other.contains(self.network)
-    }
-
     fn validate(self) -> Result<(), ConfigError> {
         if !SUBNET_PREFIX.contains(&self.prefix_len) {
             return Err(ConfigError::SubnetSize(self));
@@ -194,41 +172,6 @@ impl Subnet {
         let first = self.network;
         let unusable = first.octets()[0] == 0 || first.octets()[0] >= 224 || first.is_loopback() || first.is_link_local();
         if unusable { Err(ConfigError::SubnetRange(self)) } else { Ok(()) }
-    }
-}
-
-impl fmt::Display for Subnet {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.network, self.prefix_len)
-    }
-}
-
-impl FromStr for Subnet {
-    type Err = ConfigError;
-
-    fn from_str(text: &str) -> Result<Self, ConfigError> {
-        let syntax = || ConfigError::SubnetSyntax(text.to_owned());
-        let (address, prefix) = text.split_once('/').ok_or_else(syntax)?;
-        if address.contains(':') {
-            return Err(ConfigError::SubnetFamily(text.to_owned()));
-        }
-        let network = address.parse().map_err(|_| syntax())?;
-        let prefix_len = prefix.parse().ok().filter(|p| *p <= 32).ok_or_else(syntax)?;
-        Ok(Self { network, prefix_len })
-    }
-}
-
-impl TryFrom<String> for Subnet {
-    type Error = ConfigError;
-
-    fn try_from(text: String) -> Result<Self, ConfigError> {
-        text.parse()
-    }
-}
-
-impl From<Subnet> for String {
-    fn from(subnet: Subnet) -> Self {
-        subnet.to_string()
     }
 }
 

@@ -5,7 +5,7 @@
 //! allocation that is gone, or, having met a closed port in between, never reach the new one. TCP
 //! connections to an allocation that is gone end with a reset instead of silence.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use netlink_packet_core::{DefaultNla, NLA_F_NESTED, NLM_F_DUMP};
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily, NetfilterSubsystem};
@@ -14,6 +14,7 @@ use crate::attachment::{Port, Protocol};
 use crate::attributes::{find, netfilter_attributes};
 use crate::config::Subnet;
 use crate::netlink::Request;
+use crate::subnet::{IpFamily, from_octets};
 
 const GET: u8 = 1;
 const DELETE: u8 = 2;
@@ -27,15 +28,15 @@ const FEATURE: &str = "CONFIG_NF_CT_NETLINK (module nf_conntrack_netlink)";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stale {
     /// All from and to an allocation that is gone.
-    Allocation(Ipv4Addr),
+    Allocation(IpAddr),
     /// Those that left the subnet for another machine without source NAT.
-    Unmasqueraded(Subnet),
+    Unmasqueraded(Subnet<IpAddr>),
     /// Those to a UDP port of the host that nobody translated, now that it is published.
     Untranslated {
         /// Port on the host.
         host_port: u16,
         /// The only address it is published on.
-        host_ip: Option<Ipv4Addr>,
+        host_ip: Option<IpAddr>,
     },
 }
 
@@ -47,7 +48,7 @@ impl Stale {
     }
 
     /// Whether this connection is to be forgotten; `local` are the addresses of the host.
-    pub(crate) fn covers(&self, connection: &Connection, local: &[Ipv4Addr]) -> bool {
+    pub(crate) fn covers(&self, connection: &Connection, local: &[IpAddr]) -> bool {
         match *self {
             Self::Allocation(address) => connection.source == address || connection.answered_by == address,
             Self::Unmasqueraded(subnet) => {
@@ -70,20 +71,20 @@ impl Stale {
 /// A connection that the kernel remembers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Connection {
-    pub(crate) source: Ipv4Addr,
-    pub(crate) destination: Ipv4Addr,
+    pub(crate) source: IpAddr,
+    pub(crate) destination: IpAddr,
     pub(crate) destination_port: u16,
     pub(crate) protocol: u8,
     /// Where the answers come from: not the destination when that was translated.
-    pub(crate) answered_by: Ipv4Addr,
+    pub(crate) answered_by: IpAddr,
     has_source_nat: bool,
     /// The attributes that name it to the kernel, as they came.
     identity: Vec<(u16, Vec<u8>)>,
 }
 
-/// Asks for all IPv4 connections.
+/// Asks for the connections of both families.
 pub(crate) fn dump_connections() -> Request {
-    request("list the connections", GET, vec![], NLM_F_DUMP)
+    request(0, "list the connections", GET, vec![], NLM_F_DUMP)
 }
 
 /// Makes the kernel forget a connection.
@@ -93,7 +94,7 @@ pub(crate) fn delete_connection(connection: &Connection) -> Request {
         DefaultNla::new(kind | nested, value.clone())
     });
     let operation = format!("delete a conntrack entry for {}", connection.destination);
-    request(operation, DELETE, attributes.collect(), 0)
+    request(IpFamily::of(connection.source) as u8, operation, DELETE, attributes.collect(), 0)
 }
 
 /// The connection in an answer to [`dump_connections`]; none for protocols without ports.
@@ -114,8 +115,8 @@ pub(crate) fn parse_connection(payload: &[u8]) -> Option<Connection> {
 }
 
 struct Tuple {
-    source: Ipv4Addr,
-    destination: Ipv4Addr,
+    source: IpAddr,
+    destination: IpAddr,
     protocol: u8,
     destination_port: u16,
 }
@@ -128,7 +129,8 @@ fn tuple(bytes: &[u8]) -> Option<Tuple> {
     const NUMBER: u16 = 1;
     const DESTINATION_PORT: u16 = 3;
     let (ip, proto) = (find(bytes, IP)?, find(bytes, PROTO)?);
-    let address = |kind| Some(Ipv4Addr::from(*find(ip, kind)?.first_chunk::<4>()?));
+    // The IPv6 attributes follow the two of IPv4.
+    let address = |kind: u16| from_octets(find(ip, kind).or_else(|| find(ip, kind + 2))?);
     Some(Tuple {
         source: address(V4_SOURCE)?,
         destination: address(V4_DESTINATION)?,
@@ -138,10 +140,10 @@ fn tuple(bytes: &[u8]) -> Option<Tuple> {
     })
 }
 
-fn request(operation: impl Into<String>, message_type: u8, attributes: Vec<DefaultNla>, flags: u16) -> Request {
+fn request(family: u8, operation: impl Into<String>, message_type: u8, attributes: Vec<DefaultNla>, flags: u16) -> Request {
     let subsys = NetfilterSubsystem::Conntrack;
     let inner = NetfilterMessageInner::Other { subsys, message_type, attributes };
-    let header = NetfilterHeader::new(NetfilterProtoFamily::IPv4, 0, 0);
+    let header = NetfilterHeader::new(NetfilterProtoFamily::from(family), 0, 0);
     Request::new(operation, NetfilterMessage::new(header, inner), flags).needs(FEATURE)
 }
 
@@ -151,11 +153,11 @@ mod tests {
     use super::*;
     use crate::attributes::frames;
 
-    const CLIENT: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 9);
-    const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
-    const ALLOCATION: Ipv4Addr = Ipv4Addr::new(172, 26, 64, 2);
+    const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 9));
+    const HOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
+    const ALLOCATION: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(172, 26, 64, 2));
 
-    fn connection(source: Ipv4Addr, destination: Ipv4Addr, answered_by: Ipv4Addr) -> Connection {
+    fn connection(source: IpAddr, destination: IpAddr, answered_by: IpAddr) -> Connection {
         let (destination_port, protocol) = (53, 17);
         Connection { source, destination, destination_port, protocol, answered_by, has_source_nat: false, identity: vec![] }
     }
@@ -169,9 +171,9 @@ mod tests {
         bytes
     }
 
-    fn tuple_of(kind: u16, source: Ipv4Addr, destination: Ipv4Addr) -> Vec<u8> {
+    fn tuple_of(kind: u16, source: IpAddr, destination: IpAddr) -> Vec<u8> {
         let leaf = |kind, value: &[u8]| nested(kind, &[value.to_vec()]);
-        let ip = nested(1 | NLA_F_NESTED, &[leaf(1, &source.octets()), leaf(2, &destination.octets())]);
+        let ip = nested(1 | NLA_F_NESTED, &[leaf(1, &crate::subnet::octets(source)), leaf(2, &crate::subnet::octets(destination))]);
         let proto = nested(2 | NLA_F_NESTED, &[leaf(1, &[17]), leaf(2, &[0x80, 0]), leaf(3, &[0, 53])]);
         nested(kind | NLA_F_NESTED, &[ip, proto])
     }
@@ -220,7 +222,7 @@ mod tests {
         assert!(!all.covers(&other_port, &[HOST]));
         let tcp = Connection { protocol: 6, ..connection(CLIENT, HOST, HOST) };
         assert!(!all.covers(&tcp, &[HOST]));
-        let one = Stale::Untranslated { host_port: 53, host_ip: Some(Ipv4Addr::LOCALHOST) };
+        let one = Stale::Untranslated { host_port: 53, host_ip: Some(IpAddr::from([127, 0, 0, 1])) };
         assert!(!one.covers(&connection(CLIENT, HOST, HOST), &[HOST]));
     }
 

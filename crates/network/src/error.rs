@@ -3,7 +3,7 @@
 //! Messages name the operation and its object; the kernel's own words stay in the source.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -105,7 +105,7 @@ pub enum OpenError {
     #[error("subnet {subnet} overlaps with {other}: choose another subnet for the allocations")]
     Overlap {
         /// As configured.
-        subnet: Subnet,
+        subnet: Subnet<IpAddr>,
         /// The route or address, and where it is.
         other: String,
     },
@@ -186,7 +186,7 @@ pub enum AttachError {
         /// Its protocol.
         protocol: Protocol,
         /// The address asked for.
-        host_ip: Ipv4Addr,
+        host_ip: IpAddr,
     },
     /// No address is left.
     #[error("no address is left in subnet {subnet}: all {capacity} are taken; stop allocations or configure a larger subnet")]

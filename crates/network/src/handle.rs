@@ -98,6 +98,15 @@ impl Network {
         self.ask(|reply| Command::Maintain(uplinks, reply)).await?
     }
 
+    /// Puts attachments into zones, as pairs of ID and zone; does nothing unless [`NetworkConfig::isolate`] is set. Call it for all known
+    /// attachments after opening, and for each new one before its tasks start.
+    ///
+    /// # Errors
+    /// When the kernel refuses the rules.
+    pub async fn set_zones(&self, zones: Vec<(String, String)>) -> Result<(), NetworkError> {
+        Ok(self.ask(|reply| Command::SetZones(zones, reply)).await??)
+    }
+
     /// The attachments, by id.
     ///
     /// # Errors

@@ -3,10 +3,10 @@
 //! Everything reads `/proc/thread-self` or `/proc/sys` and so answers for the network namespace of the
 //! calling thread, which must be the one that plays the host.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 
 use nix::errno::Errno;
-use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, setsockopt, socket, sockopt};
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, bind, setsockopt, socket, sockopt};
 
 use crate::attachment::{Port, Protocol};
 use crate::error::{AttachError, KernelError, PortHolder};
@@ -36,8 +36,13 @@ fn missing_in(status: &str) -> Option<String> {
 
 /// Sets a sysctl of this network namespace and returns what it was, when it was something else.
 pub(crate) fn set_sysctl(name: &str, value: &str) -> Result<Option<String>, KernelError> {
-    let path = format!("/proc/sys/net/ipv4/{name}");
-    let refused = |e| KernelError::refused(format!("set the sysctl net/ipv4/{name} to {value}"), e);
+    set_net_sysctl(&format!("ipv4/{name}"), value)
+}
+
+/// As [`set_sysctl`], for any name below `net`.
+pub(crate) fn set_net_sysctl(name: &str, value: &str) -> Result<Option<String>, KernelError> {
+    let path = format!("/proc/sys/net/{name}");
+    let refused = |e| KernelError::refused(format!("set the sysctl net/{name} to {value}"), e);
     let before = std::fs::read_to_string(&path).map_err(refused)?.trim().to_owned();
     if before == value {
         return Ok(None);
@@ -66,16 +71,13 @@ pub(crate) fn legacy_tables() -> String {
 pub(crate) fn probe(port: &Port) -> Result<(), AttachError> {
     match try_bind(port) {
         Ok(()) => Ok(()),
-        Err(Errno::EADDRINUSE) => Err(AttachError::PortInUse {
-            port: port.host_port,
-            protocol: port.protocol,
-            host_ip: port.host_ip.map(Into::into),
-            holder: holder(port),
-        }),
+        Err(Errno::EADDRINUSE) => {
+            Err(AttachError::PortInUse { port: port.host_port, protocol: port.protocol, host_ip: port.host_ip, holder: holder(port) })
+        }
         Err(Errno::EADDRNOTAVAIL) => Err(AttachError::NotALocalAddress {
             port: port.host_port,
             protocol: port.protocol,
-            host_ip: port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED),
+            host_ip: port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
         }),
         Err(e) => {
             let operation = format!("probe port {}/{}", port.host_port, port.protocol);
@@ -89,13 +91,14 @@ fn try_bind(port: &Port) -> Result<(), Errno> {
         Protocol::Tcp => SockType::Stream,
         Protocol::Udp => SockType::Datagram,
     };
-    let socket = socket(AddressFamily::Inet, kind, SockFlag::SOCK_CLOEXEC, None)?;
+    let family = if port.host_ip.is_some_and(|ip| ip.is_ipv6()) { AddressFamily::Inet6 } else { AddressFamily::Inet };
+    let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, None)?;
     if port.protocol == Protocol::Tcp {
         // A server that has just ended leaves connections behind which are no obstacle.
         setsockopt(&socket, sockopt::ReuseAddr, &true)?;
     }
-    let address = SocketAddrV4::new(port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED), port.host_port);
-    bind(std::os::fd::AsRawFd::as_raw_fd(&socket), &SockaddrIn::from(address))
+    let address = SocketAddr::new(port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.host_port);
+    bind(std::os::fd::AsRawFd::as_raw_fd(&socket), &SockaddrStorage::from(address))
 }
 
 /// Names the process that has the port. Only done for a message, so it may look at every process.
@@ -171,7 +174,7 @@ mod tests {
 
     #[test]
     fn an_address_of_another_host_is_refused() {
-        let host_ip = Some(Ipv4Addr::new(203, 0, 113, 7));
+        let host_ip = Some(Ipv4Addr::new(203, 0, 113, 7).into());
         let port = Port { protocol: Protocol::Udp, host_port: 53, host_ip, container_port: 53 };
         assert!(matches!(probe(&port), Err(AttachError::NotALocalAddress { .. })));
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use crate::attachment::{Attachment, Port, PortMap};
 use crate::config::NetworkConfig;
@@ -32,7 +32,7 @@ pub struct PublishedPort {
     /// The attachment's id, from the element's comment.
     pub owner: String,
     /// Where packets are sent.
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
     /// The ports.
     pub map: PortMap,
 }
@@ -87,12 +87,7 @@ fn observe_here(config: &NetworkConfig) -> Result<Inventory, OpenError> {
 }
 
 fn port_map(port: Port) -> PortMap {
-    PortMap {
-        host_ip: port.host_ip.map(Into::into),
-        host_port: port.host_port,
-        container_port: port.container_port,
-        protocol: port.protocol,
-    }
+    PortMap { host_ip: port.host_ip, host_port: port.host_port, container_port: port.container_port, protocol: port.protocol }
 }
 
 /// One thing in the kernel.
@@ -147,6 +142,7 @@ impl Audit {
 
 /// Compares what exists with what should: pure.
 pub(crate) fn compare<'a>(
+    config: &NetworkConfig,
     inventory: Inventory,
     attachments: impl Iterator<Item = (&'a Attachment, &'a [Port])>,
     retiring: &BTreeSet<String>,
@@ -156,10 +152,11 @@ pub(crate) fn compare<'a>(
         namespaces.insert(attachment.id.clone());
         let Some(link) = &attachment.link else { continue };
         links.insert(link.host_interface.clone());
-        port_maps.extend(ports.iter().map(|port| PublishedPort {
+        let elements = crate::kernel::elements(config, &attachment.id, link, ports);
+        port_maps.extend(elements.iter().map(|e| PublishedPort {
             owner: attachment.id.clone(),
-            address: link.address,
-            map: port_map(*port),
+            address: e.address,
+            map: port_map(e.port),
         }));
     }
     // One that the kernel has collected, but that nobody was told about yet, is gone all the same.
@@ -191,6 +188,7 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
     use super::*;
     use crate::attachment::{INTERFACE, Link, Protocol};
+    use std::net::Ipv4Addr;
 
     fn port() -> Port {
         Port { protocol: Protocol::Tcp, host_port: 80, host_ip: None, container_port: 8080 }
@@ -200,6 +198,7 @@ mod tests {
         Attachment {
             id: "a".into(),
             netns: "/run/floe/netns/a".into(),
+            cni: None,
             link: Some(Link {
                 interface: INTERFACE.into(),
                 host_interface: "fl0".into(),
@@ -212,7 +211,7 @@ mod tests {
     }
 
     fn right() -> Inventory {
-        let address = Ipv4Addr::new(10, 0, 0, 2);
+        let address = Ipv4Addr::new(10, 0, 0, 2).into();
         Inventory {
             bridge: true,
             table: true,
@@ -224,7 +223,7 @@ mod tests {
 
     fn audit(inventory: Inventory) -> Audit {
         let (attachment, ports) = (attachment(), [port()]);
-        compare(inventory, [(&attachment, &ports[..])].into_iter(), &BTreeSet::new())
+        compare(&NetworkConfig::default(), inventory, [(&attachment, &ports[..])].into_iter(), &BTreeSet::new())
     }
 
     #[test]
@@ -235,7 +234,7 @@ mod tests {
     #[test]
     fn what_belongs_to_nobody_is_leaked() {
         let attachments: [(&Attachment, &[Port]); 0] = [];
-        let audit = compare(right(), attachments.into_iter(), &BTreeSet::new());
+        let audit = compare(&NetworkConfig::default(), right(), attachments.into_iter(), &BTreeSet::new());
         let leaked: Vec<String> = audit.leaked.iter().map(ToString::to_string).collect();
         assert_eq!(leaked, ["the link fl0", "the network namespace a", "the port map 80/tcp of a"]);
     }
@@ -252,7 +251,7 @@ mod tests {
         let attachments: [(&Attachment, &[Port]); 0] = [];
         let inventory = Inventory { namespaces: vec![], port_maps: vec![], ..right() };
         let retiring = BTreeSet::from(["fl0".to_owned()]);
-        let audit = compare(inventory, attachments.into_iter(), &retiring);
+        let audit = compare(&NetworkConfig::default(), inventory, attachments.into_iter(), &retiring);
         assert!(audit.is_clean());
         assert_eq!(audit.retiring, ["fl0"]);
     }

@@ -100,7 +100,6 @@ impl Worker {
             for job in first.into_iter().chain(inbox.try_iter().take(JOBS)) {
                 match job {
                     Job::Retire(retired) => {
-                        stale.extend(retired.address.map(Stale::Allocation));
                         self.retired.push((retired, Instant::now()));
                     }
                     Job::Forget(more) => stale.extend(more),

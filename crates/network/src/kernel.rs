@@ -3,7 +3,7 @@
 //! Blocking, for the network's own threads. Nothing here decides what should exist.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
@@ -15,12 +15,14 @@ use crate::config::NetworkConfig;
 use crate::conntrack::{self, Stale};
 use crate::error::KernelError;
 use crate::host;
+use crate::ipv6;
 use crate::names;
 use crate::netlink::{Channel, Family, Request};
 use crate::netns::Namespace;
 use crate::nft::{self, Element, Listing, Ruleset, TableFamily};
 use crate::plan::{BridgeStep, Observed};
 use crate::rtnl::{self, LOOPBACK_INDEX, LinkState, Pair};
+use crate::subnet::IpFamily;
 
 /// How many connections are deleted in one call, so that the acknowledgements fit the receive buffer.
 const DELETIONS_PER_CALL: usize = 64;
@@ -31,8 +33,8 @@ const LIST_AGAIN: Duration = Duration::from_millis(10);
 
 /// The kernel as seen from the namespace that plays the host.
 pub(crate) struct Kernel {
-    route: Channel,
-    netfilter: Channel,
+    pub(crate) route: Channel,
+    pub(crate) netfilter: Channel,
 }
 
 impl Kernel {
@@ -104,7 +106,8 @@ impl Kernel {
         furnish(&mut netns.channel, Some(link))?;
         // Last: a port whose other end is up already forwards at once, and not only when the kernel has
         // noticed the change.
-        self.route.call(&[rtnl::raise(name)])
+        self.route.call(&[rtnl::raise(name)])?;
+        ipv6::configure_link(&mut netns.channel, config, link)
     }
 
     /// Deletes a link, if it exists.
@@ -118,21 +121,25 @@ impl Kernel {
     /// Makes our table hold our rules and these port maps, in one transaction. What is right of it stays, so that no packet misses it; a table
     /// that is made in another way is replaced.
     pub(crate) fn renew_table(&mut self, config: &NetworkConfig, elements: &[Element<'_>]) -> Result<(), KernelError> {
-        let ruleset = Ruleset { table: &config.table, bridge: &config.bridge, subnet: config.subnet };
         let renewed = self.port_maps(&config.table).and_then(|present| {
             let present = present.iter().map(|(owner, address, port)| Element { owner, address: *address, port: *port });
             let (present, wanted): (BTreeSet<_>, BTreeSet<_>) = (present.collect(), elements.iter().copied().collect());
             let wrong: Vec<_> = present.difference(&wanted).copied().collect();
             let missing: Vec<_> = wanted.difference(&present).copied().collect();
-            self.netfilter.transaction(&ruleset.renew(&wrong, &missing))
+            let renew =
+                |(family, ruleset): (IpFamily, Ruleset<'_>)| ruleset.renew(&of_family(family, &wrong), &of_family(family, &missing));
+            self.netfilter.transaction(&rulesets(config).flat_map(renew).collect::<Vec<_>>())
         });
         renewed.or_else(|_| self.rebuild_table(config, elements))
     }
 
     /// Replaces our table, whatever is in it, in one transaction.
     pub(crate) fn rebuild_table(&mut self, config: &NetworkConfig, elements: &[Element<'_>]) -> Result<(), KernelError> {
-        let ruleset = Ruleset { table: &config.table, bridge: &config.bridge, subnet: config.subnet };
-        self.netfilter.transaction(&ruleset.rebuild(elements))
+        let mut requests: Vec<_> = rulesets(config).flat_map(|(family, ruleset)| ruleset.rebuild(&of_family(family, elements))).collect();
+        if config.subnet_ipv6.is_none() && self.families_of(&config.table)?.contains(&IpFamily::V6) {
+            requests.push(nft::delete_table(IpFamily::V6, &config.table));
+        }
+        self.netfilter.transaction(&requests)
     }
 
     /// Adds port maps, all or none.
@@ -159,7 +166,8 @@ impl Kernel {
 
     /// Deletes our table, if it exists.
     pub(crate) fn delete_table(&mut self, table: &str) -> Result<(), KernelError> {
-        match self.netfilter.transaction(&[nft::delete_table(table)]) {
+        let requests: Vec<_> = self.families_of(table)?.into_iter().map(|family| nft::delete_table(family, table)).collect();
+        match self.netfilter.transaction(&requests) {
             Err(e) if e.is(Errno::ENOENT) => Ok(()),
             other => other,
         }
@@ -167,19 +175,27 @@ impl Kernel {
 
     /// Whether our table exists.
     pub(crate) fn has_table(&mut self, table: &str) -> Result<bool, KernelError> {
-        let tables = self.netfilter.query(&nft::dump_tables(), |_, p| nft::parse_table(p))?;
-        Ok(tables.iter().any(|name| name == table))
+        Ok(!self.families_of(table)?.is_empty())
+    }
+
+    /// The families that have a table of this name.
+    fn families_of(&mut self, table: &str) -> Result<Vec<IpFamily>, KernelError> {
+        let mut found = Vec::new();
+        for family in IpFamily::BOTH {
+            found.extend(self.netfilter.query(&nft::dump_tables(family), |_, p| (nft::parse_table(p)? == table).then_some(family))?);
+        }
+        Ok(found)
     }
 
     /// The port maps of our table; none when there is no table.
     ///
     /// After many were added the kernel moves them to a larger hash table, and what is read meanwhile has some of them twice and others not
     /// at all. That is over in moments.
-    pub(crate) fn port_maps(&mut self, table: &str) -> Result<Vec<(String, Ipv4Addr, Port)>, KernelError> {
+    pub(crate) fn port_maps(&mut self, table: &str) -> Result<Vec<(String, IpAddr, Port)>, KernelError> {
         for _ in 0..LISTINGS {
             let found = self.list_port_maps(table)?;
             let mut seen = BTreeSet::new();
-            if found.iter().all(|(_, _, port)| seen.insert((port.protocol, port.host_ip, port.host_port))) {
+            if found.iter().all(|(_, address, port)| seen.insert((address.is_ipv6(), port.protocol, port.host_ip, port.host_port))) {
                 return Ok(found);
             }
             std::thread::sleep(LIST_AGAIN);
@@ -187,9 +203,9 @@ impl Kernel {
         Err(KernelError::refused("list the port maps: the kernel keeps moving them", Errno::EAGAIN))
     }
 
-    fn list_port_maps(&mut self, table: &str) -> Result<Vec<(String, Ipv4Addr, Port)>, KernelError> {
+    fn list_port_maps(&mut self, table: &str) -> Result<Vec<(String, IpAddr, Port)>, KernelError> {
         let mut found = Vec::new();
-        for request in nft::dump_elements(table) {
+        for request in self.families_of(table)?.into_iter().flat_map(|family| nft::dump_elements(family, table)) {
             match self.netfilter.query(&request, |_, p| Some(nft::parse_elements(p))) {
                 Ok(lists) => found.extend(lists.into_iter().flatten()),
                 Err(e) if e.is(Errno::ENOENT) => {}
@@ -202,7 +218,7 @@ impl Kernel {
     /// Makes the kernel forget connections; returns how many.
     pub(crate) fn forget(&mut self, stale: &[Stale]) -> Result<usize, KernelError> {
         let addresses = self.route.query(&rtnl::dump_addresses(), rtnl::parse_address)?;
-        let local: Vec<Ipv4Addr> = addresses.into_iter().map(|a| a.address).collect();
+        let local: Vec<IpAddr> = addresses.into_iter().map(|a| IpAddr::V4(a.address)).chain(ipv6::addresses(&mut self.route)?).collect();
         let covered = |payload: &[u8]| {
             let connection = conntrack::parse_connection(payload)?;
             let found = stale.iter().any(|s| s.covers(&connection, &local));
@@ -233,13 +249,17 @@ impl Kernel {
 
     /// The chains and rules of our table as the kernel lists them; empty if it is missing or dormant.
     pub(crate) fn table_structure(&mut self, table: &str) -> Result<Vec<Vec<u8>>, KernelError> {
+        Ok([self.structure_in(TableFamily::Ip, table)?, self.structure_in(TableFamily::Ip6, table)?].concat())
+    }
+
+    fn structure_in(&mut self, family: TableFamily, table: &str) -> Result<Vec<Vec<u8>>, KernelError> {
         const TABLE: u16 = 1;
         let is_ours = |object: &Vec<u8>| find(object, TABLE).is_some_and(|name| text(name) == table);
-        if !self.list(TableFamily::Ip, Listing::Tables)?.iter().any(|found| is_ours(found) && !nft::is_dormant(found)) {
+        if !self.list(family, Listing::Tables)?.iter().any(|found| is_ours(found) && !nft::is_dormant(found)) {
             return Ok(Vec::new());
         }
-        let chains = self.list(TableFamily::Ip, Listing::Chains)?.into_iter().filter(is_ours);
-        Ok(chains.chain(self.list(TableFamily::Ip, Listing::Rules { table, chain: None })?).collect())
+        let chains = self.list(family, Listing::Chains)?.into_iter().filter(is_ours);
+        Ok(chains.chain(self.list(family, Listing::Rules { table, chain: None })?).collect())
     }
 }
 
@@ -277,7 +297,7 @@ fn silence(channel: &mut Channel, name: &str) -> Result<(), KernelError> {
     }
 }
 
-fn find_link(channel: &mut Channel, name: &str) -> Result<Option<LinkState>, KernelError> {
+pub(crate) fn find_link(channel: &mut Channel, name: &str) -> Result<Option<LinkState>, KernelError> {
     match channel.query(&rtnl::get_link(name), rtnl::parse_link) {
         Ok(mut links) => Ok(links.pop()),
         Err(e) if e.is(Errno::ENODEV) => Ok(None),
@@ -286,6 +306,16 @@ fn find_link(channel: &mut Channel, name: &str) -> Result<Option<LinkState>, Ker
 }
 
 /// The map elements of one attachment.
-pub(crate) fn elements<'a>(id: &'a str, link: &Link, ports: &[Port]) -> Vec<Element<'a>> {
-    ports.iter().map(|port| Element { owner: id, address: link.address, port: *port }).collect()
+pub(crate) fn elements<'a>(config: &NetworkConfig, id: &'a str, link: &Link, ports: &[Port]) -> Vec<Element<'a>> {
+    let addresses = config.addresses_of(link.address).into_iter();
+    let all = addresses.flat_map(|address| ports.iter().map(move |port| Element { owner: id, address, port: *port }));
+    all.filter(|element| element.port.host_ip.is_none_or(|ip| ip.is_ipv6() == element.address.is_ipv6())).collect()
+}
+
+fn rulesets(config: &NetworkConfig) -> impl Iterator<Item = (IpFamily, Ruleset<'_>)> {
+    config.subnets().into_iter().map(|subnet| (subnet.family(), Ruleset { table: &config.table, bridge: &config.bridge, subnet }))
+}
+
+fn of_family<'a>(family: IpFamily, elements: &[Element<'a>]) -> Vec<Element<'a>> {
+    elements.iter().copied().filter(|element| IpFamily::of(element.address) == family).collect()
 }

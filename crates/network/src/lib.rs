@@ -24,7 +24,7 @@
 //!
 //! # What it does not do
 //!
-//! It knows no jobs and no policies: every allocation reaches every other. Port maps are IPv4 only. It
+//! It knows no jobs and runs no CNI plugins; the client does. It
 //! turns `ip_forward` on, which makes the host a router, and touches no table but its own: firewalls
 //! that drop forwarded packets are reported, not changed. A published port does not keep a process of
 //! the host from binding the same number later; packets then go to the allocation. A namespace that a
@@ -40,6 +40,8 @@ mod firewall;
 mod handle;
 mod host;
 pub mod inventory;
+mod ipv6;
+mod isolation;
 mod janitor;
 mod kernel;
 mod maintain;
@@ -53,6 +55,7 @@ mod plan;
 mod pool;
 mod ports;
 mod rtnl;
+pub mod subnet;
 
 pub use attachment::{AttachRequest, Attachment, Link, PortMap, Protocol};
 pub use config::{NetworkConfig, Subnet};

@@ -29,9 +29,9 @@ pub(crate) struct Checked {
     legacy_checks_to_skip: usize,
 }
 
-fn elements(held: &BTreeMap<String, Held>) -> Vec<Element<'_>> {
+fn elements<'a>(config: &crate::NetworkConfig, held: &'a BTreeMap<String, Held>) -> Vec<Element<'a>> {
     let linked = held.values().filter_map(|held| Some((held, held.attachment.link.as_ref()?)));
-    linked.flat_map(|(held, link)| kernel::elements(&held.attachment.id, link, &held.ports)).collect()
+    linked.flat_map(|(held, link)| kernel::elements(config, &held.attachment.id, link, &held.ports)).collect()
 }
 
 impl Owner {
@@ -39,6 +39,7 @@ impl Owner {
     pub(crate) fn maintain(&mut self, uplinks: &[String]) -> Result<Vec<String>, OpenError> {
         let generation = Some(self.kernel.generation()?);
         if generation != self.checked.generation {
+            self.repair_isolation()?;
             self.repair_table()?;
             self.checked.nftables = firewall::nftables::read(&mut self.kernel)?;
             self.checked.generation = generation;
@@ -69,6 +70,7 @@ impl Owner {
 
     fn repair_bridge(&mut self) -> Result<(), OpenError> {
         let host = open::set_bridge_right(&mut self.kernel, &self.config)?;
+        self.prepare_isolation()?;
         let attachments: Vec<_> = self.held.values().map(|held| held.attachment.clone()).collect();
         for attachment in attachments {
             if let Err(reason) = self.check(&attachment, &host) {
@@ -84,7 +86,7 @@ impl Owner {
         let structure = self.kernel.table_structure(&self.config.table)?;
         let present = self.kernel.port_maps(&self.config.table)?;
         let present: BTreeSet<_> = present.iter().map(|(owner, address, port)| Element { owner, address: *address, port: *port }).collect();
-        if self.checked.structure.as_ref() == Some(&structure) && present == BTreeSet::from_iter(elements(&self.held)) {
+        if self.checked.structure.as_ref() == Some(&structure) && present == BTreeSet::from_iter(elements(&self.config, &self.held)) {
             return Ok(());
         }
         let was_verified = self.checked.structure.is_some();
@@ -94,17 +96,17 @@ impl Owner {
         }
         // Flows that began without the table would stay untranslated for as long as they send packets.
         let published = self.held.values().flat_map(|held| Stale::by_publishing(&held.ports));
-        self.janitor.forget(published.chain([Stale::Unmasqueraded(self.config.subnet)]).collect());
+        self.janitor.forget(published.chain(self.config.subnets().into_iter().map(Stale::Unmasqueraded)).collect());
         Ok(())
     }
 
     /// Writes the table, and records its structure for later checks.
     pub(crate) fn renew_table(&mut self) -> Result<(), KernelError> {
-        let (mut before, elements) = (self.kernel.generation()?, elements(&self.held));
+        let (mut before, elements) = (self.kernel.generation()?, elements(&self.config, &self.held));
         self.kernel.renew_table(&self.config, &elements)?;
         let mut structure = self.kernel.table_structure(&self.config.table)?;
         // Renewing in place loses no packet, but keeps foreign chains and the dormant flag.
-        if structure.len() != nft::CHAINS_AND_RULES {
+        if structure.len() != nft::CHAINS_AND_RULES * self.config.subnets().len() {
             before = self.kernel.generation()?;
             self.kernel.rebuild_table(&self.config, &elements)?;
             structure = self.kernel.table_structure(&self.config.table)?;

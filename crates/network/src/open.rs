@@ -60,6 +60,7 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner
         retiring: BTreeSet::new(),
         ip_forward_before,
         checked: Checked::default(),
+        isolation: crate::isolation::Isolation::default(),
         config,
     };
     let mut report = OpenReport { broken: admission.broken, ..OpenReport::default() };
@@ -67,6 +68,7 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner
         owner.restore(Held { attachment, ports }, &host, &mut report);
     }
     owner.remove_leaks(&mut report)?;
+    owner.prepare_isolation()?;
     owner.renew_table()?;
     Ok((owner, report))
 }
@@ -75,6 +77,9 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner
 pub(crate) fn set_sysctls(config: &NetworkConfig) -> Result<Option<String>, KernelError> {
     // Lets the host reach published ports by 127.0.0.1; the guard chain keeps allocations from it.
     host::set_sysctl(&format!("conf/{}/route_localnet", config.bridge), "1")?;
+    if config.subnet_ipv6.is_some() {
+        crate::ipv6::enable_forwarding()?;
+    }
     host::set_sysctl("ip_forward", "1")
 }
 
@@ -82,16 +87,15 @@ pub(crate) fn set_sysctls(config: &NetworkConfig) -> Result<Option<String>, Kern
 pub(crate) fn set_bridge_right(kernel: &mut Kernel, config: &NetworkConfig) -> Result<Observed, OpenError> {
     let host = kernel.observe()?;
     if let Some(other) = plan::overlap(config, &host) {
-        return Err(OpenError::Overlap { subnet: config.subnet, other });
+        return Err(OpenError::Overlap { subnet: config.subnet.any(), other });
     }
     let steps = plan::bridge_steps(config, &host)?;
-    if steps.is_empty() {
-        return Ok(host);
-    }
+
     for step in &steps {
         kernel.set_bridge(config, step)?;
     }
-    Ok(kernel.observe()?)
+    crate::ipv6::configure_bridge(&mut kernel.route, config)?;
+    if steps.is_empty() { Ok(host) } else { Ok(kernel.observe()?) }
 }
 
 impl Owner {
@@ -148,7 +152,7 @@ impl Owner {
     ) -> Result<Option<&'static str>, KernelError> {
         let bridge = host.link(&self.config.bridge).map_or(0, |bridge| bridge.index);
         match wiring {
-            Wiring::Intact => Ok(None),
+            Wiring::Intact => crate::ipv6::configure_link(&mut netns.channel, &self.config, link).map(|()| None),
             Wiring::Reconfigure(what) => {
                 self.kernel.reconnect(&self.config, attachment, link, bridge, netns)?;
                 Ok(Some(what))

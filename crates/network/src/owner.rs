@@ -35,6 +35,7 @@ pub(crate) enum Command {
     Audit(oneshot::Sender<Result<Audit, NetworkError>>),
     Maintain(Vec<String>, oneshot::Sender<Result<Vec<String>, OpenError>>),
     Republish(AttachRequest, oneshot::Sender<Result<(), AttachError>>),
+    SetZones(Vec<(String, String)>, oneshot::Sender<Result<(), KernelError>>),
     Settle(oneshot::Sender<()>),
     Close(oneshot::Sender<Result<(), NetworkError>>),
 }
@@ -58,11 +59,12 @@ pub(crate) struct Owner {
     /// What `ip_forward` was before we changed it.
     pub(crate) ip_forward_before: Option<String>,
     pub(crate) checked: Checked,
+    pub(crate) isolation: crate::isolation::Isolation,
 }
 
 impl From<Conflict> for AttachError {
     fn from(Conflict { port, holder }: Conflict) -> Self {
-        let (host_ip, holder) = (port.host_ip.map(Into::into), PortHolder::Allocation(holder));
+        let (host_ip, holder) = (port.host_ip, PortHolder::Allocation(holder));
         Self::PortInUse { port: port.host_port, protocol: port.protocol, host_ip, holder }
     }
 }
@@ -88,6 +90,7 @@ impl Owner {
                 Command::Audit(reply) => answer(reply, self.audit()),
                 Command::Maintain(uplinks, reply) => answer(reply, self.maintain(&uplinks)),
                 Command::Republish(request, reply) => answer(reply, self.republish(request)),
+                Command::SetZones(zones, reply) => answer(reply, self.set_zones(zones)),
                 Command::Settle(reply) => self.janitor.settle(reply),
                 Command::Close(reply) => return answer(reply, self.close()),
             }
@@ -116,6 +119,9 @@ impl Owner {
     }
 
     fn attach_with_ports(&mut self, request: &AttachRequest, ports: &[Port]) -> Result<Attachment, AttachError> {
+        if let Some(host_ip) = ports.iter().filter_map(|port| port.host_ip).find(|ip| ip.is_ipv6() && self.config.subnet_ipv6.is_none()) {
+            return Err(crate::attachment::RequestError::Ipv6 { id: request.id.clone(), host_ip }.into());
+        }
         ports.iter().try_for_each(host::probe)?;
         let address =
             self.pool.take().ok_or_else(|| AttachError::Exhausted { subnet: self.config.subnet, capacity: self.pool.capacity() })?;
@@ -126,8 +132,13 @@ impl Owner {
             gateway: self.config.subnet.gateway(),
             prefix_len: self.config.subnet.prefix_len(),
         };
-        let mut attachment =
-            Attachment { id: request.id.clone(), netns: self.config.netns_dir.join(&request.id), link: None, ports: request.ports.clone() };
+        let mut attachment = Attachment {
+            id: request.id.clone(),
+            netns: self.config.netns_dir.join(&request.id),
+            link: None,
+            cni: None,
+            ports: request.ports.clone(),
+        };
         match self.build(&mut attachment, link, ports) {
             Ok(()) => {
                 self.janitor.forget(Stale::by_publishing(ports));
@@ -157,7 +168,7 @@ impl Owner {
         if ports.is_empty() {
             return Ok(());
         }
-        let elements = kernel::elements(&attachment.id, &link, ports);
+        let elements = kernel::elements(&self.config, &attachment.id, &link, ports);
         match self.kernel.add_port_maps(&self.config.table, &elements) {
             // A firewall reload removed the table since the last check.
             Err(error) if error.is(Errno::ENOENT) => {
@@ -198,7 +209,7 @@ impl Owner {
     fn attach_none(&mut self, id: &str) -> Result<Attachment, AttachError> {
         self.check_new(id)?;
         let path = self.config.netns_dir.join(id);
-        let attachment = Attachment { id: id.to_owned(), netns: path, link: None, ports: Vec::new() };
+        let attachment = Attachment { id: id.to_owned(), netns: path, link: None, cni: None, ports: Vec::new() };
         let made = netns::create(&attachment.netns).and_then(|mut netns| kernel::furnish(&mut netns.channel, None));
         if let Err(error) = made {
             self.undo(&attachment);
@@ -231,7 +242,7 @@ impl Owner {
             return Ok(netns::remove(&self.config.netns_dir.join(id))?);
         };
         if let Some(link) = attachment.link.as_ref().filter(|_| !ports.is_empty()) {
-            let elements = kernel::elements(id, link, ports);
+            let elements = kernel::elements(&self.config, id, link, ports);
             self.kernel.delete_port_maps(&self.config.table, &elements)?;
         }
         netns::remove(&attachment.netns)?;
@@ -239,6 +250,7 @@ impl Owner {
             self.ports.release(id, &ports);
             if let Some(link) = &attachment.link {
                 self.retire(link);
+                self.set_zones(Vec::new())?;
             }
         }
         Ok(())
@@ -247,6 +259,7 @@ impl Owner {
     pub(crate) fn retire(&mut self, link: &Link) {
         self.retiring.insert(link.host_interface.clone());
         let host_interface = link.host_interface.clone();
+        self.janitor.forget(self.config.addresses_of(link.address).into_iter().map(Stale::Allocation).collect());
         self.janitor.retire(Retired { host_interface, address: Some(link.address) });
     }
 
@@ -263,12 +276,12 @@ impl Owner {
     fn audit(&mut self) -> Result<Audit, NetworkError> {
         let inventory = Inventory::take(&mut self.kernel, &self.config)?;
         let held = self.held.values().map(|h| (&h.attachment, h.ports.as_slice()));
-        Ok(compare(inventory, held, &self.retiring))
+        Ok(compare(&self.config, inventory, held, &self.retiring))
     }
 
     /// Removes everything of ours. All of it is tried; the first error is returned.
     fn close(&mut self) -> Result<(), NetworkError> {
-        let mut outcomes = vec![self.kernel.delete_table(&self.config.table)];
+        let mut outcomes = vec![self.kernel.delete_table(&self.config.table), self.kernel.delete_table(&self.isolation_table())];
         for name in netns::list(&self.config.netns_dir)? {
             outcomes.push(netns::remove(&self.config.netns_dir.join(name)));
         }

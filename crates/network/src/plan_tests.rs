@@ -57,6 +57,7 @@ fn attachment(id: &str, last: u8) -> Attachment {
     Attachment {
         id: id.into(),
         netns: config().netns_dir.join(id),
+        cni: None,
         link: Some(Link {
             interface: INTERFACE.into(),
             host_interface: format!("fl0123456789{last:02x}"),

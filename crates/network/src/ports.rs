@@ -3,14 +3,14 @@
 //! Pure. The rule is that of `bind`: a port on all addresses excludes the same port on any address.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use crate::attachment::{Port, Protocol};
 
 /// The mapped ports of the host and the attachments that hold them.
 #[derive(Debug, Default)]
 pub(crate) struct PortTable {
-    held: BTreeMap<(Protocol, u16), BTreeMap<Option<Ipv4Addr>, String>>,
+    held: BTreeMap<(Protocol, u16), BTreeMap<Option<IpAddr>, String>>,
 }
 
 /// A port that somebody else holds.
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     fn tcp(host_ip: Option<[u8; 4]>, host_port: u16) -> Port {
-        Port { protocol: Protocol::Tcp, host_port, host_ip: host_ip.map(Ipv4Addr::from), container_port: 80 }
+        Port { protocol: Protocol::Tcp, host_port, host_ip: host_ip.map(IpAddr::from), container_port: 80 }
     }
 
     const LOCAL: Option<[u8; 4]> = Some([127, 0, 0, 1]);

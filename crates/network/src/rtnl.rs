@@ -126,6 +126,14 @@ pub(crate) fn enslave(name: &str, bridge: u32) -> Request {
     new_link(format!("put the link {name} into the bridge"), message, 0)
 }
 
+/// Passes the packets between the bridge's ports through the IP hooks of netfilter.
+pub(crate) fn filter_bridge(name: &str) -> Request {
+    let mut message = named(name);
+    let options = InfoData::Bridge(vec![InfoBridge::NfCallIpTables(true), InfoBridge::NfCallIp6Tables(true)]);
+    message.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge), LinkInfo::Data(options)]));
+    new_link(format!("turn on filtering for the bridge {name}"), message, 0)
+}
+
 /// Brings a link up by its name.
 pub(crate) fn raise(name: &str) -> Request {
     let mut message = named(name);
@@ -179,14 +187,19 @@ pub(crate) fn delete_address(state: &AddressState) -> Request {
 }
 
 /// Sets the default route, whether or not there is one.
-pub(crate) fn add_default_route(gateway: Ipv4Addr) -> Request {
+pub(crate) fn add_default_route(gateway: impl Into<IpAddr>) -> Request {
+    let gateway: IpAddr = gateway.into();
+    let (family, via) = match gateway {
+        IpAddr::V4(ip) => (AddressFamily::Inet, RouteAddress::Inet(ip)),
+        IpAddr::V6(ip) => (AddressFamily::Inet6, RouteAddress::Inet6(ip)),
+    };
     let mut message = RouteMessage::default();
-    message.header.address_family = AddressFamily::Inet;
+    message.header.address_family = family;
     message.header.table = RouteHeader::RT_TABLE_MAIN;
     message.header.protocol = RouteProtocol::Static;
     message.header.scope = RouteScope::Universe;
     message.header.kind = RouteType::Unicast;
-    message.attributes.push(RouteAttribute::Gateway(RouteAddress::Inet(gateway)));
+    message.attributes.push(RouteAttribute::Gateway(via));
     Request::new(format!("add the default route by {gateway}"), RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
@@ -284,7 +297,7 @@ pub(crate) fn parse_route(kind: u16, payload: &[u8]) -> Option<RouteState> {
     (table != TABLE_LOCAL).then_some(RouteState { destination, gateway, link })
 }
 
-fn parse(kind: u16, payload: &[u8]) -> Option<RouteNetlinkMessage> {
+pub(crate) fn parse(kind: u16, payload: &[u8]) -> Option<RouteNetlinkMessage> {
     let mut header = NetlinkHeader::default();
     header.message_type = kind;
     RouteNetlinkMessage::deserialize(&header, payload).ok()

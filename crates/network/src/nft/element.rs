@@ -1,6 +1,6 @@
 //! The elements of the maps: one for each published port.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL};
 use netlink_packet_netfilter::nftables::{
@@ -12,6 +12,7 @@ use super::ruleset::{MAP_ALL_ADDRESSES, MAP_ONE_ADDRESS};
 use crate::attachment::{Port, Protocol};
 use crate::attributes::{attributes, find, netfilter_attributes};
 use crate::netlink::Request;
+use crate::subnet::{IpFamily, from_octets, octets};
 
 /// How many elements go into one message, whose attribute has a length of 16 bits.
 const ELEMENTS_PER_MESSAGE: usize = 256;
@@ -23,7 +24,7 @@ const USER_DATA_COMMENT: u8 = 0;
 pub(crate) struct Element<'a> {
     /// The attachment's id, kept in the kernel as the element's comment.
     pub(crate) owner: &'a str,
-    pub(crate) address: Ipv4Addr,
+    pub(crate) address: IpAddr,
     pub(crate) port: Port,
 }
 
@@ -31,14 +32,14 @@ impl Element<'_> {
     /// The key: each field padded to four bytes.
     fn key(&self) -> Vec<u8> {
         let [high, low] = self.port.host_port.to_be_bytes();
-        let mut key = self.port.host_ip.map(|ip| ip.octets().to_vec()).unwrap_or_default();
+        let mut key = self.port.host_ip.map(octets).unwrap_or_default();
         key.extend([self.port.protocol.number(), 0, 0, 0, high, low, 0, 0]);
         key
     }
 
     fn data(&self) -> Vec<u8> {
         let [high, low] = self.port.container_port.to_be_bytes();
-        let mut data = self.address.octets().to_vec();
+        let mut data = octets(self.address);
         data.extend([high, low, 0, 0]);
         data
     }
@@ -59,9 +60,9 @@ pub(crate) fn add_elements(table: &str, elements: &[Element<'_>]) -> Vec<Request
             SetElementAttribute::UserData(element.comment()),
         ]
     })
-    .map(|(operation, message)| {
+    .map(|(family, operation, message)| {
         let message = NfTablesMessage::NewSetElement(message);
-        request(format!("add {operation}"), message, NLM_F_CREATE | NLM_F_EXCL)
+        request(family, format!("add {operation}"), message, NLM_F_CREATE | NLM_F_EXCL)
     })
     .collect()
 }
@@ -69,7 +70,7 @@ pub(crate) fn add_elements(table: &str, elements: &[Element<'_>]) -> Vec<Request
 /// Deletes elements; the kernel refuses one that does not exist.
 pub(crate) fn delete_elements(table: &str, elements: &[Element<'_>]) -> Vec<Request> {
     messages(table, elements, |element| vec![SetElementAttribute::Key(DataAttribute::Value(element.key()))])
-        .map(|(operation, message)| request(format!("delete {operation}"), NfTablesMessage::DeleteSetElement(message), 0))
+        .map(|(family, operation, message)| request(family, format!("delete {operation}"), NfTablesMessage::DeleteSetElement(message), 0))
         .collect()
 }
 
@@ -78,9 +79,11 @@ fn messages(
     table: &str,
     elements: &[Element<'_>],
     encode: impl Fn(&Element<'_>) -> Vec<SetElementAttribute>,
-) -> impl Iterator<Item = (String, SetElementMessage)> {
-    let (one, all): (Vec<_>, Vec<_>) = elements.iter().partition(|e| e.port.host_ip.is_some());
-    [(MAP_ONE_ADDRESS, one), (MAP_ALL_ADDRESSES, all)].into_iter().flat_map(move |(map, elements)| {
+) -> impl Iterator<Item = (IpFamily, String, SetElementMessage)> {
+    let maps = IpFamily::BOTH.into_iter().flat_map(|family| [(family, MAP_ONE_ADDRESS), (family, MAP_ALL_ADDRESSES)]);
+    maps.flat_map(move |(family, map)| {
+        let elements: Vec<_> =
+            elements.iter().filter(|e| IpFamily::of(e.address) == family && e.port.host_ip.is_some() == (map == MAP_ONE_ADDRESS)).collect();
         let chunks: Vec<_> = elements
             .chunks(ELEMENTS_PER_MESSAGE)
             .map(|chunk| {
@@ -88,7 +91,7 @@ fn messages(
                 let attributes = vec![SetElementList::Table(table.into()), SetElementList::Set(map.into()), SetElementList::Elements(list)];
                 let first = chunk.first().map_or("", |e| e.owner);
                 let operation = format!("{} port maps of {first} and others", chunk.len());
-                (operation, SetElementMessage { attributes })
+                (family, operation, SetElementMessage { attributes })
             })
             .collect();
         chunks
@@ -96,38 +99,31 @@ fn messages(
 }
 
 /// Asks for the elements of both maps.
-pub(crate) fn dump_elements(table: &str) -> [Request; 2] {
+pub(crate) fn dump_elements(family: IpFamily, table: &str) -> [Request; 2] {
     [MAP_ONE_ADDRESS, MAP_ALL_ADDRESSES].map(|map| {
         let attributes = vec![SetElementList::Table(table.into()), SetElementList::Set(map.into())];
         let message = NfTablesMessage::GetSetElement(SetElementMessage { attributes });
-        request(format!("list the nftables map {map}"), message, NLM_F_DUMP)
+        request(family, format!("list the nftables map {map}"), message, NLM_F_DUMP)
     })
 }
 
 /// The elements in one message of an answer to [`dump_elements`]: owner, address and port.
-pub(crate) fn parse_elements(payload: &[u8]) -> Vec<(String, Ipv4Addr, Port)> {
+pub(crate) fn parse_elements(payload: &[u8]) -> Vec<(String, IpAddr, Port)> {
     const ELEMENTS: u16 = 3;
     let list = netfilter_attributes(payload).find(|(kind, _)| *kind == ELEMENTS);
     let list = list.map(|(_, value)| value).unwrap_or_default();
     attributes(list).filter_map(|(_, element)| parse_element(element)).collect()
 }
 
-fn parse_element(element: &[u8]) -> Option<(String, Ipv4Addr, Port)> {
+fn parse_element(element: &[u8]) -> Option<(String, IpAddr, Port)> {
     const KEY: u16 = 1;
     const DATA: u16 = 2;
     const USER_DATA: u16 = 6;
     const VALUE: u16 = 1;
     let key = find(find(element, KEY)?, VALUE)?;
-    let data: [u8; 8] = find(find(element, DATA)?, VALUE)?.try_into().ok()?;
-    let (host_ip, rest) = match key.len() {
-        12 => {
-            let (ip, rest) = key.split_first_chunk::<4>()?;
-            (Some(Ipv4Addr::from(*ip)), rest)
-        }
-        _ => (None, key),
-    };
-    let [protocol, _, _, _, high, low, _, _] = *rest.first_chunk::<8>()?;
-    let [a, b, c, d, to_high, to_low, _, _] = data;
+    let (address, &[to_high, to_low, _, _]) = find(find(element, DATA)?, VALUE)?.split_last_chunk::<4>()?;
+    let (host_ip, &[protocol, _, _, _, high, low, _, _]) = key.split_last_chunk::<8>()?;
+    let host_ip = from_octets(host_ip);
     let port = Port {
         protocol: Protocol::from_number(protocol)?,
         host_port: u16::from_be_bytes([high, low]),
@@ -135,7 +131,7 @@ fn parse_element(element: &[u8]) -> Option<(String, Ipv4Addr, Port)> {
         container_port: u16::from_be_bytes([to_high, to_low]),
     };
     let owner = find(element, USER_DATA).map(comment).unwrap_or_default();
-    Some((owner, Ipv4Addr::new(a, b, c, d), port))
+    Some((owner, from_octets(address)?, port))
 }
 
 fn comment(user_data: &[u8]) -> String {
@@ -153,12 +149,12 @@ mod tests {
     use crate::attributes::frames;
 
     fn port(host_ip: Option<[u8; 4]>, host_port: u16) -> Port {
-        let host_ip = host_ip.map(Ipv4Addr::from);
+        let host_ip = host_ip.map(IpAddr::from);
         Port { protocol: Protocol::Tcp, host_port, host_ip, container_port: 80 }
     }
 
     fn element(host_ip: Option<[u8; 4]>, host_port: u16) -> Element<'static> {
-        Element { owner: "web", address: Ipv4Addr::new(10, 0, 0, 2), port: port(host_ip, host_port) }
+        Element { owner: "web", address: IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2)), port: port(host_ip, host_port) }
     }
 
     #[test]
@@ -177,7 +173,7 @@ mod tests {
         let read: Vec<_> =
             add_elements("floe", &elements).iter().flat_map(|r| parse_elements(frames(r.bytes()).next().unwrap().payload)).collect();
         let owner = || "web".to_owned();
-        let address = Ipv4Addr::new(10, 0, 0, 2);
+        let address = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
         assert_eq!(read, [(owner(), address, port(Some([127, 0, 0, 1]), 8081)), (owner(), address, port(None, 8080)),]);
     }
 

@@ -3,7 +3,7 @@
 //! Expressions that the packet crate does not know by type are written attribute by attribute; the
 //! numbers are those of the kernel's `nf_tables.h`.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use netlink_packet_core::DefaultNla;
 use netlink_packet_netfilter::nftables::{
@@ -11,18 +11,18 @@ use netlink_packet_netfilter::nftables::{
 };
 
 use crate::config::MAX_INTERFACE_NAME;
+use crate::subnet::{IpFamily, Subnet, octets};
 
 /// One step of a rule.
 pub(super) type Expression = ListAttribute<ExpressionAttribute>;
 
 const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
-const SOURCE_ADDRESS: u32 = 12;
-const DESTINATION_ADDRESS: u32 = 16;
+
 const DESTINATION_PORT: u32 = 2;
 const RTN_LOCAL: u32 = 2;
 const CT_STATUS_DNAT: u32 = 1 << 5;
-const NFPROTO_IPV4: u32 = 2;
+const NF_ACCEPT: u32 = 1;
 const NF_DROP: u32 = 0;
 
 /// Goes on only when the destination is an address of this host.
@@ -36,9 +36,19 @@ pub(super) fn destination_is_local() -> Vec<Expression> {
     vec![untyped("fib", attributes), compare(Operator::Equal, &RTN_LOCAL.to_ne_bytes())]
 }
 
-/// Loads the destination address into a register.
-pub(super) fn load_destination_address(register: Register) -> Expression {
-    payload(NETWORK_HEADER, DESTINATION_ADDRESS, 4, register)
+/// Loads the destination address into the first register.
+pub(super) fn load_destination_address(family: IpFamily) -> Expression {
+    payload(NETWORK_HEADER, family.pick(16, 24), family.pick(4, 16), Register::Reg1)
+}
+
+/// Loads the source address into the first register.
+pub(super) fn load_source_address(family: IpFamily) -> Expression {
+    payload(NETWORK_HEADER, family.pick(12, 8), family.pick(4, 16), Register::Reg1)
+}
+
+/// Continues only if the set contains the first register.
+pub(super) fn is_member(set: &str) -> Expression {
+    Expressions::Lookup(vec![Lookup::Set(set.into()), Lookup::SourceRegister(Register::Reg1)]).into()
 }
 
 /// Loads the number of the transport protocol into a register.
@@ -57,8 +67,8 @@ pub(super) fn look_up(map: &str) -> Expression {
         .into()
 }
 
-/// Sends the packet to the address in the first register and the port in the second word.
-pub(super) fn translate_destination() -> Expression {
+/// Sends the packet to the address in the first register and the port in the next word.
+pub(super) fn translate_destination(family: IpFamily) -> Expression {
     const TYPE: u16 = 1;
     const FAMILY: u16 = 2;
     const ADDRESS_REGISTER: u16 = 3;
@@ -68,9 +78,9 @@ pub(super) fn translate_destination() -> Expression {
         "nat",
         vec![
             (TYPE, TYPE_DNAT),
-            (FAMILY, NFPROTO_IPV4),
+            (FAMILY, family as u32),
             (ADDRESS_REGISTER, Register::Reg1.into()),
-            (PORT_REGISTER, Register::Reg32_01.into()),
+            (PORT_REGISTER, family.pick(Register::Reg32_01, Register::Reg32_04).into()),
         ],
     )
 }
@@ -82,22 +92,31 @@ pub(super) fn masquerade() -> Expression {
 
 /// Drops the packet.
 pub(super) fn drop_packet() -> Expression {
+    verdict(NF_DROP)
+}
+
+/// Ends the chain for the packet.
+pub(super) fn accept() -> Expression {
+    verdict(NF_ACCEPT)
+}
+
+fn verdict(code: u32) -> Expression {
     use netlink_packet_netfilter::nftables::{Immediate, Verdict, VerdictAttribute};
     Expressions::Immediate(vec![
         Immediate::DestinationRegister(Register::Verdict),
-        Immediate::Data(DataAttribute::Verdict(vec![VerdictAttribute::Code(Verdict::Other(NF_DROP))])),
+        Immediate::Data(DataAttribute::Verdict(vec![VerdictAttribute::Code(Verdict::Other(code))])),
     ])
     .into()
 }
 
 /// Goes on only when the source lies in the network.
-pub(super) fn source_is_in(network: Ipv4Addr, mask: Ipv4Addr) -> Vec<Expression> {
-    address_is_in(SOURCE_ADDRESS, network, mask)
+pub(super) fn source_is_in(subnet: Subnet<IpAddr>) -> Vec<Expression> {
+    address_is_in(load_source_address(subnet.family()), subnet)
 }
 
 /// Goes on only when the destination lies in the network.
-pub(super) fn destination_is_in(network: Ipv4Addr, mask: Ipv4Addr) -> Vec<Expression> {
-    address_is_in(DESTINATION_ADDRESS, network, mask)
+pub(super) fn destination_is_in(subnet: Subnet<IpAddr>) -> Vec<Expression> {
+    address_is_in(load_destination_address(subnet.family()), subnet)
 }
 
 /// Goes on only when the connection's destination was translated.
@@ -119,8 +138,8 @@ pub(super) fn interface_is(key: MetaKey, operator: Operator, name: &str) -> Vec<
     vec![Expressions::Meta(vec![Meta::Key(key), Meta::DestinationRegister(Register::Reg1)]).into(), compare(operator, &padded)]
 }
 
-fn address_is_in(offset: u32, network: Ipv4Addr, netmask: Ipv4Addr) -> Vec<Expression> {
-    vec![payload(NETWORK_HEADER, offset, 4, Register::Reg1), mask(&netmask.octets()), compare(Operator::Equal, &network.octets())]
+fn address_is_in(load: Expression, subnet: Subnet<IpAddr>) -> Vec<Expression> {
+    vec![load, mask(&octets(subnet.mask())), compare(Operator::Equal, &octets(subnet.network()))]
 }
 
 fn payload(base: u32, offset: u32, length: u32, register: Register) -> Expression {
@@ -128,22 +147,38 @@ fn payload(base: u32, offset: u32, length: u32, register: Register) -> Expressio
         .into()
 }
 
-fn mask(bits: &[u8; 4]) -> Expression {
+fn mask(bits: &[u8]) -> Expression {
     Expressions::Bitwise(vec![
         Bitwise::SourceRegister(Register::Reg1),
         Bitwise::DestinationRegister(Register::Reg1),
-        Bitwise::Length(4),
+        Bitwise::Length(u32::try_from(bits.len()).unwrap_or(u32::MAX)),
         Bitwise::Mask(DataAttribute::Value(bits.to_vec())),
-        Bitwise::Xor(DataAttribute::Value(vec![0; 4])),
+        Bitwise::Xor(DataAttribute::Value(vec![0; bits.len()])),
     ])
     .into()
 }
 
-fn compare(operator: Operator, data: &[u8]) -> Expression {
+pub(super) fn compare(operator: Operator, data: &[u8]) -> Expression {
     Expressions::Cmp(vec![Cmp::SourceRegister(Register::Reg1), Cmp::Op(operator), Cmp::Data(DataAttribute::Value(data.to_vec()))]).into()
 }
 
 fn untyped(name: &str, attributes: Vec<(u16, u32)>) -> Expression {
     let attributes = attributes.into_iter().map(|(kind, value)| DefaultNla::new(kind, value.to_be_bytes().to_vec())).collect();
     Expressions::Other { expression_type: name.into(), attributes }.into()
+}
+
+/// Continues only for ICMPv6 neighbour solicitations and advertisements.
+pub(super) fn is_neighbour_discovery() -> Vec<Expression> {
+    const ICMPV6: u8 = 58;
+    const SOLICITATION: u8 = 135;
+    const ADVERTISEMENT: u8 = 136;
+    const AT_MOST: u32 = 3;
+    const AT_LEAST: u32 = 5;
+    vec![
+        load_protocol(Register::Reg1),
+        compare(Operator::Equal, &[ICMPV6]),
+        payload(TRANSPORT_HEADER, 0, 1, Register::Reg1),
+        compare(AT_LEAST.into(), &[SOLICITATION]),
+        compare(AT_MOST.into(), &[ADVERTISEMENT]),
+    ]
 }

@@ -6,11 +6,12 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessa
 use crate::attributes::{find, u32_be};
 use crate::netlink::Request;
 
-/// The table families that see routed IPv4 packets.
+/// The table families that see routed packets.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum TableFamily {
     Inet = 1,
     Ip = 2,
+    Ip6 = 10,
 }
 
 /// What to read.

@@ -1,4 +1,4 @@
-//! nftables: one table that holds the port maps and the address translation.
+//! nftables: one table per address family that holds the port maps and the address translation.
 //!
 //! Pure: builds and reads messages, sends none. The table has two maps, one for ports published on one
 //! address of the host and one for ports on all of them; an allocation only adds and removes elements,
@@ -8,6 +8,7 @@ mod element;
 mod expression;
 mod listing;
 mod ruleset;
+pub(crate) mod zones;
 
 pub(crate) use element::{Element, add_elements, delete_elements, dump_elements, parse_elements};
 pub(crate) use listing::{Listing, TableFamily, is_dormant};
@@ -17,9 +18,10 @@ use netlink_packet_netfilter::nftables::NfTablesMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 
 use crate::netlink::Request;
+use crate::subnet::IpFamily;
 
 /// Wraps a message for our table's family.
-fn request(operation: impl Into<String>, message: NfTablesMessage, flags: u16) -> Request {
-    let header = NetfilterHeader::new(NetfilterProtoFamily::IPv4, 0, 0);
+fn request(family: IpFamily, operation: impl Into<String>, message: NfTablesMessage, flags: u16) -> Request {
+    let header = NetfilterHeader::new(NetfilterProtoFamily::from(family as u8), 0, 0);
     Request::new(operation, NetfilterMessage::new(header, message), flags)
 }

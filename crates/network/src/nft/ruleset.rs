@@ -5,7 +5,7 @@ use netlink_packet_netfilter::nftables::{
     ChainAttribute, ChainMessage, Hook, HookNumber, InetHookNumber, MetaKey, NfTablesMessage, Operator, Register, RuleAttribute,
     RuleMessage, SetAttribute, SetFlags, SetMessage, TableAttribute, TableMessage,
 };
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::element::{Element, add_elements, delete_elements};
 use super::expression::{self as step, Expression};
@@ -13,6 +13,7 @@ use super::request;
 use crate::attributes::{netfilter_attributes, text};
 use crate::config::Subnet;
 use crate::netlink::Request;
+use crate::subnet::IpFamily;
 
 /// Map of ports published on one address: address, protocol and port to address and port.
 pub(super) const MAP_ONE_ADDRESS: &str = "ports_on_address";
@@ -28,7 +29,8 @@ const CHAINS: [&str; 4] = [GUARD, ARRIVING, LOCAL, LEAVING];
 pub(crate) const CHAINS_AND_RULES: usize = CHAINS.len() + 8;
 
 /// Numbers of nft's data types, six bits each in a concatenation; only `nft list` reads them.
-const TYPE_IPV4: u32 = 7;
+pub(super) const TYPE_IPV4: u32 = 7;
+pub(super) const TYPE_IPV6: u32 = 8;
 const TYPE_PROTOCOL: u32 = 12;
 const TYPE_SERVICE: u32 = 13;
 const TYPE_BITS: u32 = 6;
@@ -40,22 +42,27 @@ const PRIORITY_SOURCE_NAT: i32 = 100;
 
 const FEATURE_TABLES: &str = "CONFIG_NF_TABLES and CONFIG_NF_TABLES_IPV4 (module nf_tables)";
 const FEATURE_NAT_CHAIN: &str = "CONFIG_NFT_NAT (modules nft_chain_nat and nft_nat)";
-const FEATURE_DNAT: &str = "CONFIG_NFT_FIB_IPV4 (module nft_fib_ipv4) or CONFIG_NFT_NAT (module nft_nat)";
+const FEATURE_DNAT: &str = "CONFIG_NFT_FIB_IPV4 (module nft_fib_ipv4), for IPv6 nft_fib_ipv6, or CONFIG_NFT_NAT (module nft_nat)";
 const FEATURE_MASQUERADE: &str = "CONFIG_NFT_MASQ (module nft_masq)";
 const FEATURE_CONNTRACK: &str = "CONFIG_NFT_CT (module nft_ct) or CONFIG_NFT_MASQ (module nft_masq)";
-
-const LOOPBACK: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 0);
-const LOOPBACK_MASK: Ipv4Addr = Ipv4Addr::new(255, 0, 0, 0);
 
 /// What the rules depend on.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Ruleset<'a> {
     pub(crate) table: &'a str,
     pub(crate) bridge: &'a str,
-    pub(crate) subnet: Subnet,
+    pub(crate) subnet: Subnet<IpAddr>,
 }
 
 impl Ruleset<'_> {
+    pub(super) fn family(&self) -> IpFamily {
+        self.subnet.family()
+    }
+
+    fn loopback(&self) -> Subnet<IpAddr> {
+        self.family().pick(Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).any(), Subnet::new(Ipv6Addr::LOCALHOST, 128).any())
+    }
+
     /// The transaction that makes the table, or sets its rules anew where it is, deletes the elements that are `wrong` and adds those that are
     /// `missing`. The kernel refuses it when there is a chain or a map of that name that is another one.
     ///
@@ -64,7 +71,7 @@ impl Ruleset<'_> {
     pub(crate) fn renew(&self, wrong: &[Element<'_>], missing: &[Element<'_>]) -> Vec<Request> {
         let mut requests = vec![
             self.create_table(),
-            self.map(1, MAP_ONE_ADDRESS, &[TYPE_IPV4, TYPE_PROTOCOL, TYPE_SERVICE]),
+            self.map(1, MAP_ONE_ADDRESS, &[self.family().pick(TYPE_IPV4, TYPE_IPV6), TYPE_PROTOCOL, TYPE_SERVICE]),
             self.map(2, MAP_ALL_ADDRESSES, &[TYPE_PROTOCOL, TYPE_SERVICE]),
         ];
         requests.extend(self.chains());
@@ -79,15 +86,15 @@ impl Ruleset<'_> {
     /// translation lives in connection tracking, not in the rules.
     pub(crate) fn rebuild(&self, elements: &[Element<'_>]) -> Vec<Request> {
         // Deleting needs something to delete, so the table is made to exist first.
-        let mut requests = vec![self.create_table(), delete_table(self.table)];
+        let mut requests = vec![self.create_table(), delete_table(self.family(), self.table)];
         requests.extend(self.renew(&[], elements));
         requests
     }
 
-    fn create_table(&self) -> Request {
+    pub(super) fn create_table(&self) -> Request {
         let attributes = vec![TableAttribute::Name(self.table.into())];
         let message = NfTablesMessage::NewTable(TableMessage { attributes });
-        request(format!("create the nftables table {}", self.table), message, NLM_F_CREATE).needs(FEATURE_TABLES)
+        request(self.family(), format!("create the nftables table {}", self.table), message, NLM_F_CREATE).needs(FEATURE_TABLES)
     }
 
     fn map(&self, id: u32, name: &str, key: &[u32]) -> Request {
@@ -98,13 +105,13 @@ impl Ruleset<'_> {
                 SetAttribute::Name(name.into()),
                 SetAttribute::Flags(SetFlags::Map),
                 SetAttribute::KeyType(concatenation(key)),
-                SetAttribute::KeyLen(4 * u32::try_from(key.len()).unwrap_or(u32::MAX)),
-                SetAttribute::DataType(concatenation(&[TYPE_IPV4, TYPE_SERVICE])),
-                SetAttribute::DataLen(8),
+                SetAttribute::KeyLen(key.iter().map(|kind| if *kind == TYPE_IPV6 { 16_u32 } else { 4 }).sum()),
+                SetAttribute::DataType(concatenation(&[self.family().pick(TYPE_IPV4, TYPE_IPV6), TYPE_SERVICE])),
+                SetAttribute::DataLen(self.family().pick(8, 20)),
                 SetAttribute::Id(id),
             ],
         });
-        request(format!("create the nftables map {name}"), message, NLM_F_CREATE).needs(FEATURE_TABLES)
+        request(self.family(), format!("create the nftables map {name}"), message, NLM_F_CREATE).needs(FEATURE_TABLES)
     }
 
     fn chains(&self) -> [Request; 4] {
@@ -116,7 +123,7 @@ impl Ruleset<'_> {
         ]
     }
 
-    fn chain(&self, name: &str, kind: &str, hook: InetHookNumber, priority: i32) -> Request {
+    pub(super) fn chain(&self, name: &str, kind: &str, hook: InetHookNumber, priority: i32) -> Request {
         let message = NfTablesMessage::NewChain(ChainMessage {
             attributes: vec![
                 ChainAttribute::Table(self.table.into()),
@@ -127,28 +134,28 @@ impl Ruleset<'_> {
             ],
         });
         let feature = if kind == "nat" { FEATURE_NAT_CHAIN } else { FEATURE_TABLES };
-        request(format!("create the nftables chain {name}"), message, NLM_F_CREATE).needs(feature)
+        request(self.family(), format!("create the nftables chain {name}"), message, NLM_F_CREATE).needs(feature)
     }
 
     /// Deletes the rules of a chain.
-    fn flush(&self, chain: &str) -> Request {
+    pub(super) fn flush(&self, chain: &str) -> Request {
         let message = NfTablesMessage::DeleteRule(RuleMessage {
             attributes: vec![RuleAttribute::Table(self.table.into()), RuleAttribute::Chain(chain.into())],
         });
-        request(format!("delete the rules of the nftables chain {chain}"), message, 0)
+        request(self.family(), format!("delete the rules of the nftables chain {chain}"), message, 0)
     }
 
     fn rules(&self) -> Vec<Request> {
-        let subnet = || step::source_is_in(self.subnet.network(), self.subnet.mask());
+        let subnet = || step::source_is_in(self.subnet);
         let leaves = |operator| step::interface_is(MetaKey::Oifname, operator, self.bridge);
         let masquerade = || vec![step::masquerade()];
         let mut rules = vec![self.guard()];
         for chain in [ARRIVING, LOCAL] {
-            rules.push(self.rule(chain, vec![published_on_one_address()]).needs(FEATURE_DNAT));
-            rules.push(self.rule(chain, vec![published_on_all_addresses()]).needs(FEATURE_DNAT));
+            rules.push(self.rule(chain, vec![published_on_one_address(self.family())]).needs(FEATURE_DNAT));
+            rules.push(self.rule(chain, vec![published_on_all_addresses(self.family())]).needs(FEATURE_DNAT));
         }
         // The host's own 127.0.0.1 cannot be answered from another namespace.
-        let from_loopback = step::source_is_in(LOOPBACK, LOOPBACK_MASK);
+        let from_loopback = step::source_is_in(self.loopback());
         let parts = vec![from_loopback, leaves(Operator::Equal), masquerade()];
         rules.push(self.rule(LEAVING, parts).needs(FEATURE_MASQUERADE));
         // From one allocation to a published port of another, or its own: the answer must come back
@@ -164,11 +171,11 @@ impl Ruleset<'_> {
     /// allocation send packets to the host's loopback; this keeps it from doing so.
     fn guard(&self) -> Request {
         let arrives = step::interface_is(MetaKey::Iifname, Operator::Equal, self.bridge);
-        let to_loopback = step::destination_is_in(LOOPBACK, LOOPBACK_MASK);
+        let to_loopback = step::destination_is_in(self.loopback());
         self.rule(GUARD, vec![arrives, to_loopback, vec![step::drop_packet()]]).needs(FEATURE_TABLES)
     }
 
-    fn rule(&self, chain: &str, parts: Vec<Vec<Expression>>) -> Request {
+    pub(super) fn rule(&self, chain: &str, parts: Vec<Vec<Expression>>) -> Request {
         let message = NfTablesMessage::NewRule(RuleMessage {
             attributes: vec![
                 RuleAttribute::Table(self.table.into()),
@@ -176,44 +183,48 @@ impl Ruleset<'_> {
                 RuleAttribute::Expressions(parts.into_iter().flatten().collect()),
             ],
         });
-        request(format!("add a rule to the nftables chain {chain}"), message, NLM_F_CREATE | NLM_F_APPEND)
+        request(self.family(), format!("add a rule to the nftables chain {chain}"), message, NLM_F_CREATE | NLM_F_APPEND)
     }
 }
 
-fn published_on_one_address() -> Vec<Expression> {
+fn published_on_one_address(family: IpFamily) -> Vec<Expression> {
     let mut steps = step::destination_is_local();
     steps.extend([
-        step::load_destination_address(Register::Reg1),
-        step::load_protocol(Register::Reg32_01),
-        step::load_destination_port(Register::Reg32_02),
+        step::load_destination_address(family),
+        step::load_protocol(family.pick(Register::Reg32_01, Register::Reg32_04)),
+        step::load_destination_port(family.pick(Register::Reg32_02, Register::Reg32_05)),
         step::look_up(MAP_ONE_ADDRESS),
-        step::translate_destination(),
+        step::translate_destination(family),
     ]);
     steps
 }
 
-fn published_on_all_addresses() -> Vec<Expression> {
+fn published_on_all_addresses(family: IpFamily) -> Vec<Expression> {
     let mut steps = step::destination_is_local();
+    if family == IpFamily::V6 {
+        // A translated connection from ::1 would hang. Refusing it lets clients of `localhost` fall back to 127.0.0.1.
+        steps.extend([step::load_destination_address(family), step::compare(Operator::NotEqual, &Ipv6Addr::LOCALHOST.octets())]);
+    }
     steps.extend([
         step::load_protocol(Register::Reg1),
         step::load_destination_port(Register::Reg32_01),
         step::look_up(MAP_ALL_ADDRESSES),
-        step::translate_destination(),
+        step::translate_destination(family),
     ]);
     steps
 }
 
 /// Deletes the table and all in it.
-pub(crate) fn delete_table(table: &str) -> Request {
+pub(crate) fn delete_table(family: IpFamily, table: &str) -> Request {
     let attributes = vec![TableAttribute::Name(table.into())];
     let message = NfTablesMessage::DeleteTable(TableMessage { attributes });
-    request(format!("delete the nftables table {table}"), message, 0)
+    request(family, format!("delete the nftables table {table}"), message, 0)
 }
 
 /// Asks for the tables of our family.
-pub(crate) fn dump_tables() -> Request {
+pub(crate) fn dump_tables(family: IpFamily) -> Request {
     let message = NfTablesMessage::GetTable(TableMessage { attributes: vec![] });
-    request("list the nftables tables", message, NLM_F_DUMP)
+    request(family, "list the nftables tables", message, NLM_F_DUMP)
 }
 
 /// The name of a table in an answer to [`dump_tables`].
@@ -285,7 +296,7 @@ mod tests {
     #[test]
     fn elements_come_in_the_same_transaction() {
         let port = Port { protocol: Protocol::Tcp, host_port: 80, host_ip: None, container_port: 80 };
-        let element = Element { owner: "a", address: Ipv4Addr::new(172, 26, 64, 2), port };
+        let element = Element { owner: "a", address: Ipv4Addr::new(172, 26, 64, 2).into(), port };
         let subnet = "172.26.64.0/20".parse().unwrap();
         let with = Ruleset { table: "floe", bridge: "floe", subnet }.rebuild(&[element]);
         assert_eq!(with.len(), requests().len() + 1);

@@ -3,6 +3,7 @@
 
 mod world;
 
+mod dual_stack;
 mod firewall;
 mod lifecycle;
 mod reachability;

@@ -1,0 +1,68 @@
+//! Isolation between zones of the bridge. Bridged packets pass the IP forward hook, where a separate table filters them.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use crate::error::KernelError;
+use crate::nft::{self, Ruleset};
+use crate::owner::Owner;
+use crate::rtnl;
+
+/// The zone of each attachment, and the table as it was last written.
+#[derive(Default)]
+pub(crate) struct Isolation {
+    zones: BTreeMap<String, String>,
+    structure: Vec<Vec<u8>>,
+    sets: usize,
+}
+
+impl Owner {
+    pub(crate) fn isolation_table(&self) -> String {
+        format!("{}-isolation", self.config.table)
+    }
+
+    /// Turns filtering of the bridge on, or removes the table. An earlier agent's rules stay until the zones are set.
+    pub(crate) fn prepare_isolation(&mut self) -> Result<(), KernelError> {
+        if !self.config.isolate {
+            return self.kernel.delete_table(&self.isolation_table());
+        }
+        // Without the module the rules would load but never see a packet.
+        std::fs::metadata("/proc/sys/net/bridge").map_err(|source| KernelError::MissingFeature {
+            operation: "isolate namespaces on the bridge".to_owned(),
+            feature: "CONFIG_BRIDGE_NETFILTER (module br_netfilter)",
+            source,
+        })?;
+        self.kernel.route.call(&[rtnl::filter_bridge(&self.config.bridge)])
+    }
+
+    pub(crate) fn set_zones(&mut self, zones: Vec<(String, String)>) -> Result<(), KernelError> {
+        if !self.config.isolate {
+            return Ok(());
+        }
+        self.isolation.zones.extend(zones);
+        self.isolation.zones.retain(|id, _| self.held.contains_key(id));
+        let mut members = BTreeMap::<&str, Vec<IpAddr>>::new();
+        for (id, zone) in &self.isolation.zones {
+            if let Some(link) = self.held.get(id).and_then(|held| held.attachment.link.as_ref()) {
+                members.entry(zone).or_default().extend(self.config.addresses_of(link.address));
+            }
+        }
+        let table = self.isolation_table();
+        let write =
+            |subnet| nft::zones::write(Ruleset { table: &table, bridge: &self.config.bridge, subnet }, &members, self.isolation.sets);
+        let requests: Vec<_> = self.config.subnets().into_iter().flat_map(write).collect();
+        self.kernel.netfilter.transaction(&requests)?;
+        self.isolation.sets = members.len();
+        self.isolation.structure = self.kernel.table_structure(&table)?;
+        Ok(())
+    }
+
+    /// Writes the table again if another program changed or deleted it.
+    pub(crate) fn repair_isolation(&mut self) -> Result<(), KernelError> {
+        if !self.config.isolate {
+            return Ok(());
+        }
+        let found = self.kernel.table_structure(&self.isolation_table())?;
+        if found.is_empty() || found != self.isolation.structure { self.set_zones(Vec::new()) } else { Ok(()) }
+    }
+}
