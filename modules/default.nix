@@ -3,6 +3,7 @@
 {
   imports = [
     ./options.nix
+    ./containers.nix
     ./settings.nix
     ./unit.nix
     ./jobs.nix

@@ -1,5 +1,10 @@
 # The agent's configuration, made of the options: exactly the keys that the agent knows, and none for what is not set.
-{ config, lib, ... }:
+{
+  config,
+  lib,
+  pkgs,
+  ...
+}:
 let
   cfg = config.services.floe;
   # Without what is null, and without sets in which nothing is left.
@@ -76,6 +81,20 @@ let
       reserved_ports = network.reservedPorts;
     }) client.hostNetworks;
     raw_exec = client.rawExec;
+    allow_caps = client.allowCaps;
+    images = {
+      allow_caps = client.images.allowCaps;
+      allow_runtimes = client.images.allowRuntimes;
+      allow_unconfined = client.images.allowUnconfined;
+      auth_config = client.images.authConfigFile;
+      auth_helper = client.images.authHelper;
+      host_paths = client.images.allowHostPaths;
+      privileged = client.images.allowPrivileged;
+    };
+    bridge_network_subnet_ipv6 = client.bridge.subnetIPv6;
+    bridge_network_isolate_namespaces = client.bridge.isolateNamespaces;
+    cni_config_dir = if client.cni.networks == { } then null else "/etc/floe-cni";
+    cni_path = if client.cni.networks == { } then null else "${pkgs.cni-plugins}/bin";
     drain_on_shutdown.deadline = client.drainOnShutdown;
     max_kill_timeout = client.maxKillTimeout;
     advertise_ip = place client.advertiseAddress;

@@ -7,6 +7,16 @@
       gives.configuration.client.bind_wildcard_default_host_network = "nothing";
       gives.warnsAbout = [ "services.floe.client.bindWildcardDefaultHostNetwork" ];
     };
+    container-permissions-and-dual-stack = {
+      module = onClient {
+        client.images.allowCaps = [ "net_admin" ];
+        client.bridge.subnetIPv6 = "fd00:f10e::/64";
+      };
+      gives.configuration.client = {
+        images.allow_caps = [ "net_admin" ];
+        bridge_network_subnet_ipv6 = "fd00:f10e::/64";
+      };
+    };
     wildcard-by-choice = {
       module = onClient { client.bindWildcardDefaultHostNetwork = true; };
       gives.configuration.client.bind_wildcard_default_host_network = true;

@@ -1,7 +1,9 @@
 //! Every command with its flags.
 
 mod acl;
+pub(crate) mod batch;
 mod cluster;
+pub(crate) mod events;
 mod exec;
 mod fs;
 mod job;
@@ -9,12 +11,14 @@ mod keyring;
 mod node;
 mod scaling;
 mod snapshot;
+pub(crate) mod tenancy;
 mod var;
 mod volume;
 
 pub(crate) use acl::{AclCommand, PolicyCommand, TokenArgs, TokenCommand, TokenCreateArgs};
 pub(crate) use cluster::{ClusterCommand, InventoryArgs};
 pub(crate) use exec::{AllocExecArgs, Escape, JobActionArgs, TalkArgs};
+pub(crate) use floe_agent::AgentArgs;
 pub(crate) use fs::AllocFsArgs;
 pub(crate) use job::{
     JobCommand, JobFileArgs, JobInspectArgs, JobPlanArgs, JobReconcileArgs, JobRunArgs, JobStatusArgs, JobStopArgs, JobVersionsArgs,
@@ -55,6 +59,9 @@ pub(crate) struct Global {
     /// Target namespace [env: FLOE_NAMESPACE, NOMAD_NAMESPACE]
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) namespace: Option<String>,
+    /// Region that the cluster must have [env: FLOE_REGION]
+    #[arg(long, global = true, value_name = "NAME")]
+    pub(crate) region: Option<String>,
     /// ACL token; root on a server needs none [env: FLOE_TOKEN, NOMAD_TOKEN]
     #[arg(long, global = true, value_name = "SECRET", hide_env_values = true)]
     pub(crate) token: Option<String>,
@@ -96,6 +103,14 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: NodeCommand,
     },
+    /// Manage namespaces
+    #[command(subcommand)]
+    Namespace(tenancy::NamespaceCommand),
+    /// Show the job, allocation, node or other object with an ID prefix, or list jobs
+    #[command(mut_arg("job", |arg| arg.value_name("ID").help("ID or prefix of any object; omit to list all jobs")))]
+    Status(JobStatusArgs),
+    /// Follow changes to jobs, allocations, nodes and other objects
+    Events(events::EventsArgs),
     /// Query service discovery
     Service {
         #[command(subcommand)]
@@ -183,49 +198,6 @@ pub(crate) enum ConfigCommand {
     },
 }
 
-#[derive(Clone, Debug, Default, Args)]
-pub(crate) struct AgentArgs {
-    /// Development mode: server and client on loopback, without TLS or ACLs; state is temporary unless -data-dir is set
-    #[arg(long)]
-    pub(crate) dev: bool,
-    /// HCL or JSON configuration file, or a directory of them; may be repeated, and later files override earlier ones
-    #[arg(long, value_name = "PATH")]
-    pub(crate) config: Vec<PathBuf>,
-    /// Directory for the agent's state
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data_dir: Option<PathBuf>,
-    /// Node name; defaults to the hostname
-    #[arg(long, value_name = "NAME")]
-    pub(crate) node: Option<String>,
-    /// Datacenter name; defaults to dc1
-    #[arg(long, value_name = "NAME")]
-    pub(crate) dc: Option<String>,
-    /// Bind address of the RPC port; defaults to 127.0.0.1
-    #[arg(long, value_name = "IP")]
-    pub(crate) bind: Option<String>,
-    /// Run as a server
-    #[arg(long)]
-    pub(crate) server: bool,
-    /// Run as a client
-    #[arg(long)]
-    pub(crate) client: bool,
-    /// RPC address of a server, for a client-only agent; may be repeated
-    #[arg(long, value_name = "HOST[:PORT]")]
-    pub(crate) servers: Vec<String>,
-    /// RPC address of another server for this server to join; may be repeated
-    #[arg(long, value_name = "HOST[:PORT]")]
-    pub(crate) retry_join: Vec<String>,
-    /// File containing a join token from `floe server token`
-    #[arg(long, value_name = "FILE")]
-    pub(crate) join_token_file: Option<PathBuf>,
-    /// Log level: error, warn, info, debug or trace
-    #[arg(long, value_name = "LEVEL")]
-    pub(crate) log_level: Option<String>,
-    /// Log as JSON
-    #[arg(long)]
-    pub(crate) log_json: bool,
-}
-
 #[derive(Clone, Debug, Args)]
 pub(crate) struct UpArgs {
     /// Job file (.nix, .hcl, .nomad or .json), or a directory of job files, which start in name order; the directory may also hold
@@ -272,6 +244,9 @@ pub(crate) struct AllocStatusArgs {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
+    /// Show the network interfaces and the path of each port
+    #[arg(long, requires = "alloc", conflicts_with = "json")]
+    pub(crate) network: bool,
     /// Omit task events
     #[arg(long)]
     pub(crate) short: bool,
@@ -362,6 +337,9 @@ pub(crate) struct AllocStopArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
+    /// Manage node pools
+    #[command(subcommand)]
+    Pool(tenancy::PoolCommand),
     /// List nodes, or show the status of one
     Status(NodeStatusArgs),
     /// Drain a node: migrate its allocations, for example before a reboot
@@ -465,6 +443,9 @@ pub(crate) struct ServerTokenArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OperatorCommand {
+    /// Show or change the scheduler's settings
+    #[command(subcommand)]
+    Scheduler(tenancy::SchedulerCommand),
     /// Manage Raft peers and leadership
     Raft {
         #[command(subcommand)]

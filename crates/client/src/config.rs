@@ -43,6 +43,10 @@ pub struct ClientConfig {
     pub raw_exec: bool,
     /// Whether tasks in containers may be in namespaces of the node: see its processes, share memory with them, or have its user ids.
     pub host_namespaces: bool,
+    /// What containers may do beyond the default sandbox.
+    pub containers: crate::ContainerPolicy,
+    /// CNI plugins and networks.
+    pub cni: crate::CniSettings,
     /// Drivers of the operator's: services that run tasks.
     pub external_drivers: Vec<ExternalDriver>,
     /// Folders with files about devices; what is in a later one counts.
@@ -175,7 +179,10 @@ impl StoreSettings {
             other => Some(other.to_owned()),
         };
         let filled = |path: &String| path.split('/').map(part).collect::<Option<Vec<_>>>().map(|parts| parts.join("/"));
-        self.paths.iter().filter_map(filled).collect()
+        // Without the namespace, a per-job path would be open to every job of that name.
+        let is_own =
+            |path: &&String| *namespace == floe_model::ids::DEFAULT_NAMESPACE || path.contains(NAMESPACE_PART) || !path.contains(JOB_PART);
+        self.paths.iter().filter(is_own).filter_map(filled).collect()
     }
 }
 

@@ -14,6 +14,8 @@ type Key = (AllocId, String);
 
 #[derive(Debug, Default)]
 struct Member {
+    /// Its `cpuset_cpus`, which reserve nothing.
+    cpuset: Vec<u16>,
     own: Vec<u16>,
     /// `None` while it starts.
     process: Option<Arc<TaskProcess>>,
@@ -30,7 +32,23 @@ pub(crate) struct Cores {
     members: Mutex<BTreeMap<Key, Member>>,
 }
 
+/// The shared cores (empty for all) that are in `cpuset`; all shared cores if other tasks have reserved the whole set.
+fn within(shared: &[u16], cpuset: &[u16]) -> Vec<u16> {
+    let common: Vec<u16> = cpuset.iter().copied().filter(|core| shared.is_empty() || shared.contains(core)).collect();
+    if common.is_empty() { shared.to_vec() } else { common }
+}
+
 impl Cores {
+    /// Applies a member's `cpuset_cpus`. Returns where it runs, if it has any.
+    pub(crate) fn restrict(&self, alloc: &floe_model::Allocation, task: &str) -> Option<Vec<u16>> {
+        let cpuset = floe_model::container::cpuset(alloc.job.as_deref()?.group(&alloc.task_group)?.task(task)?);
+        let mut members = self.members();
+        let place = (!cpuset.is_empty()).then(|| within(&self.shared(&members), &cpuset))?;
+        let member = members.get_mut(&(alloc.id.clone(), task.to_owned()))?;
+        (member.cpuset, member.told) = (cpuset, None);
+        Some(place)
+    }
+
     pub(crate) fn new(all: Vec<u16>, keeps_some: bool) -> Self {
         Self { all, keeps_some, members: Mutex::default() }
     }
@@ -66,7 +84,7 @@ impl Cores {
     /// An earlier agent started it.
     pub(crate) fn found(&self, alloc: &AllocId, task: &str, own: Vec<u16>, process: Arc<TaskProcess>) {
         let told = Some(own.clone()).filter(|own| !own.is_empty());
-        self.members().insert((alloc.clone(), task.to_owned()), Member { own, process: Some(process), told });
+        self.members().insert((alloc.clone(), task.to_owned()), Member { own, process: Some(process), told, cpuset: Vec::new() });
     }
 
     /// It has ended. True when others may use what it had: [`Cores::spread`].
@@ -82,6 +100,7 @@ impl Cores {
     fn settle(&self, members: &mut BTreeMap<Key, Member>) {
         let shared = self.shared(members);
         for ((alloc, task), member) in members.iter_mut().filter(|(_, member)| member.own.is_empty()) {
+            let shared = within(&shared, &member.cpuset);
             let Some(process) = member.process.as_ref().filter(|_| member.told.as_ref() != Some(&shared)) else { continue };
             match process.confine(&shared) {
                 Ok(()) => member.told = Some(shared.clone()),

@@ -11,8 +11,8 @@
 //! | looker ([`volumes`]) | the folders of volumes, every ten seconds | the same |
 //! | looker ([`drivers`]) | programs of the machine and services of the operator's, every ten seconds | the same |
 //! | network monitor ([`networking`]) | nftables and the bridge, every two seconds; addresses | repairs; the node, when its addresses or problems change |
-//! | room maker ([`disk`]) | how full the disk is, every ten seconds | folders of allocations that have ended, removed |
-//! | disk watch ([`disk`]) | allocations' folders, what the disk has free | ends of allocations that take too much |
+//! | room maker ([`disk_monitor`]) | how full the disk is, every ten seconds | folders of allocations that have ended, removed |
+//! | disk watch ([`disk_monitor`]) | allocations' folders, what the disk has free | ends of allocations that take too much |
 //! | image keeper ([`node`]) | time | images that nobody uses any more, removed |
 //! | asker ([`values`]) | what templates want to read | one call for all of it, which waits; what came of it |
 //! | looker ([`values`]), one for each store that is configured | what templates want of it, and time | what Vault or Consul has |
@@ -27,11 +27,13 @@
 
 mod clock;
 mod config;
+mod container_policy;
 mod cores;
 mod crash;
 mod db;
 mod devices;
 mod disk;
+mod disk_monitor;
 mod drivers;
 mod exec;
 mod files;
@@ -74,3 +76,4 @@ pub use floe_template::Store;
 pub use networking::{HostInterface, HostNetwork, HostNetworks};
 pub use node::{Client, StartError, end_leftovers};
 pub use values::stores::address as store_address;
+pub use {container_policy::ContainerPolicy, floe_images::DockerAuth, networking::cni::CniSettings};

@@ -4,7 +4,7 @@ use crate::{
     clock,
     config::{ClientConfig, Description},
     cores::Cores,
-    db::{Db, words},
+    db::Db,
     devices::{self, Fingerprint, Nvidia},
     disk, drivers, exec, fingerprint, forward, fs, gc, keeper,
     keeper::{Entry, Keeper, Registry, StopAll},
@@ -285,8 +285,8 @@ impl Client {
         };
         tasks.spawn(keeper.run(stop.clone()));
         tasks.spawn(crate::networking::monitor(shared.clone(), registry.clone(), stop.clone()));
-        tasks.spawn(disk::keep_watch(shared.clone(), registry.clone(), stop.clone()));
-        tasks.spawn(disk::keep_room(shared.clone(), registry.clone(), stop.clone()));
+        tasks.spawn(crate::disk_monitor::keep_watch(shared.clone(), registry.clone(), stop.clone()));
+        tasks.spawn(crate::disk_monitor::keep_room(shared.clone(), registry.clone(), stop.clone()));
         if let Ok(images) = &shared.images {
             tasks.spawn(keep_images(images.clone(), stop.clone()));
         }
@@ -369,7 +369,7 @@ impl Client {
         if let Some(network) = &self.inner.shared.network
             && let Err(error) = network.close().await
         {
-            tracing::error!(error = %words(&error), "failed to remove the allocation network");
+            tracing::error!(error = %floe_errors::chain(&error), "failed to remove the allocation network");
         }
         secrets::give_up(&self.inner.shared.paths);
         self.remove_empty_folders();
@@ -383,7 +383,7 @@ impl Client {
         for path in [parent.join(floe_runtime::SHIMS_CGROUP), parent.to_owned()] {
             match floe_runtime::Cgroup::new(path) {
                 Ok(cgroup) => cgroup.remove_if_empty(),
-                Err(error) => tracing::debug!(error = %words(&error), "failed to look up the tasks' cgroup"),
+                Err(error) => tracing::debug!(error = %floe_errors::chain(&error), "failed to look up the tasks' cgroup"),
             }
         }
         // A folder that is not empty is somebody's.
@@ -427,8 +427,8 @@ impl Client {
 /// In words, when one of them cannot be ended.
 pub fn end_leftovers(data: &std::path::Path) -> Result<usize, String> {
     let paths = NodePaths::new(data);
-    let left = floe_runtime::reap_leftovers(paths.shims(), &BTreeSet::new()).map_err(|e| words(&e))?;
-    floe_runtime::give_up_mount(paths.allocs()).map_err(|e| words(&e))?;
+    let left = floe_runtime::reap_leftovers(paths.shims(), &BTreeSet::new()).map_err(|e| floe_errors::chain(&e))?;
+    floe_runtime::give_up_mount(paths.allocs()).map_err(|e| floe_errors::chain(&e))?;
     match left.failed.first() {
         Some((task, error)) => Err(format!("end task {task}: {error}")),
         None => Ok(left.destroyed.len()),
@@ -447,7 +447,10 @@ async fn open_images(config: &ClientConfig, paths: &NodePaths, memory: &Memory, 
         for (alloc, tasks) in &ended {
             runner::remove_scratch(&paths, alloc, tasks);
         }
-        let images = Images::open(paths.images(), settings).map_err(|e| words(&e))?;
+        let mut settings = settings;
+        settings.sources.push(paths.staged_archives());
+        drop(std::fs::remove_dir_all(paths.staged_archives()));
+        let images = Images::open(paths.images(), settings).map_err(|e| floe_errors::chain(&e))?;
         images.keep_only(|user| users.contains(user));
         Ok(images)
     });
@@ -464,7 +467,7 @@ async fn keep_images(images: Images, stop: CancellationToken) {
         let images = images.clone();
         match tokio::task::spawn_blocking(move || images.collect_garbage()).await {
             Ok(Ok(gone)) => gone.iter().for_each(|name| tracing::info!(image = %name, "removed an unused image")),
-            Ok(Err(error)) => tracing::warn!(error = %words(&error), "failed to remove unused images"),
+            Ok(Err(error)) => tracing::warn!(error = %floe_errors::chain(&error), "failed to remove unused images"),
             Err(error) => tracing::warn!(%error, "failed to remove unused images"),
         }
     }
@@ -500,7 +503,7 @@ async fn reap(paths: &NodePaths, memory: &Memory) {
                 tracing::error!(task = %id, %error, "failed to stop an orphaned task");
             }
         }
-        Ok(Err(error)) => tracing::error!(error = %words(&error), "failed to scan for orphaned tasks"),
+        Ok(Err(error)) => tracing::error!(error = %floe_errors::chain(&error), "failed to scan for orphaned tasks"),
         Err(error) => tracing::error!(%error, "failed to scan for orphaned tasks"),
     }
 }
@@ -512,11 +515,14 @@ async fn open_network(config: &ClientConfig, memory: &Memory) -> (Option<Network
     let known = crate::networking::restrict_wildcards(known, config);
     match Network::open(config.network.clone(), &known).await {
         Ok((network, report)) => {
+            if let Err(error) = network.set_zones(memory.allocs.iter().map(|alloc| crate::networking::zone(alloc)).collect()).await {
+                tracing::error!(error = %floe_errors::chain(&error), "failed to isolate namespaces on the bridge");
+            }
             let broken = report.broken.iter().map(|b| b.id.clone()).collect();
             (Some(network), None, broken)
         }
         Err(error) => {
-            let why = words(&error);
+            let why = floe_errors::chain(&error);
             tracing::error!(error = %why, "bridge networking is unavailable on this node");
             (None, Some(why), BTreeSet::new())
         }
@@ -604,7 +610,7 @@ fn find_tasks(
                 Attached::Lost { reason: "the allocation's network was lost".to_owned() }
             }
             Ok(attached) => attached,
-            Err(error) => Attached::Lost { reason: words(&error) },
+            Err(error) => Attached::Lost { reason: floe_errors::chain(&error) },
         };
         found.push((task, attached));
     }

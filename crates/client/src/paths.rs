@@ -44,6 +44,21 @@ pub(crate) struct NodePaths {
 }
 
 impl NodePaths {
+    /// The records of CNI attachments.
+    pub(crate) fn cni(&self) -> PathBuf {
+        self.shims.with_file_name("cni")
+    }
+
+    /// Copies of image archives that are being loaded.
+    pub(crate) fn staged_archives(&self) -> PathBuf {
+        self.shims.with_file_name("archives")
+    }
+
+    /// The named volumes of a namespace.
+    pub(crate) fn named_volumes(&self, namespace: &str) -> PathBuf {
+        self.allocs.with_file_name("named_volumes").join(file_name(namespace))
+    }
+
     pub(crate) fn new(data: &Path) -> Self {
         let own = |name: &str| data.join("client").join(name);
         Self { allocs: data.join("alloc"), shims: own("shims"), images: own("images"), packages: own("nix"), forwarders: own("logs") }

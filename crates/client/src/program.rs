@@ -46,11 +46,28 @@ pub(crate) struct Ended {
 }
 
 /// Runs a program to its end. Each line that it says meanwhile is told.
-pub(crate) async fn run(mut command: Command, terms: Terms, tell: impl Fn(&str)) -> std::io::Result<Ended> {
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+pub(crate) async fn run(command: Command, terms: Terms, tell: impl Fn(&str)) -> std::io::Result<Ended> {
+    run_with_input(command, None, terms, tell).await
+}
+
+/// As [`run`], with a standard input.
+pub(crate) async fn run_with_input(
+    mut command: Command,
+    input: Option<&[u8]>,
+    terms: Terms,
+    tell: impl Fn(&str),
+) -> std::io::Result<Ended> {
+    command.stdin(input.map_or_else(Stdio::null, |_| Stdio::piped())).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
     let mut running = Running(command.spawn()?, terms.end_by);
     let (stdout, stderr) = (running.0.stdout.take(), running.0.stderr.take());
-    let (answer, said) = tokio::join!(answer(stdout, terms.answer_bytes), listen(stderr, tell));
+    let stdin = running.0.stdin.take().zip(input);
+    let feed = async move {
+        if let Some((mut stdin, input)) = stdin {
+            // A program may exit without reading.
+            drop(tokio::io::AsyncWriteExt::write_all(&mut stdin, input).await);
+        }
+    };
+    let ((), answer, said) = tokio::join!(feed, answer(stdout, terms.answer_bytes), listen(stderr, tell));
     let status = running.0.wait().await?;
     Ok(Ended { is_well: status.success(), answer: answer?, said })
 }

@@ -15,7 +15,7 @@ pub(crate) use make::{Maker, make, remove};
 pub(crate) use manifest::Manifest;
 pub(crate) use plugin::first_look as first_look_at_plugins;
 
-use crate::{clock, config::HostVolume, db::words};
+use crate::{clock, config::HostVolume};
 use floe_model::{
     Allocation, Node, Task, TaskGroup, VolumeId,
     node::HostVolumeInfo,
@@ -163,7 +163,7 @@ pub(crate) async fn keep_looking(
 async fn look(offered: &Offered, folders: &Folders) -> Option<Fingerprint> {
     let (offered, folders) = (offered.clone(), folders.clone());
     let looked = tokio::task::spawn_blocking(move || Fingerprint::read(&offered, &folders)).await;
-    looked.inspect_err(|error| tracing::error!(error = %words(error), "failed to scan host volumes")).ok()
+    looked.inspect_err(|error| tracing::error!(error = %floe_errors::chain(error), "failed to scan host volumes")).ok()
 }
 
 /// What a task's volumes are on this node, those first that others are below.
@@ -203,7 +203,7 @@ fn volume(
         return Err(format!("host volume {source:?} is read-only on this node: set read_only"));
     }
     let read_only = request.read_only || mount.read_only == Some(true);
-    let follows_node = mount.propagation_mode == HOST_TO_TASK;
+    let follows_node = mount.propagation_mode == HOST_TO_TASK || mount.propagation_mode == "bidirectional";
     if read_only && follows_node {
         return Err("later submounts would be writable: use propagation_mode \"private\"".to_owned());
     }
@@ -216,7 +216,7 @@ fn volume(
 /// # Errors
 /// In words, which one is not. It may come back.
 pub(crate) fn check(volumes: &[Volume]) -> Result<(), String> {
-    volumes.iter().try_for_each(|v| open_volume(&v.source).map(drop)).map_err(|e| format!("host volume: {}", words(&e)))
+    volumes.iter().try_for_each(|v| open_volume(&v.source).map(drop)).map_err(|e| format!("host volume: {}", floe_errors::chain(&e)))
 }
 
 #[cfg(test)]

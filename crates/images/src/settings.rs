@@ -61,12 +61,15 @@ pub struct Settings {
     pub sources: Vec<PathBuf>,
     /// How long unused images stay.
     pub keep: Keep,
+    /// Further sources of credentials.
+    pub docker_auth: crate::DockerAuth,
 }
 
 impl Default for Settings {
     fn default() -> Self {
         Self {
             registries: BTreeMap::new(),
+            docker_auth: crate::DockerAuth::default(),
             sources: vec![PathBuf::from("/nix/store")],
             keep: Keep { delay: Duration::from_secs(3600), max_bytes: 20 << 30 },
         }

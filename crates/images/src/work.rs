@@ -77,7 +77,14 @@ impl Work {
 
     async fn pull_registry(&self, reference: &Reference, credentials: Option<&Credentials>) -> Result<(), ImageError> {
         let mut last = None;
-        for endpoint in self.inner.settings.endpoints(&reference.registry, credentials) {
+        for mut endpoint in self.inner.settings.endpoints(&reference.registry, credentials) {
+            if endpoint.credentials.is_none() {
+                let host = if endpoint.host() == "registry-1.docker.io" { "docker.io" } else { endpoint.host() };
+                match self.inner.settings.docker_auth.credentials(host).await {
+                    Ok(found) => endpoint.credentials = found,
+                    Err(error) => tracing::warn!(image = %self.name, error, "failed to look up credentials; pulling without them"),
+                }
+            }
             if let Some(error) = last.replace(ImageError::Cancelled { image: self.name.clone() }) {
                 tracing::warn!(image = %self.name, %error, "a mirror does not have the image; trying the next source");
             }

@@ -123,6 +123,8 @@ wire! {
         "InterfaceName" interface_name: String,
         "Address" address: String,
         "AddressIPv6" address_ipv6: String,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "CNIInterfaces" cni_interfaces: Vec<crate::network::CniInterface>,
         "DNS" dns: Option<DnsConfig>,
     }
 

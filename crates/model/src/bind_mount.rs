@@ -22,6 +22,11 @@ pub struct BindMount {
 }
 
 impl BindMount {
+    /// Whether an entry of `volumes` lets the container's own mounts propagate to the host.
+    pub fn is_shared(text: &str) -> bool {
+        text.splitn(3, ':').skip(2).flat_map(|options| options.split(',')).any(|option| matches!(option, "shared" | "rshared"))
+    }
+
     /// Parses an entry of `volumes`.
     ///
     /// # Errors
@@ -36,11 +41,12 @@ impl BindMount {
             match option {
                 "ro" => mount.read_only = true,
                 "noexec" => mount.no_exec = true,
+                "shared" | "rshared" if source.starts_with(['/', '$']) => mount.follows_node = true,
                 "slave" | "rslave" => mount.follows_node = true,
                 _ if WITHOUT_EFFECT.contains(&option) => {}
                 _ => {
                     return Err(format!(
-                        "option {} of {} is not supported; use ro, rw, noexec, rprivate or rslave",
+                        "option {} of {} is not supported; use ro, rw, noexec, rprivate, rslave or, for a host path, rshared",
                         quoted(option),
                         quoted(text)
                     ));

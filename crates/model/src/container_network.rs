@@ -4,9 +4,12 @@
 
 use crate::{
     Job, Task, TaskGroup, Value,
+    container::{legacy_network, strings},
     network::{NetworkMode, NetworkResource},
     validate::runs_images,
 };
+
+use std::collections::BTreeSet;
 
 const NETWORK_MODE: &str = "network_mode";
 const BRIDGE: &str = "bridge";
@@ -41,7 +44,8 @@ pub fn relies_on_default(job: &Job) -> bool {
 /// A group whose `stored` version runs such a container in the node's network stays there: declared jobs are submitted again after every
 /// upgrade, and must not lose their listeners.
 pub fn apply_default(job: &mut Job, stored: Option<&Job>) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings: Vec<String> = job.task_groups.iter_mut().flat_map(legacy_network::upgrade).collect();
+    job.task_groups.iter_mut().for_each(bridge_for_port_maps);
     for group in job.task_groups.iter_mut().filter(|group| is_undecided(group) && !group.tasks.is_empty()) {
         let keeps_host = stored.and_then(|job| job.group(&group.name)).is_some_and(|old| {
             old.networks.len() == group.networks.len() && group_mode(old) == NetworkMode::Host && old.tasks.iter().any(takes_default)
@@ -57,6 +61,22 @@ pub fn apply_default(job: &mut Job, stored: Option<&Job>) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// Puts the containers of a host-mode group on the bridge if one of them publishes a port under another number, as Docker does.
+fn bridge_for_port_maps(group: &mut TaskGroup) {
+    let Some(network) = group.network().filter(|n| n.network_mode() == NetworkMode::Host) else { return };
+    let has_no_mode = |task: &Task| runs_images(&task.driver) && stated_mode(task).is_none();
+    // Canonicalization puts such a group on the bridge as a whole.
+    if network.mode.is_empty() && group.tasks.iter().all(|task| has_no_mode(task) || stated_mode(task) == Some(BRIDGE)) {
+        return;
+    }
+    let remapped: BTreeSet<&str> = network.ports().filter(|p| p.to > 0 && p.to != p.value).map(|p| p.label.as_str()).collect();
+    if group.tasks.iter().any(|task| has_no_mode(task) && strings(task, "ports").iter().any(|label| remapped.contains(label))) {
+        for task in group.tasks.iter_mut().filter(|task| has_no_mode(task)) {
+            task.config.insert(NETWORK_MODE.to_owned(), BRIDGE.into());
+        }
+    }
 }
 
 fn choose(group: &mut TaskGroup) {
@@ -80,12 +100,66 @@ pub fn has_bridged_tasks(group: &TaskGroup) -> bool {
 
 /// The kind of network namespace that an allocation of the group needs.
 pub fn namespace_mode(group: &TaskGroup) -> NetworkMode<'_> {
-    if has_bridged_tasks(group) { NetworkMode::Bridge } else { group_mode(group) }
+    match group_mode(group) {
+        NetworkMode::Host if has_bridged_tasks(group) => NetworkMode::Bridge,
+        NetworkMode::Host => group.tasks.iter().find_map(named_network).map_or(NetworkMode::Host, NetworkMode::Cni),
+        mode => mode,
+    }
 }
 
 /// Whether the task runs in its allocation's network namespace rather than the node's.
 pub fn is_isolated(group: &TaskGroup, task: &Task) -> bool {
-    group_mode(group) != NetworkMode::Host || stated_mode(task) == Some(BRIDGE)
+    stated_mode(task).map_or_else(|| group_mode(group) != NetworkMode::Host, |mode| mode != "host")
+}
+
+/// Node attribute with the IPv6 subnet of a dual-stack bridge.
+pub const BRIDGE_IPV6: &str = "network.bridge_ipv6";
+/// Prefix of the node attributes that explain why a CNI network is unusable; its name follows.
+pub const CNI_PROBLEM: &str = "network.cni_problem.";
+
+/// A user-defined Docker network, which stands for the CNI network of that name.
+fn named_network(task: &Task) -> Option<&str> {
+    stated_mode(task).filter(|mode| !matches!(*mode, "" | "host" | "none" | BRIDGE))
+}
+
+fn declared_cni_networks(group: &TaskGroup) -> impl Iterator<Item = &str> {
+    group.networks.iter().filter_map(|network| network.mode.strip_prefix("cni/"))
+}
+
+/// The CNI networks that an allocation joins, in the order of their interfaces.
+pub fn cni_networks(group: &TaskGroup) -> Vec<&str> {
+    let mut seen = BTreeSet::new();
+    declared_cni_networks(group).chain(group.tasks.iter().filter_map(named_network)).filter(|name| seen.insert(*name)).collect()
+}
+
+/// The CNI network that a container's fixed addresses and aliases apply to.
+pub fn cni_network_of<'a>(group: &'a TaskGroup, task: &'a Task) -> Option<&'a str> {
+    named_network(task).or_else(|| declared_cni_networks(group).next()).filter(|_| runs_images(&task.driver) && is_isolated(group, task))
+}
+
+/// The labels of the ports that lead into the allocation's namespace. Tasks bind the others on the node.
+pub fn mapped_ports(group: &TaskGroup) -> BTreeSet<&str> {
+    let is_host = group_mode(group) == NetworkMode::Host;
+    let exceptions = group.tasks.iter().filter(|task| is_isolated(group, task) == is_host);
+    let exceptions: BTreeSet<&str> = exceptions.flat_map(|task| strings(task, "ports")).collect();
+    let labels = group.network().into_iter().flat_map(NetworkResource::ports).map(|port| port.label.as_str());
+    labels.filter(|label| exceptions.contains(label) == is_host).collect()
+}
+
+/// The protocols, `tcp` and `udp`, that are mapped for each port of an allocation. An unmapped port has none.
+pub fn mapped_protocols(alloc: &crate::Allocation) -> Vec<(&crate::network::PortMapping, &'static [&'static str])> {
+    let mapped = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)).map(mapped_ports);
+    let shared = &alloc.allocated_resources.shared;
+    let protocols = |label: &str| -> &'static [&'static str] {
+        let declared = shared.networks.iter().flat_map(NetworkResource::ports).find(|port| port.label == label);
+        match declared.map(|port| port.protocol.as_str()) {
+            _ if mapped.as_ref().is_some_and(|mapped| !mapped.contains(label)) => &[],
+            Some("tcp") => &["tcp"],
+            Some("udp") => &["udp"],
+            _ => &["tcp", "udp"],
+        }
+    };
+    shared.ports.iter().map(|port| (port, protocols(&port.label))).collect()
 }
 
 #[cfg(test)]

@@ -34,6 +34,18 @@ wire! {
         "To" to: i64,
         "HostNetwork" host_network: String,
         "IgnoreCollision" ignore_collision: bool,
+        /// What a port map forwards: `tcp`, `udp` or `both`; empty means both.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "Protocol" protocol: String,
+    }
+
+    /// An interface that a CNI network added to an allocation.
+    pub struct CniInterface {
+        "Name" name: String,
+        "Network" network: String,
+        "Addresses" addresses: Vec<String>,
+        /// Whether a plugin of the network maps the group's ports.
+        "MapsPorts" maps_ports: bool,
     }
 
     /// Name resolution inside an allocation.

@@ -205,27 +205,11 @@ pub const CAPABILITIES: [&str; 10] =
 /// What root may have beyond them where the users of its container are those of the node: what the filter of system calls leaves open, and what leads to
 /// nobody else's files.
 pub const CAPABILITIES_OF_NODE: [&str; 5] = ["IPC_LOCK", "NET_ADMIN", "NET_BIND_SERVICE", "NET_RAW", "SYS_NICE"];
-/// What a job may name beyond that; all of it is given anyway, or has no use.
-const HARMLESS_CAPABILITIES: [&str; 3] = ["AUDIT_WRITE", "MKNOD", "NET_BIND_SERVICE"];
 
 /// The name of a capability as it is compared: `cap_chown` and `CHOWN` are the same.
 pub fn capability(name: &str) -> String {
     let upper = name.to_ascii_uppercase();
     upper.strip_prefix("CAP_").map_or(upper.clone(), str::to_owned)
-}
-
-/// The capabilities that root of a container can have.
-pub fn possible_capabilities(host_users: bool) -> Vec<&'static str> {
-    let more = CAPABILITIES_OF_NODE.iter().filter(|_| host_users);
-    CAPABILITIES.iter().chain(more).copied().collect()
-}
-
-/// Why a job may not ask for a capability; `None` when it may.
-pub fn refused_capability(name: &str, host_users: bool) -> Option<String> {
-    let (plain, possible) = (capability(name), possible_capabilities(host_users));
-    let is_known = plain == "ALL" || possible.contains(&plain.as_str()) || HARMLESS_CAPABILITIES.contains(&plain.as_str());
-    let why = || format!("{plain:?} is ineffective or unsafe in a task; allowed: {}", possible.join(", "));
-    (!is_known).then(why)
 }
 
 impl Template {

@@ -28,6 +28,7 @@ mod logs;
 mod mount;
 mod mountinfo;
 mod namespaces;
+mod options;
 mod orphans;
 mod preflight;
 mod process;
@@ -53,6 +54,7 @@ pub use enter::{EXIT_BYTES, EnterError, EnterRequest, Entered, MAX_ENTER_COMMAND
 pub use error::{SystemError, chain};
 pub use external::{DriverError, DriverState, ExternalDriver, ExternalTask, clear_leftovers};
 pub use namespaces::HostNamespaces;
+pub use options::{ContainerOptions, JournalSpec};
 pub use orphans::{stop_gracefully, stop_orphans};
 pub use preflight::{Problem, image_preflight, preflight};
 pub use process::{ProcessId, boot_id};

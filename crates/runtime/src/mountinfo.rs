@@ -34,6 +34,11 @@ impl MountInfo {
         self.propagation.iter().any(|p| p.starts_with("master:"))
     }
 
+    /// Whether mounts below it reach its peers.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.propagation.iter().any(|p| p.starts_with("shared:"))
+    }
+
     fn parse(line: &str) -> Option<Self> {
         let mut fields = line.split(' ');
         let mut next = || fields.next().map(str::to_owned);

@@ -21,8 +21,8 @@ fn list(lines: &[String]) -> String {
 /// # Errors
 /// With all reasons why it is not taken.
 pub fn admit(job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Rejection> {
-    floe_model::container_network::apply_default(job, None);
-    admit_with_networks(job, unknown)
+    let warnings = floe_model::container_network::apply_default(job, None);
+    Ok([warnings, admit_with_networks(job, unknown)?].concat())
 }
 
 /// Like [`admit`], for a job whose containers' networks are already decided.
@@ -37,6 +37,7 @@ pub(crate) fn admit_with_networks(job: &mut Job, unknown: &[String]) -> Result<V
         Err(found) => problems.extend(found.0),
     }
     problems.extend(support::unsupported(job));
+    problems.extend(crate::job_scope::schedule_problem(job));
     problems.extend(template_problems(job));
     if problems.is_empty() { Ok(warnings) } else { Err(Rejection(problems)) }
 }

@@ -27,9 +27,18 @@ pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, cluster_version: u32) 
         if let Some(port) = ports.find(|port| !host_network::is_default(&port.host_network)) {
             return Err(format!("group {:?} -> port {:?}: host_network {needs}", group.name, port.label));
         }
+        let cni = container_network::cni_networks(group).first().map(|_| "a CNI network");
+        if let Some(feature) = cni.or_else(|| floe_model::container::needs::version_13_feature(group)) {
+            return Err(format!("group {:?}: {feature} {needs}", group.name));
+        }
         if container_network::has_bridged_tasks(group) {
             return Err(format!("group {:?}: network_mode \"bridge\" outside a bridge-mode group {needs}", group.name));
         }
+    }
+    let mut upgraded = job.clone();
+    container_network::apply_default(&mut upgraded, stored);
+    if let Some(feature) = upgraded.task_groups.iter().find_map(floe_model::container::needs::version_13_feature) {
+        return Err(format!("{feature} {needs}"));
     }
     let warning = "not all servers are upgraded, so containers without a network mode use the node's network and will keep it; \
                    set the group's network mode to \"bridge\" to isolate them";
@@ -77,6 +86,9 @@ mod tests {
         for group in [
             json!({"Tasks": [{"Driver": "docker", "Config": {"network_mode": "bridge"}}, {"Driver": "exec"}]}),
             json!({"Networks": [{"DynamicPorts": [{"Label": "a", "HostNetwork": "public"}]}]}),
+            json!({"Networks": [{"Mode": "bridge", "DynamicPorts": [{"Label": "a", "Protocol": "udp"}]}]}),
+            json!({"Networks": [{"Mode": "cni/lan"}]}),
+            json!({"Tasks": [{"Driver": "oci", "Config": {"tty": true}}]}),
         ] {
             assert!(decided(&group, 12).unwrap_err().contains("upgrade all servers"));
             assert_eq!(decided(&group, 13), Ok((false, 0)));

@@ -32,6 +32,9 @@ pub(super) async fn status(client: &ApiClient, args: &AllocStatusArgs) -> anyhow
     }
     head(&alloc, args.verbose);
     ports(client, &alloc).await;
+    if args.network {
+        super::network_status::paths(&alloc, client.node(alloc.node_id.as_str()).await.ok().as_ref());
+    }
     for (task, state) in &alloc.task_states {
         show_task(&alloc, task, state, args.short);
     }
@@ -65,6 +68,7 @@ async fn list(client: &ApiClient, args: &AllocStatusArgs) -> anyhow::Result<Exit
             output::ago(a.create_time, now),
         ]);
     }
+    super::tenancy::add_namespace_column(client, &mut rows, allocs.iter().map(|alloc| &alloc.namespace));
     output::line(if allocs.is_empty() { "No allocations".to_owned() } else { columns(&rows) });
     reasons::show(&allocs, args.verbose);
     Ok(ExitCode::SUCCESS)

@@ -3,8 +3,9 @@
 use crate::output::{self, columns};
 use floe_model::{
     Allocation, Node,
+    container_network::mapped_protocols,
     host_network::{self, NETWORK_PROBLEMS},
-    network::{DEFAULT_HOST_NETWORK, NetworkMode, PortMapping},
+    network::{DEFAULT_HOST_NETWORK, PortMapping},
 };
 use std::collections::BTreeSet;
 
@@ -34,12 +35,71 @@ pub(super) fn host_networks(node: &Node) {
 
 /// Where a port accepts connections, which can be more than the address that is advertised. `node` is `None` if the caller cannot read it.
 pub(super) fn listens_on(alloc: &Allocation, node: Option<&Node>, port: &PortMapping) -> String {
-    let is_mapped = alloc.allocated_resources.shared.networks.iter().any(|network| network.network_mode() == NetworkMode::Bridge);
+    let is_mapped = mapped_protocols(alloc).iter().any(|(mapped, protocols)| mapped.label == port.label && !protocols.is_empty());
     match node.map(|node| host_network::mapped_address(alloc, node, port)) {
         _ if alloc.client_status.is_terminal() => "-".to_owned(),
         _ if !is_mapped => "chosen by the task (host mode)".to_owned(),
+        _ if is_direct(alloc) => "the allocation's address (CNI)".to_owned(),
         None => "unknown (cannot read the node)".to_owned(),
         Some(None) => format!("0.0.0.0:{} (all addresses)", port.value),
-        Some(Some(ip)) => format!("{ip}:{}", port.value),
+        Some(Some(ip)) => socket(ip, port.value),
     }
+}
+
+/// Whether the first interface is in a CNI network that maps no ports.
+fn is_direct(alloc: &Allocation) -> bool {
+    alloc
+        .network_status
+        .as_ref()
+        .is_some_and(|status| status.cni_interfaces.iter().any(|i| i.name == status.interface_name && !i.maps_ports))
+}
+
+fn socket(ip: &str, port: i64) -> String {
+    if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }
+}
+
+/// `alloc status -network`: the interfaces, and the path of each port.
+pub(super) fn paths(alloc: &Allocation, node: Option<&Node>) {
+    output::title("Network Interfaces");
+    if alloc.client_status.is_terminal() {
+        return output::line("None: the allocation has stopped");
+    }
+    let status = alloc.network_status.clone().unwrap_or_default();
+    let mut addresses = vec![status.address.as_str(), status.address_ipv6.as_str()];
+    addresses.retain(|ip| !ip.is_empty());
+    addresses.dedup();
+    let mut rows = vec![["Name", "Network", "Addresses"].map(output::bold).to_vec()];
+    if !addresses.is_empty() && status.cni_interfaces.iter().all(|i| i.name != status.interface_name) {
+        rows.push(vec![status.interface_name.clone(), "bridge".to_owned(), addresses.join(", ")]);
+    }
+    rows.extend(status.cni_interfaces.iter().map(|i| vec![i.name.clone(), format!("cni/{}", i.network), i.addresses.join(", ")]));
+    output::line(if rows.len() > 1 { columns(&rows) } else { "None of its own".to_owned() });
+    let mut rows = vec![["Label", "Protocol", "Path"].map(output::bold).to_vec()];
+    for (port, protocols) in mapped_protocols(alloc) {
+        if protocols.is_empty() {
+            rows.push(vec![
+                port.label.clone(),
+                "-".to_owned(),
+                format!("{} (bound by the task on the node)", socket(&port.host_ip, port.value)),
+            ]);
+            continue;
+        }
+        let paths = addresses.iter().filter_map(|inside| path(alloc, node, port, inside));
+        rows.extend(paths.map(|path| vec![port.label.clone(), protocols.join(","), path]));
+    }
+    output::title("Port Paths");
+    output::line(columns(&rows));
+    node.into_iter().for_each(problems);
+}
+
+/// The path to one address of the allocation; `None` if the port is not published in that address family.
+fn path(alloc: &Allocation, node: Option<&Node>, port: &PortMapping, inside: &str) -> Option<String> {
+    let target = socket(inside, if port.to > 0 { port.to } else { port.value });
+    if is_direct(alloc) {
+        return Some(format!("{target} (direct; the network has no portmap plugin)"));
+    }
+    let is_ipv6 = inside.contains(':');
+    let outside = node.map_or(Some(port.host_ip.as_str()), |node| host_network::mapped_address(alloc, node, port));
+    let outside = outside.unwrap_or(if is_ipv6 { "::" } else { "0.0.0.0" });
+    (outside.contains(':') == is_ipv6).then(|| format!("{} -> DNAT -> {target}", socket(outside, port.value)))
 }

@@ -10,7 +10,7 @@ use crate::{
 use serde_json::{Value, json};
 
 /// A job that runs a script in a busybox image, whose configuration is `run`.
-fn docker(world: &World, registry: &Registry, name: &str, run: Value, script: &str) -> Job {
+pub(crate) fn docker(world: &World, registry: &Registry, name: &str, run: Value, script: &str) -> Job {
     let mut image = images::image(world, name);
     image.run = run;
     registry.push(name, "v1", &image);
@@ -18,7 +18,7 @@ fn docker(world: &World, registry: &Registry, name: &str, run: Value, script: &s
 }
 
 /// Runs a batch job to its successful end, and returns its output.
-fn output(agent: &Agent, job: &Job) -> String {
+pub(crate) fn output(agent: &Agent, job: &Job) -> String {
     agent.api().submit(job);
     let ended = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "complete" || a["ClientStatus"] == "failed").cloned();
     let alloc = agent.api().wait("it ended", &job.path("/allocations"), ended);

@@ -33,7 +33,7 @@ fn program(world: &World, name: &str) -> Command {
 }
 
 /// Copies an image by another tool than floe.
-fn copy(world: &World, arguments: &[&str]) {
+pub(crate) fn copy(world: &World, arguments: &[&str]) {
     let copied = program(world, "skopeo").args(["--insecure-policy", "copy", "-q"]).args(arguments).output().expect("run skopeo");
     assert!(copied.status.success(), "{}", String::from_utf8_lossy(&copied.stderr));
     // What it remembers of blobs, in the world's own /var/lib.

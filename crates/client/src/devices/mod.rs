@@ -13,8 +13,9 @@ mod folders;
 mod give;
 mod groups;
 mod nvidia;
+mod visible;
 
-use crate::{clock, db::words};
+use crate::clock;
 use floe_model::{Node, node::NodeDeviceResource};
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -22,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use give::give;
 pub(crate) use nvidia::Nvidia;
+pub(crate) use visible::visible_gpus;
 
 /// The folders that are read when the configuration names none; what is in the later one counts.
 pub const DEFAULT_FOLDERS: &[&str] = &["/etc/cdi", "/var/run/cdi"];
@@ -106,7 +108,7 @@ pub(crate) async fn keep_looking(
 async fn look(folders: &[PathBuf], nvidia: &Nvidia) -> Option<Fingerprint> {
     let (folders, nvidia) = (folders.to_vec(), nvidia.clone());
     let looked = tokio::task::spawn_blocking(move || Fingerprint::read(&folders, &nvidia)).await;
-    looked.inspect_err(|error| tracing::error!(error = %words(error), "failed to scan devices")).ok()
+    looked.inspect_err(|error| tracing::error!(error = %floe_errors::chain(error), "failed to scan devices")).ok()
 }
 
 #[cfg(test)]

@@ -59,6 +59,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, found: &Found<'_>) -> Nod
     set("nomad.version", config.version.to_owned());
     set("nomad.service_discovery", "true".to_owned());
     set(FETCHES_FIRST, WITH_ARTIFACTS.to_owned());
+    set(floe_model::child_job::CHILD_JOBS_ATTRIBUTE, "true".to_owned());
     set(RUNS_SCRIPTS, ON_FIRST_RENDER.to_owned());
     set(HOST_NAMESPACES, config.host_namespaces.to_string());
     set("unique.hostname", config.name.clone());
@@ -98,6 +99,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, found: &Found<'_>) -> Nod
         node.drivers.insert(name.to_owned(), info);
     }
     node.attributes = attributes;
+    config.containers.write_into(&mut node);
     resources(&mut node, config, &cpu, memory_bytes, disk.free_bytes, address);
     node
 }

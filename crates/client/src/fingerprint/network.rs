@@ -30,7 +30,18 @@ pub(crate) fn address(wanted: Option<IpAddr>) -> Address {
     })
 }
 
-/// IPv4 addresses; those of IPv6 come with dual-stack allocation networks.
+/// The IPv6 addresses that ports can be published on.
+pub(crate) fn ipv6_interfaces() -> Vec<Address> {
+    let all = getifaddrs().into_iter().flatten();
+    all.filter_map(|i| {
+        let ip = Some(i.address?.as_sockaddr_in6()?.ip()).filter(|ip| !ip.is_unicast_link_local())?;
+        let prefix_len = i.netmask?.as_sockaddr_in6()?.ip().to_bits().count_ones();
+        Some(Address { device: i.interface_name, ip: ip.to_string(), prefix_len })
+    })
+    .collect()
+}
+
+/// The IPv4 addresses.
 pub(crate) fn interfaces() -> Vec<Address> {
     let Ok(all) = getifaddrs() else { return Vec::new() };
     all.filter_map(|i| {

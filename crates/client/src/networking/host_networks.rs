@@ -7,7 +7,7 @@ use floe_model::{
     node::HostNetworkInfo,
 };
 use floe_network::Subnet;
-use std::{collections::BTreeMap, net::Ipv4Addr};
+use std::{collections::BTreeMap, net::IpAddr};
 
 /// The addresses on which a node publishes ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,11 +18,11 @@ pub struct HostNetworks {
     pub binds_wildcard: bool,
 }
 
-/// Selects one IPv4 address of the node.
+/// Selects one address of the node: an IPv4 address, unless a CIDR is IPv6.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostNetwork {
     /// The address is in one of these, if there are any.
-    pub cidrs: Vec<Subnet>,
+    pub cidrs: Vec<Subnet<IpAddr>>,
     /// The interface that has the address.
     pub interface: HostInterface,
     /// Ports that are never assigned on the address, as in `22,8000-8100`.
@@ -49,9 +49,9 @@ impl HostNetwork {
             HostInterface::Named(name) => Some(name.clone()),
         };
         let on_interface = addresses.iter().filter(|a| wanted.as_ref().map_or(a.device != bridge, |name| a.device == *name));
-        let parsed = on_interface.filter_map(|a| Some((a, a.ip.parse::<Ipv4Addr>().ok()?)));
-        let matching = parsed.filter(|(_, ip)| self.cidrs.is_empty() || self.cidrs.iter().any(|cidr| cidr.contains(*ip)));
-        matching.min_by_key(|(_, ip)| (ip.is_loopback(), ip.is_link_local())).map(|(address, _)| address)
+        let parsed = on_interface.filter_map(|a| Some((a, a.ip.parse::<IpAddr>().ok()?)));
+        let matching = parsed.filter(|(_, ip)| (self.cidrs.is_empty() && ip.is_ipv4()) || self.cidrs.iter().any(|cidr| cidr.contains(*ip)));
+        matching.min_by_key(|(_, ip)| (ip.is_loopback(), matches!(ip, IpAddr::V4(ip) if ip.is_link_local()))).map(|(address, _)| address)
     }
 }
 
@@ -60,7 +60,7 @@ pub(super) type Resolved = Vec<(HostNetworkInfo, Option<String>)>;
 
 impl HostNetworks {
     pub(super) fn resolve(&self, bridge: &str) -> Resolved {
-        let addresses = if self.named.is_empty() { Vec::new() } else { network::interfaces() };
+        let addresses = if self.named.is_empty() { Vec::new() } else { [network::interfaces(), network::ipv6_interfaces()].concat() };
         let resolve = |(name, network): (&String, &HostNetwork)| {
             let found = network.find(&addresses, bridge);
             let interface = match &network.interface {

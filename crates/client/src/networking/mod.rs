@@ -2,13 +2,16 @@
 //!
 //! It never stops a task, and a problem does not make the node ineligible.
 
+mod attach;
+pub(crate) mod cni;
 mod host_networks;
 mod port_maps;
 
+pub(crate) use attach::{attach, status, zone};
 pub use host_networks::{HostInterface, HostNetwork, HostNetworks};
 pub(crate) use port_maps::{port_maps, restrict_wildcards};
 
-use crate::{config::ClientConfig, db::words, fingerprint::network::default_interface, keeper::Registry, runner::Shared};
+use crate::{config::ClientConfig, fingerprint::network::default_interface, keeper::Registry, runner::Shared};
 use floe_model::{Node, container_network::TASK_BRIDGE, host_network::NETWORK_PROBLEMS};
 use floe_network::{AttachRequest, Network};
 use host_networks::Resolved;
@@ -25,6 +28,11 @@ pub(crate) async fn fingerprint(config: &ClientConfig, network: Option<&Network>
     config.host_networks.write_into(&config.host_networks.resolve(&config.network.bridge), node);
     let mut problems = no_bridge.map(|why| format!("{why}; restart the agent after fixing this")).unwrap_or_default();
     if let Some(network) = network {
+        if let Ok(networks) = cni::scan(config).await {
+            networks.write_into(node);
+        }
+        node.attributes
+            .extend(config.network.subnet_ipv6.map(|subnet| (floe_model::container_network::BRIDGE_IPV6.to_owned(), subnet.to_string())));
         node.attributes.insert(TASK_BRIDGE.to_owned(), "1".to_owned());
         problems = maintain(network, &uplinks(node, default_interface())).await.join("\n");
     }
@@ -33,7 +41,8 @@ pub(crate) async fn fingerprint(config: &ClientConfig, network: Option<&Network>
 
 /// Runs until `stop`.
 pub(crate) async fn monitor(shared: Arc<Shared>, registry: Registry, stop: CancellationToken) {
-    stop.run_until_cancelled(run(&shared, &registry)).await;
+    let orphans = cni::release_orphans(&shared, |id| registry.get(id).is_some_and(|entry| !entry.runner.has_ended()));
+    stop.run_until_cancelled(futures::future::join(orphans, run(&shared, &registry))).await;
 }
 
 async fn run(shared: &Arc<Shared>, registry: &Registry) {
@@ -49,6 +58,7 @@ async fn run(shared: &Arc<Shared>, registry: &Registry) {
                 (resolved, republish_until) = (found, check + 1);
             }
             interfaces = uplinks(&shared.node(), default);
+            refresh_cni(shared).await;
         }
         if let Some(network) = &shared.network {
             let mut problems = maintain(network, &interfaces).await;
@@ -86,17 +96,17 @@ async fn maintain(network: &Network, uplinks: &[String]) -> Vec<String> {
         // A check fails when the firewall is reloaded in the middle of it.
         result = network.maintain(uplinks.to_vec()).await;
     }
-    result.unwrap_or_else(|error| vec![format!("failed to check or repair the bridge network: {}", words(&error))])
+    result.unwrap_or_else(|error| vec![format!("failed to check or repair the bridge network: {}", floe_errors::chain(&error))])
 }
 
 /// Moves the port maps of all allocations to the node's present addresses. Returns the first failure.
 async fn republish(network: &Network, registry: &Registry, node: &Node) -> Result<(), String> {
     let mut outcome = Ok(());
-    for attachment in network.attachments().await.map_err(|e| words(&e))?.into_iter().filter(|a| !a.ports.is_empty()) {
+    for attachment in network.attachments().await.map_err(|e| floe_errors::chain(&e))?.into_iter().filter(|a| !a.ports.is_empty()) {
         let Some(entry) = registry.get(&attachment.id.as_str().into()) else { continue };
         let moved = match port_maps(&entry.alloc, node) {
             Ok(ports) if ports == attachment.ports => continue,
-            Ok(ports) => network.republish(AttachRequest { id: attachment.id, ports }).await.map_err(|e| words(&e)),
+            Ok(ports) => network.republish(AttachRequest { id: attachment.id, ports }).await.map_err(|e| floe_errors::chain(&e)),
             Err(why) => Err(why),
         };
         outcome = outcome.and(moved.map_err(|why| format!("allocation {} keeps its previous port maps: {why}", entry.alloc.id)));
@@ -106,7 +116,7 @@ async fn republish(network: &Network, registry: &Registry, node: &Node) -> Resul
 
 fn set_host_networks(shared: &Shared, found: &Resolved) {
     for (info, _) in found.iter().filter(|(_, address)| address.is_none()) {
-        tracing::warn!(name = info.name, "no IPv4 address matches this host network; jobs that use it are not placed on this node");
+        tracing::warn!(name = info.name, "no address matches this host network; jobs that use it are not placed on this node");
     }
     shared.node.send_if_modified(|node| {
         let before = node.clone();
@@ -121,5 +131,17 @@ fn set_problems(node: &mut Node, problems: String) {
         node.attributes.insert(NETWORK_PROBLEMS.to_owned(), problems);
     } else if node.attributes.remove(NETWORK_PROBLEMS).is_some() {
         tracing::info!("bridge networking works again");
+    }
+}
+
+async fn refresh_cni(shared: &Shared) {
+    if shared.network.is_some()
+        && let Ok(networks) = cni::scan(&shared.config).await
+    {
+        shared.node.send_if_modified(|node| {
+            let before = node.clone();
+            networks.write_into(Arc::make_mut(node));
+            before != *node
+        });
     }
 }

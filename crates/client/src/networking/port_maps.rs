@@ -5,15 +5,20 @@ use floe_model::{Allocation, Node, host_network, network::DEFAULT_HOST_NETWORK};
 use floe_network::{Attachment, PortMap, Protocol};
 use std::net::Ipv4Addr;
 
-/// Each port for TCP and UDP, on the address of its host network or on all addresses.
+/// Each mapped port for its protocols, on the address of its host network or on all addresses.
 pub(crate) fn port_maps(alloc: &Allocation, node: &Node) -> Result<Vec<PortMap>, String> {
     let mut maps = Vec::new();
-    for port in &alloc.allocated_resources.shared.ports {
+    for (port, protocols) in floe_model::container_network::mapped_protocols(alloc) {
         let (Ok(host_port), Ok(to)) = (u16::try_from(port.value), u16::try_from(port.to.max(0))) else { continue };
         let container_port = if to == 0 { host_port } else { to };
         let parse = |ip: &str| ip.parse().map_err(|_| format!("cannot map port {:?}: {ip:?} is not an IP address", port.label));
         let host_ip = host_network::mapped_address(alloc, node, port).map(parse).transpose()?;
-        maps.extend([Protocol::Tcp, Protocol::Udp].map(|protocol| PortMap { host_ip, host_port, container_port, protocol }));
+        maps.extend(protocols.iter().map(|name| if *name == "udp" { Protocol::Udp } else { Protocol::Tcp }).map(|protocol| PortMap {
+            host_ip,
+            host_port,
+            container_port,
+            protocol,
+        }));
     }
     Ok(maps)
 }

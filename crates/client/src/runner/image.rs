@@ -16,8 +16,8 @@ use floe_images::{Credentials, Image, ImageConfig, ImageError, Images, Overrides
 use floe_model::{
     AllocId, Allocation, Nanos, Value,
     bind_mount::BindMount,
+    container::{blocks, needs::VERSION_13_KEYS, setting},
     network::DnsConfig,
-    task::{CAPABILITIES, capability, possible_capabilities, refused_capability},
 };
 use floe_runtime::{Bind, DEFAULT_SHM_BYTES, DeviceNode, ImageRoot, Signal, TaskSpec, Tmpfs};
 use floe_tasks::env::TaskEnv;
@@ -48,8 +48,7 @@ struct Config {
     work_dir: Option<String>,
     hostname: Option<String>,
     read_only: bool,
-    cap_add: Vec<String>,
-    cap_drop: Vec<String>,
+
     confinement: Confinement,
     shm_bytes: Option<u64>,
     sysctls: BTreeMap<String, String>,
@@ -90,7 +89,11 @@ pub(super) async fn bring(
 ) -> Result<TaskSpec, LaunchError> {
     let fatal = |words: String| LaunchError { words, fatal: true };
     let images = shared.images.as_ref().map_err(|why| fatal(format!("this node cannot run images: {why}")))?;
-    let config = Config::read(&draft.task.config, &draft.env).map_err(fatal)?;
+    let mut config = Config::read(&draft.task.config, &draft.env).map_err(fatal)?;
+    let archive = super::image_archive::stage(shared, &draft).await?;
+    if let Some(archive) = &archive {
+        config.image = archive.reference();
+    }
     let task = draft.task.name.clone();
     config.check(shared, alloc, &task).map_err(fatal)?;
     let image = config.acquire(images, &alloc.id, &task, events).await?;
@@ -149,7 +152,8 @@ pub(super) async fn fetch(
         Err(_) if outline.task.config.values().any(|value| value.to_string().contains("${")) => return Ok(()),
         Err(words) => return Err(LaunchError { words, fatal: true }),
     };
-    let Ok(images) = &shared.images else { return Ok(()) };
+    // An archive to load exists only after the artifacts.
+    let (Ok(images), None) = (&shared.images, setting(outline.task, "load")) else { return Ok(()) };
     config.acquire(images, &alloc.id, task, events).await.map(drop)
 }
 
@@ -234,8 +238,7 @@ impl Config {
             "work_dir" | "working_dir" => self.work_dir = set(text()?),
             "hostname" => self.hostname = set(text()?),
             "readonly_rootfs" => self.read_only = *value == Value::Bool(true),
-            "cap_add" => self.cap_add = texts()?,
-            "cap_drop" => self.cap_drop = texts()?,
+
             "shm_size" => self.shm_bytes = Some(size(value).ok_or("it must be a number of bytes, or a string such as \"64m\"")?),
             "sysctl" => self.sysctls = map(value, env)?,
             "tmpfs" => self.tmpfs = texts()?,
@@ -261,8 +264,9 @@ impl Config {
             "init" => self.init = value.as_bool(),
             // Told with each line of the task's output that goes elsewhere.
             "labels" => {}
-            // The only values that admission lets through are what is done anyway.
-            "interactive" | "tty" | "network_mode" | "healthchecks" | "cgroupns" | "security_opt" => {}
+            // These act in `container`, `engine_mounts`, the network or placement.
+            key if VERSION_13_KEYS.contains(&key) => {}
+            "cap_add" | "cap_drop" | "interactive" | "tty" | "network_mode" | "healthchecks" | "cgroupns" | "security_opt" => {}
             key if Confinement::KEYS.contains(&key) => {}
             _ => return Err("not supported yet".to_owned()),
         }
@@ -280,7 +284,7 @@ impl Config {
             return Err("config: privileged: client.images.privileged does not allow that on this node".to_owned());
         }
         check_ports(self, alloc)?;
-        capabilities(&self.cap_add, &self.cap_drop, self.confinement.shared.user)?;
+
         self.binds(&shared.paths, alloc, task, images.host_paths)?;
         hosts(&self.extra_hosts, "")?;
         self.tmpfs.iter().try_for_each(|text| tmpfs(text).map(drop))?;
@@ -328,7 +332,7 @@ impl Config {
             self.work_dir.clone().or_else(|| Some(says.work_dir.clone()).filter(|d| !d.is_empty())).map(|dir| Path::new("/").join(dir));
         spec.user = spec.user.take().or_else(|| Some(says.user.clone()).filter(|u| !u.is_empty()));
         spec.hostname.clone_from(&self.hostname);
-        spec.capabilities = capabilities(&self.cap_add, &self.cap_drop, self.confinement.shared.user)?;
+
         spec.kill_signal = stop_signal(&draft.task.kill_signal, says);
         spec.binds = self.binds(&shared.paths, alloc, &draft.task.name, shared.config.images.host_paths)?;
         spec.no_new_privs = !self.privileged;
@@ -352,6 +356,7 @@ impl Config {
             // That of s6-overlay refuses to be anything else.
             is_init: self.init.map_or_else(|| spec.command == "/init", |init| !init),
         });
+        super::engine_mounts::apply(spec, &draft.task, &draft.env, &shared.paths.named_volumes(alloc.namespace.as_str()))?;
         Ok(draft.connected())
     }
 
@@ -359,7 +364,7 @@ impl Config {
     fn in_memory(&self) -> impl Iterator<Item = Tmpfs> {
         self.mounts.iter().filter_map(|mounted| match mounted {
             Mounted::Memory(tmpfs) => Some(tmpfs.clone()),
-            Mounted::Bind(_) => None,
+            Mounted::Bind(_) | Mounted::Volume => None,
         })
     }
 
@@ -379,11 +384,6 @@ impl Config {
         }
         Ok(binds)
     }
-}
-
-/// A block, or each of a list of blocks.
-fn blocks(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice).iter()
 }
 
 /// The one block of a value, which may come as a list of one.
@@ -409,7 +409,7 @@ pub(super) fn map(value: &Value, env: &TaskEnv) -> Result<BTreeMap<String, Strin
 /// Credentials, and for which registry they are said to be.
 fn credentials(value: &Value, env: &TaskEnv) -> Result<(Option<Credentials>, Option<String>), String> {
     let fields = map(value, env)?;
-    if let Some(key) = fields.keys().find(|key| !["username", "password", "server_address"].contains(&key.as_str())) {
+    if let Some(key) = fields.keys().find(|key| !["username", "password", "server_address", "email"].contains(&key.as_str())) {
         return Err(format!("not supported yet: {key}; the credentials are for the registry that the image names"));
     }
     let field = |name: &str| fields.get(name).cloned().unwrap_or_default();
@@ -443,17 +443,6 @@ fn environment(image: &ImageConfig, task: &TaskEnv, has_path: bool) -> BTreeMap<
         env.insert(key.clone(), value.clone());
     }
     env
-}
-
-/// What root may do: the usual, less what is dropped, and what is added of what is possible.
-pub(super) fn capabilities(add: &[String], drop: &[String], host_users: bool) -> Result<Vec<String>, String> {
-    if let Some(why) = add.iter().find_map(|name| refused_capability(name, host_users)) {
-        return Err(format!("config: cap_add: {why}"));
-    }
-    let has = |names: &[String], wanted: &str| names.iter().any(|name| capability(name) == wanted);
-    let is_usual = |name: &str| CAPABILITIES.contains(&name) || has(add, "ALL");
-    let is_given = |name: &&str| has(add, name) || (is_usual(name) && !has(drop, name) && !has(drop, "ALL"));
-    Ok(possible_capabilities(host_users).into_iter().filter(is_given).map(str::to_owned).collect())
 }
 
 fn stop_signal(job: &str, image: &ImageConfig) -> Signal {

@@ -24,8 +24,8 @@ fn fields_are_read() {
     for (bad, why) in [
         (json!({ "shm_size": "64x" }), "config: shm_size: it must be"),
         (json!({ "image_pull_timeout": "soon" }), "config: image_pull_timeout: "),
-        (json!({ "auth": { "email": "x" } }), "not supported yet: email"),
-        (json!({ "runtime": "x" }), "config: runtime: not supported yet"),
+        (json!({ "auth": { "token": "x" } }), "not supported yet: token"),
+        (json!({ "socket": "x" }), "config: socket: not supported yet"),
     ] {
         assert!(config(bad).unwrap_err().contains(why), "{why}");
     }
@@ -46,31 +46,6 @@ fn sizes_have_units_of_1024() {
         (Some(5), Some(5), Some(5 << 10), None, Some(5 << 30), Some(7))
     );
     assert_eq!((of(""), of("m"), of("5mm"), of("99999999999g"), size(&json!(-1))), (None, None, None, None, None));
-}
-
-#[test]
-fn with_the_nodes_users_root_can_have_more_but_never_its_disks() {
-    let texts = |names: &[&str]| names.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>();
-    let of = |add: &[&str], drop: &[&str]| capabilities(&texts(add), &texts(drop), true).map(|all| all.join(" "));
-    assert_eq!(of(&["cap_net_admin"], &["ALL"]), Ok("NET_ADMIN".to_owned()));
-    assert_eq!(of(&["mknod"], &[]), Ok(CAPABILITIES.join(" ")), "it has no use, and is not given");
-    assert!(of(&["all"], &[]).unwrap().ends_with("SETUID SYS_CHROOT IPC_LOCK NET_ADMIN NET_BIND_SERVICE NET_RAW SYS_NICE"));
-    for name in ["SYS_PTRACE", "SYS_ADMIN", "SYS_RAWIO", "DAC_READ_SEARCH"] {
-        assert!(of(&[name], &[]).unwrap_err().contains("ineffective or unsafe"), "{name}");
-    }
-}
-
-#[test]
-fn capabilities_are_dropped_and_kept() {
-    let of = |add: &[&str], drop: &[&str]| {
-        let texts = |names: &[&str]| names.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>();
-        capabilities(&texts(add), &texts(drop), false).map(|c| c.join(" "))
-    };
-    assert_eq!(of(&[], &[]), Ok(CAPABILITIES.join(" ")));
-    assert_eq!(of(&[], &["all"]), Ok(String::new()));
-    assert_eq!(of(&["cap_chown", "net_bind_service"], &["ALL"]), Ok("CHOWN".to_owned()));
-    assert!(!of(&[], &["CAP_KILL"]).unwrap().contains("KILL"));
-    assert!(of(&["sys_admin"], &[]).unwrap_err().contains("\"SYS_ADMIN\""));
 }
 
 #[test]
@@ -132,7 +107,7 @@ fn volumes_are_below_the_tasks_own_folders() {
     let host = of("/srv:/in:ro,rslave,noexec", true).unwrap();
     assert!(host.read_only && host.follows_node && host.no_exec && host.create && !of_mount("/srv", true).unwrap().create);
     for bad in
-        ["../x:/in", "x/../private:/in", "./image:/in", ":/in", "/x:/in:rshared", "local", "local/x:in", "local/x:/in:q", "private/x:/in"]
+        ["../x:/in", "x/../private:/in", "./image:/in", ":/in", "x:/in:rshared", "local", "local/x:in", "local/x:/in:q", "private/x:/in"]
     {
         assert!(of(bad, true).is_err(), "{bad}");
     }

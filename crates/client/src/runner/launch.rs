@@ -6,14 +6,7 @@ use super::{
     send, spec,
     templates::{Templates, Turn},
 };
-use crate::{
-    clock, crash,
-    db::{Change, words},
-    devices,
-    drivers::wasm::NAME as WASM,
-    fingerprint::NIX,
-    secrets, volumes,
-};
+use crate::{clock, crash, db::Change, devices, drivers::wasm::NAME as WASM, fingerprint::NIX, secrets, volumes};
 use floe_model::{AllocId, Allocation, Timestamp};
 use floe_runtime::{Attached, Driver, SpawnError, TaskHandle, TaskProcess, TaskSpec};
 use floe_tasks::Exit;
@@ -98,9 +91,9 @@ impl Runner {
                 match given_up.run_until_cancelled(bring(&shared, &alloc, &task, netns, (files, record, turn.clone()), &events)).await {
                     // From here on it starts; who wants it to stop sends it a signal.
                     Some(Ok((spec, read))) => {
-                        let id = id.clone();
+                        let owner = alloc.clone();
                         templates = Some(read);
-                        blocking(move |shared, task| launch(shared, task, &id, spec), &shared, &task).await.map_err(Failed::Start)
+                        blocking(move |shared, task| launch(shared, task, &owner, spec), &shared, &task).await.map_err(Failed::Start)
                     }
                     Some(Err(error)) => Err(error),
                     None => Err(Failed::Start(LaunchError { words: "it was stopped before it started".to_owned(), fatal: true })),
@@ -150,6 +143,7 @@ async fn bring(
     let mut templates = Templates::new(shared, alloc, task, (draft.stencil.clone(), record), (turn, events.clone()));
     draft.env = templates.ready(files).await?.env;
     crash::point("start: templates are rendered");
+    let (declared, env) = (draft.task.clone(), draft.env.clone());
     let mut spec = match draft.spec.driver {
         Driver::Image => image::bring(shared, alloc, draft, events).await?,
         Driver::Exec if draft.task.driver == NIX => packages::bring(shared, alloc, draft, events).await?,
@@ -160,9 +154,12 @@ async fn bring(
         Driver::Exec | Driver::RawExec | Driver::External => blocking(move |_, _| draft.complete().map_err(fatal), shared, task).await?,
     };
     crash::point("start: what it runs is there");
+    super::container::apply(&mut spec, &declared, &env, &shared.node()).map_err(fatal)?;
+    let selects_gpus = floe_model::container::uses_unreserved_gpus(&declared);
     let held = alloc.allocated_resources.tasks.get(task).map(|t| t.devices.clone()).unwrap_or_default();
     let give = move |shared: &Shared, _: &str| {
         secrets::filled(&spec.dirs.secrets);
+        let held = if selects_gpus { devices::visible_gpus(&spec, &shared.config.cdi_folders) } else { held };
         // A driver that is just being replaced has its devices again soon.
         devices::give(&held, &shared.config.cdi_folders, &mut spec).map_err(|words| LaunchError { words, fatal: false })?;
         // So has a disk that is just being mounted again.
@@ -209,8 +206,10 @@ pub(super) async fn blocking<T: Send + 'static>(
     result.unwrap_or_else(|e| Err(LaunchError { words: format!("start the task: {e}"), fatal: false }))
 }
 
-fn launch(shared: &Shared, task: &str, alloc: &AllocId, mut spec: TaskSpec) -> Result<Launched, LaunchError> {
-    spec.resources.cpus = shared.cores.enter(alloc, task, spec.resources.cpus);
+fn launch(shared: &Shared, task: &str, owner: &Allocation, mut spec: TaskSpec) -> Result<Launched, LaunchError> {
+    let alloc = &owner.id;
+    let cpus = shared.cores.enter(alloc, task, spec.resources.cpus);
+    spec.resources.cpus = shared.cores.restrict(owner, task).unwrap_or(cpus);
     let launched = spawn(shared, task, alloc, &spec);
     match &launched {
         Ok(Launched::Running(_, process)) => shared.cores.runs(alloc, task, process.clone()),
@@ -223,14 +222,16 @@ fn launch(shared: &Shared, task: &str, alloc: &AllocId, mut spec: TaskSpec) -> R
 fn spawn(shared: &Shared, task: &str, alloc: &AllocId, spec: &TaskSpec) -> Result<Launched, LaunchError> {
     let dir = shared.paths.shim(alloc, task);
     crash::point("start: before the shim");
-    let handle = floe_runtime::spawn(spec, &dir, &shared.zygote)
-        .map_err(|error| LaunchError { fatal: matches!(error, SpawnError::Spec(_) | SpawnError::Task(_)), words: words(&error) })?;
+    let handle = floe_runtime::spawn(spec, &dir, &shared.zygote).map_err(|error| LaunchError {
+        fatal: matches!(error, SpawnError::Spec(_) | SpawnError::Task(_)),
+        words: floe_errors::chain(&error),
+    })?;
     crash::point("start: the shim runs");
     match floe_runtime::reattach(&handle) {
         Ok(Attached::Running(process)) => Ok(Launched::Running(handle, Arc::new(process))),
         Ok(Attached::Exited(status)) => Ok(ended(exit_of(&status))),
         Ok(Attached::Lost { reason }) => Ok(ended(lost(reason))),
-        Err(error) => Err(LaunchError { words: words(&error), fatal: false }),
+        Err(error) => Err(LaunchError { words: floe_errors::chain(&error), fatal: false }),
     }
 }
 
@@ -264,7 +265,7 @@ pub(super) async fn wait(process: Arc<TaskProcess>) -> Exit {
             Ok(Attached::Exited(status)) => exit_of(&status),
             Ok(Attached::Lost { reason }) => lost(reason),
             Ok(Attached::Running(_)) => lost("the shim was reported as exited but is still running".to_owned()),
-            Err(error) => lost(words(&error)),
+            Err(error) => lost(floe_errors::chain(&error)),
         },
     });
     status.await.unwrap_or_else(|e| lost(format!("read the task's exit status: {e}")))

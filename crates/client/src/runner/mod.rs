@@ -8,15 +8,19 @@ mod ahead;
 mod artifacts;
 mod checks;
 mod confine;
+mod container;
+mod engine_mounts;
 mod folders;
 mod followers;
 mod image;
+mod image_archive;
 mod launch;
 mod limits;
 mod login;
 mod mounts;
 mod names;
 mod packages;
+mod payload;
 mod prepare;
 mod render;
 mod rolling;
@@ -30,7 +34,7 @@ use crate::{
     config::ClientConfig,
     cores::Cores,
     crash,
-    db::{Change, Db, words},
+    db::{Change, Db},
     disk::Excess,
     drivers::qemu,
     link::Link,
@@ -271,6 +275,7 @@ impl Runner {
         for (task, process) in found.running {
             let own = alloc.allocated_resources.tasks.get(&task).map(|held| held.cpu.reserved_cores.clone());
             runner.shared.cores.found(&alloc.id, &task, own.unwrap_or_default(), process.clone());
+            runner.shared.cores.restrict(&alloc, &task);
             runner.watch(task.clone(), process);
             runner.follow(task);
         }
@@ -485,12 +490,7 @@ impl Runner {
 
     /// The allocation's network as tasks and servers see it.
     fn network_status(&self) -> Option<AllocNetworkStatus> {
-        let link = self.attachment.as_ref()?.link.as_ref()?;
-        Some(AllocNetworkStatus {
-            interface_name: link.interface.clone(),
-            address: link.address.to_string(),
-            ..AllocNetworkStatus::default()
-        })
+        crate::networking::status(&self.shared.config.network, self.attachment.as_ref()?)
     }
 
     /// Saves the status and tells the servers.
@@ -518,10 +518,11 @@ impl Runner {
         self.tidies.send_replace(true);
         tokio::spawn(async move {
             crash::point("stop: before it is tidied up");
+            crate::networking::cni::detach(&shared, &id).await;
             if let Some(network) = &shared.network
                 && let Err(error) = network.detach(id.as_str()).await
             {
-                tracing::warn!(alloc = %id, error = %words(&error), "failed to release the network; it will be removed when the agent \
+                tracing::warn!(alloc = %id, error = %floe_errors::chain(&error), "failed to release the network; it will be removed when the agent \
                     restarts");
             }
             crash::point("stop: the network is given back");
@@ -540,7 +541,7 @@ impl Runner {
             secrets::forget_all(&shared.paths, vec![id.clone()]).await;
             crash::point("stop: secrets are gone");
             if let Ok(Err(error)) = destroyed {
-                tracing::warn!(alloc = %id, error = %words(&error), "failed to remove a task's records");
+                tracing::warn!(alloc = %id, error = %floe_errors::chain(&error), "failed to remove a task's records");
             }
             if let Err(error) = shared.db.write(vec![Change::NoNetwork(id.clone())]).await {
                 tracing::error!(alloc = %id, %error, "failed to write the client state");

@@ -12,6 +12,8 @@ use std::path::{Component, Path, PathBuf};
 pub(super) enum Mounted {
     Bind(BindMount),
     Memory(Tmpfs),
+    /// A named or anonymous volume, which `engine_mounts` adds.
+    Volume,
 }
 
 pub(super) fn mount(fields: &Value, env: &TaskEnv) -> Result<Mounted, String> {
@@ -19,6 +21,9 @@ pub(super) fn mount(fields: &Value, env: &TaskEnv) -> Result<Mounted, String> {
     let destination = text("target");
     if !destination.starts_with('/') {
         return Err(format!("target {destination:?} must be an absolute path"));
+    }
+    if floe_model::container::needs::is_volume(fields) {
+        return Ok(Mounted::Volume);
     }
     if text("type") == "tmpfs" {
         let options = fields.get("tmpfs_options").map(block).transpose()?.flatten();
@@ -31,7 +36,9 @@ pub(super) fn mount(fields: &Value, env: &TaskEnv) -> Result<Mounted, String> {
     }
     let read_only = fields.get("readonly") == Some(&Value::Bool(true));
     let options = fields.get("bind_options").map(block).transpose()?.flatten();
-    let follows_node = options.and_then(|options| options.get("propagation")).is_some_and(|mode| mode == "slave" || mode == "rslave");
+    let follows_node = options
+        .and_then(|options| options.get("propagation"))
+        .is_some_and(|mode| ["slave", "rslave", "shared", "rshared"].iter().any(|name| mode == name));
     Ok(Mounted::Bind(BindMount { source: text("source"), destination, read_only, no_exec: false, follows_node }))
 }
 

@@ -1,14 +1,10 @@
 //! Before the first task starts: folders, network, and what must be remembered.
 
 use super::{Event, Runner, Shared, ahead, send, task_names};
-use crate::{
-    crash,
-    db::{Change, words},
-    disk,
-    paths::NodePaths,
-};
+use crate::networking::attach;
+use crate::{crash, db::Change, disk, paths::NodePaths};
 use floe_model::{AllocId, Allocation, container_network::namespace_mode, network::NetworkMode};
-use floe_network::{AttachRequest, Attachment};
+use floe_network::Attachment;
 use std::{
     fs,
     os::unix::fs::{DirBuilderExt, PermissionsExt},
@@ -73,7 +69,7 @@ async fn prepare(
     let folders = tokio::task::spawn_blocking(move || make_folders(&paths, &owner, from.as_ref()));
     let attachment = attach(shared, alloc).await?;
     crash::point("start: the network is made");
-    let made = folders.await.map_err(|e| e.to_string()).and_then(|r| r.map_err(|e| words(&e)));
+    let made = folders.await.map_err(|e| e.to_string()).and_then(|r| r.map_err(|e| floe_errors::chain(&e)));
     let mut changes = vec![Change::Allocation(alloc.clone())];
     if let Some(attachment) = &attachment {
         changes.push(Change::Network(alloc.id.clone(), attachment.clone()));
@@ -84,6 +80,10 @@ async fn prepare(
         (made, _) => made.map(|()| None),
     };
     crash::point("start: data is taken over");
+    let inherited = match inherited {
+        Ok(message) => super::payload::deliver(&shared.paths, alloc).await.map(|()| message),
+        failed => failed,
+    };
     let (root, owner) = (shared.paths.alloc(&alloc.id).root, alloc.clone());
     drop(tokio::task::spawn_blocking(move || disk::quota::limit(&root, &owner)).await);
     // The network is remembered together with the allocation: after a crash in between, both are gone, and both are made anew.
@@ -93,9 +93,10 @@ async fn prepare(
     };
     crash::point("start: remembered");
     if let (Err(_), Some(network), Some(_)) = (&saved, &shared.network, &attachment) {
+        crate::networking::cni::detach(shared, &alloc.id).await;
         let detached = network.detach(alloc.id.as_str()).await;
         if let Err(error) = detached {
-            tracing::warn!(alloc = %alloc.id, error = %words(&error), "failed to release an unused network");
+            tracing::warn!(alloc = %alloc.id, error = %floe_errors::chain(&error), "failed to release an unused network");
         }
     }
     saved.map(|told| (attachment, told))
@@ -129,25 +130,6 @@ async fn inherit(
         Some(Ok(inherited)) => Ok(inherited.words(&format!("{previous} from another node"))),
         Some(Err(why)) => Ok(Some(format!("Starting with an empty disk: failed to migrate the data of allocation {previous}: {why}"))),
         None => Err("it was stopped before the previous allocation's data arrived".to_owned()),
-    }
-}
-
-async fn attach(shared: &Arc<Shared>, alloc: &Allocation) -> Result<Option<Attachment>, String> {
-    let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group));
-    let mode = group.map_or(NetworkMode::Host, namespace_mode);
-    let id = super::attachment_id(&alloc.id);
-    let network = || shared.network.as_ref().ok_or_else(|| "this node cannot create allocation network namespaces".to_owned());
-    match mode {
-        NetworkMode::Host => Ok(None),
-        NetworkMode::None => network()?.attach_none(id).await.map(Some).map_err(|e| words(&e)),
-        NetworkMode::Bridge => {
-            // One of a crashed attempt would be in the way; giving back what is not there is no error.
-            network()?.detach(id).await.map_err(|e| words(&e))?;
-            crash::point("start: no network is in the way");
-            let ports = crate::networking::port_maps(alloc, &shared.node())?;
-            network()?.attach(AttachRequest { id: id.to_owned(), ports }).await.map(Some).map_err(|e| words(&e))
-        }
-        NetworkMode::Cni(name) | NetworkMode::Unknown(name) => Err(format!("not supported yet: network mode {name:?}")),
     }
 }
 

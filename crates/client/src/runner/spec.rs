@@ -4,7 +4,6 @@ use super::{
     Shared,
     confine::Confinement,
     folders::Folders,
-    image::{capabilities, texts},
     names::{self, Network},
     render::Stencil,
 };
@@ -128,18 +127,23 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
     spec.cgroup_parent.clone_from(&shared.config.cgroup_parent);
     spec.user = Some(task.user.clone()).filter(|u| !u.is_empty());
     spec.kill_signal = named_signal(task).unwrap_or_else(default_kill_signal);
-    let variables = paths_of_task(alloc.job_id.as_str(), &alloc.task_group, name);
+    let variables = paths_of_task(alloc.submitted_job_id().as_str(), &alloc.task_group, name);
     let stores = shared
         .config
         .stores
         .iter()
-        .map(|(store, settings)| (*store, settings.readable_prefixes(*store, &alloc.namespace, &alloc.job_id)))
+        .map(|(store, settings)| (*store, settings.readable_prefixes(*store, &alloc.namespace, &alloc.submitted_job_id())))
         .collect();
     let folders = Folders { root: paths.root, own, seen };
     let stencil = Stencil { env: env.clone(), templates: task.templates.clone(), folders, secrets_are_new, variables, stores };
     let address = if netns.is_some() { alloc.network_status.as_ref().map(|n| n.address.clone()) } else { Some(node_address(shared)) };
     let address = address.filter(|address| !address.is_empty()).unwrap_or_else(|| "127.0.0.1".to_owned());
-    Ok(Draft { spec, env, task: task.clone(), stencil, dns: None, address, group: group.clone(), netns })
+    let mut group = group.clone();
+    if let Some(dns) = alloc.network_status.as_ref().and_then(|status| status.dns.clone()).filter(|_| is_isolated) {
+        group.networks.resize_with(1, Default::default);
+        group.networks.iter_mut().for_each(|network| network.dns = network.dns.take().or_else(|| Some(dns.clone())));
+    }
+    Ok(Draft { spec, env, task: task.clone(), stencil, dns: None, address, group, netns })
 }
 
 impl Draft {
@@ -169,7 +173,10 @@ impl Draft {
         }
         let dns = dns.or(of_group).or_else(|| (network == Network::Own).then(DnsConfig::default));
         spec.resolv_conf = dns.map(|dns| names::resolv_conf(&dns, network));
-        let further = spec.hosts.take().unwrap_or_default();
+        let aliases =
+            group.tasks.iter().flat_map(|task| floe_model::container::strings(task, "network_aliases")).map(|name| env.interpolate(name));
+        let aliases = aliases.filter(|name| network == Network::Own && floe_model::container::is_name(name));
+        let further: String = spec.hosts.take().into_iter().chain(aliases.map(|name| format!("{address} {name}\n"))).collect();
         spec.hosts = names::hosts(network, (&address, &spec.seen_hostname()), &further);
         spec
     }
@@ -191,7 +198,9 @@ fn positive(n: Option<i64>, default: i64) -> u64 {
 
 /// How large a file of a task's output becomes.
 pub(crate) fn max_log_file_bytes(task: &Task) -> u64 {
-    positive(task.log_config.as_ref().and_then(|config| config.max_file_size_mb), DEFAULT_LOG_FILE_MB).saturating_mul(MIB)
+    positive(task.log_config.as_ref().and_then(|config| config.max_file_size_mb), DEFAULT_LOG_FILE_MB)
+        .saturating_mul(MIB)
+        .min(super::container::max_log_bytes(task))
 }
 
 fn logs(task: &Task, dir: PathBuf) -> LogSpec {
@@ -210,13 +219,7 @@ fn configure(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), Stri
         task_of_driver.config = task.config.iter().map(|(key, value)| (key.clone(), interpolate(value, env))).collect();
         return Ok(());
     }
-    let names = |key: &str| task.config.get(key).map_or_else(|| Ok(Vec::new()), |value| texts(value, env));
-    let (add, mut drop) = (names("cap_add")?, names("cap_drop")?);
-    // Without a word such a task has none.
-    if !add.iter().any(|name| name.eq_ignore_ascii_case("all")) {
-        drop.push("ALL".to_owned());
-    }
-    spec.capabilities = capabilities(&add, &drop, false)?;
+
     match task.driver.as_str() {
         java::NAME => return java::configure(spec, &task.config, env),
         qemu::NAME => return qemu::configure(spec, &task.config, env),
@@ -232,7 +235,7 @@ fn configure(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), Stri
                     .map(|a| a.as_str().map(|a| env.interpolate(a)).ok_or("config: args must be a list of strings"))
                     .collect::<Result<_, _>>()?;
             }
-            ("cap_add" | "cap_drop", _) => {}
+            ("cap_add" | "cap_drop" | "denied_envvars", _) => {}
             (key, _) if Confinement::KEYS.contains(&key) => {}
             ("work_dir", Value::String(dir)) => spec.work_dir = Some(env.interpolate(dir)).filter(|d| !d.is_empty()).map(PathBuf::from),
             (key, _) => return Err(format!("not supported yet: config {key:?} of driver {:?}", task.driver)),

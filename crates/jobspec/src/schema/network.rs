@@ -25,6 +25,7 @@ pub(super) static NETWORK: Schema = Schema {
 static PORT_BLOCK: Schema = Schema {
     attrs: &[
         attr("static", "Value", PORT),
+        attr("protocol", "Protocol", Kind::Text),
         attr("to", "To", Kind::Int(-1, 65_535)),
         attr("host_network", "HostNetwork", Kind::Text),
         attr("ignore_collision", "IgnoreCollision", Kind::Bool),

@@ -32,6 +32,7 @@ pub(super) fn task(task: &mut Task, job: &str, group: &str, restart: &RestartPol
     task.restart_policy = Some(task.restart_policy.take().unwrap_or_default().or(restart));
     task.kill_timeout.get_or_insert(DEFAULT_KILL_TIMEOUT);
     task.kill_signal.make_ascii_uppercase();
+    task.coerce_config();
     log_config(task.log_config.get_or_insert_default());
     task.artifacts.iter_mut().for_each(artifact);
     task.templates.iter_mut().for_each(template);

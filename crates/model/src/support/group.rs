@@ -43,7 +43,7 @@ pub(super) fn group(r: &mut Report, group: &TaskGroup) {
     let (None | Some(DisconnectStrategy { stop_on_client_after: _, lost_after: _, replace: _, reconcile: _ })) = disconnect;
     let (None | Some(EphemeralDisk { size_mb: _, sticky: _, migrate: _ })) = ephemeral_disk;
     updates.iter().for_each(|u| r.within("update", |r| update(r, u)));
-    networks.iter().for_each(|n| r.within("network", |r| network(r, n)));
+    networks.iter().for_each(|n| r.within("network", |r| network(r, group, n)));
     for (i, s) in services.iter().enumerate() {
         r.within(labelled("service", &s.name, i), |r| service::service(r, s));
     }
@@ -61,30 +61,28 @@ pub(crate) fn asks_consul(consul: Option<&Consul>) -> bool {
 }
 
 /// A group's network. `mbits` has no effect in the job language itself; `validate` warns of it.
-fn network(r: &mut Report, n: &NetworkResource) {
+fn network(r: &mut Report, group: &TaskGroup, n: &NetworkResource) {
     let NetworkResource { mode: _, reserved_ports, dynamic_ports, mbits: _, device, cidr, ip, dns, hostname, cni } = n;
     let mode = n.network_mode();
-    match mode {
-        NetworkMode::Host => {
-            r.refuse_if(dns.is_some(), "dns in host mode", "tasks use the node's; set mode to \"bridge\", or remove dns");
-            r.refuse_if(!hostname.is_empty(), "hostname in host mode", "tasks use the node's; set mode to \"bridge\", or remove hostname");
-        }
-        NetworkMode::Bridge | NetworkMode::None => {}
-        NetworkMode::Cni(_) | NetworkMode::Unknown(_) => {
-            r.refuse_if(true, &format!("mode {}", quoted(&n.mode)), "use \"bridge\", \"host\" or \"none\"");
-        }
+    if mode == NetworkMode::Host && group.tasks.iter().all(|task| task.driver == "raw_exec") {
+        r.refuse_if(dns.is_some(), "dns in host mode", "raw_exec tasks use the node's; remove dns");
+        r.refuse_if(!hostname.is_empty(), "hostname in host mode", "raw_exec tasks use the node's; remove hostname");
+    }
+    let mapped = crate::container_network::mapped_ports(group);
+    for p in n.ports().filter(|p| matches!(p.protocol.as_str(), "tcp" | "udp") && !mapped.contains(p.label.as_str())) {
+        r.refuse_if(true, &format!("protocol of port {}", quoted(&p.label)), "the port is not mapped; set mode to \"bridge\"");
     }
     for (field, value) in [("device", device), ("cidr", cidr), ("ip", ip)] {
         r.refuse_if(!value.is_empty(), field, "the node chooses its addresses; remove it");
     }
-    r.refuse_if(cni.is_some(), "cni", "remove it");
+    r.refuse_if(cni.is_some() && !matches!(mode, NetworkMode::Cni(_)), "cni", "only mode \"cni/<name>\" runs plugins; remove it");
     for (i, p) in reserved_ports.iter().chain(dynamic_ports).enumerate() {
         r.within(labelled("port", &p.label, i), |r| port(r, p, mode));
     }
 }
 
 fn port(r: &mut Report, p: &Port, mode: NetworkMode<'_>) {
-    let Port { label: _, value: _, to: _, host_network: _, ignore_collision } = p;
+    let Port { label: _, value: _, to: _, host_network: _, ignore_collision, protocol: _ } = p;
     r.refuse_if(mode == NetworkMode::None, "ports in mode \"none\"", "the allocation has no network; set mode to \"bridge\"");
     r.refuse_if(*ignore_collision, "ignore_collision", "give each allocation its own port; remove it");
 }

@@ -2,23 +2,27 @@
 
 use super::task::quoted_key;
 use crate::{
-    TaskGroup, Value,
+    Task, TaskGroup, Value,
+    bind_mount::BindMount,
+    container::{SecurityOption, blocks, is_name, logging::Logging, needs::propagation},
+    container_network::cni_network_of,
     network::NetworkMode,
     report::{Report, quoted},
-    task::refused_capability,
 };
 
 /// Looks at one key with its value.
-pub(super) fn key(r: &mut Report, group: &TaskGroup, driver: &str, (key, value): (&str, &Value)) {
+pub(super) fn key(r: &mut Report, group: &TaskGroup, task: &Task, (key, value): (&str, &Value)) {
+    let driver = task.driver.as_str();
     match key {
         "image" | "command" | "args" | "entrypoint" | "hostname" | "readonly_rootfs" | "cap_drop" | "ulimit" | "shm_size" | "sysctl"
-        | "tmpfs" | "dns_servers" | "dns_search_domains" | "dns_options" | "extra_hosts" | "auth" | "image_pull_timeout" | "force_pull"
+        | "tmpfs" | "dns_servers" | "dns_search_domains" | "dns_options" | "extra_hosts" | "image_pull_timeout" | "force_pull"
         | "pids_limit" | "cpu_hard_limit" | "cpu_cfs_period" | "memory_hard_limit" | "group_add" | "labels" | "init" | "privileged"
         | "oom_score_adj" | "auth_soft_fail" => {}
-        "cap_add" => capabilities(r, key, value, (false, "more are available with userns_mode = \"host\", if the node allows it")),
+        "cap_add" | "ports" | "interactive" | "tty" | "load" | "memory_reservation" | "arch" | "container_exists_attempts" => {}
+        "auth" => blocks(value).for_each(|block| r.within(key, |r| known(r, block, &["username", "password", "server_address", "email"]))),
         "volumes" => {
             let literal = blocks(value).filter_map(Value::as_str).filter(|text| !text.contains("${"));
-            literal.filter_map(|text| crate::bind_mount::BindMount::parse(text).err()).for_each(|why| r.refuse_if(true, key, &why));
+            literal.filter_map(|text| BindMount::parse(text).err()).for_each(|why| r.refuse_if(true, key, &why));
         }
         "work_dir" if driver != "podman" => {}
         "working_dir" if driver != "docker" => {}
@@ -30,24 +34,16 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, driver: &str, (key, value):
         "devices" => blocks(value)
             .filter(|block| !block.is_string())
             .for_each(|block| r.within(key, |r| known(r, block, &["host_path", "container_path", "cgroup_permissions"]))),
-        "ports" => {
-            let of_node = group.network().filter(|n| n.network_mode() == NetworkMode::Host).into_iter().flat_map(|n| n.ports());
-            let mut named = of_node.filter(|port| blocks(value).any(|label| *label == port.label));
-            let why = "ports cannot be mapped in host network mode; set the mode of the group's network to \"bridge\", or remove to";
-            r.refuse_if(named.any(|port| port.to > 0 && port.to != port.value), key, why);
+        "network_mode" => network_mode(r, group, value.as_str().unwrap_or_default()),
+        "ipv4_address" | "ipv6_address" | "static_ips" | "mac_address" | "static_mac" | "network_aliases" => {
+            let is_set = blocks(value).any(|item| item != "");
+            r.refuse_if(
+                is_set && cni_network_of(group, task).is_none(),
+                key,
+                "it needs a CNI network; set network_mode to the name of one",
+            );
         }
-        "network_mode" => {
-            let mode = match group.network().map_or(NetworkMode::Host, |n| n.network_mode()) {
-                NetworkMode::Host => "host",
-                NetworkMode::Bridge => "bridge",
-                NetworkMode::None => "none",
-                NetworkMode::Cni(_) | NetworkMode::Unknown(_) => "",
-            };
-            // A single container of a host-mode group can be on the bridge as long as there are no ports to map.
-            let is_bridged_alone = value == "bridge" && mode == "host" && group.network().is_none_or(|n| n.ports().next().is_none());
-            r.refuse_if(value != mode && !is_bridged_alone, key, "the task is in the network of its group; set its mode there");
-        }
-        "interactive" | "tty" => r.refuse_if(*value != Value::Bool(false), key, "remove it"),
+        "cpuset_cpus" => r.refuse_if(task.resources().cores() > 0, key, "resources.cores already selects cores; keep one of them"),
         "pid_mode" | "ipc_mode" | "uts_mode" => {
             r.refuse_if(value != "private" && value != "host", key, "use \"private\" or, where the node allows it, \"host\"");
         }
@@ -55,39 +51,62 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, driver: &str, (key, value):
             let is_known = ["private", "auto", "host"].iter().any(|mode| value == mode);
             r.refuse_if(!is_known, key, "each task has its own user namespace; remove it, or use \"host\" where the node allows it");
         }
-        "cgroupns" => r.refuse_if(value != "private", key, "each task has its own; set it to \"private\" or remove it"),
+
         "healthchecks" => {
             let is_off = blocks(value).all(|block| block.get("disable") == Some(&Value::Bool(true)));
             r.refuse_if(!is_off, key, "image health checks are not run; use a service check");
         }
-        "logging" => r.refuse_if(
-            true,
+        "logging" => Logging::parse(value).err().iter().for_each(|why| r.refuse_if(true, key, why)),
+        "security_opt" => r.refuse_if(
+            !blocks(value).all(|option| option.as_str().and_then(SecurityOption::parse).is_some()),
             key,
-            "floe collects the output itself: set rotation in the task's logs block, and forwarding in the client configuration",
+            "use no-new-privileges, seccomp=unconfined, systempaths=unconfined, apparmor=unconfined or label=disable",
         ),
-        "security_opt" => {
-            let is_so =
-                |option: &Value| ["no-new-privileges", "no-new-privileges:true", "no-new-privileges=true"].iter().any(|o| option == o);
-            let all_are = value.as_array().is_some_and(|options| options.iter().all(is_so));
-            r.refuse_if(!all_are, key, "the task sandbox is fixed; only \"no-new-privileges\" is accepted, and it is already the default");
-        }
-        "load" => r.refuse_if(true, key, "set image to \"docker-archive:\" and the file's path"),
-        "port_map" => r.refuse_if(true, key, "set \"to\" on the ports of the group's network"),
-        key => r.refuse_if(true, &quoted_key(key), "remove it"),
+        "port_map" => r.refuse_if(true, key, "each entry needs a declared port and a port number; set \"to\" on the group's ports instead"),
+        "advertise_ipv6_address" => r.refuse_if(*value != Value::Bool(false), key, "set the address_mode of the service"),
+        "storage_opt" => r.refuse_if(true, key, "the writable layer is part of the group's ephemeral_disk; set its size"),
+        "memory_swap" | "memory_swappiness" => r.refuse_if(true, key, "tasks do not swap; use resources.memory_max"),
+        key => choice(r, key, value),
     }
 }
 
-/// Names of capabilities that a task may be given.
-pub(super) fn capabilities(r: &mut Report, key: &str, value: &Value, (host_users, remedy): (bool, &str)) {
-    let names = value.as_array().into_iter().flatten().filter_map(Value::as_str).filter(|name| !name.contains("${"));
-    if let Some(why) = names.into_iter().find_map(|name| refused_capability(name, host_users)) {
-        r.refuse_if(true, key, &format!("{why}; {remedy}"));
-    }
+/// Keys of which only some values are supported.
+fn choice(r: &mut Report, key: &str, value: &Value) {
+    let supported: &[&str] = match key {
+        "apparmor_profile" => &["unconfined"],
+        "cgroupns" => &["private", "host"],
+        "isolation" => &["default"],
+        "os" => &["linux"],
+        "runtime" => &["runc", "crun", "nvidia"],
+        "selinux_opts" => &["disable"],
+        "volume_driver" => &["local"],
+        _ => return r.refuse_if(true, &quoted_key(key), "remove it"),
+    };
+    let is_supported = blocks(value).all(|item| item == "" || supported.iter().any(|word| item == word));
+    r.refuse_if(!is_supported, key, &format!("remove it, or use: {}", supported.join(", ")));
 }
 
-/// A block, or each of a list of blocks.
-fn blocks(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice).iter()
+fn network_mode(r: &mut Report, group: &TaskGroup, mode: &str) {
+    let of_group = group.network().map_or(NetworkMode::Host, |n| n.network_mode());
+    let fits = match mode {
+        "host" => true,
+        "none" => of_group == NetworkMode::None,
+        "bridge" => matches!(of_group, NetworkMode::Host | NetworkMode::Bridge),
+        name => is_name(name) && of_group != NetworkMode::None,
+    };
+    r.refuse_if(!fits, "network_mode", "use \"host\", the mode of the group's network, or the name of a CNI network");
+}
+
+fn volume(r: &mut Report, block: &Value) {
+    let source = block.get("source").and_then(Value::as_str).unwrap_or_default();
+    let is_valid = source.is_empty() || source.contains("${") || is_name(source);
+    r.refuse_if(!is_valid, "source", "a volume name has letters, digits, '_', '.' and '-'; for a path, set type to \"bind\"");
+    for options in block.get("volume_options").into_iter().flat_map(blocks) {
+        r.within("volume_options", |r| known(r, options, &["no_copy", "driver_config"]));
+        let mut driver = options.get("driver_config").into_iter().flat_map(blocks).filter_map(Value::as_object).flatten();
+        let is_local = driver.all(|(key, value)| value.is_null() || (key == "name" && value == "local"));
+        r.refuse_if(!is_local, "driver_config", "named volumes are local directories; use the group's volume and a volume_mount");
+    }
 }
 
 fn known(r: &mut Report, block: &Value, keys: &[&str]) {
@@ -100,21 +119,22 @@ fn mount(r: &mut Report, block: &Value) {
         Some("bind") => &["type", "source", "target", "readonly", "bind_options"],
         Some("tmpfs") => &["type", "target", "readonly", "tmpfs_options"],
         None | Some("" | "volume") => {
-            return r.refuse_if(true, "type", "there are no container engine volumes; use the group's volume and a volume_mount");
+            volume(r, block);
+            &["type", "source", "target", "readonly", "volume_options"]
         }
-        Some(other) => return r.refuse_if(true, &format!("type {}", quoted(other)), "use \"bind\" or \"tmpfs\""),
+        Some(other) => return r.refuse_if(true, &format!("type {}", quoted(other)), "use \"bind\", \"volume\" or \"tmpfs\""),
     };
     known(r, block, own);
     let is_empty = block.get("type") == Some(&Value::from("tmpfs")) && block.get("readonly") == Some(&Value::Bool(true));
     r.refuse_if(is_empty, "readonly", "a read-only tmpfs would always be empty; remove it");
     for options in block.get("bind_options").into_iter().flat_map(blocks) {
         r.within("bind_options", |r| known(r, options, &["propagation"]));
-        let propagation = options.get("propagation").and_then(Value::as_str).unwrap_or_default();
-        r.refuse_if(
-            !["", "private", "rprivate", "slave", "rslave"].contains(&propagation),
-            "propagation",
-            "use a volume_mount with propagation_mode",
-        );
+        let is_host_path = block.get("source").and_then(Value::as_str).is_some_and(|source| source.starts_with(['/', '$']));
+        let fits = match propagation(block) {
+            "shared" | "rshared" => is_host_path,
+            other => ["", "private", "rprivate", "slave", "rslave"].contains(&other),
+        };
+        r.refuse_if(!fits, "propagation", "use rprivate, rslave or, for a host path, rshared");
     }
     for options in block.get("tmpfs_options").into_iter().flat_map(blocks) {
         r.within("tmpfs_options", |r| known(r, options, &["size", "mode"]));

@@ -37,7 +37,7 @@ pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
         artifacts,
         vault,
         consul,
-        dispatch_payload,
+        dispatch_payload: _,
         volume_mounts,
         csi_plugin_config,
         kind,
@@ -61,7 +61,6 @@ pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
     }
     vault.iter().for_each(|v| r.within("vault", |r| access_to_vault(r, v)));
     r.refuse_if(asks_consul(consul.as_ref()), "consul", "services go to the cluster's own registry");
-    r.refuse_if(dispatch_payload.is_some(), "dispatch_payload", "");
     for (i, m) in volume_mounts.iter().enumerate() {
         let read_only = group.volumes.get(&m.volume).is_some_and(|v| v.read_only);
         r.within(labelled("volume_mount", &m.volume, i), |r| volume::mount(r, driver, read_only, m));
@@ -82,6 +81,7 @@ fn wants_low_ports_of_node(group: &TaskGroup, task: &Task, added: &Value) -> boo
         && task.config.get("privileged") != Some(&Value::Bool(true))
         && !crate::container_network::is_isolated(group, task)
         && !group.network().is_some_and(|n| n.reserved_ports.iter().any(|port| port.value < 1024))
+        && !names.clone().any(crate::container::capabilities::is_restricted)
         && names.any(|name| crate::task::capability(name) == "NET_BIND_SERVICE")
 }
 
@@ -89,10 +89,7 @@ fn wants_low_ports_of_node(group: &TaskGroup, task: &Task, added: &Value) -> boo
 fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
     for (key, value) in task.config.iter().filter(|(_, v)| !v.is_null()) {
         match (task.driver.as_str(), key.as_str()) {
-            // Root is the node's there, and can be given more.
-            (_, "cap_add") if task.wants_host_users() => {
-                image::capabilities(r, key, value, (true, "or privileged = true, where the node allows that"));
-            }
+            (_, "cap_add") if task.wants_host_users() => {}
             (_, "cap_add") if wants_low_ports_of_node(group, task, value) => {
                 let remedy = "declare the port as a static port of the group, or set the group's network mode to \"bridge\"";
                 r.refuse_if(true, key, &format!("NET_BIND_SERVICE has no effect in host network mode; {remedy}"));
@@ -106,15 +103,12 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
             ("wasm", "module" | "args" | "options" | "image" | "auth" | "force_pull" | "image_pull_timeout") => {}
             ("qemu", "guest_agent") => {}
             ("exec" | "nix" | "java", "pid_mode" | "ipc_mode" | "ulimit" | "cpu_hard_limit" | "cpu_cfs_period" | "oom_score_adj") => {}
-            ("raw_exec", "oom_score_adj") => {}
-            ("exec" | "nix" | "java", "cap_drop") => {}
-            ("exec" | "nix" | "java", "cap_add") => {
-                image::capabilities(r, key, value, (false, "or use raw_exec, where the node allows that"))
-            }
+            ("raw_exec", "oom_score_adj" | "denied_envvars") => {}
+            ("exec" | "nix" | "java", "cap_add" | "cap_drop") => {}
             ("nix", "bind" | "bind_read_only") => r.refuse_if(true, key, "use the group's volume and the task's volume_mount"),
             ("nix", "nixpkgs") => r.refuse_if(true, key, "name the flake at each package, as in \"nixpkgs#hello\""),
             ("exec" | "raw_exec", _) => r.refuse_if(true, &quoted_key(key), "remove it"),
-            (driver, key) if runs_images(driver) => image::key(r, group, driver, (key, value)),
+            (driver, key) if runs_images(driver) => image::key(r, group, task, (key, value)),
             _ => {}
         }
     }

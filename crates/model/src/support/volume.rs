@@ -45,9 +45,9 @@ pub(super) fn mount(r: &mut Report, driver: &str, read_only: bool, mount: &Volum
             );
         }
         "bidirectional" => r.refuse_if(
-            true,
+            read_only || *own == Some(true),
             "propagation_mode \"bidirectional\"",
-            "mounts cannot propagate out of a task's user namespace; use \"host-to-task\", and mount on the node",
+            "later submounts would be writable; use \"private\", or remove read_only",
         ),
         _ => {}
     }

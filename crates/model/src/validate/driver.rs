@@ -1,10 +1,12 @@
 //! Rules of the `config` block of the drivers that floe ships. Other drivers judge their own.
 
+mod coerce;
 mod keys;
 
 use super::{MAX_ARGUMENT_BYTES, MAX_LIST};
 use crate::{
     Task, Value,
+    container::{blocks, capabilities, logging::Logging},
     report::{Report, quoted},
     resources::{DEFAULT_MEMORY_MB, Resources},
     wire::nearest,
@@ -13,6 +15,11 @@ use keys::{ACCELERATORS, DRIVE_INTERFACES, IMAGE_DRIVERS, Kind};
 use std::collections::BTreeMap;
 
 impl Task {
+    /// Converts the values of `config` to the types that the driver expects.
+    pub(crate) fn coerce_config(&mut self) {
+        coerce::coerce_config(self);
+    }
+
     /// Whether what it runs has to be fetched by its node first: an image, or packages.
     pub fn is_fetched(&self) -> bool {
         runs_images(&self.driver) || self.driver == "nix"
@@ -56,6 +63,7 @@ pub(super) fn config(report: &mut Report, driver: &str, config: &BTreeMap<String
         {
             r.say(format_args!("oom_score_adj ({score}) must be 0 to {MAX_OOM_SCORE_ADJ}; the node's own processes come first"));
         }
+        container(r, config);
         match driver {
             "java" => java(r, config),
             "qemu" => return qemu(r, config),
@@ -72,6 +80,32 @@ pub(super) fn config(report: &mut Report, driver: &str, config: &BTreeMap<String
             }
         }
     });
+}
+
+/// Values that no node could accept, and settings without an effect.
+fn container(report: &mut Report, config: &BTreeMap<String, Value>) {
+    let added = config.get("cap_add").into_iter().flat_map(blocks).filter_map(Value::as_str);
+    for name in added.filter(|name| !name.contains("${") && !capabilities::is_known(name)) {
+        report.say(format_args!("cap_add: {} is not a Linux capability; use a name such as \"NET_ADMIN\"", quoted(name)));
+    }
+    let addresses = ["ipv4_address", "ipv6_address", "static_ips"].into_iter().filter_map(|key| config.get(key)).flat_map(blocks);
+    for text in addresses.filter_map(Value::as_str).filter(|text| !text.is_empty() && !text.contains("${")) {
+        if text.parse::<std::net::IpAddr>().is_err() {
+            report.say(format_args!("{} is not an IP address; write for example \"192.0.2.9\"", quoted(text)));
+        }
+    }
+    if let Some(list) = config.get("cpuset_cpus").and_then(Value::as_str).filter(|list| crate::node::parse_core_list(list).is_err()) {
+        report.say(format_args!("cpuset_cpus {} is not a list of cores; write for example \"0,2-3\"", quoted(list)));
+    }
+    for option in config.get("logging").and_then(|block| Logging::parse(block).ok()).into_iter().flat_map(|(_, unused)| unused) {
+        report.warn(format_args!("logging: option {} has no effect; remove it", quoted(&option)));
+    }
+    if config.contains_key("container_exists_attempts") {
+        report.warn("container_exists_attempts has no effect, because there is no container engine; remove it");
+    }
+    if config.contains_key("network_aliases") {
+        report.warn("network_aliases resolve in other allocations only if the CNI network has a DNS plugin; prefer a service");
+    }
 }
 
 fn unknown(report: &mut Report, driver: &str, key: &str, known: &[(&str, Kind)]) {

@@ -8,19 +8,56 @@ use crate::{
 };
 use std::{collections::BTreeMap, net::IpAddr};
 
+/// The most networks of a group.
+const MAX_NETWORKS: usize = 16;
 /// The highest port.
 pub(super) const MAX_PORT: i64 = 65_535;
 
 pub(super) fn group_networks(report: &mut Report, group: &TaskGroup, networks: &[NetworkResource]) {
-    if networks.len() > 1 {
-        report.say(format_args!("only one network is allowed (there are {}); put all ports into one", networks.len()));
+    if report.list_of("networks", networks.len(), MAX_NETWORKS) {
+        networks.iter().for_each(|n| report.within("network", |r| network(r, n)));
+        further_networks(report, networks);
     }
-    if let Some(first) = networks.first() {
-        report.within("network", |r| network(r, first));
-    }
+    container_ports(report, group);
     let in_tasks = group.tasks.iter().filter_map(|t| t.resources.as_ref()).flat_map(|r| &r.networks);
     let labels = networks.iter().chain(in_tasks).flat_map(NetworkResource::ports).map(|p| p.label.as_str());
     names::unique(report, "port", labels);
+}
+
+fn further_networks(report: &mut Report, networks: &[NetworkResource]) {
+    let Some((first, further @ [_, ..])) = networks.split_first() else { return };
+    let is_cni = |n: &NetworkResource| matches!(n.network_mode(), NetworkMode::Cni(_));
+    if !further.iter().all(is_cni) || !(is_cni(first) || first.network_mode() == NetworkMode::Bridge) {
+        return report.say(
+            "with several networks, the first must be \"bridge\" or \"cni/<name>\" and the others \"cni/<name>\"; change their modes",
+        );
+    }
+    if further.iter().any(|n| n.ports().next().is_some() || n.dns.is_some() || !n.hostname.is_empty()) {
+        report.say("ports, dns and hostname belong to the first network; move them there");
+    }
+    names::unique(report, "network", networks.iter().map(|n| n.mode.as_str()));
+}
+
+/// Warns about published ports that will not lead where the job expects.
+fn container_ports(report: &mut Report, group: &TaskGroup) {
+    let remapped = group.network().into_iter().flat_map(NetworkResource::ports).filter(|port| port.to > 0);
+    let remapped: BTreeMap<&str, &Port> = remapped.map(|port| (port.label.as_str(), port)).collect();
+    let mut listeners = BTreeMap::new();
+    for task in group.tasks.iter().filter(|task| super::runs_images(&task.driver)) {
+        for port in crate::container::strings(task, "ports").into_iter().filter_map(|label| remapped.get(label)) {
+            let (name, to) = (quoted(&task.name), port.to);
+            if !crate::container_network::is_isolated(group, task) {
+                if to != port.value {
+                    report
+                        .warn(format_args!("task {name} is in the node's network, so port {} is not mapped to {to}", quoted(&port.label)));
+                }
+            } else if listeners.insert(to, (&task.name, &port.label)).is_some_and(|(t, label)| *t != task.name && *label != port.label) {
+                report.warn(format_args!(
+                    "task {name} and another task use port {to} in the group's network namespace; move one to its own group"
+                ));
+            }
+        }
+    }
 }
 
 fn network(report: &mut Report, n: &NetworkResource) {
@@ -39,6 +76,9 @@ fn network(report: &mut Report, n: &NetworkResource) {
     } = n;
     match n.network_mode() {
         NetworkMode::Cni("") => report.say("mode \"cni/\" names no configuration; write \"cni/<name>\""),
+        NetworkMode::Cni(name) if !crate::container::is_name(name) => {
+            report.say(format_args!("mode {} is not a CNI network name; use letters, digits, '_', '.' and '-'", quoted(mode)));
+        }
         NetworkMode::Unknown(_) => {
             report.say(format_args!("mode {} is unknown; use one of: bridge, host, none, cni/<name>", quoted(mode)));
         }
@@ -52,6 +92,9 @@ fn network(report: &mut Report, n: &NetworkResource) {
     }
     dns.iter().for_each(|d| report.within("dns", |r| name_service(r, d)));
     cni.iter().for_each(|CniConfig { args }| report.within("cni", |r| names::environment(r, "args", args)));
+    for (key, _) in cni.iter().flat_map(|cni| &cni.args).filter(|(key, value)| key.contains(';') || value.contains(';')) {
+        report.say(format_args!("cni argument {} contains ';', which separates arguments; remove it", quoted(key)));
+    }
     if report.list("ports", reserved_ports.len().saturating_add(dynamic_ports.len())) {
         ports(report, n);
     }
@@ -72,7 +115,10 @@ fn ports(report: &mut Report, n: &NetworkResource) {
 }
 
 fn port(report: &mut Report, p: &Port, is_fixed: bool) {
-    let Port { label, value, to, host_network, ignore_collision: _ } = p;
+    let Port { label, value, to, host_network, ignore_collision: _, protocol } = p;
+    if !protocol.is_empty() {
+        report.word("protocol", protocol, &["tcp", "udp", "both"]);
+    }
     names::name(report, "label", label);
     names::name(report, "host_network", host_network);
     if is_fixed {

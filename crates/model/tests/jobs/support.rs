@@ -29,11 +29,7 @@ fn each_field_that_is_not_acted_on_is_refused_by_name() {
     let t = "group \"front\" -> task \"server\" -> ";
     let s = "group \"front\" -> service \"front\" -> ";
     let table: &[Refused<'_>] = &[
-        ("/Region", json!("eu"), "", "region: "),
-        ("/Namespace", json!("shop"), "", "namespace: "),
         ("/Multiregion", json!({}), "", "multiregion: "),
-        ("/Periodic", json!({"Spec": "@daily"}), "", "periodic: "),
-        ("/ParameterizedJob", json!({}), "", "parameterized: "),
         ("/Payload", json!("eA=="), "", "payload: "),
         ("/ParentID", json!("x"), "", "parent_id: "),
         ("/Dispatched", json!(true), "", "dispatched: "),
@@ -46,7 +42,6 @@ fn each_field_that_is_not_acted_on_is_refused_by_name() {
         ("/TaskGroups/0/Update", json!({"AutoRevert": true}), g, "update -> auto_revert: "),
         ("/TaskGroups/0/Update", json!({"AutoPromote": true}), g, "update -> auto_promote: "),
         ("/TaskGroups/0/Consul", json!({"Cluster": "x"}), g, "consul: "),
-        ("/TaskGroups/0/Networks/0/Mode", json!("cni/x"), g, "network -> mode \"cni/x\": "),
         ("/TaskGroups/0/Networks/0/CNI", json!({}), g, "network -> cni: "),
         ("/TaskGroups/0/Networks/0/Device", json!("eth0"), g, "network -> device: "),
         ("/TaskGroups/0/Networks/0/CIDR", json!("x"), g, "network -> cidr: "),
@@ -86,7 +81,6 @@ fn each_field_that_is_not_acted_on_is_refused_by_name() {
         ("/TaskGroups/0/Tasks/0/Vault", json!({"Env": false, "DisableFile": true, "Namespace": "x"}), t, "vault -> namespace: "),
         ("/TaskGroups/0/Tasks/0/Vault", json!({"Env": false, "DisableFile": true, "Cluster": "x"}), t, "vault -> cluster: "),
         ("/TaskGroups/0/Tasks/0/Consul", json!({"Namespace": "x"}), t, "consul: "),
-        ("/TaskGroups/0/Tasks/0/DispatchPayload", json!({}), t, "dispatch_payload"),
         ("/TaskGroups/0/Tasks/0/CSIPluginConfig", json!({}), t, "csi_plugin"),
         ("/TaskGroups/0/Tasks/0/Kind", json!("x"), t, "kind"),
         ("/TaskGroups/0/Tasks/0/ScalingPolicies", json!([{}]), t, "scaling: "),
@@ -100,7 +94,6 @@ fn each_field_that_is_not_acted_on_is_refused_by_name() {
         ("/TaskGroups/0/Tasks/0/Resources/IOPS", json!(1), t, "resources -> iops: "),
         ("/TaskGroups/0/Tasks/0/LogConfig", json!({"Enabled": true, "Disabled": false}), t, "logs -> enabled: "),
         ("/TaskGroups/0/Tasks/0/Templates/0/VaultGrace", json!("1s"), t, "template \"local/a.conf\" -> vault_grace: "),
-        ("/TaskGroups/0/Tasks/0/Config/cap_add", json!(["net_raw"]), t, "config -> cap_add: "),
     ];
     refuses_each(table);
 }
@@ -164,7 +157,7 @@ fn checks_ask_by_http_and_tcp_and_restart_tasks() {
 #[test]
 fn raw_exec_has_its_own_keys() {
     let raw = ("/TaskGroups/0/Tasks/0/Driver", json!("raw_exec"));
-    for key in ["cgroup_v2_override", "cgroup_v1_override", "denied_envvars"] {
+    for key in ["cgroup_v2_override", "cgroup_v1_override"] {
         let lines = refusals(&[raw.clone(), (&format!("/TaskGroups/0/Tasks/0/Config/{key}"), json!(1))]);
         assert_eq!(lines, [format!("group \"front\" -> task \"server\" -> config -> {key}: remove it")]);
     }
@@ -196,7 +189,7 @@ fn what_is_not_done_with_volumes_is_refused_by_name() {
         ("/TaskGroups/0/Tasks/0/VolumeMounts", json!([{"SELinuxLabel": "z"}]), t, "volume_mount 1 -> selinux_label: "),
         (
             "/TaskGroups/0/Tasks/0/VolumeMounts",
-            json!([{"Volume": "v", "PropagationMode": "bidirectional"}]),
+            json!([{"Volume": "v", "PropagationMode": "bidirectional", "ReadOnly": true}]),
             t,
             "volume_mount \"v\" -> propagation_mode \"bidirectional\": ",
         ),
@@ -236,7 +229,7 @@ fn packages_of_nix_have_their_own_keys() {
                            "pid_mode": "host", "cap_add": ["chown", "CAP_KILL"], "cap_drop": ["all"], "ulimit": { "nofile": "1:2" },
                            "cpu_hard_limit": true, "cpu_cfs_period": 5_000, "oom_score_adj": 5 });
     assert_eq!(lines(accepted), Vec::<String>::new());
-    for (key, value) in [("nixpkgs", json!("x")), ("bind", json!({})), ("bind_read_only", json!({})), ("cap_add", json!(["sys_admin"]))] {
+    for (key, value) in [("nixpkgs", json!("x")), ("bind", json!({})), ("bind_read_only", json!({}))] {
         let found = lines(json!({ "command": "x", (key): value }));
         let at = format!("group \"front\" -> task \"server\" -> config -> {key}: ");
         assert!(found.len() == 1 && found[0].starts_with(&at), "{found:?}");
@@ -267,11 +260,6 @@ fn programs_of_the_node_have_their_own_keys() {
                        "emulator": "qemu-system-arm", "graceful_shutdown": true, "guest_agent": true });
     let wasm = json!({ "module": "x", "args": [], "options": ["-S", "http"] });
     assert_eq!([lines("java", java), lines("qemu", qemu), lines("wasm", wasm)], [const { Vec::<String>::new() }; 3]);
-    let refused = |driver: &str, key: &str, value: serde_json::Value| {
-        let found = lines(driver, json!({ "jar_path": "x", "image_path": "x", (key): value }));
-        assert!(found.iter().any(|line| line.contains(&format!("config -> {key}: "))), "{found:?}");
-    };
-    refused("java", "cap_add", json!(["sys_admin"]));
 }
 
 #[test]
@@ -299,22 +287,22 @@ fn images_have_their_own_keys() {
         for config in [&accepted, &further] {
             assert_eq!(lines(driver, config.clone()), Vec::<String>::new());
         }
-        for key in ["network_mode", "load", "port_map", "logging", "security_opt", "storage_opt", "ipc_mode"] {
+        for key in ["runtime", "port_map", "security_opt", "storage_opt", "ipc_mode"] {
             let found = lines(driver, json!({ "image": "x", (key): 1 }));
             assert!(found.len() == 1 && found[0].starts_with(&format!("{at}{key}: ")), "{driver}: {found:?}");
         }
         for (key, value, refused) in [
-            ("mount", json!({ "type": "volume", "target": "/x" }), "mount -> type: there are no container engine volumes"),
-            ("mount", json!([{ "target": "/x" }]), "mount -> type: there are no container engine volumes"),
+            ("mount", json!({ "source": "../x", "target": "/x" }), "mount -> source: "),
+            ("logging", json!({ "type": "gelf" }), "logging: type \"gelf\""),
             ("mount", json!({ "type": "npipe" }), "mount -> type \"npipe\": "),
             ("mount", json!({ "type": "bind", "volume_options": {} }), "mount -> volume_options: "),
-            ("mount", json!({ "type": "bind", "bind_options": { "propagation": "rshared" } }), "mount -> propagation: use a volume_mount"),
+            ("mount", json!({ "type": "bind", "bind_options": { "propagation": "rshared" } }), "mount -> propagation: use rprivate"),
             ("mount", json!({ "type": "bind", "bind_options": { "x": 1 } }), "mount -> bind_options -> x: "),
             ("mount", json!({ "type": "tmpfs", "readonly": true }), "mount -> readonly: a read-only tmpfs would always be empty"),
             ("devices", json!([{ "host_path": "/dev/a" }, { "path": "/dev/b" }]), "devices -> path: "),
             ("healthchecks", json!({ "disable": false }), "healthchecks: "),
             ("userns", json!("keep-id"), "userns: each task has its own user namespace"),
-            ("cgroupns", json!("host"), "cgroupns: "),
+            ("cgroupns", json!("other"), "cgroupns: "),
             ("devices", json!([{ "host_path": "/dev/a", "x": 1 }]), "devices -> x: "),
         ] {
             let found = lines(driver, json!({ "image": "x", (key): value }));
@@ -322,7 +310,7 @@ fn images_have_their_own_keys() {
         }
     }
     let vpn = |users: &str| lines("docker", json!({ "image": "x", "cap_add": ["NET_ADMIN"], "userns_mode": users }));
-    assert!(vpn("private")[0].contains("userns_mode = \"host\"") && vpn("host").is_empty());
+    assert!(vpn("private").is_empty() && vpn("host").is_empty());
     assert_eq!(lines("docker", json!({ "image": "x", "working_dir": "/" })), [format!("{at}working_dir: driver docker calls it work_dir")]);
     assert_eq!(lines("docker", json!({ "image": "x", "dns": [] })), [format!("{at}dns: driver docker calls it dns_servers")]);
     assert_eq!(lines("podman", json!({ "image": "x", "dns": [] })), Vec::<String>::new());
@@ -386,9 +374,10 @@ fn what_is_acted_on_is_accepted() {
 fn networks_are_refused_by_their_mode() {
     let host = ("/TaskGroups/0/Networks/0/Mode", json!("host"));
     let line = |lines: Vec<String>| lines.into_iter().map(|l| l.split(": ").next().unwrap().to_owned()).collect::<Vec<_>>();
-    let dns = refusals(&[host.clone(), ("/TaskGroups/0/Networks/0/DNS", json!({}))]);
+    let raw = ("/TaskGroups/0/Tasks/0/Driver", json!("raw_exec"));
+    let dns = refusals(&[raw.clone(), host.clone(), ("/TaskGroups/0/Networks/0/DNS", json!({}))]);
     assert_eq!(line(dns), ["group \"front\" -> network -> dns in host mode"]);
-    let hostname = refusals(&[host, ("/TaskGroups/0/Networks/0/Hostname", json!("h"))]);
+    let hostname = refusals(&[raw, host, ("/TaskGroups/0/Networks/0/Hostname", json!("h"))]);
     assert_eq!(line(hostname), ["group \"front\" -> network -> hostname in host mode"]);
     let ports = refusals(&[("/TaskGroups/0/Networks", json!([{"Mode": "none", "DynamicPorts": [{"Label": "http"}]}]))]);
     assert_eq!(line(ports), ["group \"front\" -> network -> port \"http\" -> ports in mode \"none\""]);

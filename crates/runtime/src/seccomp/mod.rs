@@ -44,13 +44,20 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
-    /// The filter of every `exec` task.
-    pub(crate) fn standard() -> Self {
+    /// The filter of a container, if it has one.
+    pub(crate) fn of(spec: &crate::TaskSpec) -> Option<Self> {
+        (!spec.is_privileged() && !spec.options.no_seccomp).then(|| Self::new(&spec.capabilities))
+    }
+
+    fn new(capabilities: &[String]) -> Self {
         let mut builder = Builder::default();
         builder.load(OFFSET_ARCHITECTURE);
         builder.unless_equal(ARCHITECTURE, KILL);
         builder.load(OFFSET_NUMBER);
         builder.if_greater(number(profile::NEWEST_KNOWN), NOT_IMPLEMENTED);
+        for call in capabilities.iter().flat_map(|name| profile::opened_by(name)) {
+            builder.if_equal(number(*call), &[(Test::Always, ALLOW)]);
+        }
         // A filter cannot look into the structure that clone3 takes. C libraries use clone when it is not there.
         builder.if_equal(number(libc::SYS_clone3), &[(Test::Always, NOT_IMPLEMENTED)]);
         builder.if_equal(number(libc::SYS_clone), &[(Test::AnyBit(NAMESPACE_FLAGS), NOT_PERMITTED), (Test::Always, ALLOW)]);
@@ -175,7 +182,7 @@ mod tests {
 
     /// What the kernel would answer: an interpreter of the few instructions that are used.
     fn verdict(architecture: u32, call: u32, argument: u32) -> u32 {
-        let program = Filter::standard().program;
+        let program = Filter::new(&[]).program;
         let (mut at, mut value) = (0usize, 0u32);
         loop {
             let instruction = program[at];
@@ -253,7 +260,7 @@ mod tests {
 
     #[test]
     fn the_program_is_short_enough_for_the_kernel() {
-        let length = Filter::standard().program.len();
+        let length = Filter::new(&[]).program.len();
         assert!(length < 4096 && length > 100, "{length} instructions");
     }
 }

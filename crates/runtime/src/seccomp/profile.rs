@@ -28,7 +28,7 @@ const PROCESSES: &[libc::c_long] = numbers! {
     SYS_capget SYS_capset SYS_execve SYS_execveat SYS_exit SYS_exit_group SYS_futex SYS_futex_waitv SYS_get_robust_list SYS_getcpu SYS_getegid SYS_geteuid SYS_getgid SYS_getgroups SYS_getitimer SYS_getpgid SYS_getpid SYS_getppid SYS_getpriority SYS_getrandom SYS_getresgid SYS_getresuid SYS_getrusage SYS_getsid SYS_gettid SYS_getuid SYS_ioprio_get SYS_ioprio_set SYS_kill SYS_nanosleep SYS_pidfd_open SYS_pidfd_send_signal SYS_prctl SYS_prlimit64 SYS_restart_syscall SYS_rseq SYS_rt_sigaction SYS_rt_sigpending SYS_rt_sigprocmask SYS_rt_sigqueueinfo SYS_rt_sigreturn SYS_rt_sigsuspend SYS_rt_sigtimedwait SYS_rt_tgsigqueueinfo SYS_sched_get_priority_max SYS_sched_get_priority_min SYS_sched_getaffinity SYS_sched_getattr SYS_sched_getparam SYS_sched_getscheduler SYS_sched_rr_get_interval SYS_sched_setaffinity SYS_sched_setattr SYS_sched_setparam SYS_sched_setscheduler SYS_sched_yield SYS_seccomp SYS_set_robust_list SYS_set_tid_address SYS_setfsgid SYS_setfsuid SYS_setgid SYS_setgroups SYS_setitimer SYS_setpgid SYS_setpriority SYS_setregid SYS_setresgid SYS_setresuid SYS_setreuid SYS_setsid SYS_setuid SYS_sigaltstack SYS_signalfd4 SYS_sysinfo SYS_tgkill SYS_times SYS_tkill SYS_uname SYS_wait4 SYS_waitid
 };
 
-/// Clocks that are read and timers. Without `CAP_SYS_TIME`, which no filtered task has, `adjtimex` only reads the system clock.
+/// Clocks that are read and timers. Without `CAP_SYS_TIME`, `adjtimex` only reads the system clock.
 const TIME: &[libc::c_long] = numbers! {
     SYS_adjtimex SYS_clock_adjtime SYS_clock_getres SYS_clock_gettime SYS_clock_nanosleep SYS_gettimeofday SYS_timer_create SYS_timer_delete SYS_timer_getoverrun SYS_timer_gettime SYS_timer_settime SYS_timerfd_create SYS_timerfd_gettime SYS_timerfd_settime
 };
@@ -68,6 +68,31 @@ const NEW: &[libc::c_long] = &[
     465, // listxattrat
     466, // removexattrat
 ];
+
+/// The closed calls that a capability opens.
+pub(super) fn opened_by(capability: &str) -> &'static [libc::c_long] {
+    match capability {
+        "BPF" => numbers! { SYS_bpf },
+        "DAC_READ_SEARCH" => numbers! { SYS_open_by_handle_at },
+        "PERFMON" => numbers! { SYS_perf_event_open },
+        "SYSLOG" => numbers! { SYS_syslog },
+        "SYS_ADMIN" => numbers! {
+            SYS_bpf SYS_clone SYS_clone3 SYS_fanotify_init SYS_fanotify_mark SYS_fsconfig SYS_fsmount SYS_fsopen SYS_fspick SYS_mount
+            SYS_mount_setattr SYS_move_mount SYS_open_tree SYS_perf_event_open SYS_pivot_root SYS_quotactl SYS_setdomainname
+            SYS_sethostname SYS_setns SYS_syslog SYS_umount2 SYS_unshare
+        },
+        "SYS_BOOT" => numbers! { SYS_reboot },
+        "SYS_MODULE" => numbers! { SYS_delete_module SYS_finit_module SYS_init_module },
+        "SYS_NICE" => numbers! { SYS_get_mempolicy SYS_mbind SYS_set_mempolicy },
+        "SYS_PACCT" => numbers! { SYS_acct },
+        "SYS_PTRACE" => numbers! { SYS_kcmp SYS_pidfd_getfd SYS_process_vm_readv SYS_process_vm_writev SYS_ptrace },
+        #[cfg(target_arch = "x86_64")]
+        "SYS_RAWIO" => numbers! { SYS_ioperm SYS_iopl },
+        "SYS_TIME" => numbers! { SYS_clock_settime SYS_settimeofday },
+        "SYS_TTY_CONFIG" => numbers! { SYS_vhangup },
+        _ => &[],
+    }
+}
 
 /// Every call that is allowed whatever its arguments are, sorted.
 pub(super) fn allowed() -> Vec<libc::c_long> {

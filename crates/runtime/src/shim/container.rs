@@ -60,8 +60,15 @@ const READ_ONLY_PATHS: &[&str] = &["/proc/bus", "/proc/fs", "/proc/irq", "/proc/
 pub(super) const MOUNTED_INSIDE: &[&str] = &["/dev", "/proc"];
 
 /// Creates the container and starts the program in it.
-pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: OwnedFd) -> Result<RunningTask, StartError> {
+pub(super) fn start(
+    spec: &TaskSpec,
+    cgroup: &Cgroup,
+    output: &mut super::output::Output,
+    stdout: OwnedFd,
+    stderr: OwnedFd,
+) -> Result<RunningTask, StartError> {
     cgroup.limit(&spec.resources)?;
+    let shared_mounts = super::shared_mounts::clone_sources(spec)?;
     let Rootfs { root, identity, user_namespace, overlays } = rootfs::build(spec, cgroup)?;
     let mut spec = with_home(spec, &identity);
     privileged::unfold(&mut spec.devices.nodes)?;
@@ -82,7 +89,11 @@ pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: O
     configuration(spec, &identity, cgroup, &made, &user_namespace)?.save(Path::new(BUNDLE).join("config.json"))?;
     devices::run_hooks(spec, &made)?;
     overlays.make_read_only()?;
-    let mut container = ContainerBuilder::new(spec.id.clone(), SyscallType::Linux)
+    let mut builder = ContainerBuilder::new(spec.id.clone(), SyscallType::Linux);
+    if spec.options.open_stdin {
+        builder = builder.with_stdin(output.open_stdin()?);
+    }
+    let mut container = builder
         .with_root_path(STATE)?
         .with_stdout(stdout)
         .with_stderr(stderr)
@@ -96,7 +107,11 @@ pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: O
 
     let slot = low_ports::listener_slot(spec, link.init_ends());
     let link = link.connected();
+    if spec.options.terminal {
+        output.read_terminal(link.terminal()?);
+    }
     let pid = link.program_pid()?;
+    super::shared_mounts::attach(shared_mounts, pid)?;
     let task = ProcessId::of(pid)?;
     let broker = slot.map_or(Ok(None), |slot| Broker::take(pid, slot)).doing(|| "allow the task to bind its ports below 1024")?;
     match link.go()? {
@@ -161,7 +176,8 @@ fn plan(spec: &TaskSpec, program: &Path, link: &Link) -> Result<Plan, StartError
         link,
         failure,
         bind_listener: low_ports::listener_slot(spec, (link, failure)),
-        filter: (!spec.is_privileged()).then(Filter::standard),
+        filter: Filter::of(spec),
+        terminal: spec.options.terminal,
         is_init: spec.image.as_ref().is_some_and(|image| image.is_init),
     })
 }
@@ -247,7 +263,9 @@ fn linux(spec: &TaskSpec, cgroup: &Cgroup, made: &[Made<'_>], user_namespace: &O
         builder = builder.sysctl(own.map(|(name, value)| (name.clone(), value.clone())).collect::<HashMap<_, _>>());
     }
     // Without a word the library has lists of its own.
-    let closed = |paths: &[&str]| paths.iter().filter(|_| !spec.is_privileged()).map(|path| (*path).to_owned()).collect::<Vec<String>>();
+    let closed = |paths: &[&str]| {
+        paths.iter().filter(|_| !spec.is_privileged() && !spec.options.unmasked).map(|path| (*path).to_owned()).collect::<Vec<String>>()
+    };
     builder = builder.masked_paths(closed(MASKED_PATHS)).readonly_paths(closed(READ_ONLY_PATHS));
     Ok(builder
         .namespaces(namespaces(spec, user_namespace)?)
@@ -260,7 +278,7 @@ fn linux(spec: &TaskSpec, cgroup: &Cgroup, made: &[Made<'_>], user_namespace: &O
 fn namespaces(spec: &TaskSpec, user_namespace: &OwnedFd) -> Result<Vec<LinuxNamespace>, OciSpecError> {
     use LinuxNamespaceType::{Cgroup, Ipc, Mount, Pid, User, Uts};
     let HostNamespaces { user: _, pid, ipc, uts } = spec.host_namespaces;
-    let own = [(Mount, true), (Pid, !pid), (Ipc, !ipc), (Uts, !uts), (Cgroup, true), (User, spec.has_own_users())];
+    let own = [(Mount, true), (Pid, !pid), (Ipc, !ipc), (Uts, !uts), (Cgroup, !spec.options.host_cgroups), (User, spec.has_own_users())];
     own.into_iter()
         .filter(|(_, is_own)| *is_own)
         .map(|(kind, _)| kind)

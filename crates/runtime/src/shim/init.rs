@@ -45,6 +45,8 @@ pub(super) struct Plan {
     pub(super) filter: Option<Filter>,
     /// The program is process 1 itself.
     pub(super) is_init: bool,
+    /// Whether the standard streams are a terminal.
+    pub(super) terminal: bool,
 }
 
 /// Makes libcontainer start init instead of the program itself. The environment is passed to the program exactly as planned:
@@ -66,6 +68,10 @@ impl Executor for InitExecutor {
         close_all_but(self.plan.link, self.plan.failure).map_err(|errno| failed("close descriptors", errno))?;
         // The task does not outlive its shim: nobody could tell how it ended, and its output would go nowhere.
         nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).map_err(|errno| failed("tie the task to its shim", errno))?;
+        if self.plan.terminal {
+            super::enter::terminal::become_console(self.plan.link)
+                .map_err(|error| ExecutorError::Other(format!("create a terminal: {error}")))?;
+        }
         self.plan.filter.iter().try_for_each(Filter::load).map_err(|errno| failed("load the system call filter", errno))?;
         if self.plan.is_init {
             become_program(&self.plan);
@@ -117,6 +123,10 @@ fn become_program(plan: &Plan) -> ! {
         // Process 1 leads a session already.
         if !plan.is_init {
             setsid()?;
+        }
+        if plan.terminal {
+            // SAFETY: the request takes a number.
+            Errno::result(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) })?;
         }
         plan.bind_listener.into_iter().for_each(super::low_ports::install);
         send(plan.link, HELLO)?;

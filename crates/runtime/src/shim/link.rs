@@ -60,6 +60,23 @@ pub(super) struct ConnectedLink {
 }
 
 impl ConnectedLink {
+    /// Receives the master of the task's terminal, which init sends first.
+    pub(super) fn terminal(&self) -> Result<OwnedFd, SystemError> {
+        let what = || "receive the task's terminal";
+        wait_readable(&self.socket).doing(what)?;
+        let mut buffer = [0u8; 8];
+        let mut space = nix::cmsg_space!(UnixCredentials, RawFd);
+        let mut parts = [IoSliceMut::new(&mut buffer)];
+        let message = recvmsg::<()>(self.socket.as_raw_fd(), &mut parts, Some(&mut space), MsgFlags::MSG_CMSG_CLOEXEC).doing(what)?;
+        let fd = message.cmsgs().doing(what)?.find_map(|control| match control {
+            ControlMessageOwned::ScmRights(fds) => fds.first().copied(),
+            _ => None,
+        });
+        let fd = fd.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof)).doing(what)?;
+        // SAFETY: the kernel just created this descriptor for this process.
+        Ok(unsafe { std::os::fd::FromRawFd::from_raw_fd(fd) })
+    }
+
     /// Waits for the program's announcement; the kernel vouches for its pid.
     pub(super) fn program_pid(&self) -> Result<i32, SystemError> {
         let what = || "learn the pid of the task's process";

@@ -21,13 +21,16 @@ mod idmap;
 mod image;
 mod init;
 mod init_program;
+mod journal;
 mod link;
 mod low_ports;
+mod named_volumes;
 mod output;
 mod overlay;
 mod privileged;
 mod raw;
 mod rootfs;
+mod shared_mounts;
 mod supervise;
 mod task_dir;
 mod volumes;
@@ -198,13 +201,14 @@ fn own_pid() -> i32 {
 
 fn run_task(spec: &TaskSpec, dir: &Path, cgroup: &Cgroup, ready: &mut Option<OwnedFd>) -> Result<ExitStatus, StartError> {
     let signals = supervise::take_signals()?;
-    let (output, stdout, stderr) = output::open(&spec.logs, Some(dir).filter(|_| spec.driver == Driver::External))?;
+    let (mut output, stdout, stderr) = output::open(&spec.logs, Some(dir).filter(|_| spec.driver == Driver::External))?;
+    spec.options.journal.iter().try_for_each(|journal| output.copy_to(journal))?;
     cgroup.create()?;
     cgroup.confine(&spec.resources.cpus)?;
     set_oom_score(&spec.resources.oom_score_adj.to_string());
     enter_network_namespace(spec)?;
     let task = match spec.driver {
-        Driver::Exec | Driver::Image => container::start(spec, cgroup, stdout, stderr)?,
+        Driver::Exec | Driver::Image => container::start(spec, cgroup, &mut output, stdout, stderr)?,
         Driver::RawExec => raw::start(spec, cgroup, stdout, stderr)?,
         Driver::External => external::start(spec, dir, cgroup, [stdout, stderr], ready)?,
     };

@@ -9,6 +9,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl, open as open_file};
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 
+use super::journal::Journal;
 use super::swallowing_device;
 use crate::error::{Doing, SystemError};
 use crate::logs::RotatingLog;
@@ -21,11 +22,14 @@ const CHUNK_BYTES: usize = 64 * 1024;
 pub(super) struct Output {
     streams: Vec<Stream>,
     buffer: Box<[u8]>,
+    /// The write end of a standard input that stays open.
+    stdin: Option<OwnedFd>,
 }
 
 struct Stream {
     pipe: File,
-    log: RotatingLog,
+    log: Option<RotatingLog>,
+    journal: Option<Journal>,
 }
 
 /// Opens the logs and the pipes. Returns the ends that become the task's standard output and standard error. In the folder `named`, if there is one,
@@ -33,11 +37,11 @@ struct Stream {
 pub(super) fn open(logs: &LogSpec, named: Option<&Path>) -> Result<(Output, OwnedFd, OwnedFd), SystemError> {
     let buffer = vec![0; CHUNK_BYTES].into_boxed_slice();
     if logs.disabled {
-        return Ok((Output { streams: Vec::new(), buffer }, swallowing_device()?, swallowing_device()?));
+        return Ok((Output { streams: Vec::new(), buffer, stdin: None }, swallowing_device()?, swallowing_device()?));
     }
     let (stdout, stdout_write) = open_stream(logs, named, "stdout")?;
     let (stderr, stderr_write) = open_stream(logs, named, "stderr")?;
-    Ok((Output { streams: vec![stdout, stderr], buffer }, stdout_write, stderr_write))
+    Ok((Output { streams: vec![stdout, stderr], buffer, stdin: None }, stdout_write, stderr_write))
 }
 
 fn open_stream(logs: &LogSpec, named: Option<&Path>, name: &str) -> Result<(Stream, OwnedFd), SystemError> {
@@ -49,7 +53,7 @@ fn open_stream(logs: &LogSpec, named: Option<&Path>, name: &str) -> Result<(Stre
     let (read, write) = pipe().doing(|| format!("create a pipe for {name}"))?;
     // Only this end: a task that asks must see an ordinary blocking pipe.
     fcntl(read.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).doing(|| format!("set up the pipe for {name}"))?;
-    Ok((Stream { pipe: File::from(read), log }, write))
+    Ok((Stream { pipe: File::from(read), log: Some(log), journal: None }, write))
 }
 
 /// As `pipe2`, for a pipe that others can open, too. For root alone.
@@ -69,6 +73,29 @@ enum Pumped {
 }
 
 impl Output {
+    /// Reads the standard output from a terminal's master instead of its pipe.
+    pub(super) fn read_terminal(&mut self, master: OwnedFd) {
+        match self.streams.first_mut() {
+            Some(stdout) => stdout.pipe = master.into(),
+            None => self.streams.push(Stream { pipe: master.into(), log: None, journal: None }),
+        }
+    }
+
+    /// A standard input that never ends.
+    pub(super) fn open_stdin(&mut self) -> Result<OwnedFd, SystemError> {
+        let (read, write) = crate::process::standard_pipe().doing(|| "create a pipe for stdin")?;
+        self.stdin = Some(write);
+        Ok(read)
+    }
+
+    /// Also sends both streams to the journal, with the priorities info and err.
+    pub(super) fn copy_to(&mut self, journal: &crate::JournalSpec) -> Result<(), SystemError> {
+        for (stream, priority) in self.streams.iter_mut().zip(["6", "3"]) {
+            stream.journal = Some(Journal::open(journal, priority).doing(|| "create a socket for the journal")?);
+        }
+        Ok(())
+    }
+
     /// The pipes that are still open, to wait on.
     pub(super) fn pipes(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.streams.iter().map(|stream| stream.pipe.as_fd())
@@ -93,7 +120,9 @@ impl Stream {
         match self.pipe.read(buffer) {
             Ok(0) => Pumped::Ended,
             Ok(count) => {
-                self.log.write(buffer.get(..count).unwrap_or_default());
+                let bytes = buffer.get(..count).unwrap_or_default();
+                self.log.iter_mut().for_each(|log| log.write(bytes));
+                self.journal.iter_mut().for_each(|journal| journal.write(bytes));
                 Pumped::Some
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Pumped::Some,

@@ -61,6 +61,7 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
     let (root, identity) = match &spec.image {
         Some(image) => {
             let root = image::mount(spec, image, &user_namespace)?;
+            super::named_volumes::create_missing(spec, &root)?;
             let mut identity = user::resolve_in(&root, spec.user.as_deref().unwrap_or(DEFAULT_IMAGE_USER))?;
             let added = user::groups_in(&root, &image.groups)?;
             if let Some(gid) = added.iter().copied().find(|gid| *gid > MAX_ID) {
@@ -85,7 +86,11 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
     builder.mount_all(&private)?;
     builder.device_mounts()?;
     mount_sysfs(spec)?;
-    mount_cgroup_view(cgroup)?;
+    if spec.options.host_cgroups {
+        builder.view(Path::new("/sys/fs/cgroup"), Path::new("/sys/fs/cgroup"))?;
+    } else {
+        mount_cgroup_view(cgroup)?;
+    }
     // What is mounted on the host from now on does not appear in the task.
     set_propagation(Path::new(PRIVATE), MsFlags::MS_PRIVATE)?;
     builder.mount_all(&following)?;

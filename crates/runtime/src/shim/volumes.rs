@@ -40,9 +40,10 @@ impl Wanted<'_> {
 pub(super) fn in_order(spec: &TaskSpec) -> (Vec<Wanted<'_>>, Vec<Wanted<'_>>) {
     let mut all: Vec<Wanted<'_>> = spec.binds.iter().map(Wanted::Bind).chain(spec.volumes.iter().map(Wanted::Volume)).collect();
     all.sort_by_key(|wanted| wanted.destination().components().count());
-    all.iter()
-        .copied()
-        .partition(|wanted| !all.iter().any(|outer| outer.follows_node() && wanted.destination().starts_with(outer.destination())))
+    all.iter().copied().partition(|wanted| {
+        !wanted.destination().starts_with("/sys")
+            && !all.iter().any(|outer| outer.follows_node() && wanted.destination().starts_with(outer.destination()))
+    })
 }
 
 impl Builder<'_> {
@@ -64,7 +65,7 @@ impl Builder<'_> {
         // Held until it is mounted: its name stands for it.
         let held = open_volume(&volume.source)?;
         let name = || volume.source.display().to_string();
-        if volume.follows_node && !hears_of_mounts(&held)? {
+        if volume.follows_node && !mount_is(&held, MountInfo::hears_of_others)? {
             return Err(StartError::PrivateVolume(name()));
         }
         let tree = DetachedTree::clone_of(&path_of(&held))?;
@@ -80,10 +81,10 @@ impl Builder<'_> {
     }
 }
 
-/// Whether mounts on the node below this folder reach the shim's namespace: its mount there is shared, so the shim's has a master.
-fn hears_of_mounts(folder: &OwnedFd) -> Result<bool, SystemError> {
+/// Tests the mount that a directory is on.
+pub(super) fn mount_is(folder: &OwnedFd, test: fn(&MountInfo) -> bool) -> Result<bool, SystemError> {
     let path = format!("/proc/self/fdinfo/{}", folder.as_raw_fd());
     let about = fs::read_to_string(&path).doing(|| format!("read {path}"))?;
     let id = about.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
-    Ok(MountInfo::all()?.iter().any(|mount| Some(mount.id.as_str()) == id && mount.hears_of_others()))
+    Ok(MountInfo::all()?.iter().any(|mount| Some(mount.id.as_str()) == id && test(mount)))
 }

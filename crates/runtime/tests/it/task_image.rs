@@ -280,3 +280,31 @@ fn nothing_is_mounted_over_the_root_by_a_link() {
         refusal("overroot", |_, spec| std::os::unix::fs::symlink("/", spec.image.as_ref().unwrap().layers[0].join("local")).unwrap());
     assert!(words.contains("mount at /local: it leads to the root"), "{words}");
 }
+
+#[test]
+fn terminal_output_reaches_the_log_and_the_journal() {
+    let fixture = Fixture::new("terminal");
+    let socket = fixture.path("journal");
+    let journal = std::os::unix::net::UnixDatagram::bind(&socket).unwrap();
+    let mut spec = task(&fixture, "test -t 0 && echo hi >/dev/tty");
+    spec.user = Some("web".to_owned());
+    spec.options.terminal = true;
+    spec.options.journal = Some(floe_runtime::JournalSpec { socket, fields: [("a.b".to_owned(), "c".to_owned())].into() });
+    assert_eq!(run(&fixture, &spec).1, "hi\r\n");
+    let mut entry = [0; 256];
+    journal.set_nonblocking(true).unwrap();
+    let length = journal.recv(&mut entry).unwrap();
+    assert_eq!(String::from_utf8_lossy(&entry[..length]).replace('\0', ""), "A_B\n\x01c\nPRIORITY\n\x016\nMESSAGE\n\x02hi\n");
+}
+
+#[test]
+fn a_named_volume_starts_with_the_images_files() {
+    let fixture = Fixture::new("named");
+    let source = fixture.path("volumes/state");
+    let mut spec = task(&fixture, "echo ! >>/data/top && test -d /sys/fs/cgroup");
+    spec.options.host_cgroups = true;
+    spec.options.named_volumes.insert(source.clone(), Some("/data".into()));
+    spec.binds.push(floe_runtime::Bind { source: source.clone(), destination: "/data".into(), ..Default::default() });
+    assert!(run(&fixture, &spec).0.is_success());
+    assert_eq!(fs::read_to_string(source.join("top")).unwrap(), "from the top!\n");
+}

@@ -4,6 +4,7 @@
 //! The first that fails gives the reason.
 
 pub(crate) mod condition;
+mod container;
 pub(crate) mod facts;
 pub(crate) mod target;
 pub(crate) mod units;
@@ -81,6 +82,8 @@ pub(crate) struct Requirements<'a> {
     host_namespaces: bool,
     /// It asks for something that clients pass over which do not speak of namespaces yet.
     newer: bool,
+    is_child: bool,
+    container: Vec<container::Need<'a>>,
     spec: &'a TaskGroup,
 }
 
@@ -121,6 +124,8 @@ impl<'a> Requirements<'a> {
             host_paths,
             host_namespaces,
             newer,
+            is_child: !job.parent_id.is_empty(),
+            container: container::of(group),
             spec: group,
         }
     }
@@ -134,6 +139,9 @@ impl<'a> Requirements<'a> {
             return Some("missing drivers".to_owned());
         }
         if let Some(why) = failing(&self.group, node, seat, facts) {
+            return Some(why);
+        }
+        if let Some(why) = self.container.iter().find_map(|need| need.obstacle(node)) {
             return Some(why);
         }
         if let Some((network, _)) = self.network.filter(|(n, place)| !facts.ask(*place, seat, || offers_network(n, node))) {
@@ -150,6 +158,9 @@ impl<'a> Requirements<'a> {
         }
         if self.newer && !node.attributes.contains_key(HOST_NAMESPACES) {
             return Some("missing support for resources.secrets or group-level check_restart (needs a newer floe)".to_owned());
+        }
+        if self.is_child && !node.attributes.contains_key(floe_model::child_job::CHILD_JOBS_ATTRIBUTE) {
+            return Some("missing support for periodic and dispatched jobs (needs a newer floe)".to_owned());
         }
         // Older clients do not say it.
         if let Some(driver) = self.host_paths.filter(|d| node.attributes.get(&allows_host_paths(d)).is_some_and(|v| !is_true(v))) {

@@ -78,7 +78,7 @@ fn invalid_host_networks_are_refused_by_name() {
         for (body, why) in [
             ("", "set cidr, interface or both"),
             ("cidr = \"10.0.0.0/33\"", "is not a network"),
-            ("cidr = \"fd00::/8\"", "IPv6"),
+            ("cidr = \"fd00::/129\"", "is not a network"),
             ("interface = \"{{ GetPublicInterfaces }}\"", "interface template"),
             ("interface = \"eth0\"\nreserved_ports = \"ssh\"", "reserved_ports"),
         ] {

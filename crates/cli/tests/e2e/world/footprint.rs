@@ -82,7 +82,11 @@ impl Footprint {
         };
         let ours = |name: &str| bridges.iter().any(|b| b == name);
         add("link", &self.links, &before.links, &ours);
-        add("nftables", &self.tables, &before.tables, &|t| t.strip_prefix("table ip ").is_some_and(ours));
+        add("nftables", &self.tables, &before.tables, &|t| {
+            t.strip_prefix("table ip ")
+                .or_else(|| t.strip_prefix("table ip6 "))
+                .is_some_and(|name| ours(name.trim_end_matches("-isolation")))
+        });
         add("mount", &self.mounts, &before.mounts, &|_| false);
         add("file", &self.files, &before.files, &|_| false);
         add("process", &self.processes, &before.processes, &|_| false);

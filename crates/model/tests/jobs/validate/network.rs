@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 fn rules_of_networks() {
     let n = "group \"front\" -> network";
     let row = |pointer: &str, value: Value, want: String| assert_eq!(problems(&changed(&[(pointer, value)])), [want], "{pointer}");
-    row("/TaskGroups/0/Networks/1", json!({}), "group \"front\": only one network is allowed (there are 2); put all ports into one".into());
+    row("/TaskGroups/0/Networks/1", json!({}), "group \"front\": with several networks, the first must be \"bridge\" or \"cni/<name>\" and the others \"cni/<name>\"; change their modes".into());
     row(
         "/TaskGroups/0/Networks/0/Mode",
         json!("brigde"),

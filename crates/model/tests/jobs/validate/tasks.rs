@@ -118,9 +118,9 @@ fn rules_of_the_drivers() {
         row(driver, json!({}), "command is missing; name the program to run, for example \"/bin/sleep\"");
         row(driver, json!({"command": null}), "command is missing; name the program to run, for example \"/bin/sleep\"");
         row(driver, json!({"command": ""}), "command is empty; name the program to run, for example \"/bin/sleep\"");
-        row(driver, json!({"command": 7}), "command must be text (it is a number); rewrite it");
+        row(driver, json!({"command": [7]}), "command must be text (it is a list); rewrite it");
         row(driver, json!({"command": "x", "args": "y"}), "args must be a list of strings (it is text); rewrite it");
-        row(driver, json!({"command": "x", "args": ["y", 8080]}), "args: item 2 must be text (it is a number); put it in quotes");
+        row(driver, json!({"command": "x", "args": ["y", [8080]]}), "args: item 2 must be text (it is a list); put it in quotes");
         row(driver, json!({"command": "x", "args": ["a\u{0}"]}), "args: \"a\\0\" must not contain NUL; remove it");
         row(driver, json!({"command": "x", "agrs": []}), &format!("\"agrs\" is unknown to driver \"{driver}\"; did you mean \"args\"?"));
     }
@@ -139,8 +139,8 @@ fn rules_of_the_drivers() {
     row("raw_exec", json!({"command": "x", "oom_score_adj": 1.5}), "oom_score_adj must be a whole number (it is a number); rewrite it");
     row(
         "raw_exec",
-        json!({"command": "x", "cgroup_v1_override": {"cpu": 1}}),
-        "cgroup_v1_override: \"cpu\" must be text (it is a number); put it in quotes",
+        json!({"command": "x", "cgroup_v1_override": {"cpu": [1]}}),
+        "cgroup_v1_override: \"cpu\" must be text (it is a list); put it in quotes",
     );
     for package in ["hello", "#hello", "./flake#hello", "-f#x", ""] {
         let want = "must be a store path, or a flake with one of its packages, for example \"nixpkgs#hello\"";
@@ -161,7 +161,7 @@ fn rules_of_the_drivers() {
             "shm_size must be a number of bytes, or a string such as \"64m\" (it is a number); rewrite it",
         );
         row(driver, json!({"image": "x", "auth": ["y"]}), "auth must be a block, or at most 1000 of them (it is a list); rewrite it");
-        row(driver, json!({"image": "x", "sysctl": [{"a": 1}]}), "sysctl: \"a\" must be text (it is a number); put it in quotes");
+        row(driver, json!({"image": "x", "sysctl": [{"a": [1]}]}), "sysctl: \"a\" must be text (it is a list); put it in quotes");
     }
     let any = changed(&[("/TaskGroups/0/Tasks/0/Driver", json!("firecracker")), ("/TaskGroups/0/Tasks/0/Config", json!({"kernel": "x"}))]);
     assert_eq!(problems(&any), Vec::<String>::new(), "another driver judges its own config");

@@ -56,7 +56,7 @@ impl Program {
             argv: argv(&spec)?,
             envp: envp(&spec)?,
             identity: if container { None } else { spec.user.as_deref().map(user::resolve).transpose()? },
-            filter: (container && !spec.is_privileged()).then(Filter::standard),
+            filter: Filter::of(&spec).filter(|_| container),
             name: spec.command,
             path,
             work_dir,

@@ -11,7 +11,7 @@
 
 mod inside;
 mod rights;
-mod terminal;
+pub(super) mod terminal;
 
 use std::fs::File;
 use std::io::{self, Read, Write};

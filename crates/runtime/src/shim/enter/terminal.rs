@@ -46,3 +46,14 @@ pub(super) fn control(inner: &OwnedFd) -> nix::Result<()> {
     // SAFETY: the descriptor is open; the option takes a number.
     Errno::result(unsafe { libc::ioctl(inner.as_fd().as_raw_fd(), libc::TIOCSCTTY, 0) }).map(drop)
 }
+
+/// Makes a new terminal the standard streams of a container's init, and sends its master to the shim over `link`.
+pub(in crate::shim) fn become_console(link: std::os::fd::RawFd) -> io::Result<()> {
+    let Terminal { outer, inner } = make(true)?;
+    // SAFETY: init keeps the link open for as long as it runs.
+    let link = unsafe { std::os::fd::BorrowedFd::borrow_raw(link) }.try_clone_to_owned()?;
+    crate::enter::send_descriptor(&link.into(), &[crate::enter::TERMINAL], outer.as_fd())?;
+    nix::unistd::dup2_stdin(&inner)?;
+    nix::unistd::dup2_stdout(&inner)?;
+    Ok(nix::unistd::dup2_stderr(&inner)?)
+}

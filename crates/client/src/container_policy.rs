@@ -1,0 +1,34 @@
+//! What a node permits containers beyond the default sandbox.
+
+use floe_model::{Node, container::needs};
+
+/// The socket of journald's native protocol.
+pub(crate) const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
+
+/// The permissions. They are published as node attributes, which both placement and task starts check.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ContainerPolicy {
+    /// The capabilities that image tasks may have, in upper case without `CAP_`; `None` for the default.
+    pub image_caps: Option<Vec<String>>,
+    /// The same for `exec`, `java` and `nix` tasks.
+    pub exec_caps: Option<Vec<String>>,
+    /// Whether `security_opt` may turn off the system call filter and path masking.
+    pub unconfined: bool,
+    /// Whether `runtime = "nvidia"` may use GPUs without reserving them.
+    pub nvidia_runtime: bool,
+}
+
+impl ContainerPolicy {
+    pub(crate) fn write_into(&self, node: &mut Node) {
+        let flags = [
+            (needs::EXTENDED_CONFIG, true),
+            (needs::UNCONFINED, self.unconfined),
+            (needs::NVIDIA_RUNTIME, self.nvidia_runtime),
+            (needs::JOURNALD, std::path::Path::new(JOURNAL_SOCKET).exists()),
+        ];
+        node.attributes.extend(flags.map(|(name, value)| (name.to_owned(), value.to_string())));
+        for (driver, list) in [("docker", &self.image_caps), ("exec", &self.exec_caps)] {
+            node.attributes.extend(list.as_ref().map(|list| (needs::allow_caps(driver).0.to_owned(), list.join(","))));
+        }
+    }
+}

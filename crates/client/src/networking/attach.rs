@@ -1,0 +1,63 @@
+//! Creates an allocation's network namespace with all its interfaces, and describes it.
+
+use super::{cni, port_maps};
+use crate::{crash, runner::Shared};
+use floe_model::{Allocation, alloc::AllocNetworkStatus, container_network::namespace_mode, network::NetworkMode};
+use floe_network::{AttachRequest, Attachment, Network, NetworkConfig};
+
+/// `None` for an allocation in the node's network. Nothing remains after a failure.
+pub(crate) async fn attach(shared: &Shared, alloc: &Allocation) -> Result<Option<Attachment>, String> {
+    let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
+    let mode = match group.map_or(NetworkMode::Host, namespace_mode) {
+        NetworkMode::Host => return Ok(None),
+        NetworkMode::Unknown(name) => return Err(format!("not supported yet: network mode {name:?}")),
+        mode => mode,
+    };
+    let network = shared.network.as_ref().ok_or("this node cannot create allocation network namespaces")?;
+    // A crashed attempt may have left something.
+    detach(shared, network, alloc).await?;
+    crash::point("start: no network is in the way");
+    let attached = connect(shared, network, alloc, mode).await;
+    if attached.is_err() {
+        drop(detach(shared, network, alloc).await);
+    }
+    attached.map(Some)
+}
+
+async fn detach(shared: &Shared, network: &Network, alloc: &Allocation) -> Result<(), String> {
+    cni::detach(shared, &alloc.id).await;
+    network.detach(alloc.id.as_str()).await.map_err(|e| floe_errors::chain(&e))
+}
+
+async fn connect(shared: &Shared, network: &Network, alloc: &Allocation, mode: NetworkMode<'_>) -> Result<Attachment, String> {
+    let id = crate::runner::attachment_id(&alloc.id);
+    let attached = if mode == NetworkMode::Bridge {
+        network.attach(AttachRequest { id: id.to_owned(), ports: port_maps(alloc, &shared.node())? }).await
+    } else {
+        network.attach_none(id).await
+    };
+    let mut attachment = attached.map_err(|e| floe_errors::chain(&e))?;
+    if shared.config.network.isolate {
+        network.set_zones(vec![zone(alloc)]).await.map_err(|e| floe_errors::chain(&e))?;
+    }
+    attachment.cni = cni::attach(shared, alloc, &attachment).await?.map(Box::new);
+    Ok(attachment)
+}
+
+/// The allocation's attachment ID and isolation zone.
+pub(crate) fn zone(alloc: &Allocation) -> (String, String) {
+    (alloc.id.to_string(), alloc.namespace.to_string())
+}
+
+/// The addresses of the first interface, and the CNI interfaces.
+pub(crate) fn status(config: &NetworkConfig, attachment: &Attachment) -> Option<AllocNetworkStatus> {
+    let cni = attachment.cni.as_deref().cloned();
+    let Some(link) = &attachment.link else { return cni };
+    Some(AllocNetworkStatus {
+        interface_name: link.interface.clone(),
+        address: link.address.to_string(),
+        address_ipv6: config.ipv6_of(link.address).map(|ip| ip.to_string()).unwrap_or_default(),
+        dns: None,
+        cni_interfaces: cni.map(|status| status.cni_interfaces).unwrap_or_default(),
+    })
+}

@@ -1,0 +1,156 @@
+//! One interface of an allocation in a CNI network: its arguments, the plugin calls and their result.
+
+use super::config::{CniNetwork, CniSettings, MAX_BYTES};
+use crate::program::{self, Terms};
+use floe_model::{
+    StringMap, TaskGroup,
+    container::{blocks, strings},
+    container_network::cni_network_of,
+    network::{CniInterface, DnsConfig},
+};
+use floe_network::PortMap;
+use floe_tasks::env::TaskEnv;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use std::{net::IpAddr, path::PathBuf, time::Duration};
+
+const PLUGIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Everything that `DEL` needs, even after the network's file has changed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct CniAttachment {
+    name: String,
+    netns: PathBuf,
+    network: CniNetwork,
+    args: StringMap,
+    /// Capability arguments; each plugin gets those that it declares.
+    runtime: Map<String, Value>,
+    result: Value,
+}
+
+impl CniAttachment {
+    pub(super) fn new(
+        index: usize,
+        netns: PathBuf,
+        network: CniNetwork,
+        (group, env): (&TaskGroup, &TaskEnv),
+        ports: &[PortMap],
+    ) -> Result<Self, String> {
+        let of_tasks = |keys: &[&str]| -> Vec<String> {
+            let tasks = group.tasks.iter().filter(|task| cni_network_of(group, task) == Some(network.name.as_str()));
+            tasks.flat_map(|task| keys.iter().flat_map(move |key| strings(task, key))).map(|text| env.interpolate(text)).collect()
+        };
+        let blocks = group.networks.iter().filter(|block| block.mode.strip_prefix("cni/") == Some(network.name.as_str()));
+        let mut args: StringMap =
+            blocks.flat_map(|block| &block.cni).flat_map(|cni| &cni.args).map(|(k, v)| (k.clone(), env.substitute(v))).collect();
+        for name in ["NOMAD_ALLOC_ID", "NOMAD_GROUP_NAME", "NOMAD_JOB_ID", "NOMAD_NAMESPACE", "NOMAD_REGION"] {
+            args.insert(name.to_owned(), env.lookup(name).unwrap_or_default().replace([';', '='], "_"));
+        }
+        args.insert("IgnoreUnknown".to_owned(), "true".to_owned());
+        let mut runtime = Map::new();
+        if let Some(mac) = of_tasks(&["mac_address", "static_mac"]).pop() {
+            runtime.insert("mac".to_owned(), json!(mac));
+            args.insert("MAC".to_owned(), mac);
+        }
+        if let Some((key, _)) = args.iter().find(|(_, value)| value.contains(';')) {
+            return Err(format!("argument {key} contains ';', which separates arguments"));
+        }
+        runtime.insert("ips".to_owned(), json!(of_tasks(&["ipv4_address", "ipv6_address", "static_ips"])));
+        runtime.insert("aliases".to_owned(), json!({ network.name.as_str(): of_tasks(&["network_aliases"]) }));
+        let mapping = |port: &PortMap| {
+            let host = port.host_ip.map(|ip| ip.to_string()).unwrap_or_default();
+            json!({ "hostPort": port.host_port, "containerPort": port.container_port, "protocol": port.protocol, "hostIP": host })
+        };
+        runtime.insert("portMappings".to_owned(), ports.iter().map(mapping).collect());
+        runtime.retain(|_, value| *value != json!([]));
+        Ok(Self { name: format!("eth{index}"), netns, network, args, runtime, result: Value::Null })
+    }
+
+    /// Runs `ADD` for each plugin, and checks that fixed addresses were honoured.
+    pub(super) async fn add(&mut self, settings: &CniSettings) -> Result<(), String> {
+        for plugin in &self.network.plugins {
+            let output = self.call(settings, "ADD", plugin).await?;
+            self.result = serde_json::from_str(&output).map_err(|error| format!("a plugin's result is not JSON: {error}"))?;
+        }
+        let mut wanted = self.runtime.get("ips").into_iter().flat_map(blocks).filter_map(Value::as_str);
+        if let Some(ip) = wanted.find(|ip| !ip.parse().is_ok_and(|ip| self.addresses().contains(&ip))) {
+            return Err(format!("its IPAM plugin did not assign {ip}; use one that takes fixed addresses, such as host-local"));
+        }
+        let has_mac =
+            |mac: &str| self.list("/interfaces").filter_map(|i| i.get("mac")?.as_str()).any(|found| found.eq_ignore_ascii_case(mac));
+        match self.runtime.get("mac").and_then(Value::as_str).filter(|mac| !has_mac(mac)) {
+            Some(mac) => Err(format!("no plugin set the MAC address {mac}; add the tuning plugin to the network")),
+            None => Ok(()),
+        }
+    }
+
+    /// Runs `DEL` for every plugin in reverse order, and returns the first failure.
+    pub(super) async fn delete(&self, settings: &CniSettings) -> Result<(), String> {
+        let mut outcome = Ok(());
+        for plugin in self.network.plugins.iter().rev() {
+            outcome = outcome.and(self.call(settings, "DEL", plugin).await.map(drop));
+        }
+        outcome
+    }
+
+    fn input(&self, plugin: &Map<String, Value>) -> Value {
+        let mut input = plugin.clone();
+        input.insert("name".to_owned(), json!(self.network.name));
+        input.insert("cniVersion".to_owned(), json!(self.network.cni_version));
+        // Fixed addresses need no declaration: networks that replace Docker's rarely have it.
+        let runtime =
+            self.runtime.clone().into_iter().filter(|(name, _)| declares(plugin, name) || (name == "ips" && plugin.contains_key("ipam")));
+        input.insert("runtimeConfig".to_owned(), Value::Object(runtime.collect()));
+        if !self.result.is_null() {
+            input.insert("prevResult".to_owned(), self.result.clone());
+        }
+        input.into()
+    }
+
+    async fn call(&self, settings: &CniSettings, verb: &str, plugin: &Map<String, Value>) -> Result<String, String> {
+        let path = settings.program(plugin)?;
+        let failed = |why: &str| format!("plugin {} {verb}: {why:.1000}", path.display());
+        let args: Vec<_> = self.args.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let mut command = tokio::process::Command::new(&path);
+        command.env("CNI_COMMAND", verb).env("CNI_IFNAME", &self.name).env("CNI_PATH", &settings.path).env("CNI_ARGS", args.join(";"));
+        command.env("CNI_CONTAINERID", self.netns.file_name().unwrap_or_default()).env("CNI_NETNS", &self.netns);
+        let terms = Terms { answer_bytes: MAX_BYTES, end_by: nix::sys::signal::Signal::SIGKILL };
+        let input = self.input(plugin).to_string();
+        let ended = tokio::time::timeout(PLUGIN_TIMEOUT, program::run_with_input(command, Some(input.as_bytes()), terms, |_| {})).await;
+        let ended = ended.map_err(|_| failed(&format!("no result within {PLUGIN_TIMEOUT:?}")))?.map_err(|e| failed(&e.to_string()))?;
+        let output = ended.answer.ok_or_else(|| failed("its output is too large"))?;
+        if ended.is_well {
+            return Ok(output);
+        }
+        let error: Value = serde_json::from_str(&output).unwrap_or_default();
+        Err(failed(error.get("msg").and_then(Value::as_str).unwrap_or(ended.said.trim())))
+    }
+
+    fn list(&self, pointer: &str) -> impl Iterator<Item = &Value> {
+        self.result.pointer(pointer).into_iter().flat_map(blocks)
+    }
+
+    pub(super) fn addresses(&self) -> Vec<IpAddr> {
+        self.list("/ips").filter_map(|ip| ip.get("address")?.as_str()?.split('/').next()?.parse().ok()).collect()
+    }
+
+    pub(super) fn dns(&self) -> Option<DnsConfig> {
+        let texts = |pointer| self.list(pointer).filter_map(Value::as_str).map(str::to_owned).collect();
+        let dns = DnsConfig { servers: texts("/dns/nameservers"), searches: texts("/dns/search"), options: texts("/dns/options") };
+        Some(dns).filter(|dns| *dns != DnsConfig::default())
+    }
+
+    pub(super) fn status(&self) -> CniInterface {
+        CniInterface {
+            name: self.name.clone(),
+            network: self.network.name.clone(),
+            addresses: self.addresses().iter().map(ToString::to_string).collect(),
+            maps_ports: self.runtime.contains_key("portMappings")
+                && self.network.plugins.iter().any(|plugin| declares(plugin, "portMappings")),
+        }
+    }
+}
+
+fn declares(plugin: &Map<String, Value>, capability: &str) -> bool {
+    plugin.get("capabilities").and_then(|all| all.get(capability)) == Some(&Value::Bool(true))
+}

@@ -1,0 +1,71 @@
+//! Mounts of image tasks that are more than a bind: named volumes, shared propagation, and mounts in `/dev`.
+
+use floe_model::{
+    Task, Value,
+    bind_mount::BindMount,
+    container::{blocks, is_name, needs, setting, strings},
+};
+use floe_runtime::{Bind, TaskSpec};
+use floe_tasks::env::TaskEnv;
+use std::path::{Path, PathBuf};
+
+/// Completes the task's mounts. `volumes_dir` holds the named volumes of the job's namespace.
+pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir: &Path) -> Result<(), String> {
+    for text in strings(task, "volumes").into_iter().map(|text| env.interpolate(text)) {
+        let mount = BindMount::parse(&text)?;
+        if BindMount::is_shared(&text) {
+            spec.options.shared_mounts.push(mount.destination.into());
+        } else if setting(task, "volume_driver").is_some() && is_name(&mount.source) {
+            spec.binds.retain(|bind| bind.destination != Path::new(&mount.destination));
+            add_volume(spec, mount, volumes_dir, true)?;
+        }
+    }
+    for block in ["mount", "mounts"].into_iter().filter_map(|key| task.config.get(key)).flat_map(blocks) {
+        let text = |key: &str| env.interpolate(block.get(key).and_then(Value::as_str).unwrap_or_default());
+        let is_on = |block: &Value, key: &str| block.get(key) == Some(&Value::Bool(true));
+        if needs::is_volume(block) {
+            let mount = BindMount {
+                source: text("source"),
+                destination: text("target"),
+                read_only: is_on(block, "readonly"),
+                ..BindMount::default()
+            };
+            let no_copy = block.get("volume_options").into_iter().flat_map(blocks).any(|options| is_on(options, "no_copy"));
+            add_volume(spec, mount, volumes_dir, !no_copy)?;
+        } else if needs::propagation(block).ends_with("shared") {
+            spec.options.shared_mounts.push(text("target").into());
+        }
+    }
+    mounts_in_dev(spec, env)
+}
+
+fn add_volume(spec: &mut TaskSpec, mount: BindMount, volumes_dir: &Path, copy: bool) -> Result<(), String> {
+    let source = match &spec.image {
+        // An anonymous volume lives as long as the writable layer.
+        Some(image) if mount.source.is_empty() => image.scratch.join(format!("anonymous{}", spec.binds.len())),
+        _ if is_name(&mount.source) => volumes_dir.join(&mount.source),
+        _ => return Err(format!("config: mount: {:?} is not a volume name; use letters, digits, '_', '.' and '-'", mount.source)),
+    };
+    let destination = PathBuf::from(mount.destination);
+    spec.options.named_volumes.insert(source.clone(), copy.then(|| destination.clone()));
+    spec.binds.push(Bind { source, destination, read_only: mount.read_only, no_exec: mount.no_exec, ..Bind::default() });
+    Ok(())
+}
+
+/// Binds of host devices become devices, and a tmpfs at `/dev/shm` sets its size.
+fn mounts_in_dev(spec: &mut TaskSpec, env: &TaskEnv) -> Result<(), String> {
+    let has_all_devices = spec.is_privileged();
+    let is_device =
+        |bind: &mut Bind| [&bind.source, &bind.destination].iter().all(|path| path.starts_with("/dev") && !path.starts_with("/dev/shm"));
+    for bind in spec.binds.extract_if(.., is_device).filter(|bind| !(has_all_devices && bind.destination == Path::new("/dev"))) {
+        let access = if bind.read_only { "r" } else { "rw" };
+        let block = serde_json::json!({ "host_path": bind.source, "container_path": bind.destination, "cgroup_permissions": access });
+        spec.devices.nodes.push(super::mounts::device(&block, env)?);
+    }
+    if let Some(image) = &mut spec.image {
+        for tmpfs in image.tmpfs.extract_if(.., |tmpfs| tmpfs.destination == Path::new("/dev/shm")) {
+            image.shm_bytes = tmpfs.bytes.unwrap_or(spec.resources.memory_bytes);
+        }
+    }
+    Ok(())
+}

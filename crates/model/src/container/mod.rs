@@ -1,0 +1,73 @@
+//! The meaning of container settings in a task's `config`, shared by admission, placement and clients.
+
+pub mod capabilities;
+pub(crate) mod legacy_network;
+pub mod logging;
+pub mod needs;
+
+use crate::{Task, Value, validate::runs_images};
+
+/// A block, or each of a list of blocks.
+pub fn blocks(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice).iter().filter(|item| !item.is_null())
+}
+
+/// The non-empty strings of a `config` key that holds one string or a list.
+pub fn strings<'a>(task: &'a Task, key: &str) -> Vec<&'a str> {
+    task.config.get(key).into_iter().flat_map(blocks).filter_map(Value::as_str).filter(|text| !text.is_empty()).collect()
+}
+
+/// A non-empty string setting of an image task.
+pub fn setting<'a>(task: &'a Task, key: &str) -> Option<&'a str> {
+    task.config.get(key)?.as_str().filter(|text| !text.is_empty() && runs_images(&task.driver))
+}
+
+/// The longest name of a named volume or a CNI network, in bytes.
+pub const MAX_NAME_BYTES: usize = 255;
+
+/// Whether `name` is valid for a named volume or a CNI network. Such a name is a safe file name.
+pub fn is_name(name: &str) -> bool {
+    name.len() <= MAX_NAME_BYTES
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_.-".contains(&b))
+}
+
+/// An entry of `security_opt`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SecurityOption {
+    /// Describes every task: no new privileges, no AppArmor profile, no SELinux label.
+    Default,
+    /// No system call filter.
+    NoSeccomp,
+    /// No masked or read-only paths in `/proc`.
+    Unmasked,
+}
+
+impl SecurityOption {
+    /// Parses `key=value` or `key:value`; `None` if the option is not supported.
+    pub fn parse(text: &str) -> Option<Self> {
+        match text.split_once(['=', ':']).unwrap_or((text, "true")) {
+            ("no-new-privileges", "true") | ("apparmor", "unconfined") | ("label", "disable") | ("seccomp", "builtin") => {
+                Some(Self::Default)
+            }
+            ("seccomp", "unconfined") => Some(Self::NoSeccomp),
+            ("systempaths", "unconfined") | ("unmask", "ALL") => Some(Self::Unmasked),
+            _ => None,
+        }
+    }
+
+    /// Whether the task has this option.
+    pub fn is_set(self, task: &Task) -> bool {
+        strings(task, "security_opt").into_iter().any(|text| Self::parse(text) == Some(self))
+    }
+}
+
+/// The cores that `cpuset_cpus` restricts the task to; empty if it is not set.
+pub fn cpuset(task: &Task) -> Vec<u16> {
+    setting(task, "cpuset_cpus").and_then(|list| crate::node::parse_core_list(list).ok()).unwrap_or_default()
+}
+
+/// Whether the task selects GPUs through `NVIDIA_VISIBLE_DEVICES`, without a reservation by the scheduler.
+pub fn uses_unreserved_gpus(task: &Task) -> bool {
+    setting(task, "runtime") == Some("nvidia") && task.resources.as_ref().is_none_or(|resources| resources.devices.is_empty())
+}

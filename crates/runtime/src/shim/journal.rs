@@ -1,0 +1,62 @@
+//! Copies one output stream to journald, an entry per line. Lines that a stalled journal does not take are only in the log files.
+
+use std::io;
+use std::os::unix::net::UnixDatagram;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::JournalSpec;
+
+/// A longer line is split.
+const MAX_LINE_BYTES: usize = 16 << 10;
+const SEND_TIMEOUT: Duration = Duration::from_millis(100);
+
+pub(super) struct Journal {
+    socket: UnixDatagram,
+    path: PathBuf,
+    fields: Vec<u8>,
+    line: Vec<u8>,
+}
+
+impl Journal {
+    pub(super) fn open(spec: &JournalSpec, priority: &str) -> io::Result<Self> {
+        let socket = UnixDatagram::unbound()?;
+        socket.set_write_timeout(Some(SEND_TIMEOUT))?;
+        let fields =
+            spec.fields.iter().flat_map(|(name, value)| field(name, value.as_bytes())).chain(field("PRIORITY", priority.as_bytes()));
+        Ok(Self { socket, path: spec.socket.clone(), fields: fields.collect(), line: Vec::new() })
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8]) {
+        for &byte in bytes {
+            if byte == b'\n' || self.line.len() == MAX_LINE_BYTES {
+                self.send();
+            }
+            if byte != b'\n' {
+                self.line.push(byte);
+            }
+        }
+    }
+
+    fn send(&mut self) {
+        let entry = [self.fields.clone(), field("MESSAGE", self.line.strip_suffix(b"\r").unwrap_or(&self.line))].concat();
+        let failed = self.socket.send_to(&entry, &self.path).is_err();
+        // After one timeout, the task does not wait again until the journal has recovered.
+        drop(self.socket.set_nonblocking(failed));
+        self.line.clear();
+    }
+}
+
+impl Drop for Journal {
+    fn drop(&mut self) {
+        if !self.line.is_empty() {
+            self.send();
+        }
+    }
+}
+
+/// The length-prefixed form, which is safe for any value.
+fn field(name: &str, value: &[u8]) -> Vec<u8> {
+    let name: String = name.chars().map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' }).collect();
+    [name.trim_start_matches('_').as_bytes(), b"\n", &(value.len() as u64).to_le_bytes(), value, b"\n"].concat()
+}

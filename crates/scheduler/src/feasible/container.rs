@@ -1,0 +1,66 @@
+//! What a group's container settings and CNI networks require of a node.
+
+use floe_model::{
+    Node, TaskGroup,
+    container::{self, capabilities::Request, needs},
+    container_network::{CNI_PROBLEM, cni_networks},
+};
+
+/// One requirement.
+#[derive(Debug)]
+pub(super) enum Need<'a> {
+    Feature(&'a str),
+    Attribute(&'static str, &'static str),
+    Capabilities(&'a str, Request),
+    Cni(&'a str),
+    Cores(Vec<u16>),
+    Architecture(&'a str),
+    NvidiaGpu,
+}
+
+/// The requirements of a group; most groups have none.
+pub(super) fn of(group: &TaskGroup) -> Vec<Need<'_>> {
+    let mut all: Vec<_> = needs::version_13_feature(group).map(Need::Feature).into_iter().collect();
+    all.extend(cni_networks(group).into_iter().map(Need::Cni));
+    for task in &group.tasks {
+        all.extend(needs::attributes(task).into_iter().map(|(attribute, what)| Need::Attribute(attribute, what)));
+        all.extend(needs::added_capabilities(task).map(|request| Need::Capabilities(&task.driver, request)));
+        all.extend(Some(container::cpuset(task)).filter(|cores| !cores.is_empty()).map(Need::Cores));
+        all.extend(container::setting(task, "arch").map(Need::Architecture));
+        all.extend(container::uses_unreserved_gpus(task).then_some(Need::NvidiaGpu));
+    }
+    all
+}
+
+impl Need<'_> {
+    /// Why the node does not meet it.
+    pub(super) fn obstacle(&self, node: &Node) -> Option<String> {
+        let attribute = |name: &str| node.attributes.get(name).map(String::as_str);
+        let resources = &node.node_resources;
+        match self {
+            Self::Feature(name) => {
+                attribute(needs::EXTENDED_CONFIG).is_none().then(|| format!("missing support for {name} (needs a newer floe)"))
+            }
+            Self::Attribute(name, what) => (attribute(name) != Some("true")).then(|| format!("missing {what}")),
+            Self::Capabilities(driver, request) => {
+                let (list, key) = needs::allow_caps(driver);
+                request.denied(attribute(list)).map(|name| format!("missing capability {name} ({key})"))
+            }
+            Self::Cni(name) if resources.networks.iter().any(|network| network.mode.strip_prefix("cni/") == Some(*name)) => None,
+            Self::Cni(name) => {
+                let why = attribute(&format!("{CNI_PROBLEM}{name}")).unwrap_or("no file in client.cni_config_dir defines it");
+                Some(format!("missing CNI network {name:?} ({why})"))
+            }
+            Self::Cores(cores) => {
+                let missing = cores.iter().find(|core| !resources.cpu.reservable_cpu_cores.contains(core));
+                missing.map(|core| format!("missing core {core} for cpuset_cpus"))
+            }
+            Self::Architecture(name) => (attribute("cpu.arch") != Some(*name)).then(|| format!("missing architecture {name:?}")),
+            Self::NvidiaGpu => resources
+                .devices
+                .iter()
+                .all(|device| device.vendor != "nvidia")
+                .then(|| "missing NVIDIA GPU for runtime \"nvidia\"".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+# Container permissions, registry credentials, CNI networks and the bridge's optional features.
+{
+  config,
+  lib,
+  pkgs,
+  ...
+}:
+let
+  inherit (lib) mkOption types;
+  cfg = config.services.floe;
+  inherit (cfg.client) bridge cni;
+  optional =
+    type: description:
+    mkOption {
+      type = types.nullOr type;
+      default = null;
+      inherit description;
+    };
+  names = types.listOf types.str;
+in
+{
+  options.services.floe.client = {
+    allowCaps = optional names "Capabilities that `exec`, `java` and `nix` tasks may add. Replaces the default list.";
+    images = {
+      allowCaps = optional names "Capabilities that image tasks may have. Replaces the default list.";
+      allowHostPaths = optional types.bool "Whether image tasks may mount host paths and devices.";
+      allowPrivileged = optional types.bool "Whether image tasks may be privileged. Anyone who can submit jobs then has root on this host.";
+      allowRuntimes = optional names "With `nvidia`, tasks may use GPUs without reserving them.";
+      allowUnconfined = optional types.bool "Whether `security_opt` may turn off seccomp and path masking. Follows `allowPrivileged` if null.";
+      authConfigFile = optional types.str "Path of a Docker `config.json` with registry credentials, outside the Nix store.";
+      authHelper = optional types.str "Path of a Docker credential helper.";
+    };
+    bridge = {
+      subnetIPv6 = optional types.str "IPv6 subnet that makes the bridge dual-stack, such as `fd00:f10e::/64`.";
+      isolateNamespaces = optional types.bool "Whether to drop direct traffic between allocations of different namespaces.";
+    };
+    cni.networks = mkOption {
+      type = types.attrsOf (types.listOf (pkgs.formats.json { }).type);
+      default = { };
+      description = "The plugin list of each CNI network. The plugins come from `pkgs.cni-plugins`.";
+    };
+  };
+
+  config = lib.mkIf (cfg.enable && cfg.client.enable) {
+    boot.kernelModules = lib.mkIf (bridge.isolateNamespaces == true) [ "br_netfilter" ];
+    systemd.services.floe.path = lib.mkIf (cni.networks != { }) [ pkgs.iptables ];
+    environment.etc = lib.mkIf (cni.networks != { }) (
+      builtins.listToAttrs (
+        lib.mapAttrsToList (name: plugins: {
+          name = "floe-cni/${name}.conflist";
+          value.text = builtins.toJSON {
+            cniVersion = "1.0.0";
+            inherit name plugins;
+          };
+        }) cni.networks
+      )
+    );
+  };
+}
