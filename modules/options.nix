@@ -459,6 +459,18 @@ in
       description = "Inline jobs, serialized as JSON.";
     };
 
+    namespaces = mkOption {
+      type = types.attrsOf (types.attrsOf types.anything);
+      default = { };
+      example.apps.description = "Team apps";
+      description = "Namespaces to apply before the jobs, with the attributes of a `floe namespace apply` file. Removing one does not delete it.";
+    };
+    nodePools = mkOption {
+      type = types.attrsOf (types.attrsOf types.anything);
+      default = { };
+      example.edge.description = "Public nodes";
+      description = "Node pools to apply before the jobs, with the attributes of a `floe node pool apply` file. Removing one does not delete it.";
+    };
     jobsFolder = mkOption {
       type = types.package;
       internal = true;

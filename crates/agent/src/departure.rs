@@ -166,10 +166,10 @@ impl Departure {
         }
         let allocs = self.api.node_allocations(self.node.as_str()).await?;
         let mut evals = BTreeMap::new();
-        for job in allocs.iter().filter(|a| !a.is_terminal()).map(|a| &a.job_id).collect::<BTreeSet<_>>() {
-            evals.insert(job.clone(), self.api.job_evaluations(job.as_str()).await?);
+        for job in allocs.iter().filter(|a| !a.is_terminal()).map(Allocation::job_key).collect::<BTreeSet<_>>() {
+            evals.insert(job.clone(), self.api.in_namespace(job.namespace.as_str()).job_evaluations(job.id.as_str()).await?);
         }
-        Ok(Left::of(&allocs, |alloc| evals.get(&alloc.job_id).map_or(&[], Vec::as_slice)))
+        Ok(Left::of(&allocs, |alloc| evals.get(&alloc.job_key()).map_or(&[], Vec::as_slice)))
     }
 
     /// Takes work again after a shutdown that moved it. For a node that the servers know again; asks until one answers.
@@ -237,7 +237,7 @@ impl Left {
     /// `evals` are those of an allocation's job.
     fn of<'a>(allocs: &'a [Allocation], evals: impl Fn(&Allocation) -> &'a [Evaluation]) -> Self {
         let left: Vec<&Allocation> = allocs.iter().filter(|a| !a.client_status.is_terminal()).collect();
-        let is_marked = |job: &Allocation| left.iter().any(|a| a.job_id == job.job_id && a.desired_transition.migrate == Some(true));
+        let is_marked = |job: &Allocation| left.iter().any(|a| a.job_key() == job.job_key() && a.desired_transition.migrate == Some(true));
         let has = |alloc: &Allocation, status: EvalStatus| evals(alloc).iter().any(|eval| eval.status == status);
         let waits =
             |a: &&&Allocation| !a.is_server_terminal() && is_marked(a) && has(a, EvalStatus::Blocked) && !has(a, EvalStatus::Pending);

@@ -1,5 +1,6 @@
 //! A typed client of the API.
 
+mod batch;
 mod call;
 mod error;
 mod exec;
@@ -97,6 +98,9 @@ impl<'a> Rows<'a> {
 pub struct ApiClient {
     address: String,
     namespace: Option<String>,
+    /// Replaces a wildcard `namespace`; see [`ApiClient::narrow_namespace`].
+    narrowed: std::sync::OnceLock<String>,
+    region: Option<String>,
     token: Option<String>,
     /// Where root finds the token of an agent on this machine: read for each request, for the agent may come later, or again.
     operator: Option<PathBuf>,
@@ -158,7 +162,16 @@ impl ApiClient {
             .tls_backend_preconfigured(tls.map_or_else(trust_nobody, Ok)?)
             .build()
             .map_err(|e| format!("create an HTTP client: {e}"))?;
-        Ok(Self { address: address.trim_end_matches('/').to_owned(), namespace, token, operator, is_stale: false, http })
+        Ok(Self {
+            address: address.trim_end_matches('/').to_owned(),
+            namespace,
+            token,
+            operator,
+            narrowed: std::sync::OnceLock::new(),
+            region: None,
+            is_stale: false,
+            http,
+        })
     }
 
     /// Reads from now on what the server that is asked knows, which may be old; that works without a leader, too.
@@ -202,11 +215,12 @@ impl ApiClient {
     /// A request as all are, before it is sent.
     fn request(&self, method: Method, path: &str, query: &[(&str, String)]) -> reqwest::RequestBuilder {
         let mut query: Vec<(&str, String)> = query.to_vec();
-        if let Some(namespace) = &self.namespace
+        if let Some(namespace) = self.namespace()
             && !query.iter().any(|(k, _)| *k == "namespace")
         {
-            query.push(("namespace", namespace.clone()));
+            query.push(("namespace", namespace.to_owned()));
         }
+        query.extend(self.region.clone().map(|region| ("region", region)));
         if self.is_stale && method == Method::GET {
             query.push(("stale", "true".to_owned()));
         }

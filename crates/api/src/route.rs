@@ -6,6 +6,8 @@ mod macros;
 #[path = "route/table/mod.rs"]
 pub mod endpoint;
 mod matcher;
+#[cfg(test)]
+mod reference;
 mod spec;
 
 pub use endpoint::Route;
@@ -155,7 +157,7 @@ mod tests {
         assert_eq!(Route::parse(Method::Put, "/v1/job/a/scale"), Ok(Route::ScaleJob("a".to_owned())));
         assert_eq!(Route::parse(Method::Put, "/v1/job/a/b/plan"), Ok(Route::PlanJob("a/b".to_owned())));
         assert_eq!(get("/v1/job/a/plan"), Err(RouteError::MethodNotAllowed));
-        for path in ["/v1/job/a/b/periodic/force", "/v1/job/a/dispatch/payload", "/v1/job/a/versions/x/tag"] {
+        for path in ["/v1/job/a/versions/x/tag"] {
             assert_eq!(Route::parse(Method::Put, path), Err(RouteError::NotSupportedYet), "{path}");
         }
         assert_eq!(get("/v1/job/periodic/force"), Ok(Route::Job("periodic/force".to_owned())));
@@ -167,7 +169,7 @@ mod tests {
         assert_eq!(Route::parse(Method::Put, "/v1/volumes"), Err(RouteError::NotSupportedYet));
         assert_eq!(get("/v1/volume/csi/a"), Err(RouteError::NotSupportedYet));
         assert_eq!(Route::parse(Method::Delete, "/v1/volume/host/a/delete"), Ok(Route::DeleteHostVolume("a".to_owned())));
-        assert_eq!(get("/v1/search"), Err(RouteError::NotSupportedYet));
+        assert_eq!(get("/v1/quotas"), Err(RouteError::NotSupportedYet));
         assert_eq!(get("/v1/acl/token/self"), Ok(Route::OwnAclToken));
         assert_eq!(get("/v1/acl/roles"), Err(RouteError::NotSupportedYet));
         assert_eq!(get("/v1/nonsense"), Err(RouteError::NotFound));

@@ -1,11 +1,13 @@
 //! Requests and responses, with the JSON names that clients know.
 
 mod acl;
+mod batch;
 mod plan;
 mod scaling;
 mod volumes;
 
 pub use acl::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken};
+pub use batch::{JobDispatchRequest, JobDispatchResponse, SchedulerConfigResponse, SchedulerUpdateResponse};
 pub use plan::{JobPlanRequest, JobPlanResponse, PlanAnnotations};
 pub use scaling::{JobScaleRequest, JobScaleStatus, ScalingPolicyListStub, TARGET_GROUP, TaskGroupScaleStatus};
 pub use volumes::{HostVolumeDetails, HostVolumeRequest, HostVolumeResponse, HostVolumeStub};
@@ -541,7 +543,7 @@ impl JobListStub {
             job_type: job.job_type,
             priority: job.priority(),
             periodic: job.periodic.is_some(),
-            parameterized_job: job.parameterized_job.is_some(),
+            parameterized_job: job.is_parameterized(),
             stop: job.stop,
             status: job.status,
             status_description: job.status_description.clone(),

@@ -7,7 +7,6 @@ pub(crate) const SHORT: &[(&str, &[&str])] = &[
     ("run", &["job", "run"]),
     ("plan", &["job", "plan"]),
     ("stop", &["job", "stop"]),
-    ("status", &["job", "status"]),
     ("validate", &["job", "validate"]),
     ("inspect", &["job", "inspect"]),
     ("logs", &["alloc", "logs"]),
@@ -17,7 +16,7 @@ pub(crate) const SHORT: &[(&str, &[&str])] = &[
 ];
 
 /// Flags of `alloc exec`, and those of every command, that the next word belongs to.
-const TAKE_A_WORD: &[&str] = &["task", "e", "address", "namespace", "token"];
+const TAKE_A_WORD: &[&str] = &["task", "e", "address", "namespace", "region", "token"];
 
 /// Rewrites `-json` to `--json`, and `run` to `job run`. What follows `--`, or is a command to be run elsewhere, stays as it is.
 pub(crate) fn normalise(raw: Vec<OsString>) -> Vec<OsString> {

@@ -51,7 +51,7 @@ fn output(source: Source<'_>) -> TaskOutput {
     let about = About {
         node: node.name.clone(),
         namespace: alloc.namespace.to_string(),
-        job: alloc.job_id.to_string(),
+        job: alloc.submitted_job_id().to_string(),
         group: alloc.task_group.clone(),
         task: task.name.clone(),
         alloc: alloc.id.clone(),

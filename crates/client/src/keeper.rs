@@ -2,7 +2,7 @@
 
 use crate::{
     clock, crash,
-    db::{Change, words},
+    db::Change,
     forward::LAST_LINES,
     paths::NodePaths,
     reconcile::{Action, Known, cut_off, reconcile},
@@ -180,7 +180,8 @@ impl Keeper {
                 || volumes(a).iter().any(writes)
                 || cores(a).iter().any(|c| wanted.3.contains(c))
         };
-        let in_the_way = others.filter(|e| ancestors.contains(&e.alloc.id) || has_what_is_wanted(&e.alloc));
+        let in_the_way = others
+            .filter(|e| ancestors.contains(&e.alloc.id) || new.preempted_allocations.contains(&e.alloc.id) || has_what_is_wanted(&e.alloc));
         in_the_way.map(|e| e.runner.ended.clone()).collect()
     }
 
@@ -282,7 +283,7 @@ pub(crate) async fn remove(shared: &Arc<Shared>, id: &AllocId) {
     let alone = shared.folders.lock().await;
     let removed = tokio::task::spawn_blocking(move || remove_folders(&paths, &alloc));
     if let Ok(Err(error)) = removed.await {
-        tracing::warn!(alloc = %id, error = %words(&error), "failed to remove the allocation's directories");
+        tracing::warn!(alloc = %id, error = %floe_errors::chain(&error), "failed to remove the allocation's directories");
     }
     drop(alone);
     crash::point("removal: folders are gone");

@@ -59,13 +59,20 @@ pub enum GivenUp {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     urgency: i64,
+    /// A burst of dispatches yields to other jobs of its priority.
+    is_dispatched: bool,
     create_index: u64,
     id: EvalId,
 }
 
 impl Rank {
     fn of(eval: &Evaluation) -> Self {
-        Rank { urgency: -eval.priority, create_index: eval.create_index, id: eval.id.clone() }
+        Rank {
+            urgency: -eval.priority,
+            is_dispatched: eval.job_id.as_str().contains(floe_model::child_job::DISPATCH_INFIX),
+            create_index: eval.create_index,
+            id: eval.id.clone(),
+        }
     }
 }
 

@@ -42,7 +42,7 @@ impl Default for Thresholds {
 
 /// Commands that forget what is over, at most [`BATCH`] of each kind a call.
 pub fn collect(view: &State, now: Timestamp, keep: Thresholds) -> Vec<Command> {
-    let mut commands = Vec::new();
+    let mut commands = crate::child_gc::collect(view, now, keep.jobs);
     let old = |modified: i64, keep: Nanos| Timestamp(modified).plus(keep) <= now;
     let (evals, allocs) = evals_and_allocs(view, now, keep);
     let gone: BTreeSet<&AllocId> = allocs.iter().collect();

@@ -15,6 +15,8 @@
 //! | [`drain::steps`] | a view, time | whose turn it is to leave a node that drains, and which nodes are empty |
 //! | [`rolling::Rolling`] | allocations that want to act on a change, time | whose turn it is |
 //! | [`autoscaler::Autoscaler`] | a view, what the checks of policies see, time | which policies to look at, another count for a group |
+//! | [`periodic::Launcher`] | periodic jobs, time | the launches that are due |
+//! | [`child_queue::ChildQueues`] | blocked evaluations of child jobs | the one to retry for each parent |
 //! | [`garbage::collect`] | a view, time | what is over and old |
 //! | [`autopilot::Autopilot`] | what the leader sees of the servers, time | how they are, which gets a vote, which dead one goes |
 //! | [`rotation::pending`] | a view, the servers | who has not done yet what a change of the authority asks |
@@ -29,11 +31,17 @@ pub mod autoscaler;
 pub mod blocked;
 pub mod bootstrap;
 pub mod broker;
+pub mod child_gc;
+pub mod child_queue;
+#[cfg(test)]
+mod children_tests;
+pub mod cron;
 pub mod deadline;
 pub mod drain;
 pub mod garbage;
 pub mod heartbeat;
 pub mod keyring;
+pub mod periodic;
 pub mod rolling;
 pub mod rotation;
 pub mod snapshots;

@@ -12,7 +12,7 @@
 //! | the same for host volumes and policies | `specification` |
 //!
 //! The job comes back as it was written: defaults are filled in by `floe_model::canonical`, rules checked by
-//! `floe_model::validate`. Nothing here reads a file (but through [`Files`]), the environment, a clock or a random number.
+//! `floe_model::validate`. Files, directories and random bytes come only through [`Files`].
 //!
 //! Job files are hostile input: size, nesting, counts, steps, memory and output are bounded by [`Limits`] and the constants of
 //! [`limits`], and at a bound there is an error that names it.
@@ -38,11 +38,12 @@ mod tree;
 mod value;
 
 pub use diagnostic::{Diagnostic, ParseErrors, Place};
-pub use files::{Files, FilesError, MemoryFiles, NoFiles};
+pub use files::{Files, FilesError, MemoryFiles, NoFiles, RandomOnly};
 pub use hcl::variables::{VariableFile, Variables};
+pub use hcl::{format::format_hcl, legacy::parse_hcl1};
 pub use limits::Limits;
 pub use parse::parse;
-pub use specification::{parse_policy, parse_volume};
+pub use specification::{parse_namespace, parse_node_pools, parse_policy, parse_volume};
 
 use floe_model::Job;
 use std::collections::BTreeMap;
@@ -146,7 +147,15 @@ pub struct Parsed {
 /// # Errors
 /// As [`parse`].
 pub fn parse_hcl_text(source: &str, variables: &str) -> Result<Parsed, ParseErrors> {
-    let mut input = ParseInput::text(source, "job.hcl", Format::Hcl2);
+    parse_hcl_text_with(source, variables, &NoFiles)
+}
+
+/// Like [`parse_hcl_text`], with what `files` provides to functions.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_hcl_text_with(source: &str, variables: &str, files: &dyn Files) -> Result<Parsed, ParseErrors> {
+    let mut input = ParseInput { files, ..ParseInput::text(source, "job.hcl", Format::Hcl2) };
     if !variables.trim().is_empty() {
         input.variables.files.push(VariableFile { name: "variables".to_owned(), text: variables.to_owned() });
     }

@@ -40,6 +40,23 @@ pub fn parse_policy(input: &ParseInput<'_>) -> Result<Rules, ParseErrors> {
     parse(input, &ACL_POLICY_FILE)
 }
 
+/// Parses a namespace specification.
+///
+/// # Errors
+/// As [`parse_volume`].
+pub fn parse_namespace(input: &ParseInput<'_>) -> Result<floe_model::tenancy::NamespaceSpec, ParseErrors> {
+    parse(input, &crate::schema::tenancy::NAMESPACE_FILE)
+}
+
+/// Parses a file of `node_pool` blocks.
+///
+/// # Errors
+/// As [`parse_volume`].
+pub fn parse_node_pools(input: &ParseInput<'_>) -> Result<Vec<floe_model::tenancy::NodePool>, ParseErrors> {
+    let blocks: std::collections::BTreeMap<String, Vec<_>> = parse(input, &crate::schema::tenancy::NODE_POOL_FILE)?;
+    Ok(blocks.into_values().flatten().collect())
+}
+
 fn parse<T: DeserializeOwned>(input: &ParseInput<'_>, schema: &'static Schema) -> Result<T, ParseErrors> {
     let input = &ParseInput { source: input.source.strip_prefix('\u{feff}').unwrap_or(input.source), ..input.clone() };
     let evaluated = if input.format == Format::Nix { Some(nix::evaluate(input)?.0) } else { None };

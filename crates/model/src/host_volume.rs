@@ -119,9 +119,6 @@ impl HostVolume {
     /// # Errors
     /// The first thing that is wrong with it, and what to do.
     pub fn check(&self, wish: Wish) -> Result<(), String> {
-        if self.namespace != *DEFAULT_NAMESPACE {
-            return Err(format!("{PREFIX}namespace {:?}: only the namespace \"default\" exists; remove it", self.namespace.as_str()));
-        }
         if self.name.is_empty() || self.name.len() > MAX_NAME_BYTES || self.name.chars().any(char::is_control) {
             return Err(format!("name {:?}: use a name of 1 to {MAX_NAME_BYTES} bytes, without control characters", self.name));
         }
@@ -277,7 +274,6 @@ mod tests {
         let create = |edit: fn(&mut HostVolume)| refused(Wish::Create, edit);
         assert!(create(|v| v.name.clear()).contains("1 to 128 bytes"));
         assert!(create(|v| v.name = "x".repeat(129)).contains("1 to 128 bytes"));
-        assert!(create(|v| v.namespace = "team".into()).starts_with("not supported yet: namespace"));
         assert!(create(|v| v.plugin_id = "../sh".to_owned()).contains("not a valid plugin name"));
         assert!(create(|v| v.host_path = "/srv".to_owned()).contains("register the volume"));
         assert!(create(|v| (v.min_bytes, v.max_bytes) = (2, 1)).contains("exceeds capacity_max"));

@@ -15,7 +15,6 @@ use crate::{
     Job,
     canonical::default_update,
     group::{HealthCheck, UpdateStrategy},
-    ids::{DEFAULT_NAMESPACE, DEFAULT_REGION},
     report::{Report, labelled},
 };
 
@@ -35,6 +34,10 @@ pub fn unsupported(job: &Job) -> Vec<String> {
         all_at_once: _,
         datacenters: _,
         node_pool: _,
+        region: _,
+        namespace: _,
+        periodic: _,
+        parameterized_job: _,
         constraints: _,
         affinities: _,
         spreads: _,
@@ -57,12 +60,8 @@ pub fn unsupported(job: &Job) -> Vec<String> {
         job_modify_index: _,
         version_tag: _,
         // Looked at.
-        region,
-        namespace,
         task_groups,
         multiregion,
-        periodic,
-        parameterized_job,
         payload,
         parent_id,
         dispatched,
@@ -71,12 +70,8 @@ pub fn unsupported(job: &Job) -> Vec<String> {
         vault_namespace,
     } = job;
     let r = &mut report;
-    r.refuse_if(region != DEFAULT_REGION, "region", "only the region \"global\" exists; remove it");
-    r.refuse_if(*namespace != *DEFAULT_NAMESPACE, "namespace", "only the namespace \"default\" exists; remove it");
     r.refuse_if(multiregion.is_some(), "multiregion", "register the job in each cluster");
-    r.refuse_if(periodic.is_some(), "periodic", "register the job from a timer");
-    r.refuse_if(parameterized_job.is_some(), "parameterized", "register a job for each run");
-    let child = "there are no children of periodic or parameterized jobs; remove it";
+    let child = "the server sets it on child jobs; launch the parent instead";
     r.refuse_if(payload.is_some(), "payload", child);
     r.refuse_if(!parent_id.is_empty(), "parent_id", child);
     r.refuse_if(*dispatched, "dispatched", child);

@@ -112,6 +112,26 @@ impl<'a> Board<'a> {
         }
     }
 
+    /// Frees the resources of another job's allocation.
+    pub(crate) fn evict(&mut self, alloc: &Allocation) {
+        self.stopped.insert(alloc.id.clone());
+        self.nodes.entry(alloc.node_id.clone()).or_default().usage_in(self.view, &alloc.node_id).remove(alloc);
+    }
+
+    /// Reverts [`Board::evict`].
+    pub(crate) fn undo_evict(&mut self, alloc: &Allocation) {
+        self.stopped.remove(&alloc.id);
+        self.nodes.entry(alloc.node_id.clone()).or_default().usage_in(self.view, &alloc.node_id).add(alloc);
+    }
+
+    /// Attributes evictions to the last placement. They may have freed more than it needs.
+    pub(crate) fn record_preemption(&mut self, victims: &[&Allocation]) {
+        if let Some(placement) = self.placements.last_mut() {
+            placement.preempted_allocations = victims.iter().map(|victim| victim.id.clone()).collect();
+            self.freed.push(placement.node_id.clone());
+        }
+    }
+
     /// Places a new allocation.
     pub(crate) fn place(&mut self, alloc: Allocation) {
         self.come(&alloc);

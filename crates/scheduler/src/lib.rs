@@ -42,6 +42,7 @@ mod reconcile;
 mod roster;
 mod rules;
 mod system;
+mod unblock;
 pub mod volumes;
 mod words;
 
@@ -49,6 +50,7 @@ pub use explain::explain;
 pub use explanation::Explanation;
 pub use feasible::{BRIDGE_ATTRIBUTE, covers_node};
 pub use preview::{Preview, preview};
+pub use unblock::may_unblock;
 
 use draft::Draft;
 use explanation::Step;
@@ -139,7 +141,7 @@ fn decide(request: &Request<'_>, roster: &mut Roster) -> Decision {
     let draft = match job.filter(|j| !j.stop) {
         None => stop_all(request, job),
         // Its children have evaluations of their own.
-        Some(job) if job.is_template() => Draft::default(),
+        Some(job) if job.is_template() => stop_all(request, Some(job)),
         Some(job) => {
             let placer = Placer::new(request.view, job, request.eval, roster.candidates(job), request.seed);
             if job.job_type.is_system() {

@@ -1,5 +1,7 @@
 //! Finds a node for an allocation: walks the candidates in the seed's order, scores the first few that can take it, takes the best.
 
+mod preempt;
+
 use crate::{
     ask,
     board::{Board, Load},
@@ -16,6 +18,7 @@ use floe_model::{
     alloc::{AllocationMetric, RescheduleTracker},
     network::NetworkResource,
     resources::Amounts,
+    scheduler_config::{SchedulerAlgorithm, SchedulerConfig},
 };
 use floe_state::{
     State,
@@ -45,6 +48,9 @@ pub(crate) struct Placer<'a> {
     pub(crate) board: Board<'a>,
     /// By the group's position in the job.
     rules: Vec<Rules<'a>>,
+    config: SchedulerConfig,
+    /// The group for which preemption last failed, with the number of freed nodes then and the last of them.
+    failed_preemption: Option<(usize, usize, Option<NodeId>)>,
 }
 
 /// An allocation that is wanted.
@@ -111,7 +117,18 @@ impl<'a> Placer<'a> {
             rules.iter_mut().for_each(|r| r.requirements.cores.postpone());
         }
         let walk = Walk::new(candidates.len, &mut chance);
-        let mut placer = Self { view, job, eval, candidates, walk, chance, board: Board::new(view, &job.key()), rules };
+        let mut placer = Self {
+            view,
+            job,
+            eval,
+            candidates,
+            walk,
+            chance,
+            board: Board::new(view, &job.key()),
+            rules,
+            config: view.scheduler_config_for(job),
+            failed_preemption: None,
+        };
         if placer.rules.iter().any(Rules::has_tallies) {
             for alloc in view.allocs_of_job(&job.key()).filter(|a| !a.is_terminal()) {
                 placer.note(Motion::Come, alloc);
@@ -191,6 +208,9 @@ impl<'a> Placer<'a> {
                 None => self.search(want, &mut seen),
             };
         }
+        if offers.is_empty() && self.preempt_anywhere(want) {
+            return Ok(());
+        }
         // The first of equals wins: the order is the seed's.
         let best = (0..offers.len()).reduce(|best, i| if mean(&offers, i) > mean(&offers, best) { i } else { best });
         let mut metric = self.metric(want.group, seen);
@@ -218,6 +238,7 @@ impl<'a> Placer<'a> {
                 let reason = self.metric(want.group, seen).constraint_filtered.into_keys().next();
                 Err(Rejection::NotMeant(reason.unwrap_or_default()))
             }
+            None if self.preempt(position..position + 1, want) => Ok(()),
             None => Err(Rejection::NoRoom(Box::new(self.metric(want.group, seen)))),
         }
     }
@@ -231,7 +252,7 @@ impl<'a> Placer<'a> {
 
     fn search(&mut self, want: &Want, seen: &mut Seen) -> Vec<Offer<'a>> {
         let nodes = self.candidates.len;
-        let limit = self.rules.get(want.group).map_or(0, |r| r.candidate_limit(self.job.job_type, nodes));
+        let limit = self.rules.get(want.group).map_or(0, |r| r.candidate_limit(self.job.job_type, nodes, self.config.node_limit));
         let (mut found, mut skipped) = (Vec::new(), Vec::new());
         for _ in 0..nodes {
             if found.len() >= limit {
@@ -295,7 +316,10 @@ impl<'a> Placer<'a> {
             }
         };
         let scores = Scores {
-            binpack: score::binpack(used, node.capacity()),
+            binpack: match self.config.algorithm {
+                SchedulerAlgorithm::Binpack => score::binpack(used, node.capacity()),
+                SchedulerAlgorithm::Spread => 1.0 - score::binpack(used, node.capacity()),
+            },
             anti_affinity: score::anti_affinity(load.siblings(&rules.spec.name), rules.spec.count()),
             reschedule_penalty: want.avoid.contains(&node.id).then_some(-1.0),
             affinity: rules.affinity(node),
@@ -325,6 +349,9 @@ impl<'a> Placer<'a> {
         let Some(spec) = self.rules.get(want.group).map(|r| r.spec) else { return };
         let node = offer.node;
         let mut held = ask::resources(spec, node);
+        if !self.config.memory_oversubscription {
+            held.tasks.values_mut().for_each(|task| task.memory.memory_max_mb = 0);
+        }
         if let Some(network) = spec.network() {
             let (mappings, given) = ports::mappings(network, node, &offer.ports);
             held.shared.ports = mappings;

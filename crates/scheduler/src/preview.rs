@@ -32,6 +32,8 @@ pub struct Preview {
     pub failed: BTreeMap<String, AllocationMetric>,
     /// Evaluations that would be left for later: delayed ones, and the one that waits for room. Their ids are of this preview alone.
     pub evals: Vec<Evaluation>,
+    /// The allocations that would be evicted, by the group that needs their resources.
+    pub preempted: BTreeMap<String, Vec<floe_model::AllocId>>,
 }
 
 /// Decides what registering `job` (canonical) would come to in `view`. The seed is as in [`Request::seed`].
@@ -61,12 +63,21 @@ impl Preview {
         let Decision { plan, explanation } = decision;
         let (answered, others): (Vec<_>, Vec<_>) = plan.on_commit.into_iter().partition(|e| e.id == eval.id);
         let failed = answered.into_iter().next().map(|e| e.failed_tg_allocs).unwrap_or_default();
-        Preview { explanation, failed, evals: plan.evals.into_iter().chain(others).collect(), ..self }
+        let mut preempted: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        for new in plan.placements.into_iter().filter(|alloc| alloc.create_index == 0 && !alloc.preempted_allocations.is_empty()) {
+            preempted.entry(new.task_group).or_default().extend(new.preempted_allocations);
+        }
+        Preview { preempted, explanation, failed, evals: plan.evals.into_iter().chain(others).collect(), ..self }
     }
 
     /// What the scheduler wants for each group, as clients of the API read it.
     pub fn desired(&self) -> BTreeMap<String, DesiredUpdates> {
-        self.explanation.groups.iter().map(|(group, changes)| (group.clone(), GroupChanges::desired(changes))).collect()
+        let evicted = |group: &String| self.preempted.get(group).map_or(0, |ids| ids.len() as u64);
+        self.explanation
+            .groups
+            .iter()
+            .map(|(group, changes)| (group.clone(), DesiredUpdates { preemptions: evicted(group), ..GroupChanges::desired(changes) }))
+            .collect()
     }
 
     /// What differs between the job that is there and the one that would be, with what comes of it.

@@ -79,9 +79,9 @@ impl<'a> Rules<'a> {
     }
 
     /// How many nodes are scored before the best is taken.
-    pub(crate) fn candidate_limit(&self, job_type: JobType, nodes: usize) -> usize {
+    pub(crate) fn candidate_limit(&self, job_type: JobType, nodes: usize, configured: usize) -> usize {
         if !self.affinities.is_empty() || !self.spreads.rules.is_empty() || self.requirements.devices.have_affinities() {
-            return WIDE_CANDIDATES.max(self.spec.count() as usize);
+            return if configured > 0 { configured } else { WIDE_CANDIDATES.max(self.spec.count() as usize) };
         }
         match job_type {
             JobType::Service => MIN_CANDIDATES.max(ceil_log2(nodes)),
@@ -214,7 +214,7 @@ mod tests {
 
     fn limit(group: &TaskGroup, job_type: JobType, nodes: usize) -> usize {
         let (job, mut roster) = (Job::default(), Roster::default());
-        Rules::new(&job, group, &mut roster.candidates(&job)).candidate_limit(job_type, nodes)
+        Rules::new(&job, group, &mut roster.candidates(&job)).candidate_limit(job_type, nodes, 0)
     }
 
     #[test]

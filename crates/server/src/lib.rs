@@ -13,6 +13,7 @@
 //! | snapshot agent ([`backup`]), one for each folder or bucket that is configured | time, what is kept there | backups, on the leader |
 //! | keyring ([`keyring`]) | root keys in the state, every second | keys that are opened; on the leader, what is to be done about them |
 //! | rotation ([`rotation`]) | who goes by which authority, every second | the next step of its replacement |
+//! | event log ([`server::events`]) | effects of applied entries | recent events, for the event stream |
 //! | reporter ([`reports`]) | nodes' reports | one entry for all that arrived meanwhile |
 //! | HTTP ([`http`]) | requests | answers |
 //! | RPC ([`rpc`]) | nodes', servers' and joining machines' requests | answers, streams of desired sets |
@@ -25,6 +26,7 @@ mod backup;
 pub mod http;
 pub mod https;
 mod job_network;
+mod job_scope;
 mod keyring;
 mod leader;
 mod nodes;

@@ -46,6 +46,7 @@ pub enum Invariant {
     NodeNeverOverfilled,
     OneAllocationAName,
     OneDeskActs,
+    LaunchedOnce,
     WorkIsPlaced,
     VoterHasEntries,
     LeaderHasApplied,
@@ -102,6 +103,7 @@ impl Invariant {
             Self::RecoveredShareNoCall => "no server of a recovered cluster answers one of the old: they would mix two histories",
             Self::NodeNeverOverfilled => "what is placed on a node fits on it, whatever the plan was made from",
             Self::OneAllocationAName => "no place of a job is taken twice: two desks, or one plan done twice, would do that",
+            Self::LaunchedOnce => "each scheduled time of a periodic job launches at most once, across leader changes too",
             Self::OneDeskActs => "what a desk decided is never passed on to another leader: that one decides anew, from what it knows",
             Self::WorkIsPlaced => {
                 "when faults end, every evaluation ends, and what is wanted runs, as often as it is wanted, on nodes that are there"

@@ -65,7 +65,7 @@ impl World {
     }
 
     /// Has a server write a command. True when that is certain.
-    async fn wish(self: &Rc<Self>, command: Command) -> bool {
+    pub(crate) async fn wish(self: &Rc<Self>, command: Command) -> bool {
         const PATIENCE: Duration = Duration::from_secs(8);
         let era = self.present_era.get();
         let names = self.names(|host| host.server.is_some() && host.era == era);
@@ -133,7 +133,7 @@ impl World {
         }
     }
 
-    fn newest(&self) -> Option<State> {
+    pub(crate) fn newest(&self) -> Option<State> {
         let era = self.present_era.get();
         let hosts = self.hosts.borrow();
         let views = hosts.values().filter(|host| host.era == era).filter_map(|host| host.server.as_ref()).map(Consensus::view);

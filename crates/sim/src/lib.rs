@@ -38,6 +38,7 @@ mod jobs;
 mod net;
 mod nodes;
 mod observer;
+mod periodic;
 mod plan;
 mod recovery;
 mod trace;
@@ -45,6 +46,7 @@ mod wire;
 mod world;
 
 pub use invariant::{Invariant, Violation};
+pub use periodic::FIRST_PERIODIC_SEED;
 
 use floe_consensus::DataFolder;
 use std::{collections::BTreeMap, fmt};

@@ -169,3 +169,16 @@ fn a_seed_run_twice_gives_the_same_trace() {
     }
     assert_ne!(floe_sim::run(2, false).trace_hash, floe_sim::run(3, false).trace_hash);
 }
+
+#[test]
+fn periodic_jobs_launch_once_across_leader_changes() {
+    let mut seen: BTreeMap<&str, u64> = BTreeMap::new();
+    for seed in (floe_sim::FIRST_PERIODIC_SEED..).take(8) {
+        let report = floe_sim::run(seed, false);
+        assert!(report.violation.is_none(), "{report}");
+        report.counts.iter().for_each(|(event, count)| *seen.entry(event).or_default() += count);
+    }
+    seen.retain(|event, _| event.starts_with("periodic"));
+    println!("{seen:?}");
+    assert!(seen.contains_key("periodic launch after an election"), "{seen:?}");
+}

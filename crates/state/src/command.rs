@@ -242,6 +242,10 @@ pub enum Command {
     Acl(Box<AclChange>),
     /// How many allocations a group of a job is to have.
     ScaleJob(Box<ScaleJob>),
+    /// Launches a child of a periodic or parameterized job.
+    LaunchChild(Box<crate::children::LaunchChild>),
+    /// Changes a namespace, a node pool or the scheduler's settings.
+    Tenancy(Box<crate::tenancy::TenancyChange>),
     /// A node's agent stopped and left its tasks running. It is in the log so that a new leader grants the restart grace too.
     MarkRestarting {
         /// The node.
@@ -275,6 +279,10 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::MarkRestarting { .. } | Command::ExpireDisconnected { .. } => DISCONNECTS,
+            Command::LaunchChild(_) => crate::children::CHILD_JOBS,
+            Command::RegisterJob(r) if r.job.is_template() && r.job.job_type.is_batch() => crate::children::CHILD_JOBS,
+            Command::Tenancy(_) => crate::tenancy::TENANCY,
+            Command::Acl(change) if crate::tenancy::has_pool_capabilities(change) => crate::tenancy::TENANCY,
             Command::RegisterJob(r) if disconnect::is_asked_for(&r.job) => DISCONNECTS,
             Command::Acl(_) => ACL,
             Command::ScaleJob(_) => SCALING,
@@ -353,6 +361,8 @@ impl Command {
             Command::HostVolume(change) => change.name(),
             Command::Acl(change) => change.name(),
             Command::ScaleJob(_) => "scale-job",
+            Command::LaunchChild(_) => "launch-child",
+            Command::Tenancy(_) => "tenancy",
             Command::MarkRestarting { .. } => "mark-restarting",
             Command::ExpireDisconnected { .. } => "expire-disconnected",
         }
@@ -394,6 +404,15 @@ pub enum Outcome {
         eval_id: EvalId,
         /// The job's modify index now.
         job_modify_index: u64,
+    },
+    /// A child job was launched, or found by its idempotency token.
+    Child {
+        /// The child's ID.
+        id: floe_model::JobId,
+        /// The new evaluation, if there is one.
+        eval_id: EvalId,
+        /// The child's create index.
+        create_index: u64,
     },
     /// Evaluations were made.
     Evals(Vec<EvalId>),
@@ -529,6 +548,12 @@ pub enum Refusal {
     /// Why a count stays.
     #[error(transparent)]
     Scaling(#[from] ScalingRefusal),
+    /// A child job was not launched.
+    #[error(transparent)]
+    Launch(#[from] crate::children::LaunchRefusal),
+    /// A namespace, node pool or scheduler setting prevents the change.
+    #[error(transparent)]
+    Tenancy(#[from] crate::tenancy::TenancyRefusal),
     /// A token for the other role.
     #[error("the join token is for a {given}, but this machine joins as a {wanted}: create one with -{wanted}")]
     JoinTokenRole {

@@ -22,7 +22,7 @@ pub struct Digest(u128);
 
 impl Digest {
     /// The digest of a value in the form that snapshots have: MessagePack with field names.
-    pub(crate) fn of(value: &impl Serialize) -> Self {
+    pub fn of(value: &impl Serialize) -> Self {
         let mut bytes = Vec::with_capacity(ROW_BYTES);
         pack(value, &mut bytes);
         Self(XxHash3_128::oneshot(&bytes))

@@ -40,7 +40,7 @@ pub enum DecodeError {
     FutureVersion(u32),
     /// The body is damaged.
     #[error("decode snapshot: the body is damaged")]
-    Body(#[from] rmp_serde::decode::Error),
+    Body(#[from] floe_model::msgpack::Error),
     /// An allocation refers to a job that is not there.
     #[error("decode snapshot: allocation {0} refers to a job that is not in the snapshot")]
     MissingJob(String),
@@ -213,7 +213,7 @@ fn fill_workload(state: &mut State, body: &Fields<'_>, spread: Spread) -> Result
     let job_at = |place: u32, who: &str| jobs.get(place as usize).cloned().ok_or_else(|| DecodeError::MissingJob(who.to_owned()));
     for place in body.get::<Vec<_>>("present")? {
         let job = job_at(place, "jobs")?;
-        state.jobs.insert(job.key(), job);
+        state.set_job(job);
     }
     for place in body.get::<Vec<_>>("versions")? {
         let job = job_at(place, "versions")?;

@@ -4,6 +4,7 @@
 //! allocations. Nothing of this is encoded: a snapshot's rows are put in one by one, which builds it anew. It depends on the rows alone,
 //! not on the order in which they came.
 
+mod children;
 mod job;
 mod node;
 mod sealed;
@@ -23,6 +24,7 @@ pub(crate) struct Index {
     jobs: OrdMap<JobKey, Arc<OfJob>>,
     services_by_alloc: OrdMap<AllocId, OrdSet<ServiceKey>>,
     variables: Sealing,
+    children: OrdMap<JobKey, Arc<children::Children>>,
 }
 
 /// What is derived for one node or job. An empty one is not kept.

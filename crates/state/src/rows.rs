@@ -13,6 +13,19 @@ use floe_model::{
 use std::sync::Arc;
 
 impl State {
+    pub(crate) fn set_job(&mut self, job: Arc<floe_model::Job>) {
+        let key = job.key();
+        self.derived.change_job(self.jobs.get(&key).map(|old| &**old), Some(&job));
+        self.jobs.insert(key, job);
+    }
+
+    /// Returns whether the job existed.
+    pub(crate) fn unset_job(&mut self, key: &floe_model::JobKey) -> bool {
+        let old = self.jobs.remove(key);
+        self.derived.change_job(old.as_deref(), None);
+        old.is_some()
+    }
+
     pub(crate) fn set_node(&mut self, node: Arc<Node>) {
         self.derived.change_node(&node.id, Some(&node));
         self.nodes.insert(node.id.clone(), node);

@@ -186,6 +186,7 @@ impl State {
             namespace: key.namespace.clone(),
             create_index: job.create_index,
             modify_index: job.modify_index,
+            children: Some(self.children_summary(key)),
             ..JobSummary::default()
         };
         for group in &job.task_groups {

@@ -12,6 +12,7 @@
 use crate::{
     archive::redact::{self, clear, edit, keep, separately},
     authorities::Authorities,
+    children::PeriodicLaunch,
     declare::tables,
     host_volumes::ClaimKey,
     index::Index,
@@ -30,6 +31,8 @@ use floe_model::{
     job::JobSubmission,
     keyring::KeyId,
     scaling::JobScalingEvents,
+    scheduler_config::SchedulerConfig,
+    tenancy::{NamespaceSpec, NodePool},
 };
 use imbl::OrdMap;
 use std::sync::Arc;
@@ -146,6 +149,30 @@ tables! {
         #[table(since = 12, backup = Kept, redact = clear)]
         #[rows(SealedAuthority, key = |row| fingerprint(&row.certificate))]
         sealed_authorities: Rows<String, Arc<SealedAuthority>>,
+
+        #[table(since = 13, backup = Content, redact = keep)]
+        #[topic(PeriodicLaunches, PeriodicLaunch(JobKey))]
+        #[rows(PeriodicLaunch, key = |row| row.job.clone())]
+        #[write(change = |row| Change::PeriodicLaunch(row.job.clone()))]
+        periodic_launches: Rows<JobKey, Arc<PeriodicLaunch>>,
+
+        #[table(since = 13, backup = Content, redact = |rows| edit(rows, |row| row.meta.values_mut().for_each(redact::hide)))]
+        #[topic(Namespaces, Namespace(Namespace))]
+        #[rows(NamespaceSpec, key = |row| row.name.clone())]
+        #[write(change = |row| Change::Namespace(row.name.clone()))]
+        namespaces: Rows<Namespace, Arc<NamespaceSpec>>,
+
+        #[table(since = 13, backup = Content, redact = |rows| edit(rows, |row| row.meta.values_mut().for_each(redact::hide)))]
+        #[topic(NodePools, NodePool(String))]
+        #[rows(NodePool, key = |row| row.name.clone())]
+        #[write(change = |row| Change::NodePool(row.name.clone()))]
+        node_pools: Rows<String, Arc<NodePool>>,
+
+        #[table(since = 13, backup = Content, redact = keep)]
+        #[topic(SchedulerConfig, SchedulerConfig)]
+        #[rows(SchedulerConfig, key = |_| ())]
+        #[write(change = |_| Change::SchedulerConfig)]
+        scheduler_config: Option<Arc<SchedulerConfig>>,
 
         // New tables go above this line.
     }

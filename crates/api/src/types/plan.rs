@@ -34,7 +34,7 @@ wire! {
         "Annotations" annotations: Option<PlanAnnotations>,
         /// Why groups would find no node.
         "FailedTGAllocs" failed_tg_allocs: BTreeMap<String, AllocationMetric>,
-        /// Never: periodic jobs are not supported yet.
+        /// The next launch, if the job is periodic.
         "NextPeriodicLaunch" next_periodic_launch: Timestamp,
         "Warnings" warnings: String,
     }
@@ -42,7 +42,7 @@ wire! {
     /// What the scheduler would do.
     pub struct PlanAnnotations {
         "DesiredTGUpdates" desired_tg_updates: BTreeMap<String, DesiredUpdates>,
-        /// None: floe preempts nothing yet.
+        /// The allocations that would be evicted, as far as the caller may read them.
         "PreemptedAllocs" preempted_allocs: Vec<AllocationListStub>,
     }
 }

@@ -29,6 +29,11 @@ pub(crate) enum JobCommand {
     Reconcile(JobReconcileArgs),
     /// List jobs, or show the status of one
     Status(JobStatusArgs),
+    /// Run a parameterized job
+    Dispatch(super::batch::DispatchArgs),
+    /// Manage periodic jobs
+    #[command(subcommand)]
+    Periodic(super::batch::PeriodicCommand),
     /// Change the count of a task group
     Scale(JobScaleArgs),
     /// Show a job's scaling events
@@ -107,6 +112,12 @@ pub(crate) struct JobReconcileArgs {
     /// Stop this owner's jobs that are no longer in the directory
     #[arg(long)]
     pub(crate) prune: bool,
+    /// Namespace specification to apply before the jobs; may be repeated
+    #[arg(long, value_name = "FILE")]
+    pub(crate) namespace_file: Vec<PathBuf>,
+    /// Node pool specification to apply before the jobs; may be repeated
+    #[arg(long, value_name = "FILE")]
+    pub(crate) node_pool_file: Vec<PathBuf>,
     /// Only show the changes. Exits with 0 for no changes, 1 for changes, 255 on error or if a job would be rejected
     #[arg(long)]
     pub(crate) dry_run: bool,

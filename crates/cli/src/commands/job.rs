@@ -35,6 +35,9 @@ pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode
 
 async fn submit(client: ApiClient, source: source::Source, args: &JobRunArgs) -> anyhow::Result<ExitCode> {
     let id = source.job.id.to_string();
+    let client = client.in_namespace(source.job.namespace.as_str());
+    client.narrow_namespace(floe_model::ids::DEFAULT_NAMESPACE);
+    let launch_hint = source.job.is_template().then(|| super::batch::launch_hint(&client, &source.job));
     let request = JobRegisterRequest {
         job: Some(source.job),
         submission: Some(source.submission),
@@ -51,6 +54,10 @@ async fn submit(client: ApiClient, source: source::Source, args: &JobRunArgs) ->
     let eval = response.eval_id.to_string();
     let mut progress = Progress::new();
     progress.done(&format!("job {id:?} submitted (job modify index {})", response.job_modify_index));
+    if let Some(hint) = launch_hint {
+        progress.say(&hint);
+        return Ok(ExitCode::SUCCESS);
+    }
     if args.detach || eval.is_empty() {
         progress.say(&format!("evaluation id: {eval}"));
         return Ok(ExitCode::SUCCESS);
@@ -121,6 +128,9 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
     if args.short {
         return Ok(ExitCode::SUCCESS);
     }
+    if job.is_template() {
+        return super::batch::show_parent(client, &job, args.verbose).await;
+    }
     summary(&client.job_summary(&id).await?);
     let evals = client.job_evaluations(&id).await?;
     if args.evals {
@@ -147,12 +157,18 @@ async fn list(client: &ApiClient, args: &JobStatusArgs) -> anyhow::Result<ExitCo
                 if job.stop && job.status.as_str() == "dead" { "dead (stopped)".to_owned() } else { output::status(job.status.as_str()) };
             rows.push(vec![
                 job.id.to_string(),
-                job.job_type.to_string(),
+                format!(
+                    "{}{}{}",
+                    job.job_type,
+                    if job.periodic { "/periodic" } else { "" },
+                    if job.parameterized_job { "/parameterized" } else { "" }
+                ),
                 job.priority.to_string(),
                 status,
                 output::moment(job.submit_time),
             ]);
         }
+        super::tenancy::add_namespace_column(client, &mut rows, jobs.iter().map(|job| &job.namespace));
         output::line(columns(&rows));
     }
     Ok(ExitCode::SUCCESS)

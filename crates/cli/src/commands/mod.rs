@@ -2,9 +2,11 @@
 
 mod acl;
 mod alloc;
+mod batch;
 mod ca;
 mod cluster;
 mod drain;
+mod events;
 mod job;
 mod monitor;
 mod network_status;
@@ -16,9 +18,12 @@ mod reasons;
 mod reconcile;
 mod resolve;
 mod scaling;
+mod scheduler_config;
 mod server;
 mod service;
 mod source;
+mod status;
+mod tenancy;
 mod up;
 mod usage;
 mod var;
@@ -49,12 +54,16 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let global = &cli.global;
     match cli.command {
         Command::Agent(args) => crate::agent::command(&args),
+        Command::Status(args) => status::command(global, &args),
+        Command::Events(args) => wait(events::follow(&client(global)?, &args)),
         Command::Up(args) => up::command(&args),
         Command::Job { command } => match command {
             JobCommand::Run(args) => job::run(global, &args),
             JobCommand::Plan(args) => Ok(plan::command(global, &args)),
             JobCommand::Reconcile(args) => Ok(reconcile::command(global, &args)),
             JobCommand::Status(args) => wait(job::status(&client(global)?, &args)),
+            JobCommand::Dispatch(args) => wait(batch::dispatch(&client(global)?, &args)),
+            JobCommand::Periodic(crate::args::batch::PeriodicCommand::Force(args)) => wait(batch::force(&client(global)?, &args)),
             JobCommand::Scale(args) => wait(scaling::scale(&client(global)?, &args)),
             JobCommand::ScalingEvents(args) => wait(scaling::events(&client(global)?, &args)),
             JobCommand::Stop(args) => wait(job::stop(&client(global)?, &args)),
@@ -74,6 +83,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         },
         Command::Node { command } => match command {
             NodeCommand::Status(args) => wait(node::status(&client(global)?, &args)),
+            NodeCommand::Pool(command) => wait(tenancy::pool(&client(global)?, &command)),
             NodeCommand::Drain(args) => wait(drain::drain(&client(global)?, &args)),
             NodeCommand::Eligibility(args) => wait(drain::eligibility(&client(global)?, &args)),
             NodeCommand::Meta(command) => wait(node_meta::run(&client(global)?, &command)),
@@ -83,6 +93,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             ServiceCommand::List { json } => wait(service::list(&client(global)?, json)),
             ServiceCommand::Info(args) => wait(service::info(&client(global)?, &args)),
         },
+        Command::Namespace(command) => wait(tenancy::namespace(&client(global)?, &command)),
         Command::Scaling { command } => wait(scaling::command(&client(global)?, &command)),
         Command::Var { command } => wait(var::command(&client(global)?, &command)),
         Command::Acl { command } => wait(acl::command(&client(global)?, &command)),
@@ -99,6 +110,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             OperatorCommand::Raft { command: RaftCommand::RemovePeer(args) } => wait(operator::remove_peer(&client(global)?, &args)),
             OperatorCommand::Raft { command: RaftCommand::AddPeer(args) } => wait(operator::add_peer(&client(global)?, &args)),
             OperatorCommand::Raft { command: RaftCommand::TransferLeadership(args) } => wait(operator::transfer(&client(global)?, &args)),
+            OperatorCommand::Scheduler(command) => wait(scheduler_config::command(&client(global)?, &command)),
             OperatorCommand::Reset(args) => operator::reset::command(&args),
             OperatorCommand::Recover(args) => wait(operator::recover::command(&args)),
             OperatorCommand::Ca { command: CaCommand::Status { json } } => wait(ca::status(&client(global)?, json)),
@@ -173,7 +185,10 @@ fn client(global: &Global) -> anyhow::Result<ApiClient> {
     };
     let ca_cert = global.ca_cert.clone().or_else(|| env(["FLOE_CACERT", "NOMAD_CACERT"]).map(PathBuf::from));
     let tls = if address.starts_with("https://") { Some(floe_https::trust(ca_cert.as_deref())?) } else { None };
-    Ok(ApiClient::with_tls(&address, (namespace, token), tls).map_err(|e| anyhow!(e))?.stale(global.stale))
+    Ok(ApiClient::with_tls(&address, (namespace, token), tls)
+        .map_err(|e| anyhow!(e))?
+        .stale(global.stale)
+        .in_region(global.region.clone().or_else(|| std::env::var("FLOE_REGION").ok())))
 }
 
 /// The token in a file.

@@ -25,7 +25,7 @@ pub(super) fn command(global: &Global, args: &JobPlanArgs) -> ExitCode {
 }
 
 async fn plan(client: ApiClient, source: source::Source, args: &JobPlanArgs) -> anyhow::Result<ExitCode> {
-    let mut response = client.plan_job(source.job, true).await?;
+    let mut response = client.in_namespace(source.job.namespace.as_str()).plan_job(source.job, true).await?;
     let code = if changes(&response) { SOMETHING } else { NOTHING };
     if !args.diff {
         response.diff = None;
@@ -66,6 +66,12 @@ fn show(response: &JobPlanResponse, args: &JobPlanArgs) {
     }
     if response.failed_tg_allocs.is_empty() {
         output::line("  All allocations can be placed.");
+    }
+    for alloc in response.annotations.iter().flat_map(|a| &a.preempted_allocs) {
+        output::line(format!("  Preempts allocation {} ({})", output::id(alloc.id.as_str(), args.verbose), alloc.name));
+    }
+    if !response.next_periodic_launch.is_never() {
+        output::line(format!("  Next periodic launch: {}", response.next_periodic_launch));
     }
     let (index, file) = (response.job_modify_index, args.file.file.display());
     output::line(format!("\n{} {index}", output::bold("Job Modify Index:")));

@@ -16,6 +16,7 @@ use floe_api::{
 use floe_model::{
     JobId, Nanos,
     declared::{Leftovers, Owner, Present, Step, owner_of, steps},
+    ids::DEFAULT_NAMESPACE,
 };
 use std::{
     collections::BTreeMap,
@@ -71,6 +72,14 @@ impl Tally {
         let more = if more.is_empty() { String::new() } else { format!(": {more}") };
         output::line(format!("{:<9}  {what}{more}", came.word()));
     }
+    fn say_synced(&mut self, file: &Path, differed: anyhow::Result<bool>) {
+        let name = file.display().to_string();
+        match differed {
+            Ok(differed) => self.say(if differed { Came::Changed } else { Came::Unchanged }, &name, ""),
+            Err(error) => self.say(Came::Failed, &name, &format!("{error:#}")),
+        }
+    }
+
     fn of(&self, came: Came) -> usize {
         self.0.get(&came).copied().unwrap_or(0)
     }
@@ -93,6 +102,7 @@ impl Tally {
 }
 
 /// The files of the folder: jobs by their ids, and how many could not be read.
+#[derive(Default)]
 struct Folder {
     order: Vec<JobId>,
     jobs: BTreeMap<JobId, (String, source::Source)>,
@@ -110,19 +120,40 @@ pub(super) fn command(global: &Global, args: &JobReconcileArgs) -> ExitCode {
 async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> anyhow::Result<ExitCode> {
     let owner = Owner::new(&args.owner)?;
     let mut tally = Tally::default();
-    let folder = read(&args.folder, &owner, &mut tally)?;
+    let chosen = client.namespace().filter(|name| *name != "*");
+    let mut folders = read(&args.folder, &owner, chosen.unwrap_or(DEFAULT_NAMESPACE), &mut tally)?;
+    let is_complete = !tally.went_wrong();
     wait_for_leader(&client, args.wait).await?;
-    let run = Run { client, owner, folder, args };
-    for step in run.steps().await? {
-        run.step(step, &mut tally).await;
+    for file in &args.node_pool_file {
+        tally.say_synced(file, super::tenancy::sync_pools(&client, file, args.dry_run).await);
+    }
+    for file in &args.namespace_file {
+        tally.say_synced(file, super::tenancy::sync_namespace(&client, file, args.dry_run).await);
+    }
+    // A namespace whose last file was removed still has jobs to prune.
+    let query = [("meta", "true".to_owned()), ("namespace", chosen.unwrap_or("*").to_owned())];
+    let present: Vec<JobListStub> = client.get("/v1/jobs", &query).await?.value;
+    for job in present.iter().filter(|job| job.meta.as_ref().and_then(owner_of) == Some(owner.name())) {
+        folders.entry(job.namespace.to_string()).or_default();
+    }
+    for (namespace, folder) in folders {
+        let run = Run { client: client.in_namespace(&namespace), owner: owner.clone(), folder: Folder { is_complete, ..folder }, args };
+        match run.steps().await {
+            Ok(steps) => {
+                for step in steps {
+                    run.step(step, &mut tally).await;
+                }
+            }
+            Err(error) => tally.say(Came::Failed, &format!("namespace {namespace}"), &error.to_string()),
+        }
     }
     output::line(format!("{}{}", if args.dry_run { "dry run: " } else { "" }, tally.summary()));
     Ok(tally.exit_code(args.dry_run))
 }
 
-/// Reads all job files. One that is wrong is said, and the others are read all the same.
-fn read(path: &Path, owner: &Owner, tally: &mut Tally) -> anyhow::Result<Folder> {
-    let mut folder = Folder { order: Vec::new(), jobs: BTreeMap::new(), is_complete: true };
+/// Reads all job files, by namespace. One that is wrong is said, and the others are read all the same.
+fn read(path: &Path, owner: &Owner, default_namespace: &str, tally: &mut Tally) -> anyhow::Result<BTreeMap<String, Folder>> {
+    let mut folders: BTreeMap<String, Folder> = BTreeMap::new();
     for file in job_files(path)? {
         let name = file.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
         let variables = VariableArgs { hcl2_strict: true, ..VariableArgs::default() };
@@ -133,17 +164,18 @@ fn read(path: &Path, owner: &Owner, tally: &mut Tally) -> anyhow::Result<Folder>
         match source {
             Ok(source) => {
                 let id = source.job.id.clone();
+                let namespace = if source.job.namespace.is_empty() { default_namespace } else { source.job.namespace.as_str() };
+                let folder = folders.entry(namespace.to_owned()).or_default();
                 folder.order.push(id.clone());
                 let twice = folder.jobs.remove(&id).map(|(first, _)| format!("{first}, {name}"));
                 folder.jobs.insert(id, (twice.unwrap_or(name), source));
             }
             Err(error) => {
-                folder.is_complete = false;
                 tally.say(Came::Failed, &name, &format!("{error:#}"));
             }
         }
     }
-    Ok(folder)
+    Ok(folders)
 }
 
 fn job_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {

@@ -11,15 +11,31 @@ const NAMED: usize = 10;
 
 /// The job whose id is, or begins with, `prefix`.
 pub(super) async fn job(client: &ApiClient, prefix: &str) -> anyhow::Result<String> {
-    let ids: Vec<String> = client.jobs(Rows::with_prefix(prefix)).await?.into_iter().map(|j| j.id.to_string()).collect();
-    one("job", prefix, ids)
+    job_among(client, prefix, &client.jobs(Rows::with_prefix(prefix)).await?)
+}
+
+/// Picks the job that `prefix` means, and narrows a wildcard namespace to that job's. A parent is preferred to its children.
+pub(super) fn job_among(client: &ApiClient, prefix: &str, jobs: &[floe_api::types::JobListStub]) -> anyhow::Result<String> {
+    let own = jobs.iter().filter(|job| job.parent_id.is_empty() || !job.parent_id.starts_with(prefix));
+    let ids: std::collections::BTreeSet<String> = own.map(|job| job.id.to_string()).collect();
+    let id = one("job", prefix, ids.into_iter().collect())?;
+    let namespaces: Vec<String> = jobs.iter().filter(|job| job.id == *id).map(|job| job.namespace.to_string()).collect();
+    let [namespace] = namespaces.as_slice() else {
+        bail!("job {id:?} exists in several namespaces; choose one with -namespace:\n  {}", listed(namespaces))
+    };
+    client.narrow_namespace(namespace);
+    Ok(id)
 }
 
 /// The allocation whose id begins with `prefix`.
 pub(super) async fn alloc(client: &ApiClient, prefix: &str) -> anyhow::Result<AllocationListStub> {
     let found = client.allocations(Rows::with_prefix(prefix)).await?;
     let id = one("allocation", prefix, found.iter().map(|a| a.id.to_string()).collect())?;
-    found.into_iter().find(|a| a.id == *id).ok_or_else(|| anyhow::anyhow!("no allocation with id {prefix:?} found"))
+    found
+        .into_iter()
+        .find(|a| a.id == *id)
+        .inspect(|a| client.narrow_namespace(a.namespace.as_str()))
+        .ok_or_else(|| anyhow::anyhow!("no allocation with id {prefix:?} found"))
 }
 
 /// The node that is meant: by its whole id, else by its name, else by the beginning of its id.

@@ -18,6 +18,7 @@ pub(super) async fn list(client: &ApiClient, json: bool) -> anyhow::Result<ExitC
     for service in namespaces.iter().flat_map(|n| &n.services) {
         rows.push(vec![service.service_name.clone(), format!("[{}]", service.tags.join(","))]);
     }
+    super::tenancy::add_namespace_column(client, &mut rows, namespaces.iter().flat_map(|n| n.services.iter().map(|_| &n.namespace)));
     output::line(if rows.len() == 1 { "No services found".to_owned() } else { columns(&rows) });
     Ok(ExitCode::SUCCESS)
 }

@@ -11,7 +11,7 @@ use crate::{
     args::{AgentArgs, UpArgs},
     output::{self, Progress},
 };
-use anyhow::{Context, bail};
+use anyhow::Context;
 use floe_api::{ApiClient, Rows, types::JobRegisterRequest};
 use floe_model::{Job, JobType, Nanos};
 use project::Project;
@@ -37,8 +37,11 @@ fn config(args: &UpArgs, project: &Project) -> anyhow::Result<AgentConfig> {
     let agent = AgentArgs { dev: true, config: project.agent_config.clone(), data_dir: args.data_dir.clone(), ..AgentArgs::default() };
     let mut config = AgentConfig::load(&agent)?;
     config.mode = Mode::Everything;
+    if let Some((_, job)) = project.jobs.iter().find(|(_, job)| job.region != floe_model::ids::DEFAULT_REGION) {
+        config.region.clone_from(&job.region);
+    }
     config.temporary_name = BRIDGE;
-    CGROUP.clone_into(&mut config.file.client.cgroup_parent);
+    config.set_cgroup_parent(CGROUP);
     config.network.bridge = BRIDGE.to_owned();
     config.network.table = BRIDGE.to_owned();
     config.network.subnet = SUBNET.parse().context("the subnet of floe up")?;
@@ -84,13 +87,14 @@ async fn serve(args: &UpArgs, agent: &Agent, project: Project, progress: &mut Pr
         && let Some((source, job)) = jobs.next()
     {
         let is_last = jobs.peek().is_none();
+        let client = client.in_namespace(job.namespace.as_str());
         let came = submit(&client, &address, source, &job, progress).await?;
         if is_last {
             addresses(&client, job.id.as_str(), progress).await?;
         }
         if came != Came::Up {
             code = ExitCode::from(2);
-        } else if job.job_type.is_batch() && (args.once || !is_last) {
+        } else if job.job_type.is_batch() && !job.is_template() && (args.once || !is_last) {
             code = until_over(&client, job.id.as_str(), job.job_type).await?;
         }
     }
@@ -104,11 +108,14 @@ async fn serve(args: &UpArgs, agent: &Agent, project: Project, progress: &mut Pr
 
 /// Writes the variables, and creates the volumes that the data directory does not have yet.
 async fn provision(client: &ApiClient, project: &Project, progress: &mut Progress) -> anyhow::Result<()> {
+    for (_, job) in project.jobs.iter().filter(|(_, job)| job.namespace != floe_model::ids::DEFAULT_NAMESPACE) {
+        client.put_namespace(&super::tenancy::stored_or_new(client, job.namespace.as_str()).await?).await?;
+    }
     for variable in &project.variables {
         client.put_variable(variable, None).await.with_context(|| format!("write variable {:?}", variable.path))?;
         progress.done(&format!("variable {:?} written", variable.path));
     }
-    let existing = client.host_volumes(Rows::default(), &[]).await?;
+    let existing = client.in_namespace("*").host_volumes(Rows::default(), &[]).await?;
     for volume in project.volumes.iter().filter(|volume| existing.iter().all(|other| other.name != volume.name)) {
         client.put_host_volume("create", volume.clone()).await.with_context(|| format!("create volume {:?}", volume.name))?;
         progress.done(&format!("volume {:?} created", volume.name));
@@ -123,8 +130,9 @@ async fn submit(client: &ApiClient, address: &str, source: source::Source, job: 
     response.warnings.lines().for_each(output::warning);
     let id = job.id.to_string();
     progress.done(&format!("job {id:?} submitted"));
-    if response.eval_id.is_empty() {
-        bail!("job {id:?} creates no allocations by itself");
+    if job.is_template() {
+        progress.say(&super::batch::launch_hint(client, job));
+        return Ok(Came::Up);
     }
     let came = Monitor::new(client, &id, false, progress).follow(response.eval_id.as_str()).await?;
     if came == Came::Short {

@@ -10,7 +10,7 @@ pub(crate) static ACL_POLICY_FILE: Schema = Schema {
     children: &[
         by_label("namespace", "Namespaces", "~name", &NAMESPACE),
         by_label("host_volume", "HostVolumes", "~name", &HOST_VOLUME),
-        by_label("node_pool", "NodePools", "~name", &AREA),
+        by_label("node_pool", "NodePools", "~name", &HOST_VOLUME),
         one("agent", "Agent", &AREA),
         one("node", "Node", &AREA),
         one("operator", "Operator", &AREA),

@@ -12,6 +12,7 @@ mod network;
 mod policy;
 mod service;
 mod task;
+pub(crate) mod tenancy;
 mod volume;
 
 pub(crate) use acl::ACL_POLICY_FILE;

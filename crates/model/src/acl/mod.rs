@@ -3,11 +3,12 @@
 //! A policy is text that people write and [`Rules`] that follow from it. A token names policies; all of their rules together are its [`Rights`].
 //! Nothing here knows a secret: a token is found by the hash of its own.
 
-mod pattern;
+pub(crate) mod pattern;
 mod rights;
 mod rules;
 
 pub use rights::{Area, Rights};
+pub use rules::PoolCapability;
 pub use rules::{
     AreaRule, Capability, Level, MountCapability, NamespaceRule, PathRule, Rules, RulesError, VariableCapability, VariableRules, VolumeRule,
 };

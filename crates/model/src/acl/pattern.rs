@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// Whether a name fits a pattern. Takes time in proportion to the two lengths multiplied, at most.
-pub(super) fn fits(pattern: &str, name: &str) -> bool {
+pub(crate) fn fits(pattern: &str, name: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
     let Some(mut left) = name.strip_prefix(first) else { return false };
     let mut parts = rest.split('*').peekable();

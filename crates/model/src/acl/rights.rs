@@ -5,7 +5,7 @@
 
 use super::{
     pattern::{closeness, closest, fits},
-    rules::{AreaRule, Capability, Level, MountCapability, Rules, VariableCapability},
+    rules::{AreaRule, Capability, Level, MountCapability, PoolCapability, Rules, VariableCapability},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,7 @@ pub struct Rights {
     /// By the patterns of the namespace and of the path.
     variables: BTreeMap<(String, String), BTreeSet<VariableCapability>>,
     host_volumes: BTreeMap<String, BTreeSet<MountCapability>>,
+    node_pools: BTreeMap<String, BTreeSet<PoolCapability>>,
     areas: BTreeMap<Area, Level>,
 }
 
@@ -47,6 +48,15 @@ impl Rights {
                     known.extend(of_path.capabilities.iter().copied());
                 }
             }
+            for (name, rule) in &rules.node_pools {
+                let granted: &[PoolCapability] = match rule.policy {
+                    Some(Level::Write) => &[PoolCapability::Read, PoolCapability::Write, PoolCapability::Delete],
+                    Some(Level::Read) => &[PoolCapability::Read],
+                    Some(_) => &[PoolCapability::Deny],
+                    None => &[],
+                };
+                rights.node_pools.entry(name.clone()).or_default().extend(granted.iter().chain(&rule.capabilities));
+            }
             for (name, rule) in &rules.host_volumes {
                 let granted = rule.policy.into_iter().map(|level| match level {
                     Level::Write => MountCapability::ReadWrite,
@@ -56,7 +66,7 @@ impl Rights {
                 rights.host_volumes.entry(name.clone()).or_default().extend(granted.chain(rule.capabilities.iter().copied()));
             }
             for (area, rule) in [(Area::Agent, &rules.agent), (Area::Node, &rules.node), (Area::Operator, &rules.operator)] {
-                if let Some(level) = rule.as_ref().and_then(|AreaRule { policy }| *policy) {
+                if let Some(level) = rule.as_ref().and_then(|AreaRule { policy, .. }| *policy) {
                     let known = rights.areas.entry(area).or_insert(level);
                     *known = if level == Level::Deny || *known == Level::Deny { Level::Deny } else { level.max(*known) };
                 }
@@ -68,6 +78,21 @@ impl Rights {
     /// Whether this may be done in a namespace.
     pub fn may(&self, namespace: &str, wanted: Capability) -> bool {
         closest(&self.namespaces, namespace).is_some_and(|known| allows(known, Capability::Deny, wanted))
+    }
+
+    /// Whether any capability is granted in a namespace.
+    pub fn sees_namespace(&self, namespace: &str) -> bool {
+        match closest(&self.namespaces, namespace) {
+            Some(known) => !known.contains(&Capability::Deny),
+            None => {
+                self.variables.iter().any(|((pattern, _), known)| fits(pattern, namespace) && !known.contains(&VariableCapability::Deny))
+            }
+        }
+    }
+
+    /// Whether this may be done with a node pool.
+    pub fn may_pool(&self, pool: &str, wanted: PoolCapability) -> bool {
+        closest(&self.node_pools, pool).is_some_and(|known| allows(known, PoolCapability::Deny, wanted))
     }
 
     /// Whether this may be done in any namespace.

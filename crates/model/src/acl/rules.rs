@@ -58,6 +58,9 @@ words! {
     /// What may be done with variables.
     pub enum VariableCapability { Deny = "deny", List = "list", Read = "read", Write = "write", Destroy = "destroy" }
 
+    /// What may be done with a node pool.
+    pub enum PoolCapability { Deny = "deny", Read = "read", Write = "write", Delete = "delete" }
+
     /// In which way jobs may have a host volume.
     pub enum MountCapability { Deny = "deny", ReadOnly = "mount-readonly", ReadWrite = "mount-readwrite" }
 }
@@ -100,6 +103,9 @@ wire! {
 
     /// What may be done with what belongs to no namespace.
     pub struct AreaRule {
+        /// Only for node pools.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Capabilities" capabilities: Vec<PoolCapability>,
         "Policy" policy: Option<Level>,
     }
 }
@@ -158,7 +164,7 @@ impl Rules {
         let areas = [("agent", &self.agent), ("node", &self.node), ("operator", &self.operator), ("quota", &self.quota)];
         let areas = areas.into_iter().filter_map(|(name, rule)| Some((name.to_owned(), rule.as_ref()?)));
         for (place, rule) in pools.chain(areas) {
-            if rule.policy.is_none() {
+            if rule.policy.is_none() && rule.capabilities.is_empty() {
                 return Err(RulesError::Nothing(place));
             }
             usual(&place, rule.policy)?;

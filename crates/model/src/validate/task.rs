@@ -32,6 +32,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
         templates,
         shutdown_delay,
         kill_signal,
+        dispatch_payload,
         // Counted in the group.
         lifecycle: _,
         leader: _,
@@ -41,7 +42,6 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
         // Refused by `support`; the rules come with them.
         vault: _,
         consul: _,
-        dispatch_payload: _,
         volume_mounts: _,
         csi_plugin_config: _,
         kind: _,
@@ -53,6 +53,10 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
         schedule: _,
     } = task;
     task_name(report, name);
+    let is_invalid = |file: &str| file.contains('\0') || file.ends_with('/') || file == "." || file.split('/').any(|part| part == "..");
+    if let Some(payload) = dispatch_payload.as_ref().filter(|payload| is_invalid(&payload.file)) {
+        report.say(format_args!("dispatch_payload file {} must name a file under local/, without \"..\"", quoted(&payload.file)));
+    }
     report.required("driver", driver, "set it to \"exec\", \"raw_exec\", \"nix\" or \"docker\"");
     if user.contains('\0') {
         report.say(format_args!("user {} must not contain NUL; remove it", quoted(user)));

@@ -37,6 +37,7 @@ pub(super) fn classify(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
     // A newer version does not wait for the successor of what failed under the old one, unless it may not place anything itself.
     let waits = !alloc.followup_eval_id.is_empty() && (current || !inputs.standing.may_go_on());
     match alloc.client_status {
+        _ if alloc.desired_status == floe_model::AllocDesiredStatus::Evict => Class::Gone,
         AllocClientStatus::Complete if is_batch => Class::Done,
         AllocClientStatus::Complete | AllocClientStatus::Lost => Class::Gone,
         AllocClientStatus::Failed if alloc.is_server_terminal() && !waits => Class::Gone,

@@ -69,6 +69,7 @@ pub(super) fn hash(secret: &str) -> String {
 }
 
 /// What a request shows of who sent it.
+#[derive(Clone)]
 pub(super) struct Shown {
     token: Option<String>,
     /// The agent whose certificate it came with.
@@ -77,6 +78,11 @@ pub(super) struct Shown {
 }
 
 impl Shown {
+    /// Whether a client agent sent or forwarded the request.
+    pub(super) fn is_from_client(&self) -> bool {
+        matches!(self.member, Some((Role::Client, _)))
+    }
+
     pub(super) fn by(request: &Request) -> Self {
         let member = match request.extensions().get::<Caller>() {
             Some(Caller::Member(peer)) => Some((peer.role, peer.id.to_string().into())),
@@ -159,7 +165,7 @@ impl Who {
         }
     }
 
-    fn has(&self, right: impl FnOnce(&Rights) -> bool) -> bool {
+    pub(super) fn has(&self, right: impl FnOnce(&Rights) -> bool) -> bool {
         match self {
             Who::Operator(_) => true,
             Who::Holder(rights, _) => right(rights),
@@ -172,7 +178,7 @@ impl Who {
     }
 
     /// Says what is missing.
-    fn denied(&self, what: &str) -> Failure {
+    pub(super) fn denied(&self, what: &str) -> Failure {
         let hint = match self {
             Who::Holder(_, None) | Who::Unknown => "; no token was given (-token, FLOE_TOKEN); only root on a server can omit it",
             Who::Node(_) => "; this machine is a client: run this on a server, or use a token (-token, FLOE_TOKEN)",
@@ -251,6 +257,16 @@ pub(super) fn check_passing(who: &Who, route: &Route, request: &Request) -> Resu
 }
 
 impl Need<'_> {
+    /// Whether the permission depends on an object that `state` does not have.
+    pub(super) fn lacks_object(&self, state: &State) -> bool {
+        match self.permission {
+            Permission::Alloc(_) => state.alloc(&self.object.into()).is_none(),
+            Permission::Eval(_) => state.eval(&self.object.into()).is_none(),
+            Permission::Deployment(_) => state.deployment(&self.object.into()).is_none(),
+            _ => false,
+        }
+    }
+
     /// What the rows of a list must allow, too.
     pub(super) fn capability(&self) -> Option<Capability> {
         match &self.permission {
@@ -285,6 +301,14 @@ impl Need<'_> {
         match self.permission {
             Permission::Public | Permission::Handler => Ok(()),
             Permission::LocalOrMember if is_near(request) => Ok(()),
+            // The body may name the namespace, and the handler checks that one.
+            Permission::Namespace(
+                wanted @ (Capability::RegisterJob
+                | Capability::PlanJob
+                | Capability::ParseJob
+                | Capability::HostVolumeCreate
+                | Capability::HostVolumeRegister),
+            ) if query.get("namespace").is_none() && who.may("*", wanted) => Ok(()),
             Permission::Namespace(wanted) => in_namespace(query.namespace().to_string(), wanted),
             Permission::Alloc(wanted) => in_namespace(namespace(state.alloc(&AllocId::from(id)).map(|a| &a.namespace)), wanted),
             Permission::Eval(wanted) => in_namespace(namespace(state.eval(&EvalId::from(id)).map(|e| &e.namespace)), wanted),

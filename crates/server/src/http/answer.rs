@@ -169,6 +169,11 @@ fn reason(error: &ProposeError) -> Option<Reason> {
 fn refused(refusal: &Refusal) -> Failure {
     match refusal {
         Refusal::JobNotFound(_) => Failure::not_found("job"),
+        Refusal::Launch(floe_state::children::LaunchRefusal::TooManyChildren(_)) => {
+            Failure::text(StatusCode::TOO_MANY_REQUESTS, refusal.to_string())
+        }
+        Refusal::Tenancy(floe_state::tenancy::TenancyRefusal::NotFound(object)) => Failure::not_found(object),
+        Refusal::Launch(_) | Refusal::Tenancy(_) => Failure::bad(refusal),
         Refusal::NodeNotFound(_) => Failure::not_found("node"),
         Refusal::AllocNotFound(_) => Failure::not_found("alloc"),
         Refusal::DeploymentNotFound(_) => Failure::not_found("deployment"),

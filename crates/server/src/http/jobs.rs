@@ -56,7 +56,8 @@ pub(super) fn submitted(ctx: &Ctx, job: Option<Job>, namespace: Namespace, path_
     if path_id.is_some_and(|id| job.id != *id) {
         return Err(Failure::bad("Job ID does not match name"));
     }
-    if job.namespace.is_empty() {
+    // Clients fill in "default" for a job file that names no namespace.
+    if job.namespace.is_empty() || job.namespace == floe_model::ids::DEFAULT_NAMESPACE {
         job.namespace = if namespace.is_empty() { ctx.query.namespace() } else { namespace };
     }
     ctx.check_namespace(&job.namespace)?;
@@ -66,16 +67,24 @@ pub(super) fn submitted(ctx: &Ctx, job: Option<Job>, namespace: Namespace, path_
 
 /// Admits a job against the cluster's state. Returns warnings.
 pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Failure> {
-    // A lagging follower may not have the stored version yet.
-    let state = if floe_model::container_network::relies_on_default(job) { ctx.present_state().await? } else { ctx.server()?.view() };
+    // A lagging follower may not have the stored version or the namespace yet.
+    let is_namespaced = job.namespace != floe_model::ids::DEFAULT_NAMESPACE;
+    let state = if is_namespaced || floe_model::container_network::relies_on_default(job) {
+        ctx.present_state().await?
+    } else {
+        ctx.server()?.view()
+    };
     let stored = state.job(&admission::key_of(job)).cloned();
+    crate::job_scope::fill_defaults(job, &state, &ctx.server()?.config().region).map_err(Failure::bad)?;
     let mut warnings = job_network::decide(job, stored.as_deref(), state.cluster_version()).map_err(Failure::bad)?;
     warnings.extend(admission::admit_with_networks(job, unknown).map_err(Failure::bad)?);
     warnings.extend(job_network::warnings(job, &state));
+    warnings.extend(crate::job_scope::check(job, &state, ctx.server()?.now()).map_err(Failure::bad)?);
     Ok(warnings)
 }
 
 pub(super) async fn register(ctx: &Ctx, path_id: Option<String>) -> Result<Reply, Failure> {
+    super::scheduler_config::check_accepts_jobs(ctx)?;
     let decoded = ctx.decode::<JobRegisterRequest>()?;
     let request = decoded.value;
     if request.preserve_resources {

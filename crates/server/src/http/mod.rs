@@ -14,8 +14,10 @@ mod answer;
 mod authority;
 mod blocking;
 mod builds;
+mod children;
 mod deployments;
 mod evals;
+mod events;
 mod exec;
 mod files;
 mod gc;
@@ -25,16 +27,22 @@ mod logs;
 mod metadata;
 mod metrics;
 mod nodes;
+mod openapi;
 mod operator;
 mod packages;
 mod page;
 mod plan;
 pub(crate) mod proxy;
 mod scaling;
+mod scheduler_config;
+mod search;
 mod services;
 mod snapshot;
+mod statuses;
+mod tenancy;
 mod usage;
 mod variables;
+mod viewer;
 mod volumes;
 mod waiting;
 
@@ -117,6 +125,8 @@ pub(crate) struct Ctx {
     /// Another agent asks, because it found that this one must know.
     pub(crate) passed_on: bool,
     who: Who,
+    /// Kept so that a stream can authenticate its caller again.
+    credentials: Shown,
     /// What of a namespace the action needs.
     capability: Option<Capability>,
 }
@@ -166,6 +176,8 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
     let query = Query::parse(uri.query().unwrap_or("")).map_err(Failure::bad)?;
     if let Some(server) = &agent.server {
         let view = server.view();
+        // A lagging follower must not check a new object against the default namespace.
+        let view = if !who.is_operator() && need.lacks_object(&view) { blocking::linearizable(server).await? } else { view };
         if !who.asks_for_its_node(&route, &view) {
             need.check(&who, &request, (&view, &query))?;
         }
@@ -180,10 +192,11 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
     check_region(&agent, query.get("region"))?;
     let token = query.get("idempotency_token").filter(|t| !t.is_empty()).map(str::to_owned).or_else(|| idempotency_key(&request));
     let request_line = format!("{} {uri}\n", request.method());
+    let credentials = Shown::by(&request);
     let passed_on = request.headers().contains_key(proxy::PASSED_ON);
     let body = read_body(request.into_body(), route.max_body()).await?;
     let request = request_id(token, &route, request_line, &body)?;
-    let ctx = Ctx { agent, query, body, request, passed_on, who, capability };
+    let ctx = Ctx { agent, query, credentials, body, request, passed_on, who, capability };
     let pretty = ctx.query.flag("pretty").map_err(Failure::bad)?;
     Ok(run(&ctx, route).await?.into_response(pretty))
 }

@@ -28,14 +28,18 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let _turn = turn.map_err(|_| busy())?.map_err(|_| busy())?;
     let state = ctx.present_state().await?;
     let meta = ctx.meta(state.index())?;
-    let preview = preview(ctx, state, job).await?;
+    let next_launch = floe_control::cron::next_launch(&job, server.now());
+    let preview = preview(ctx, state.clone(), job).await?;
+    let victims = preview.preempted.values().flatten().filter_map(|id| state.alloc(id));
+    let visible = victims.filter(|alloc| ctx.check_capability(&alloc.namespace, floe_model::acl::Capability::ReadJob).is_ok());
+    let preempted_allocs = visible.map(|alloc| (&**alloc).into()).collect();
     let response = JobPlanResponse {
         job_modify_index: preview.present.as_ref().map_or(0, |present| present.job_modify_index),
         diff: diff.then(|| preview.diff()),
-        annotations: Some(PlanAnnotations { desired_tg_updates: preview.desired(), preempted_allocs: Vec::new() }),
+        annotations: Some(PlanAnnotations { desired_tg_updates: preview.desired(), preempted_allocs }),
         created_evals: preview.evals,
         failed_tg_allocs: preview.failed,
-        next_periodic_launch: Timestamp::NEVER,
+        next_periodic_launch: next_launch.unwrap_or(Timestamp::NEVER),
         warnings: warnings.join("\n"),
     };
     Reply::read(&response, meta)

@@ -60,7 +60,7 @@ impl OfGroup {
 }
 
 /// The id of a group's policy. It follows from whose it is, so that it stays when the policy changes.
-fn policy_id(job: &JobKey, group: &str) -> String {
+pub(super) fn policy_id(job: &JobKey, group: &str) -> String {
     let hash = Sha256::digest(format!("{}\0{}\0{group}", job.namespace, job.id));
     let mut bytes = [0; 16];
     bytes.iter_mut().zip(hash).for_each(|(to, from)| *to = from);
@@ -122,6 +122,7 @@ fn status_of(state: &State, job: &Job) -> JobScaleStatus {
 }
 
 pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    super::scheduler_config::check_accepts_jobs(ctx)?;
     let JobScaleRequest { count, mut target, message, error, meta, policy_override, job_modify_index } = ctx.decode()?.value;
     if policy_override {
         return Err(Failure::bad("not supported yet: PolicyOverride"));

@@ -62,7 +62,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = VolumeId::from(id);
-    check_owner(ctx, &id)?;
+    check_owner(ctx, &id).await?;
     ctx.read_across(TABLES, WHAT, |state| {
         let row = state.host_volume(&id)?;
         let volume = HostVolume { state: state.standing(row), ..(**row).clone() };
@@ -83,8 +83,8 @@ pub(super) async fn claims(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 /// Whose volume it is says the volume, not who asks.
-fn check_owner(ctx: &Ctx, id: &VolumeId) -> Result<(), Failure> {
-    ctx.server()?.view().host_volume(id).map_or(Ok(()), |volume| ctx.check_namespace(&volume.namespace))
+async fn check_owner(ctx: &Ctx, id: &VolumeId) -> Result<(), Failure> {
+    ctx.present_state().await?.host_volume(id).map_or(Ok(()), |volume| ctx.check_namespace(&volume.namespace))
 }
 
 pub(super) async fn delete_claim(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -118,7 +118,7 @@ pub(super) async fn put(ctx: &Ctx, wish: Wish) -> Result<Reply, Failure> {
 pub(super) async fn delete(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
     let (agent, id) = (ctx.agent.clone(), VolumeId::from(id));
-    check_owner(ctx, &id)?;
+    check_owner(ctx, &id).await?;
     let index = finish(async move { remove(&agent, &id, force).await }).await?;
     Reply::written(&serde_json::json!({}), index)
 }
@@ -144,11 +144,19 @@ async fn make(agent: &Agent, mut wish: HostVolume) -> Result<(u64, HostVolume), 
     let server = server_of(agent)?;
     let view = linearizable(server).await?;
     if !wish.id.is_empty() {
-        let known = view.host_volume(&wish.id).ok_or_else(|| Failure::not_found(WHAT))?;
+        let known = view.host_volume(&wish.id).filter(|known| known.namespace == wish.namespace).ok_or_else(|| Failure::not_found(WHAT))?;
         wish.node_id = if wish.node_id.is_empty() { known.node_id.clone() } else { wish.node_id };
     }
     let is_new = wish.id.is_empty();
+    view.require_namespace(&wish.namespace).map_err(Failure::bad)?;
+    let namespace = view.namespace(&wish.namespace).unwrap_or_default();
+    if wish.node_id.is_empty() && wish.node_pool.is_empty() && namespace.node_pools.is_some() {
+        namespace.default_pool().clone_into(&mut wish.node_pool);
+    }
     wish.node_id = node_for(&view, &wish).map_err(Failure::bad)?;
+    if let Some(node) = view.node(&wish.node_id).filter(|node| !namespace.allows_pool(&node.node_pool)) {
+        return Err(Failure::bad(format!("namespace {:?} does not allow node pool {:?}", wish.namespace, node.node_pool)));
+    }
     let (_, begun) = change(server, HostVolumeChange::Begin(Box::new(wish))).await?;
     let Outcome::HostVolume(id) = begun else { return Err(internal(format!("unexpected outcome of creating a volume: {begun:?}"))) };
     let view = server.view();
@@ -227,5 +235,5 @@ async fn on_node(agent: &Agent, node: &Node, ask: AskVolume) -> Result<VolumeAns
     if !status.is_success() {
         return Err(internal(format!("node {} returned {status}: {}", node.name, String::from_utf8_lossy(&answer))));
     }
-    rmp_serde::from_slice(&answer).map_err(|e| internal(format!("node {} returned an invalid response: {e}", node.name)))
+    floe_model::msgpack::from_slice(&answer).map_err(|e| internal(format!("node {} returned an invalid response: {e}", node.name)))
 }

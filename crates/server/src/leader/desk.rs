@@ -7,8 +7,10 @@ use floe_consensus::planted::{self, Bug};
 use floe_control::{
     Blocked, Broker, Delivery, Heartbeats, Rolling, absence,
     broker::{self, GivenUp},
+    child_queue::ChildQueues,
     deadline, drain, garbage,
     heartbeat::FAILOVER_TTL,
+    periodic::Launcher,
     stall::{ListeningClock, ProgressGrace},
 };
 use floe_model::{EvalId, EvalStatus, Evaluation, JobType, Nanos, NodeId, NodeStatus, Timestamp};
@@ -19,10 +21,16 @@ use tokio::{
     time::Instant,
 };
 
+/// How many pairs of an ended allocation and a blocked evaluation are compared for one entry.
+const MAX_UNBLOCK_CHECKS: usize = 100_000;
+
 pub(super) struct Desk {
     config: ServerConfig,
     broker: Broker,
     blocked: Blocked,
+    child_queues: ChildQueues,
+    launcher: Launcher,
+    is_broker_paused: bool,
     heartbeats: Heartbeats,
     rolling: Rolling,
     idle_workers: VecDeque<(&'static [JobType], oneshot::Sender<Delivery>)>,
@@ -46,6 +54,9 @@ impl Desk {
             config: config.clone(),
             broker: Broker::default(),
             blocked: Blocked::default(),
+            child_queues: ChildQueues::default(),
+            launcher: Launcher::default(),
+            is_broker_paused: false,
             heartbeats: Heartbeats::new(config.heartbeat),
             rolling: Rolling::new(now),
             idle_workers: VecDeque::new(),
@@ -78,11 +89,14 @@ impl Desk {
         // What workers hold is of no use any more, and their tokens must not look like new ones.
         self.broker = self.broker.emptied();
         self.blocked = Blocked::default();
+        self.child_queues = ChildQueues::default();
+        self.launcher = Launcher::new(view);
+        self.is_broker_paused = view.scheduler_config().pause_eval_broker;
         self.heartbeats = Heartbeats::new(self.config.heartbeat);
         // A leader that died may have seen room become free and told nobody: everything that is blocked is looked at once more.
         let _none = self.blocked.capacity_changed(view.index());
-        for eval in view.evals().filter(|_| !planted::is_on(Bug::NewDeskForgetsEvaluations)) {
-            self.take(eval.clone(), now);
+        for eval in view.evals().filter(|eval| !eval.is_terminal() && !planted::is_on(Bug::NewDeskForgetsEvaluations)) {
+            self.eval_changed(view, &eval.id, now);
         }
         let steady = self.steady();
         // How long the cluster had no leader is not known.
@@ -99,10 +113,16 @@ impl Desk {
         if effects.changes.contains(&Change::Everything) && !planted::is_on(Bug::DeskMissesRestore) {
             return self.rebuild(state, now);
         }
-        let mut room = false;
+        let (mut room, mut ended) = (false, Vec::new());
         for change in &effects.changes {
             match change {
                 Change::Eval(id) => self.eval_changed(state, id, now),
+                Change::Job(key) | Change::PeriodicLaunch(key) => self.launcher.update(state, key),
+                Change::SchedulerConfig => {
+                    self.is_broker_paused = state.scheduler_config().pause_eval_broker;
+                    // Blocked jobs may now be allowed to preempt.
+                    room = true;
+                }
                 Change::Node(id) => {
                     let status = state.node(id).map(|n| n.status);
                     room |= status == Some(NodeStatus::Ready);
@@ -113,14 +133,20 @@ impl Desk {
                     }
                     self.nodes = state.nodes().count();
                 }
-                Change::Alloc(id) => room |= state.alloc(id).is_none_or(|a| a.is_terminal()),
+                Change::Alloc(id) => match state.alloc(id) {
+                    Some(alloc) => ended.extend(alloc.is_terminal().then_some(alloc)),
+                    None => room = true,
+                },
                 // What may be given out now, or goes to somebody else.
                 Change::HostVolume(_) | Change::VolumeClaim(_) => room = true,
                 _ => {}
             }
         }
-        if room {
-            for eval in self.blocked.capacity_changed(state.index()) {
+        if room || !ended.is_empty() {
+            // Comparing every pair would hold up this loop when a large job ends.
+            let wakes_all = room || ended.len().saturating_mul(self.blocked.len()) > MAX_UNBLOCK_CHECKS;
+            let may_fit = |eval: &Evaluation| wakes_all || ended.iter().any(|alloc| floe_scheduler::may_unblock(state, eval, alloc));
+            for eval in self.blocked.capacity_freed(state.index(), may_fit) {
                 self.broker.enqueue(eval, now);
             }
         }
@@ -128,12 +154,13 @@ impl Desk {
     }
 
     fn eval_changed(&mut self, state: &State, id: &EvalId, now: Timestamp) {
-        match state.eval(id) {
-            Some(eval) if !eval.is_terminal() => self.take(eval.clone(), now),
-            _ => {
-                self.blocked.forget(id);
-                self.broker.forget(id);
-            }
+        let ready = self.child_queues.update(state, id);
+        if ready.iter().all(|eval| eval.id != *id) {
+            self.blocked.forget(id);
+            self.broker.forget(id);
+        }
+        for eval in ready {
+            self.take(eval, now);
         }
     }
 
@@ -177,7 +204,11 @@ impl Desk {
                 let _ = reply.send(self.turn(&view, &asked));
             }
             Request::Counts { reply } => {
-                let counts = Counts { broker: self.broker.counts(), blocked: self.blocked.len(), watched_nodes: self.heartbeats.len() };
+                let counts = Counts {
+                    broker: self.broker.counts(),
+                    blocked: self.blocked.len() + self.child_queues.waiting(),
+                    watched_nodes: self.heartbeats.len(),
+                };
                 let _ = reply.send(counts);
             }
         }
@@ -205,6 +236,9 @@ impl Desk {
 
     /// Gives evaluations to workers that wait.
     fn deliver(&mut self) {
+        if self.is_broker_paused {
+            return;
+        }
         let steady = self.steady();
         for _ in 0..self.idle_workers.len() {
             let Some((types, reply)) = self.idle_workers.pop_front() else { return };
@@ -248,6 +282,9 @@ impl Desk {
             self.propose(Command::UpdateEvals { evals });
         }
         self.check_nodes(view, now);
+        for launch in self.launcher.due(now, steady) {
+            self.propose(launch);
+        }
         if let Some(stall) = self.stalled.take() {
             self.progress.grant(view, stall, steady);
         }

@@ -15,7 +15,7 @@ use axum::{
 use floe_api::rpc::{AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VARIABLE, Value, Values, VariableValue, Want};
 use floe_model::{Allocation, NodeId, ServiceRegistration, VariableKey, variable};
 use floe_rpc::Caller;
-use floe_state::{State, Table, Topic};
+use floe_state::{Change, State, Table, Topic};
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash, Hasher},
@@ -53,7 +53,7 @@ async fn wait(server: &Server, asked: &AskValues) -> Result<Values, Failure> {
                 return Err(unavailable(format!("this server is at index {}, but {} was requested", view.index(), asked.index)));
             }
         } else {
-            changes.follow(vec![Topic::Table(Table::Variables), Topic::Table(Table::Services)]);
+            changes.follow(topics(&view, asked));
             let standing = (view.table_index(Table::Variables), view.table_index(Table::Services), view.restored().index);
             let values = if looked_at == Some(standing) { Vec::new() } else { news(server, &view, asked).await };
             looked_at = Some(standing);
@@ -67,6 +67,22 @@ async fn wait(server: &Server, asked: &AskValues) -> Result<Values, Failure> {
             () = server.stopping().cancelled() => return Err(unavailable("this server is stopping")),
         }
     }
+}
+
+/// The parts of the state that the answer depends on.
+fn topics(view: &State, asked: &AskValues) -> Vec<Topic> {
+    let mut topics = BTreeSet::from([Topic::AllocsOf(asked.node_id.clone())]);
+    for want in &asked.wants {
+        let Some(alloc) = view.alloc(&want.alloc) else { continue };
+        let (namespace, name) = (alloc.namespace.clone(), want.name.clone());
+        match want.kind.as_str() {
+            VARIABLE => topics.extend([Topic::Row(Change::Variable(VariableKey { namespace, path: name }))]),
+            SERVICE => topics.extend([Topic::Row(Change::Service { namespace, name })]),
+            SERVICES => topics.extend([Topic::Table(Table::Services)]),
+            _ => topics.extend([Topic::Table(Table::Variables), Topic::Table(Table::Services)]),
+        }
+    }
+    topics.into_iter().collect()
 }
 
 /// What the node does not know, up to the bound of an answer.
@@ -105,7 +121,7 @@ impl<'a> Finding<'a> {
         };
         match want.kind.as_str() {
             VARIABLE => {
-                let paths = variable::paths_of_task(alloc.job_id.as_str(), &alloc.task_group, &want.task);
+                let paths = variable::paths_of_task(alloc.submitted_job_id().as_str(), &alloc.task_group, &want.task);
                 if !paths.contains(&want.name) {
                     let own = paths.join(", ");
                     return Finding::Trouble(format!("a task may not read the variable {:?}; it may read {own}: put it there", want.name));

@@ -118,6 +118,8 @@ impl World {
 
     /// As [`World::run`], in another namespace, which the state knows and admission does not take yet.
     pub async fn run_in(&self, namespace: &str, job: Value) {
+        let spec = floe_model::tenancy::NamespaceSpec { name: namespace.into(), ..Default::default() };
+        self.server.propose(Command::Tenancy(Box::new(floe_state::tenancy::TenancyChange::PutNamespace(spec)))).await.unwrap();
         let mut job: Job = floe_model::wire::from_value(job).unwrap().value;
         job.namespace = namespace.into();
         floe_model::canonical::canonicalize(&mut job);

@@ -134,7 +134,7 @@ async fn unknown_fields_are_warned_of_but_not_the_envelope_of_gos_client() {
     assert_eq!(world.put("/v1/jobs", &body).await.ok()["Warnings"], warning);
     // The envelope's namespace counts where the job has none.
     let body = json!({"Job": job("spaced", "batch", 1), "Namespace": "other"});
-    world.put("/v1/jobs", &body).await.fails_with(400, "not supported yet: namespace");
+    world.put("/v1/jobs", &body).await.fails_with(400, "does not exist");
     world.end().await;
 }
 

@@ -106,6 +106,8 @@ impl Observer {
                 let before = state.clone();
                 let outcome = state.apply(index, &entry).outcome;
                 super::work::look(world, &state, &entry.command);
+                let earlier = self.committed.entries.values().rev().map(|entry| (entry.term, &entry.state));
+                crate::periodic::check_launch(world, (term, &state), (&entry.command, &outcome), earlier);
                 look_at_restore(world, &before, &state, (&entry.command, &outcome));
                 value = written(&entry.command).map(str::to_owned);
             }

@@ -54,6 +54,9 @@ impl Writer<'_> {
 
     fn begin_volume(&mut self, wish: &HostVolume) -> Result<Outcome, Refusal> {
         let node = self.state.node(&wish.node_id).cloned().ok_or_else(|| Refusal::NodeNotFound(wish.node_id.clone()))?;
+        if self.state.cluster_version() >= crate::tenancy::TENANCY {
+            self.state.require_namespace(&wish.namespace)?;
+        }
         self.check_name(wish, &node)?;
         let mut volume = if wish.id.is_empty() {
             self.check_volumes_of(&node.id)?;

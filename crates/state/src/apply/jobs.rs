@@ -10,6 +10,9 @@ impl Writer<'_> {
         let mut job = (*request.job).clone();
         let key = job.key();
         let present = self.state.job(&key).cloned();
+        if self.state.cluster_version() >= crate::tenancy::TENANCY {
+            self.state.require_namespace(&key.namespace)?;
+        }
         if let Some(wanted) = request.enforce_index {
             let found = present.as_ref().map_or(0, |j| j.job_modify_index);
             if wanted != found {
@@ -33,7 +36,10 @@ impl Writer<'_> {
         }
         // The new evaluation looks at everything that a blocked one waits for.
         self.cancel_blocked(&key, "superseded by a newer version of the job", |_| true);
-        let eval_id = if job.is_template() {
+        // A job that becomes periodic or parameterized has to stop its own allocations.
+        let stops_allocs =
+            self.state.cluster_version() >= crate::children::CHILD_JOBS && present.as_ref().is_some_and(|old| !old.is_template());
+        let eval_id = if job.is_template() && !stops_allocs {
             EvalId::default()
         } else {
             self.new_eval(&job, EvalTrigger::JobRegister, |e| e.priority = request.eval_priority.unwrap_or(e.priority))
@@ -122,6 +128,8 @@ impl Writer<'_> {
         match (job.stop, any, job.job_type.is_batch()) {
             (true, ..) | (false, true, true) => JobStatus::Dead,
             (false, true, false) => JobStatus::Running,
+            // A child with nothing to place must not block the next launch.
+            (false, false, _) if !job.parent_id.is_empty() => JobStatus::Dead,
             (false, false, _) => JobStatus::Pending,
         }
     }

@@ -5,6 +5,7 @@
 mod acl;
 mod allocs;
 mod authorities;
+mod children;
 mod collect;
 mod deployments;
 mod disconnect;
@@ -15,9 +16,11 @@ mod jobs;
 mod keyring;
 mod nodes;
 mod plans;
+mod preemption;
 mod restore;
 mod scaling;
 mod services;
+mod tenancy;
 mod tokens;
 mod variables;
 mod volume_adoption;
@@ -105,6 +108,8 @@ impl Writer<'_> {
             Command::Drain(change) => self.drain(change),
             Command::HostVolume(change) => self.host_volume(change),
             Command::Acl(change) => self.acl(change),
+            Command::LaunchChild(launch) => self.launch_child(launch),
+            Command::Tenancy(change) => self.tenancy(change),
             Command::ScaleJob(wish) => self.scale_job(wish),
             Command::UpdateDeployment { id, status, description } => self.update_deployment(id, *status, description),
         }

@@ -132,7 +132,12 @@ impl Writer<'_> {
                 jobs.insert(key, (job, trigger));
             }
         }
-        for job in self.state.jobs().filter(|j| matches!(j.job_type, JobType::System | JobType::Sysbatch) && !j.stop) {
+        let is_finished_child = |job: &Job| !job.parent_id.is_empty() && job.status == floe_model::JobStatus::Dead;
+        for job in self
+            .state
+            .jobs()
+            .filter(|j| matches!(j.job_type, JobType::System | JobType::Sysbatch) && !j.stop && !j.is_template() && !is_finished_child(j))
+        {
             jobs.entry(job.key()).or_insert_with(|| (job.clone(), EvalTrigger::NodeUpdate));
         }
         let index = self.index;

@@ -72,6 +72,7 @@ impl Writer<'_> {
             let on_node = by_node.entry(&placement.node_id).or_default();
             on_node.placements.push(placement);
             on_node.gone.insert(&placement.id);
+            on_node.gone.extend(&placement.preempted_allocations);
         }
         for stop in &plan.stops {
             if let Some(on_node) = self.state.alloc(&stop.id).and_then(|a| by_node.get_mut(&a.node_id)) {
@@ -174,6 +175,7 @@ impl Writer<'_> {
             alloc.create_index = self.index;
             alloc.create_time = self.now.0;
             self.link_previous(&alloc);
+            self.evict_for(&alloc);
             self.claim_volumes(&alloc);
         }
         if fresh_in_deployment {

@@ -49,7 +49,7 @@ impl Writer<'_> {
     pub(super) fn put_job(&mut self, mut job: Job) -> Arc<Job> {
         job.modify_index = self.index;
         let (key, job) = (job.key(), Arc::new(job));
-        self.state.jobs.insert(key.clone(), job.clone());
+        self.state.set_job(job.clone());
         self.state.job_versions.insert((key.clone(), job.version), job.clone());
         let untagged = self.state.job_versions(&key).into_iter().filter(|j| j.version_tag.is_none());
         for old in untagged.skip(TRACKED_JOB_VERSIONS) {
@@ -61,7 +61,7 @@ impl Writer<'_> {
     }
 
     pub(super) fn remove_job(&mut self, key: &JobKey) {
-        if self.state.jobs.remove(key).is_none() {
+        if !self.state.unset_job(key) {
             return;
         }
         let versions: Vec<u64> = self.state.job_versions(key).iter().map(|j| j.version).collect();
@@ -71,6 +71,7 @@ impl Writer<'_> {
         }
         self.touch(Change::Job(key.clone()));
         self.remove::<JobScalingEvents>(key);
+        self.remove::<crate::children::PeriodicLaunch>(key);
         self.forget_claims(|claim| claim.job_key() == *key);
     }
 

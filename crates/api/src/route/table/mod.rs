@@ -22,6 +22,8 @@ mod files;
 #[macro_use]
 mod evals;
 #[macro_use]
+mod events;
+#[macro_use]
 mod deployments;
 #[macro_use]
 mod nodes;
@@ -31,6 +33,10 @@ mod services;
 mod variables;
 #[macro_use]
 mod volumes;
+#[macro_use]
+mod children;
+#[macro_use]
+mod tenancy;
 #[macro_use]
 mod acl;
 #[macro_use]
@@ -50,8 +56,11 @@ collect! {[
     deployments
     nodes
     services
+    events
     variables
     volumes
+    children
+    tenancy
     acl
     agent
     raft

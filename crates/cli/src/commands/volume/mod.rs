@@ -117,7 +117,7 @@ async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<(
     if args.json {
         return output::json(&found);
     }
-    list(&found, args.verbose);
+    list(client, &found, args.verbose);
     Ok(())
 }
 
@@ -125,7 +125,7 @@ fn state(state: HostVolumeState) -> String {
     output::status(state.as_str())
 }
 
-fn list(found: &[HostVolumeStub], verbose: bool) {
+fn list(client: &ApiClient, found: &[HostVolumeStub], verbose: bool) {
     if found.is_empty() {
         return output::line("No dynamic host volumes found; floe node status shows a node's static volumes");
     }
@@ -134,6 +134,7 @@ fn list(found: &[HostVolumeStub], verbose: bool) {
         let (id, node) = (output::id(v.id.as_str(), verbose), output::id(v.node_id.as_str(), verbose));
         rows.push(vec![id, v.name.clone(), plugin(&v.plugin_id), node, v.node_pool.clone(), state(v.state)]);
     }
+    super::tenancy::add_namespace_column(client, &mut rows, found.iter().map(|volume| &volume.namespace));
     output::line(columns(&rows));
 }
 

@@ -1,0 +1,88 @@
+//! Child jobs, namespaces and node pools.
+
+use super::{ANSWER_TIMEOUT, ApiClient, ApiError, Body, answer, escape};
+use crate::types::{JobDispatchRequest, JobDispatchResponse};
+use floe_model::tenancy::{NamespaceSpec, NodePool};
+use reqwest::Method;
+use serde::de::IgnoredAny;
+
+impl ApiClient {
+    /// A client for another namespace. An empty name keeps this client's.
+    #[must_use]
+    pub fn in_namespace(&self, name: &str) -> Self {
+        if name.is_empty() {
+            self.clone()
+        } else {
+            Self { namespace: Some(name.to_owned()), narrowed: std::sync::OnceLock::new(), ..self.clone() }
+        }
+    }
+
+    /// The namespace of requests, if one is set.
+    pub fn namespace(&self) -> Option<&str> {
+        self.narrowed.get().or(self.namespace.as_ref()).map(String::as_str)
+    }
+
+    /// Replaces the wildcard namespace for later requests, once a search has found the object that they concern.
+    pub fn narrow_namespace(&self, name: &str) {
+        if self.namespace() == Some("*") {
+            self.narrowed.get_or_init(|| name.to_owned());
+        }
+    }
+
+    /// Makes servers of any other region refuse the requests.
+    #[must_use]
+    pub fn in_region(self, region: Option<String>) -> Self {
+        Self { region, ..self }
+    }
+
+    /// Dispatches a parameterized job. Without an idempotency token a random one makes retries safe.
+    ///
+    /// # Errors
+    /// As [`ApiClient::get`].
+    pub async fn dispatch_job(&self, request: &JobDispatchRequest, token: Option<&str>) -> Result<JobDispatchResponse, ApiError> {
+        let path = format!("/v1/job/{}/dispatch", escape(request.job_id.as_str()));
+        let query: Vec<_> = token.map(|token| ("idempotency_token", token.to_owned())).into_iter().collect();
+        let response = self.write(Method::PUT, &path, &query, Some(Body::json(&path, request)?)).await?;
+        Ok(answer(&path, response).await?.value)
+    }
+
+    /// Launches a periodic job now.
+    ///
+    /// # Errors
+    /// As [`ApiClient::get`].
+    pub async fn force_periodic_job(&self, id: &str) -> Result<JobDispatchResponse, ApiError> {
+        Ok(self.put_once(&format!("/v1/job/{}/periodic/force", escape(id)), &()).await?.value)
+    }
+
+    /// Creates or replaces a namespace.
+    ///
+    /// # Errors
+    /// As [`ApiClient::get`].
+    pub async fn put_namespace(&self, namespace: &NamespaceSpec) -> Result<(), ApiError> {
+        self.put::<IgnoredAny>("/v1/namespace", &[], namespace).await.map(drop)
+    }
+
+    /// Deletes an unused namespace.
+    ///
+    /// # Errors
+    /// As [`ApiClient::get`].
+    pub async fn delete_namespace(&self, name: &str) -> Result<(), ApiError> {
+        self.send(Method::DELETE, &format!("/v1/namespace/{}", escape(name)), &[], None, Some(ANSWER_TIMEOUT)).await.map(drop)
+    }
+
+    /// Creates or replaces a node pool.
+    ///
+    /// # Errors
+    /// As [`ApiClient::get`].
+    pub async fn put_node_pool(&self, pool: &NodePool) -> Result<(), ApiError> {
+        self.put::<IgnoredAny>("/v1/node/pools", &[], pool).await.map(drop)
+    }
+
+    /// Deletes an unused node pool.
+    ///
+    /// # Errors
+    /// As [`ApiClient::get`].
+    pub async fn delete_node_pool(&self, name: &str) -> Result<(), ApiError> {
+        self.send(Method::DELETE, &format!("/v1/node/pool/{}", escape(name)), &[], None, Some(ANSWER_TIMEOUT)).await.map(drop)
+    }
+}

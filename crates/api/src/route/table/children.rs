@@ -1,0 +1,17 @@
+//! Routes: child jobs.
+
+routes! {
+    children "Jobs";
+
+    /// Dispatch a parameterized job. A repeated `idempotency_token` returns the existing child.
+    DispatchJob(id): Put "/v1/job/{id*}/dispatch", Namespace(Cap::DispatchJob), Server,
+        types::JobDispatchRequest => types::JobDispatchResponse, [idempotent], children::dispatch(id).await;
+
+    /// Dispatch a parameterized job with the request body as its payload.
+    DispatchPayload(id): Put "/v1/job/{id*}/dispatch/payload", Namespace(Cap::DispatchJob), Server,
+        Raw => types::JobDispatchResponse, [idempotent], children::dispatch_payload(id).await;
+
+    /// Launch a periodic job now.
+    ForcePeriodicJob(id): Put "/v1/job/{id*}/periodic/force", Namespace(Cap::ForcePeriodicJob), Server,
+        () => types::JobDispatchResponse, [idempotent], children::force(id).await;
+}

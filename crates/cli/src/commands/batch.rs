@@ -1,0 +1,125 @@
+//! `floe job dispatch`, `floe job periodic force`, and the status of periodic and parameterized jobs.
+
+use super::monitor::{Came, Monitor};
+use crate::{
+    args::batch::{DispatchArgs, LaunchArgs},
+    output::{self, Progress, columns, pairs},
+};
+use anyhow::{Context, ensure};
+use floe_api::{
+    ApiClient, Rows,
+    client::escape,
+    types::{JobDispatchRequest, JobDispatchResponse, JobListStub},
+};
+use floe_model::{AllocClientStatus, AllocDesiredStatus, Job, JobStatus, Nanos, Timestamp, child_job::MAX_PAYLOAD_BYTES};
+use std::{io::Read, path::Path, process::ExitCode};
+
+/// The exit code when the child was created but did not start or succeed.
+const CHILD_FAILED: u8 = 2;
+/// How many children `job status` lists without `-verbose`.
+const SHOWN_CHILDREN: usize = 25;
+
+pub(super) async fn dispatch(client: &ApiClient, args: &DispatchArgs) -> anyhow::Result<ExitCode> {
+    let payload = args.payload.as_deref().map(read_payload).transpose()?.unwrap_or_default();
+    let mut request = JobDispatchRequest::with_payload(&payload);
+    for pair in &args.meta {
+        let (key, value) = pair.split_once('=').with_context(|| format!("-meta {pair:?}: write -meta KEY=VALUE"))?;
+        request.meta.insert(key.to_owned(), value.to_owned());
+    }
+    request.job_id = parent(client, &args.launch.job, |job| job.parameterized_job && job.parent_id.is_empty()).await?.into();
+    request.id_prefix_template = args.id_prefix_template.clone().unwrap_or_default();
+    request.priority = args.priority;
+    let response = client.dispatch_job(&request, args.idempotency_token.as_deref()).await?;
+    follow(client, "Dispatched Job ID", &response, &args.launch).await
+}
+
+pub(super) async fn force(client: &ApiClient, args: &LaunchArgs) -> anyhow::Result<ExitCode> {
+    let id = parent(client, &args.job, |job| job.periodic).await?;
+    follow(client, "Launched Job ID", &client.force_periodic_job(&id).await?, args).await
+}
+
+/// Resolves a prefix. Without a match, or without permission to list jobs, it is taken as the ID and the launch reports any error.
+async fn parent(client: &ApiClient, prefix: &str, is_parent: fn(&JobListStub) -> bool) -> anyhow::Result<String> {
+    if client.job_summary(prefix).await.is_ok() {
+        return Ok(prefix.to_owned());
+    }
+    let mut jobs = client.jobs(Rows::with_prefix(prefix)).await.unwrap_or_default();
+    jobs.retain(|job| is_parent(job) || job.id == prefix);
+    if jobs.is_empty() { Ok(prefix.to_owned()) } else { super::resolve::job_among(client, prefix, &jobs) }
+}
+
+fn read_payload(path: &Path) -> anyhow::Result<Vec<u8>> {
+    if path != Path::new("-") {
+        return crate::files::read_bounded(path, MAX_PAYLOAD_BYTES).with_context(|| format!("read the payload {}", path.display()));
+    }
+    let mut payload = Vec::new();
+    std::io::stdin().take(MAX_PAYLOAD_BYTES as u64 + 1).read_to_end(&mut payload).context("read the payload")?;
+    ensure!(payload.len() <= MAX_PAYLOAD_BYTES, "the payload is larger than {MAX_PAYLOAD_BYTES} bytes: pass a reference to the data");
+    Ok(payload)
+}
+
+async fn follow(client: &ApiClient, label: &str, response: &JobDispatchResponse, args: &LaunchArgs) -> anyhow::Result<ExitCode> {
+    let (id, eval) = (response.dispatched_job_id.as_str(), response.eval_id.as_str());
+    let mut rows = vec![(label, id.to_owned())];
+    rows.extend((!eval.is_empty()).then(|| ("Evaluation ID", output::id(eval, args.verbose))));
+    output::line(pairs(&rows));
+    let mut succeeded =
+        args.detach || eval.is_empty() || Monitor::new(client, id, args.verbose, &mut Progress::new()).follow(eval).await? == Came::Up;
+    if args.wait {
+        succeeded = wait_for_end(client, id).await?;
+        output::line(format!("Job {id:?} {}", if succeeded { "completed" } else { "did not complete" }));
+    }
+    Ok(if succeeded { ExitCode::SUCCESS } else { ExitCode::from(CHILD_FAILED) })
+}
+
+/// Waits until the job is dead, including any reschedules. Returns whether it succeeded.
+async fn wait_for_end(client: &ApiClient, id: &str) -> anyhow::Result<bool> {
+    let mut job = client.job(id).await?;
+    ensure!(!job.is_template(), "cannot wait for job {id:?}: it is periodic and does not finish");
+    while job.status != JobStatus::Dead {
+        job = client.get_after(&format!("/v1/job/{}", escape(id)), &[], job.modify_index, Nanos::from_secs(20)).await?.value;
+    }
+    let allocs = client.job_allocations(id, 0, Nanos::ZERO).await?.value;
+    let mut last = allocs.iter().filter(|alloc| alloc.next_allocation.is_empty() && alloc.desired_status != AllocDesiredStatus::Evict);
+    Ok(!job.stop && last.all(|alloc| alloc.client_status == AllocClientStatus::Complete))
+}
+
+/// Describes how a periodic or parameterized job is launched.
+pub(super) fn launch_hint(client: &ApiClient, job: &Job) -> String {
+    let flag = client.namespace().map(|name| format!("-namespace {name} ")).unwrap_or_default();
+    match floe_control::cron::next_launch(job, Timestamp(output::now_nanos())) {
+        Some(next) => format!("Next periodic launch: {next}"),
+        None if job.is_parameterized() && !job.stop => format!("Run it with: floe job dispatch {flag}{}", job.id),
+        None => "No launch is scheduled".to_owned(),
+    }
+}
+
+/// The body of `job status` for a periodic or parameterized job.
+pub(super) async fn show_parent(client: &ApiClient, job: &Job, verbose: bool) -> anyhow::Result<ExitCode> {
+    output::line(format!("\n{}", launch_hint(client, job)));
+    if let Some(config) = job.parameterized_job.as_ref().filter(|_| !job.dispatched) {
+        output::title("Parameters");
+        let (required, optional) = (config.meta_required.join(", "), config.meta_optional.join(", "));
+        output::line(pairs(&[("Payload", config.payload.clone()), ("Required Metadata", required), ("Optional Metadata", optional)]));
+    }
+    let counts = client.job_summary(job.id.as_str()).await?.children.unwrap_or_default();
+    output::title("Children");
+    let header = ["Pending", "Running", "Dead"].map(output::bold).to_vec();
+    output::line(columns(&[header, [counts.pending, counts.running, counts.dead].map(|n| n.to_string()).to_vec()]));
+    let mut children = client.jobs(Rows::with_prefix(&format!("{}/", job.id))).await?;
+    children.retain(|child| job.id == *child.parent_id);
+    children.sort_by_key(|child| std::cmp::Reverse(child.submit_time));
+    let shown = if verbose { children.len() } else { SHOWN_CHILDREN };
+    let mut rows = vec![["ID", "Status", "Failed Allocations", "Submit Date"].map(output::bold).to_vec()];
+    for child in children.iter().take(shown) {
+        let failed: i64 = child.job_summary.iter().flat_map(|summary| summary.summary.values()).map(|group| group.failed).sum();
+        rows.push(vec![child.id.to_string(), output::status(child.status.as_str()), failed.to_string(), output::moment(child.submit_time)]);
+    }
+    if !children.is_empty() {
+        output::line(format!("\n{}", columns(&rows)));
+    }
+    if children.len() > shown {
+        output::line(format!("and {} older; -verbose lists all", children.len() - shown));
+    }
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,75 @@
+//! Queues of identical child jobs that wait for capacity.
+//!
+//! If the oldest does not fit, none does. Only its evaluation is retried, so a change of capacity costs one evaluation per queue.
+
+use floe_model::{EvalId, EvalStatus, Evaluation, JobType};
+use floe_state::{Digest, State};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// A digest of everything that decides where a child can be placed.
+type Shape = (u64, u64);
+
+/// Blocked evaluations of children, by shape and age.
+#[derive(Debug, Default)]
+pub struct ChildQueues {
+    queues: BTreeMap<Shape, BTreeSet<(u64, EvalId)>>,
+    members: BTreeMap<EvalId, (Shape, u64)>,
+    /// The members that were handed to the leader.
+    released: BTreeSet<EvalId>,
+}
+
+impl ChildQueues {
+    /// Records that an evaluation changed. Returns the open evaluations to act on: this one unless it has to wait, and its successor if it left a queue.
+    pub fn update(&mut self, state: &State, id: &EvalId) -> Vec<Arc<Evaluation>> {
+        let was_released = self.released.remove(id);
+        let left = self.leave(id);
+        let eval = state.eval(id).filter(|eval| !eval.is_terminal());
+        let mut ready = Vec::new();
+        if let Some((eval, shape)) = eval.and_then(|eval| Some((eval, shape_of(state, eval)?))) {
+            self.queues.entry(shape).or_default().insert((eval.create_index, id.clone()));
+            self.members.insert(id.clone(), (shape, eval.create_index));
+            if was_released {
+                self.released.insert(id.clone());
+                ready.push(eval.clone());
+            }
+            ready.extend(self.release_head(state, shape));
+        } else {
+            ready.extend(eval.cloned());
+        }
+        ready.extend(left.and_then(|shape| self.release_head(state, shape)));
+        ready
+    }
+
+    /// How many evaluations wait behind another.
+    pub fn waiting(&self) -> usize {
+        self.members.len().saturating_sub(self.released.len())
+    }
+
+    fn leave(&mut self, id: &EvalId) -> Option<Shape> {
+        let (shape, index) = self.members.remove(id)?;
+        let queue = self.queues.get_mut(&shape)?;
+        queue.remove(&(index, id.clone()));
+        if queue.is_empty() {
+            self.queues.remove(&shape);
+        }
+        Some(shape)
+    }
+
+    fn release_head(&mut self, state: &State, shape: Shape) -> Option<Arc<Evaluation>> {
+        let (_, id) = self.queues.get(&shape)?.first()?;
+        state.eval(id).filter(|_| self.released.insert(id.clone())).cloned()
+    }
+}
+
+/// `None` unless the evaluation is blocked and belongs to a batch child without allocations.
+fn shape_of(state: &State, eval: &Evaluation) -> Option<Shape> {
+    if eval.status != EvalStatus::Blocked || eval.job_type != JobType::Batch {
+        return None;
+    }
+    let key = eval.job_key();
+    let job = state.job(&key).filter(|_| state.allocs_of_job(&key).next().is_none())?;
+    Some(Digest::of(&(job.parent_key()?, job.priority, &job.datacenters, &job.node_pool, &job.constraints, &job.task_groups)).into())
+}

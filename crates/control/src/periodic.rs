@@ -1,0 +1,69 @@
+//! Decides when periodic jobs are due.
+//!
+//! The state records the last launch and ignores a repeated one, so a leader proposes a launch until it sees it applied.
+
+use crate::cron::Schedule;
+use floe_model::{JobKey, Nanos, Timestamp};
+use floe_state::{
+    Command, State,
+    children::{LaunchCause, LaunchChild},
+};
+use std::collections::BTreeMap;
+
+/// The wait before a launch that was not applied is proposed again.
+const RETRY: Nanos = Nanos::from_secs(5);
+/// How many launches one tick proposes, which leaves capacity for the leader's other commands.
+const LAUNCHES_PER_TICK: usize = 64;
+
+#[derive(Debug)]
+struct Tracked {
+    schedule: Schedule,
+    next: Timestamp,
+    job_modify_index: u64,
+    /// By the monotonic clock.
+    retry_at: Option<Timestamp>,
+}
+
+/// The next launch of every active periodic job.
+#[derive(Debug, Default)]
+pub struct Launcher {
+    jobs: BTreeMap<JobKey, Tracked>,
+}
+
+impl Launcher {
+    /// Tracks the periodic jobs of `view`.
+    pub fn new(view: &State) -> Self {
+        let mut launcher = Self::default();
+        for job in view.jobs().filter(|job| job.is_scheduled()) {
+            launcher.update(view, &job.key());
+        }
+        launcher
+    }
+
+    /// Records that a job or its last launch changed.
+    pub fn update(&mut self, view: &State, key: &JobKey) {
+        let tracked = view.job(key).filter(|job| job.is_scheduled()).and_then(|job| {
+            let schedule = Schedule::parse(job.periodic.as_ref()?).ok()?;
+            let next = schedule.next_after(view.launched_until(job))?;
+            Some(Tracked { schedule, next, job_modify_index: job.job_modify_index, retry_at: None })
+        });
+        match tracked {
+            Some(tracked) => self.jobs.insert(key.clone(), tracked),
+            None => self.jobs.remove(key),
+        };
+    }
+
+    /// The launches to propose, the most overdue first. Of several missed times only the latest is launched. `steady` is monotonic time.
+    pub fn due(&mut self, now: Timestamp, steady: Timestamp) -> Vec<Command> {
+        let mut due: Vec<_> =
+            self.jobs.iter_mut().filter(|(_, job)| job.next <= now && job.retry_at.is_none_or(|at| at <= steady)).collect();
+        due.sort_by_key(|(_, job)| job.next);
+        let launch = |(key, job): (&JobKey, &mut Tracked)| {
+            job.retry_at = Some(steady.plus(RETRY));
+            let time = job.schedule.latest_until(now).map_or(job.next, |latest| latest.max(job.next));
+            let cause = LaunchCause::Schedule { time, job_modify_index: job.job_modify_index };
+            Command::LaunchChild(Box::new(LaunchChild { parent: key.clone(), cause }))
+        };
+        due.into_iter().take(LAUNCHES_PER_TICK).map(launch).collect()
+    }
+}

@@ -1,0 +1,52 @@
+//! A periodic job under faults. Its children are purged quickly, so only the launch record prevents a second launch.
+
+use crate::{invariant::Invariant, world::World};
+use floe_model::{Job, JobKey, JobType, job::PeriodicConfig};
+use floe_state::{Command, Outcome, State, command::RegisterJob};
+use std::{rc::Rc, time::Duration};
+
+/// Seeds from this one on include the periodic job. Lower seeds keep the traces that they were checked in for.
+pub const FIRST_PERIODIC_SEED: u64 = 1_000_000;
+
+fn register() -> Command {
+    let periodic = Some(PeriodicConfig { spec: "* * * * * * *".to_owned(), ..PeriodicConfig::default() });
+    let job = Job { id: "cron".into(), namespace: "default".into(), job_type: JobType::Batch, periodic, ..Job::default() };
+    Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None })
+}
+
+impl World {
+    /// Keeps the job registered and purges its children.
+    pub(crate) async fn run_periodic_job(self: Rc<Self>) {
+        while !self.is_over.get() {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            let Some(state) = self.newest() else { continue };
+            if state.job(&JobKey::new("default", "cron")).is_none() {
+                self.wish(register()).await;
+            }
+            for child in state.jobs().filter(|job| !job.parent_id.is_empty()) {
+                self.wish(Command::DeregisterJob { key: child.key(), purge: true, no_shutdown_delay: false }).await;
+            }
+        }
+    }
+}
+
+/// Checks a committed entry of `term` against the earlier states and their terms, newest first. A restore starts a new history.
+pub(crate) fn check_launch<'a>(
+    world: &World,
+    (term, state): (u64, &State),
+    (command, outcome): (&Command, &Outcome),
+    earlier: impl Iterator<Item = (u64, &'a State)>,
+) {
+    let Command::LaunchChild(launch) = command else { return };
+    let Outcome::Child { id, .. } = outcome else { return world.trace.count("periodic launch ignored") };
+    world.trace.count("periodic launch");
+    let child = JobKey::new(launch.parent.namespace.clone(), id.clone());
+    let history: Vec<_> = earlier.take_while(|(_, before)| before.restored() == state.restored()).collect();
+    if history.iter().any(|(_, before)| before.job(&child).is_some()) {
+        world.violated(Invariant::LaunchedOnce, format!("{id} was launched again at entry {}", state.log_index()));
+    }
+    let launched = |state: &State| state.jobs().any(|job| !job.parent_id.is_empty() && job.create_index == state.index());
+    if history.iter().find(|(_, before)| launched(before)).is_some_and(|(last_term, _)| *last_term != term) {
+        world.trace.count("periodic launch after an election");
+    }
+}

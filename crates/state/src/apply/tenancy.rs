@@ -1,0 +1,99 @@
+//! Writes namespaces, node pools and the scheduler's settings.
+
+use super::writer::Writer;
+use crate::{
+    command::{Outcome, Refusal},
+    tenancy::{MAX_ENTRIES, TenancyChange, TenancyRefusal},
+};
+use floe_model::{
+    Job, JobStatus, Namespace,
+    ids::{ALL_NODE_POOL, DEFAULT_NAMESPACE, DEFAULT_NODE_POOL},
+    scheduler_config::SchedulerConfig,
+    tenancy::{NamespaceSpec, NodePool},
+};
+
+impl Writer<'_> {
+    pub(super) fn tenancy(&mut self, change: &TenancyChange) -> Result<Outcome, Refusal> {
+        let modify_index = self.index;
+        match change {
+            TenancyChange::PutNamespace(namespace) => {
+                let old = self.state.namespaces.get(&namespace.name).map(|old| old.create_index);
+                check_count("namespaces", old, self.state.namespaces.len())?;
+                self.put(NamespaceSpec { create_index: old.unwrap_or(modify_index), modify_index, ..namespace.clone() });
+            }
+            TenancyChange::PutNodePool(pool) => {
+                check_not_built_in(&pool.name)?;
+                let old = self.state.node_pools.get(&pool.name).map(|old| old.create_index);
+                check_count("node pools", old, self.state.node_pools.len())?;
+                self.put(NodePool { create_index: old.unwrap_or(modify_index), modify_index, ..pool.clone() });
+            }
+            TenancyChange::DeleteNamespace(name) => self.delete_namespace(name)?,
+            TenancyChange::DeleteNodePool(name) => self.delete_node_pool(name)?,
+            TenancyChange::SetScheduler { config, cas } => {
+                let old = self.state.scheduler_config();
+                if cas.is_some_and(|index| index != old.modify_index) {
+                    return Err(TenancyRefusal::Conflict.into());
+                }
+                let create_index = if old.create_index == 0 { modify_index } else { old.create_index };
+                self.put(SchedulerConfig { create_index, modify_index, ..config.clone() });
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn live_job(&self, matches: impl Fn(&Job) -> bool) -> Option<String> {
+        self.state.jobs().any(|job| job.status != JobStatus::Dead && matches(job)).then(|| "jobs that are not dead".to_owned())
+    }
+
+    fn delete_namespace(&mut self, name: &Namespace) -> Result<(), TenancyRefusal> {
+        let object = format!("namespace {name:?}");
+        if *name == DEFAULT_NAMESPACE {
+            return Err(TenancyRefusal::BuiltIn(object, "deleted".to_owned()));
+        }
+        if !self.state.namespaces.contains_key(name) {
+            return Err(TenancyRefusal::NotFound(object));
+        }
+        let state = &*self.state;
+        let is_running = |alloc: &floe_model::Allocation| alloc.namespace == *name && !alloc.client_status.is_terminal();
+        let user = self
+            .live_job(|job| job.namespace == *name)
+            .or_else(|| state.allocs().find(|alloc| is_running(alloc)).map(|alloc| format!("allocation {}", alloc.id)))
+            .or_else(|| state.variables().find(|v| v.key.namespace == *name).map(|v| format!("variable {:?}", v.key.path)))
+            .or_else(|| state.host_volumes().find(|v| v.namespace == *name).map(|v| format!("volume {:?}", v.name)));
+        if let Some(user) = user {
+            return Err(TenancyRefusal::InUse(object, user));
+        }
+        // A dead job could be scaled or evaluated back to life.
+        let dead: Vec<_> = state.jobs().filter(|job| job.namespace == *name).map(|job| job.key()).collect();
+        for key in &dead {
+            self.remove_job(key);
+        }
+        self.remove::<NamespaceSpec>(name);
+        Ok(())
+    }
+
+    fn delete_node_pool(&mut self, name: &str) -> Result<(), TenancyRefusal> {
+        check_not_built_in(name)?;
+        let object = format!("node pool {name:?}");
+        let nodes = self.state.nodes().any(|node| node.node_pool == name).then(|| "nodes".to_owned());
+        if let Some(user) = nodes.or_else(|| self.live_job(|job| job.node_pool == name)) {
+            return Err(TenancyRefusal::InUse(object, user));
+        }
+        if !self.state.node_pools.contains_key(name) {
+            return Err(TenancyRefusal::NotFound(object));
+        }
+        self.remove::<NodePool>(&name.to_owned());
+        Ok(())
+    }
+}
+
+fn check_count(kind: &str, existing: Option<u64>, count: usize) -> Result<(), TenancyRefusal> {
+    if existing.is_none() && count >= MAX_ENTRIES { Err(TenancyRefusal::TooMany(kind.to_owned())) } else { Ok(()) }
+}
+
+fn check_not_built_in(pool: &str) -> Result<(), TenancyRefusal> {
+    match pool {
+        ALL_NODE_POOL | DEFAULT_NODE_POOL => Err(TenancyRefusal::BuiltIn(format!("node pool {pool:?}"), "changed".to_owned())),
+        _ => Ok(()),
+    }
+}
