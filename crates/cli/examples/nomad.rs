@@ -1,0 +1,66 @@
+//! Measures floe beside Nomad: idle cost, writes, reads, task starts, dispatches and event streams.
+//!
+//! usage: nomad PATH-TO-NOMAD [--small] [idle|write|read|tasks|nodes|dispatch|events]...
+//!
+//! Each row gets a new agent of each program, one after the other, in a network namespace without a route. Both get the same HTTP requests.
+//! `nodes` uses floe's RPC protocol, so it has no figures for Nomad. `--small` runs at a twentieth of the size, to test the benchmark.
+#![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
+
+#[allow(dead_code, reason = "shared with other benchmarks")]
+#[path = "support/agent.rs"]
+mod agent;
+#[allow(dead_code, reason = "shared with other benchmarks")]
+#[path = "support/connection.rs"]
+mod connection;
+#[path = "support/namespace.rs"]
+mod namespace;
+#[path = "nomad/nodes.rs"]
+mod nodes;
+#[path = "support/process.rs"]
+mod process;
+#[path = "nomad/rows.rs"]
+mod rows;
+#[path = "nomad/subject.rs"]
+mod subject;
+
+use anyhow::{Context, ensure};
+use nix::{
+    mount::{MsFlags, mount},
+    sys::resource::{Resource, getrlimit, setrlimit},
+};
+use rows::{ROWS, measure};
+use std::{fs, path::Path};
+use subject::Subject;
+
+fn main() -> anyhow::Result<()> {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let usage = format!("usage: ./dev bench nomad PATH-TO-NOMAD [--small] [{}]...", ROWS.join("|"));
+    let (small, words): (Vec<_>, Vec<_>) = args.iter().map(String::as_str).partition(|arg| *arg == "--small");
+    let (nomad, rows) = words.split_first().filter(|(_, rows)| rows.iter().all(|row| ROWS.contains(row))).context(usage)?;
+    let nomad = fs::canonicalize(nomad).with_context(|| format!("find {nomad}"))?;
+    namespace::enter(&args);
+    ensure!(fs::read_to_string("/proc/net/route")?.lines().count() <= 1, "the network namespace has a route");
+    // Keeps the token file apart from that of an agent on this machine.
+    fs::create_dir_all("/run/floe")?;
+    mount(Some("tmpfs"), "/run/floe", Some("tmpfs"), MsFlags::empty(), Some("mode=755"))?;
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+    let bench = compare(&nomad, if rows.is_empty() { &ROWS } else { rows }, if small.is_empty() { 1 } else { 20 });
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(bench);
+    Ok(())
+}
+
+async fn compare(nomad: &Path, rows: &[&str], divisor: u16) {
+    println!("{:<56} {:>10} {:>10} {:>12}", "", "floe", "Nomad", "Nomad / floe");
+    for row in rows {
+        let ours = measure(row, Subject::start(&namespace::floe(), false).await, divisor).await;
+        let theirs = if *row == "nodes" { Vec::new() } else { measure(row, Subject::start(nomad, true).await, divisor).await };
+        for (position, (label, ours)) in ours.iter().enumerate() {
+            match theirs.get(position) {
+                Some((_, theirs)) if ours.min(*theirs) > 0.0 => println!("{label:<56} {ours:>10.3} {theirs:>10.3} {:>12.1}", theirs / ours),
+                Some((_, theirs)) => println!("{label:<56} {ours:>10.3} {theirs:>10.3}"),
+                None => println!("{label:<56} {ours:>10.3}"),
+            }
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The measurements. Every figure is a cost, so lower is better.
+
+use crate::{
+    nodes,
+    subject::{Api, Subject, hold, until},
+};
+use serde_json::{Value, json};
+use std::{
+    fs,
+    time::{Duration, Instant, UNIX_EPOCH},
+};
+use tokio::{task::JoinSet, time::sleep};
+
+pub(crate) const ROWS: [&str; 7] = ["idle", "write", "read", "tasks", "nodes", "dispatch", "events"];
+const DISPATCH_CLIENTS: usize = 10;
+
+/// Runs one of [`ROWS`], with counts and durations divided by `divisor`. Returns labelled figures.
+pub(crate) async fn measure(row: &str, subject: Subject, divisor: u16) -> Vec<(String, f64)> {
+    let mut run = Run { subject, divisor, api: Api::new(), writes: 0, figures: Vec::new() };
+    match row {
+        "idle" => run.idle().await,
+        "write" => run.write().await,
+        "read" => run.read().await,
+        "tasks" => run.tasks().await,
+        "nodes" => run.nodes().await,
+        "dispatch" => run.dispatch().await,
+        "events" => run.events().await,
+        other => panic!("no row is called {other}"),
+    }
+    run.figures
+}
+
+struct Run {
+    subject: Subject,
+    divisor: u16,
+    api: Api,
+    /// Makes each write differ from the last.
+    writes: u64,
+    figures: Vec<(String, f64)>,
+}
+
+impl Run {
+    fn count(&self, full: usize) -> usize {
+        full.div_ceil(self.divisor.into())
+    }
+
+    fn seconds(&self, full: u64) -> Duration {
+        Duration::from_secs(full) / u32::from(self.divisor)
+    }
+
+    fn record(&mut self, label: impl Into<String>, figure: f64) {
+        self.figures.push((label.into(), figure));
+    }
+
+    fn record_memory(&mut self, what: &str, unit: &str, [pss, anonymous]: [f64; 2]) {
+        self.record(format!("{what}, PSS ({unit})"), pss);
+        self.record(format!("{what}, anonymous ({unit})"), anonymous);
+    }
+
+    fn record_growth(&mut self, what: &str, before: [f64; 2], count: usize) {
+        let after = self.subject.memory();
+        self.record_memory(what, "KiB", [0, 1].map(|kind| (after[kind] - before[kind]) * 1024.0 / count as f64));
+    }
+
+    /// Repeats a request, then records and returns its mean latency.
+    async fn time(&mut self, label: &str, method: &str, path: &str, body: fn(u64) -> Value) -> f64 {
+        self.api.call(method, path, body(0)).await;
+        let (began, mut requests) = (Instant::now(), 0.0);
+        while began.elapsed() < self.seconds(3) {
+            self.writes += 1;
+            self.api.call(method, path, body(self.writes)).await;
+            requests += 1.0;
+        }
+        let mean = milliseconds(began.elapsed()) / requests;
+        self.record(format!("{label} (ms)"), mean);
+        mean
+    }
+
+    async fn time_write(&mut self, condition: &str) -> f64 {
+        self.time(&format!("variable write, {condition}"), "PUT", "/v1/var/written", variable).await
+    }
+
+    async fn idle(&mut self) {
+        sleep(self.seconds(5)).await;
+        let (before, period) = (self.subject.cpu_time(), self.seconds(20));
+        sleep(period).await;
+        self.record("idle CPU (ms per s)", milliseconds(self.subject.cpu_time() - before) / period.as_secs_f64());
+        self.record_memory("idle memory", "MiB", self.subject.memory());
+    }
+
+    async fn write(&mut self) {
+        let (count, mut paths) = (self.count(1000), Vec::new());
+        for number in 0..count {
+            let path = format!("/v1/var/watched/{number}");
+            paths.push(format!("{path}?wait=5m&index={}", self.api.json("PUT", &path, variable(0)).await["ModifyIndex"]));
+        }
+        let alone = self.time_write("one client").await;
+        let mut queries = hold(paths).await;
+        let watched = self.time_write(&format!("{count} unrelated blocking queries")).await;
+        assert!(queries.try_join_next().is_none(), "a blocking query ended early");
+        self.record("  slowdown", watched / alone);
+    }
+
+    async fn read(&mut self) {
+        let count = self.count(1000);
+        for number in 0..count {
+            self.api.call("PUT", "/v1/jobs", job(&format!("job-{number}"), 0, "true")).await;
+        }
+        let is_settled = |evals: Value| evals.as_array().unwrap().iter().all(|eval| eval["Status"] != "pending");
+        until("the evaluations", async || is_settled(self.api.json("GET", "/v1/evaluations", Value::Null).await)).await;
+        self.time("read a job", "GET", "/v1/job/job-0", |_| Value::Null).await;
+        self.time(&format!("list {count} jobs"), "GET", "/v1/jobs", |_| Value::Null).await;
+    }
+
+    async fn tasks(&mut self) {
+        let (count, dir, mut delays) = (self.count(50), tempfile::tempdir().unwrap(), Vec::new());
+        for number in 0..count {
+            let file = dir.path().join(number.to_string());
+            let started = || fs::read_to_string(&file).ok()?.trim().parse().ok().map(Duration::from_nanos);
+            let job = job(&format!("task-{number}"), 1, &format!("date +%s%N > '{}'; exec sleep 300", file.display()));
+            let submitted = UNIX_EPOCH.elapsed().unwrap();
+            self.api.call("PUT", "/v1/jobs", job).await;
+            until("a task to start", async || started().is_some()).await;
+            delays.push(started().unwrap() - submitted);
+        }
+        delays.sort_unstable();
+        self.record("submit to running process, median (ms)", milliseconds(delays[count / 2]));
+        sleep(self.seconds(2)).await;
+        assert!(self.subject.processes().len() > count, "the tasks' helper processes were not found");
+        self.record_memory(&format!("memory with {count} tasks"), "MiB", self.subject.memory());
+        for number in 0..count {
+            self.api.call("DELETE", &format!("/v1/job/task-{number}"), Value::Null).await;
+        }
+        until("the tasks to stop", async || self.subject.processes().len() == 1).await;
+        // Unmounts the task directories.
+        self.api.call("PUT", "/v1/client/gc", Value::Null).await;
+    }
+
+    async fn nodes(&mut self) {
+        let (mut connected, mut costs) = (JoinSet::new(), Vec::new());
+        for count in [self.count(100), self.count(1000)] {
+            while connected.len() < count {
+                nodes::connect(&mut self.api, &mut connected).await;
+            }
+            costs.push(self.time_write(&format!("{count} simulated nodes")).await);
+        }
+        assert!(connected.try_join_next().is_none(), "a node lost its connection");
+        self.record("  slowdown", costs[1] / costs[0]);
+    }
+
+    /// No node is in the job's datacenter, so the children stay queued.
+    async fn dispatch(&mut self) {
+        let mut parent = job("parent", 1, "true");
+        parent["Job"]["ParameterizedJob"] = json!({ "Payload": "optional" });
+        parent["Job"]["Datacenters"] = json!(["elsewhere"]);
+        self.api.call("PUT", "/v1/jobs", parent).await;
+        let (before, each, began) = (self.subject.memory(), self.count(5000 / DISPATCH_CLIENTS), Instant::now());
+        let client = async |_| {
+            let mut api = Api::new();
+            for _ in 0..each {
+                api.call("PUT", "/v1/job/parent/dispatch", json!({ "JobID": "parent" })).await;
+            }
+        };
+        for count in [each * DISPATCH_CLIENTS, 2 * each * DISPATCH_CLIENTS] {
+            futures::future::join_all((0..DISPATCH_CLIENTS).map(client)).await;
+            self.record(format!("accept {count} dispatches, {DISPATCH_CLIENTS} clients (s)"), began.elapsed().as_secs_f64());
+            self.record_growth("  memory per dispatch", before, count);
+        }
+    }
+
+    async fn events(&mut self) {
+        let (count, update) = (self.count(1000), |number| job("updated", 0, &format!("echo {number}")));
+        let alone = self.time_write("no event streams").await;
+        let job_alone = self.time("job write, no event streams", "PUT", "/v1/jobs", update).await;
+        let before = self.subject.memory();
+        let mut streams = hold(vec!["/v1/event/stream?topic=Job".to_owned(); count]).await;
+        self.record_growth("memory per event stream", before, count);
+        let unrelated = self.time_write(&format!("{count} unrelated event streams")).await;
+        self.record("  slowdown", unrelated / alone);
+        assert!(streams.try_join_next().is_none(), "an event stream ended early");
+        let delivered = self.time(&format!("job write, sent to {count} event streams"), "PUT", "/v1/jobs", update).await;
+        self.record("  slowdown", delivered / job_alone);
+        self.record("  streams closed by the server", std::iter::from_fn(|| streams.try_join_next()).count() as f64);
+    }
+}
+
+fn milliseconds(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1000.0
+}
+
+fn variable(number: u64) -> Value {
+    json!({ "Items": { "key": number.to_string() } })
+}
+
+fn job(id: &str, count: usize, script: &str) -> Value {
+    let task = json!({
+        "Name": "t", "Driver": "raw_exec", "KillSignal": "SIGKILL", "Config": { "command": "/bin/sh", "args": ["-c", script] },
+        "LogConfig": { "MaxFiles": 1, "MaxFileSizeMB": 1 }, "Resources": { "CPU": 100, "MemoryMB": 32 },
+    });
+    let group = json!({ "Name": "g", "Count": count, "EphemeralDisk": { "SizeMB": 10 }, "Tasks": [task] });
+    json!({ "Job": { "ID": id, "Type": "batch", "TaskGroups": [group] } })
+}

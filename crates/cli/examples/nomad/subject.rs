@@ -1,0 +1,135 @@
+//! The agent under test: floe or Nomad, as one durable server and client.
+
+use crate::{
+    connection::{Connection, Protocol},
+    process::Process,
+};
+use hyper::body::Bytes;
+use serde_json::{Value, json};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+use tokio::{io::AsyncWriteExt, net::TcpStream, task::JoinSet};
+
+const HTTP: &str = "127.0.0.1:4646";
+const TOKEN_FILE: &str = "/run/floe/tokens/4646";
+/// How long anything may take.
+const DEADLINE: Duration = Duration::from_secs(90);
+
+pub(crate) struct Subject {
+    _process: Process,
+    _dir: tempfile::TempDir,
+    program: PathBuf,
+}
+
+impl Subject {
+    pub(crate) async fn start(program: &Path, is_nomad: bool) -> Self {
+        let _absent = fs::remove_file(TOKEN_FILE);
+        // Not in /tmp, where a sync may cost nothing.
+        let dir = tempfile::tempdir_in("/var/tmp").unwrap();
+        let mut config = if is_nomad { nomad_config() } else { floe_config() };
+        config["data_dir"] = json!(dir.path().join("data"));
+        let file = dir.path().join("agent.json");
+        fs::write(&file, config.to_string()).unwrap();
+        let args = ["CHECKPOINT_DISABLE=1", program.to_str().unwrap(), "agent", "-log-level", "error", "-config", file.to_str().unwrap()];
+        let subject = Self { _process: Process::start("env", args.map(str::to_owned).into()), _dir: dir, program: program.to_owned() };
+        until("the node to be ready", async || {
+            let answer = Api::new().0.send("GET", "/v1/nodes", "application/json", Vec::new()).await;
+            answer.is_some_and(|answer| serde_json::from_slice::<Value>(&answer.body).is_ok_and(|nodes| nodes[0]["Status"] == "ready"))
+        })
+        .await;
+        subject
+    }
+
+    /// The `/proc` directories of the agent and its per-task helpers, which run the same program in this network namespace.
+    pub(crate) fn processes(&self) -> Vec<PathBuf> {
+        let own = fs::read_link("/proc/self/ns/net").ok();
+        let is_ours = |dir: &PathBuf| {
+            fs::read_link(dir.join("ns/net")).ok() == own && fs::read_link(dir.join("exe")).is_ok_and(|exe| exe == self.program)
+        };
+        fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path()).filter(is_ours).collect()
+    }
+
+    /// PSS and anonymous PSS, in MiB.
+    pub(crate) fn memory(&self) -> [f64; 2] {
+        let text: String = self.processes().iter().filter_map(|dir| fs::read_to_string(dir.join("smaps_rollup")).ok()).collect();
+        ["Pss:", "Pss_Anon:"].map(|name| {
+            text.lines().filter_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse::<f64>().ok()).sum::<f64>() / 1024.0
+        })
+    }
+
+    pub(crate) fn cpu_time(&self) -> Duration {
+        let of = |dir: &PathBuf| {
+            let pid = nix::unistd::Pid::from_raw(dir.file_name()?.to_str()?.parse().ok()?);
+            nix::time::clock_getcpuclockid(pid).and_then(nix::time::clock_gettime).ok().map(Duration::from)
+        };
+        self.processes().iter().filter_map(of).sum()
+    }
+}
+
+fn floe_config() -> Value {
+    let mut client = crate::agent::client();
+    client["raw_exec"] = json!(true);
+    json!({ "server": { "enabled": true }, "client": client })
+}
+
+fn nomad_config() -> Value {
+    json!({
+        "disable_update_check": true,
+        "bind_addr": "127.0.0.1",
+        "advertise": { "http": "127.0.0.1", "rpc": "127.0.0.1", "serf": "127.0.0.1" },
+        "limits": { "http_max_conns_per_client": 0 },
+        "consul": { "auto_advertise": false, "server_auto_join": false, "client_auto_join": false },
+        "server": { "enabled": true, "bootstrap_expect": 1 },
+        "client": {
+            "enabled": true, "network_interface": "lo", "cpu_total_compute": 100_000,
+            "options": { "fingerprint.denylist": "env_aws,env_gce,env_azure,env_digitalocean", "driver.allowlist": "raw_exec" },
+        },
+        "plugin": [{ "raw_exec": [{ "config": [{ "enabled": true }] }] }],
+    })
+}
+
+/// One keep-alive connection.
+pub(crate) struct Api(Connection);
+
+impl Api {
+    pub(crate) fn new() -> Self {
+        Self(Connection::new(HTTP.to_owned(), Protocol::Http1))
+    }
+
+    /// Panics unless the request succeeds.
+    pub(crate) async fn call(&mut self, method: &str, path: &str, body: Value) -> Bytes {
+        let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
+        let answer = tokio::time::timeout(DEADLINE, self.0.send(method, path, "application/json", body)).await.ok().flatten();
+        let answer = answer.unwrap_or_else(|| panic!("{method} {path}: no response"));
+        assert!(answer.is_ok, "{method} {path}: {}", String::from_utf8_lossy(&answer.body));
+        answer.body
+    }
+
+    pub(crate) async fn json(&mut self, method: &str, path: &str, body: Value) -> Value {
+        serde_json::from_slice(&self.call(method, path, body).await).unwrap()
+    }
+}
+
+/// Sends each request on its own connection and discards what arrives. A task ends when its response does.
+pub(crate) async fn hold(paths: Vec<String>) -> JoinSet<()> {
+    let (token, mut readers) = (fs::read_to_string(TOKEN_FILE).unwrap_or_default(), JoinSet::new());
+    for path in paths {
+        let mut stream = TcpStream::connect(HTTP).await.unwrap();
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {HTTP}\r\nConnection: close\r\nX-Nomad-Token: {token}\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        readers.spawn(async move { drop(tokio::io::copy(&mut stream, &mut tokio::io::sink()).await) });
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    readers
+}
+
+pub(crate) async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
+    let began = Instant::now();
+    while !is_done().await {
+        assert!(began.elapsed() < DEADLINE, "timed out waiting for {what}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
