@@ -1,8 +1,7 @@
 //! Evaluations that found no room, and what wakes them.
 //!
-//! A node that comes, changes or loses an allocation may have room now. Which blocked evaluations that helps is not worth a prediction
-//! at the size of small clusters: all of those whose job could run in the node's pool and datacenter are looked at again, each at most
-//! once per change, and those that still fit nowhere are blocked again. That writes nothing unless the reasons have changed.
+//! A change to a node or a volume wakes all of them, because it may also change why they are blocked. The end of an allocation wakes only those
+//! that it can help. One that still does not fit is blocked again, which writes nothing unless the reasons have changed.
 
 use floe_model::{EvalId, EvalStatus, Evaluation, JobKey, NodeId};
 use floe_state::Plan;
@@ -63,9 +62,16 @@ impl Blocked {
     /// Capacity changed at `index`: hands out everything that should be looked at again.
     #[must_use]
     pub fn capacity_changed(&mut self, index: u64) -> Vec<Arc<Evaluation>> {
+        self.capacity_freed(index, |_| true)
+    }
+
+    /// Capacity was freed at `index`: hands out the evaluations that `may_fit` selects.
+    #[must_use]
+    pub fn capacity_freed(&mut self, index: u64, may_fit: impl Fn(&Evaluation) -> bool) -> Vec<Arc<Evaluation>> {
         self.last_change = self.last_change.max(index);
-        self.by_job.clear();
-        std::mem::take(&mut self.evals).into_values().collect()
+        let woken: Vec<_> = self.evals.values().filter(|eval| may_fit(eval)).cloned().collect();
+        woken.iter().for_each(|eval| self.forget(&eval.id));
+        woken
     }
 
     /// How many are blocked.
@@ -110,7 +116,8 @@ mod tests {
         let mut b = Blocked::default();
         assert_eq!(b.block(eval("a", "x", 5)), None);
         assert_eq!(b.block(eval("b", "y", 5)), None);
-        assert_eq!(b.capacity_changed(6).len(), 2);
+        assert_eq!(b.capacity_freed(6, |eval| eval.id == "b"), [eval("b", "y", 5)]);
+        assert_eq!(b.capacity_changed(6), [eval("a", "x", 5)]);
         assert!(b.capacity_changed(7).is_empty() && b.is_empty());
     }
 

@@ -1,0 +1,43 @@
+//! Which blocked evaluations the end of an allocation wakes.
+
+use crate::support::{World, asking, constraint, gpus, job, key, node, static_port};
+use floe_model::{AllocClientStatus, EvalStatus, Job, JobType};
+
+fn sized(id: &str, quarters: i64) -> Job {
+    let mut job = job(id, JobType::Batch, 1);
+    let resources = job.task_groups[0].tasks[0].resources.get_or_insert_default();
+    (resources.cpu, resources.memory_mb) = (Some(10), Some(node(1).capacity().memory_mb / 4 * quarters));
+    job
+}
+
+fn with_port(mut job: Job) -> Job {
+    job.task_groups[0].networks = vec![static_port("http", 80)];
+    job
+}
+
+#[test]
+fn an_evaluation_wakes_when_the_scheduler_can_place_it() {
+    let constrained = Job { constraints: vec![constraint("${meta.rack}", "=", "none")], ..sized("waits", 1) };
+    let cases = [
+        (sized("waits", 2), 0, true),
+        (sized("waits", 3), 0, false),
+        (constrained, 0, false),
+        (with_port(sized("waits", 1)), 0, true),
+        (asking(sized("waits", 1), "gpu", 1), 0, true),
+        (sized("waits", 1), 2, true),
+    ];
+    for (case, (waits, max_allocs, fits)) in cases.into_iter().enumerate() {
+        let (mut world, mut node) = (World::with_nodes(0).of_today(), node(1));
+        (node.node_resources.devices, node.node_max_allocs) = (vec![gpus(1, true)], max_allocs);
+        world.add(node);
+        for job in [sized("stays", 2), asking(with_port(sized("ends", 1)), "gpu", 1), waits] {
+            world.register(&job);
+            world.settle();
+        }
+        let eval = world.state.evals_of_job(&key("waits")).find(|eval| eval.status == EvalStatus::Blocked).unwrap().clone();
+        let ended = world.live("ends")[0].clone();
+        world.report_alloc(&ended, AllocClientStatus::Complete, None);
+        assert_eq!(floe_scheduler::may_unblock(&world.state, &eval, &ended), fits, "case {case}");
+        assert_eq!(world.decide(&eval).plan.placements.len(), usize::from(fits), "case {case}");
+    }
+}
