@@ -46,7 +46,14 @@ async fn look(server: &Consensus) {
     let turn = server.timings().heartbeat / 2;
     // The vote of an absent leader, and how many turns ago that was noticed.
     let mut absent: Option<(Vote, usize)> = None;
+    let mut metrics = server.raft().server_metrics();
     loop {
+        // A leader has no leader to watch.
+        while metrics.borrow_watched().state.is_leader() {
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
         sleep(turn).await;
         let before = absent.take();
         let Some(followed) = followed(server) else { continue };

@@ -29,6 +29,12 @@ pub(crate) fn server_of(membership: &StoredMembership, id: &ServerId) -> Option<
     membership.membership().get_node(id).map(|address| Server { id: id.clone(), address: address.clone() })
 }
 
+/// Whether this server leads a cluster without other voters or learners.
+pub(crate) fn is_sole_member(metrics: &ServerMetrics) -> bool {
+    let is_sole = metrics.membership_config.membership().nodes().map(|(id, _)| id).eq([&metrics.id]);
+    is_sole && metrics.state.is_leader()
+}
+
 /// What [`follow`] remembers.
 struct Follower {
     server: Consensus,
@@ -51,6 +57,9 @@ pub(crate) async fn follow(server: Consensus, tell: watch::Sender<Leadership>) {
         let must_confirm = now.state.is_leader() && !next.is_leader;
         // openraft names a new leader a moment before it counts as heard.
         let may_be_heard = !now.state.is_leader() && next.leader.is_none();
+        // Without other servers nothing depends on time, so the timers rest until the membership changes.
+        let is_resting = next.is_leader && is_sole_member(&now);
+        raft.runtime_config().tick(!is_resting);
         tell.send_if_modified(|present| {
             let is_new = *present != next;
             *present = next;
@@ -64,7 +73,7 @@ pub(crate) async fn follow(server: Consensus, tell: watch::Sender<Leadership>) {
             }
             changed = metrics.changed() => changed.is_ok(),
             _ = heard.changed(), if may_be_heard => true,
-            () = sleep(tick), if !must_confirm => true,
+            () = sleep(tick), if !must_confirm && !is_resting => true,
         };
         if !is_alive {
             break;

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     ReadError, Rpc, Server,
     network::wire::ReadAnswer,
-    raft_types::{ReadPolicy, position},
+    raft_types::{ReadPolicy, WatchReceiver, position},
 };
 use floe_state::State;
 use floe_store::planted::{self, Bug};
@@ -29,6 +29,9 @@ impl Consensus {
             if let Some(reason) = self.stop().get() {
                 return Err(ReadError::Stopped { action: ACTION, reason });
             }
+            if self.has_all_writes() {
+                return Ok(self.view());
+            }
             let index = match search.leader(self) {
                 Leader::Own => timeout_at(search.end(), self.index_here()).await.map_err(|_| late())?,
                 Leader::Other(_) if planted::is_on(Bug::FollowerServesReads) => Some(self.view().log_index()),
@@ -41,6 +44,21 @@ impl Consensus {
                 None => return Err(ReadError::Unavailable { action: ACTION, advice: self.advice() }),
             }
         }
+    }
+
+    /// The only server of a cluster acknowledges and shows a write only once it is in its view, so it need not ask for a read index.
+    fn has_all_writes(&self) -> bool {
+        let metrics = self.raft().server_metrics().borrow_watched().clone();
+        // Until the removal of the last other server is committed, the old majority still counts.
+        let is_committed = || {
+            let membership = metrics.membership_config.log_id().as_ref();
+            membership.is_some_and(|id| position(id).index <= self.view().log_index())
+        };
+        let is_confirmed = || {
+            let leadership = self.inner.leadership.borrow();
+            leadership.is_leader && leadership.term == metrics.vote.leader_id.term
+        };
+        crate::leadership::is_sole_member(&metrics) && is_confirmed() && is_committed()
     }
 
     async fn view_at(&self, index: u64, search: &Search) -> Result<State, ReadError> {
