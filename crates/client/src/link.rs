@@ -1,6 +1,6 @@
 //! The way to the servers: registration, heartbeats, reports, and the stream of desired sets.
 
-use crate::{clock, db::words, report::Reporter};
+use crate::{clock, report::Reporter};
 use bytes::Bytes;
 use floe_api::rpc::{self, AskValues, Deframer, Desired, Heartbeat, KEEPALIVE_MS, Lease, RegisterNode, Report, Want, WatchDesired};
 use floe_model::{AllocId, Nanos, Node, NodeId, Timestamp, alloc::AllocUpdate};
@@ -83,7 +83,7 @@ impl Link {
         let request = Request::post(channels.uri(&server, path)).body(Full::new(Bytes::from(body))).map_err(|e| nonsense(e.to_string()))?;
         let response = channels.call(&server, request, timeout).await.map_err(|e| {
             self.servers.failed(&server);
-            LinkError::Unreachable { what, server: server.clone(), cause: words(&e) }
+            LinkError::Unreachable { what, server: server.clone(), cause: floe_errors::chain(&e) }
         })?;
         if response.status().is_success() {
             return Ok((server, response));
@@ -113,7 +113,7 @@ impl Link {
         let (server, response) = self.post_within(what, path, body, timeout).await?;
         let nonsense = |cause: String| LinkError::Nonsense { what, server: server.clone(), cause };
         let bytes = read_body(response.into_body(), floe_api::MAX_RPC_FRAME_BYTES, timeout).await;
-        rmp_serde::from_slice(&bytes.map_err(|e| nonsense(words(&e)))?).map_err(|e| nonsense(e.to_string()))
+        floe_model::msgpack::from_slice(&bytes.map_err(|e| nonsense(floe_errors::chain(&e)))?).map_err(|e| nonsense(e.to_string()))
     }
 
     /// Asks for what templates read, and waits so long for something that is not known.
@@ -124,7 +124,7 @@ impl Link {
         let (server, response) = self.post_within(what, rpc::VALUES, &ask, wait + ANSWER_TIMEOUT).await?;
         let nonsense = |cause: String| LinkError::Nonsense { what, server: server.clone(), cause };
         let bytes = read_body(response.into_body(), floe_api::MAX_RPC_FRAME_BYTES, ANSWER_TIMEOUT).await;
-        rmp_serde::from_slice(&bytes.map_err(|e| nonsense(words(&e)))?).map_err(|e| nonsense(e.to_string()))
+        floe_model::msgpack::from_slice(&bytes.map_err(|e| nonsense(floe_errors::chain(&e)))?).map_err(|e| nonsense(e.to_string()))
     }
 
     /// Whether an allocation may act on what changed for all of its group, or still may; see [`rpc::AskTurn`].
@@ -280,7 +280,7 @@ impl Link {
             let piece: Bytes = match tokio::time::timeout(SILENCE, pieces.next()).await {
                 Err(_) => return Err(unreachable("no keepalive received".to_owned())),
                 Ok(None) => return Ok(()),
-                Ok(Some(Err(e))) => return Err(unreachable(words(&e))),
+                Ok(Some(Err(e))) => return Err(unreachable(floe_errors::chain(&e))),
                 Ok(Some(Ok(piece))) => piece,
             };
             deframer.push(&piece);
@@ -288,7 +288,7 @@ impl Link {
                 if message.is_empty() {
                     continue;
                 }
-                let desired: Desired = rmp_serde::from_slice(&message).map_err(|e| nonsense(e.to_string()))?;
+                let desired: Desired = floe_model::msgpack::from_slice(&message).map_err(|e| nonsense(e.to_string()))?;
                 *index = desired.index.max(*index);
                 if frames.send(desired).await.is_err() {
                     return Ok(());

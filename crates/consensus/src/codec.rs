@@ -35,7 +35,7 @@ pub(crate) enum DecodeError {
     FutureEntry {
         index: u64,
         #[source]
-        source: rmp_serde::decode::Error,
+        source: floe_model::msgpack::Error,
     },
     #[error("decode log entry {index}: it is empty")]
     Empty { index: u64 },
@@ -43,7 +43,7 @@ pub(crate) enum DecodeError {
     Future {
         what: &'static str,
         #[source]
-        source: rmp_serde::decode::Error,
+        source: floe_model::msgpack::Error,
     },
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
-    rmp_serde::from_slice(bytes).map_err(|source| DecodeError::Future { what, source })
+    floe_model::msgpack::from_slice(bytes).map_err(|source| DecodeError::Future { what, source })
 }
 
 /// Whether a log record holds a command.
@@ -89,7 +89,7 @@ pub(crate) fn command_record(stamp: Stamp, command: &[u8]) -> Result<Bytes, Enco
 /// What the record of a command says.
 pub(crate) fn decode_command(index: u64, payload: &[u8]) -> Result<floe_state::Entry, DecodeError> {
     let (_, body) = payload.split_first().ok_or(DecodeError::Empty { index })?;
-    rmp_serde::from_slice(body).map_err(|source| DecodeError::FutureEntry { index, source })
+    floe_model::msgpack::from_slice(body).map_err(|source| DecodeError::FutureEntry { index, source })
 }
 
 /// The entry as the log keeps it.
@@ -115,7 +115,7 @@ pub(crate) fn decode_entry(record: &LogRecord) -> Result<Entry, DecodeError> {
     let payload = match (*kind, Wish::of_record(&record.payload)) {
         (_, Some(wish)) => Payload::Normal(wish),
         (BLANK, None) => Payload::Blank,
-        (MEMBERSHIP, None) => Payload::Membership(rmp_serde::from_slice(body).map_err(future)?),
+        (MEMBERSHIP, None) => Payload::Membership(floe_model::msgpack::from_slice(body).map_err(future)?),
         (kind, None) => return Err(DecodeError::FutureKind { index, kind }),
     };
     Ok(Entry { log_id: log_id(record.position), payload })

@@ -3,13 +3,49 @@
 /// A struct of the wire: each field names its JSON key. Absent and `null` fields take their default. The crate that uses it needs `serde`.
 #[macro_export]
 macro_rules! wire {
-    ($($(#[$m:meta])* $vis:vis struct $name:ident { $($(#[$fm:meta])* $json:literal $field:ident : $ty:ty),* $(,)? })*) => {$(
-        $(#[$m])*
-        #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
-        #[serde(default)]
-        #[allow(missing_docs, reason = "the JSON name beside each field is the wire's own; units stand where they are not plain")]
-        $vis struct $name { $($(#[$fm])* #[serde(rename = $json)] pub $field: $ty),* }
+    ($($(#[$($m:tt)*])* $vis:vis struct $name:ident { $($(#[$($fm:tt)*])* $json:literal $field:ident : $ty:ty),* $(,)? })*) => {$(
+        $crate::wire_deserialize! {
+            [$([$($m)*])* $($([$($fm)*])*)*] $name [$($json $field)*]
+            #[derive(Clone, Debug, Default, PartialEq, serde::Serialize)]
+            $(#[$($m)*])*
+            #[serde(default)]
+            #[allow(missing_docs, reason = "the JSON name beside each field is the wire's own; units stand where they are not plain")]
+            $vis struct $name { $($(#[$($fm)*])* #[serde(rename = $json)] pub $field: $ty),* }
+        }
     )*};
+}
+
+/// Implements `Deserialize` through [`crate::fields`], or derives it if any attribute could affect deserialization.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! wire_deserialize {
+    (
+        [$([$(doc = $doc:tt)? $(derive $traits:tt)? $(serde($(default)? $(,)? $(skip_serializing_if = $skip:tt)?))?])*]
+        $name:ident [$($json:literal $field:ident)+] $item:item
+    ) => {
+        $item
+        impl $crate::fields::Fields for $name {
+            const NAME: &'static str = stringify!($name);
+            const FIELDS: &'static [&'static str] = &[$($json),*];
+            fn read_field<'de, D: serde::Deserializer<'de>>(&mut self, position: usize, from: D) -> ::core::result::Result<(), D::Error> {
+                #[allow(non_camel_case_types, clippy::enum_variant_names, reason = "the variants are the field names")]
+                enum Position { $($field),* }
+                $(if position == Position::$field as usize {
+                    return $crate::fields::read_into(&mut self.$field, from);
+                })*
+                $crate::fields::read_into(&mut serde::de::IgnoredAny, from)
+            }
+        }
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> ::core::result::Result<Self, D::Error> {
+                $crate::fields::deserialize(from)
+            }
+        }
+    };
+    ($attributes:tt $name:ident $fields:tt $item:item) => {
+        #[derive(serde::Deserialize)]
+        $item
+    };
 }
 
 /// An enum written as a string on the wire. The first variant is the default and also stands for the empty string.

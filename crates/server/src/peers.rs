@@ -250,5 +250,5 @@ async fn exchange_addresses(peers: &Peers, target: &str, here: &HereIsServer) ->
         let why = String::from_utf8_lossy(&body).into_owned();
         return Err(if status == StatusCode::GONE { NotTold::Gone(why) } else { NotTold::Refused(why) });
     }
-    rmp_serde::from_slice(&body).map_err(|e| unreached(e.to_string()))
+    floe_model::msgpack::from_slice(&body).map_err(|e| unreached(e.to_string()))
 }

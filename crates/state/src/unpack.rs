@@ -27,14 +27,14 @@ impl<'a> Fields<'a> {
         for _ in 0..count {
             let (name, after) = split(rest)?;
             let (value, after) = split(after)?;
-            fields.insert(rmp_serde::from_slice(name)?, value);
+            fields.insert(floe_model::msgpack::from_slice(name)?, value);
             rest = after;
         }
         Ok(Self(fields))
     }
 
     pub(crate) fn get<T: DeserializeOwned + Default>(&self, name: &str) -> Result<T, DecodeError> {
-        self.0.get(name).map_or_else(|| Ok(T::default()), |bytes| Ok(rmp_serde::from_slice(bytes)?))
+        self.0.get(name).map_or_else(|| Ok(T::default()), |bytes| Ok(floe_model::msgpack::from_slice(bytes)?))
     }
 
     /// What `make` makes of each row of a table, in their order.
@@ -62,7 +62,7 @@ struct Part<'a> {
 
 impl Part<'_> {
     fn read<R: DeserializeOwned, T>(&self, make: impl Fn(R) -> Result<T, DecodeError>) -> Result<Vec<T>, DecodeError> {
-        let mut rows = rmp_serde::Deserializer::from_read_ref(self.bytes);
+        let mut rows = floe_model::msgpack::Reader::new(self.bytes);
         (0..self.count).map(|_| make(R::deserialize(&mut rows)?)).collect()
     }
 }

@@ -112,7 +112,7 @@ impl IdentityFile {
                 what()
             )
         };
-        rmp_serde::from_slice(&bytes).map(Some).with_context(damaged)
+        floe_model::msgpack::from_slice(&bytes).map(Some).with_context(damaged)
     }
 
     /// Writes the file: the old content or the new one is there, whatever happens.

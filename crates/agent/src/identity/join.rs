@@ -90,7 +90,7 @@ async fn ask(channels: &Channels, server: &str, join: &Join) -> anyhow::Result<A
     };
     let text = || String::from_utf8_lossy(&body).into_owned();
     Ok(match status {
-        StatusCode::OK => match rmp_serde::from_slice(&body) {
+        StatusCode::OK => match floe_model::msgpack::from_slice(&body) {
             Ok(joined) => Answer::Joined(Box::new(joined)),
             Err(error) => Answer::Refused(format!("cannot decode its response ({error}): is it running a newer version?")),
         },

@@ -171,5 +171,5 @@ async fn post<Q: Serialize, A: DeserializeOwned>(channels: &Channels, server: &s
     if !status.is_success() {
         bail!("server {server} refused: {}", String::from_utf8_lossy(&body));
     }
-    Ok(rmp_serde::from_slice(&body)?)
+    Ok(floe_model::msgpack::from_slice(&body)?)
 }

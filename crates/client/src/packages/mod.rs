@@ -122,7 +122,7 @@ impl Packages {
         ask.args(["--store", "dummy://", "--eval", "--strict", "-E", "[ builtins.nixVersion builtins.storeDir ]"]);
         let answer = tokio::time::timeout(ANSWERS_WITHIN, answer_of(ask, |_| {})).await;
         let answer = answer.unwrap_or(Err(PackageError::TooLate(ANSWERS_WITHIN)));
-        let answer = answer.map_err(|e| format!("this node's nix does not work: {}", crate::db::words(&e)))?;
+        let answer = answer.map_err(|e| format!("this node's nix does not work: {}", floe_errors::chain(&e)))?;
         match answer.split('"').collect::<Vec<_>>().as_slice() {
             [_, version, _, store, _] => {
                 let (version, store) = ((*version).to_owned(), (*store).to_owned());
@@ -265,7 +265,7 @@ fn find() -> Option<PathBuf> {
 
 /// What this task has already, if it is all there and just what it wants.
 fn recorded(folder: &Path, wanted: &Wanted) -> Option<Closure> {
-    let record: Record = rmp_serde::from_slice(&fs::read(folder.join("record")).ok()?).ok()?;
+    let record: Record = floe_model::msgpack::from_slice(&fs::read(folder.join("record")).ok()?).ok()?;
     let same = record.packages == wanted.packages && record.named == wanted.named;
     (same && record.closure.paths.iter().all(|path| path.symlink_metadata().is_ok())).then_some(record.closure)
 }

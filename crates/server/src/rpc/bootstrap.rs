@@ -40,8 +40,8 @@ pub fn seal_question(secret: &BootstrapSecret, from: AgentId) -> Result<(Sealed,
 pub fn open_answer(secret: &BootstrapSecret, question: &Sealed, message: &[u8]) -> Result<(AgentId, Standing), String> {
     let answer = read(message).map_err(|(_, why)| why)?;
     let opened = secret.read_answer(question, &answer).map_err(|e| format!("cannot decode its response: {e}"))?;
-    let standing =
-        rmp_serde::from_slice(&opened).map_err(|e| format!("cannot decode its response ({e}): is it running a newer version?"))?;
+    let standing = floe_model::msgpack::from_slice(&opened)
+        .map_err(|e| format!("cannot decode its response ({e}): is it running a newer version?"))?;
     Ok((answer.from, standing))
 }
 
@@ -54,7 +54,7 @@ fn read(message: &[u8]) -> Result<Sealed, Failure> {
         return Err((StatusCode::PAYLOAD_TOO_LARGE, format!("a bootstrap message has at most {MAX_MESSAGE_BYTES} bytes")));
     }
     let message: Bootstrap =
-        rmp_serde::from_slice(message).map_err(|e| (StatusCode::BAD_REQUEST, format!("decode bootstrap message: {e}")))?;
+        floe_model::msgpack::from_slice(message).map_err(|e| (StatusCode::BAD_REQUEST, format!("decode bootstrap message: {e}")))?;
     let refuse = |why: String| (StatusCode::BAD_REQUEST, format!("decode bootstrap message: {why}"));
     let from = message.from.parse().map_err(|e: floe_pki::IdentityError| refuse(e.to_string()))?;
     let salt = message.salt.try_into().map_err(|_| refuse("its salt is not 32 bytes long".to_owned()))?;

@@ -188,7 +188,7 @@ const REMOVED: &str = "this server was removed from the cluster: try another ser
 type Failure = (StatusCode, String);
 
 fn decode<T: DeserializeOwned>(body: &Bytes) -> Result<T, Failure> {
-    rmp_serde::from_slice(body).map_err(|e| (StatusCode::BAD_REQUEST, format!("decode request: {e}")))
+    floe_model::msgpack::from_slice(body).map_err(|e| (StatusCode::BAD_REQUEST, format!("decode request: {e}")))
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>, Failure> {

@@ -118,17 +118,6 @@ pub fn decode(bytes: &[u8]) -> Result<Archive, ArchiveError> {
     Ok(Archive { metadata, state, file_digest: digest.iter().map(|byte| format!("{byte:02x}")).collect() })
 }
 
-/// An error with its causes, in one line.
-pub(crate) fn in_words(error: &ArchiveError) -> String {
-    let mut text = error.to_string();
-    let mut cause = std::error::Error::source(error);
-    while let Some(next) = cause {
-        text.push_str(&format!(": {next}"));
-        cause = next.source();
-    }
-    text
-}
-
 /// The SHA-256 of a whole file, as it travels.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     Sha256::digest(bytes).into()
@@ -164,7 +153,7 @@ fn parts(head: &[u8]) -> Result<(Metadata, &[u8]), ArchiveError> {
         return Err(ArchiveError::Damaged("its metadata is too long"));
     }
     let (metadata, body) = rest.split_at_checked(length).ok_or(CUT)?;
-    let metadata = rmp_serde::from_slice(metadata).map_err(|_| ArchiveError::Damaged("its metadata cannot be read"))?;
+    let metadata = floe_model::msgpack::from_slice(metadata).map_err(|_| ArchiveError::Damaged("its metadata cannot be read"))?;
     Ok((metadata, body))
 }
 

@@ -184,7 +184,7 @@ impl Store {
     }
 
     fn decode<V: DeserializeOwned>(&self, table: &'static str, key: Key<'_>, body: &[u8]) -> Result<V, LocalError> {
-        rmp_serde::from_slice(body).map_err(|cause| LocalError::Decode { table, key: format!("{}/{}", key.0, key.1), cause })
+        floe_model::msgpack::from_slice(body).map_err(|cause| LocalError::Decode { table, key: format!("{}/{}", key.0, key.1), cause })
     }
 
     fn failed(&self, e: impl Into<redb::Error>) -> LocalError {

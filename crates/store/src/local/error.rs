@@ -72,6 +72,6 @@ pub enum LocalError {
         key: String,
         /// Why not.
         #[source]
-        cause: rmp_serde::decode::Error,
+        cause: floe_model::msgpack::Error,
     },
 }
