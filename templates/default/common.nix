@@ -1,5 +1,10 @@
 # Configuration shared by all hosts. For a single host, such as the server that declares jobs, use `modules` in hosts.nix.
-{ pkgs, ... }:
+{
+  config,
+  lib,
+  pkgs,
+  ...
+}:
 {
   users.users.root.openssh.authorizedKeys.keys = [
     # Replace this with your public key, or you will be locked out.
@@ -8,6 +13,13 @@
   services.openssh.settings = {
     PasswordAuthentication = false;
     KbdInteractiveAuthentication = false;
+  };
+
+  # The leader saves snapshots to its own disk. Add `bucket` to keep copies outside the cluster.
+  services.floe.snapshots = lib.mkIf config.services.floe.server.enable {
+    directory = "/var/backups/floe";
+    interval = "1h";
+    retain = 48;
   };
 
   # Lets `nix` tasks refer to flakes, such as nixpkgs#hello.
