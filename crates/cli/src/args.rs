@@ -1,6 +1,7 @@
 //! Every command with its flags.
 
 mod acl;
+pub(crate) mod authoring;
 pub(crate) mod batch;
 mod cluster;
 pub(crate) mod events;
@@ -88,6 +89,8 @@ pub(crate) enum Command {
     Agent(AgentArgs),
     /// Run jobs on a temporary local node, and clean up on Ctrl-C
     Up(UpArgs),
+    /// Format HCL job and configuration files
+    Fmt(authoring::FmtArgs),
     /// Run, plan, inspect, scale and stop jobs
     Job {
         #[command(subcommand)]

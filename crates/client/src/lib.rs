@@ -67,6 +67,7 @@ pub use config::{
     ArtifactSettings, ClientConfig, Description, HostVolume, ImageSettings, JOB_PART, NAMESPACE_PART, Override, Reserve, StoreSettings,
 };
 pub use devices::DEFAULT_FOLDERS as DEFAULT_CDI_FOLDERS;
+pub use fingerprint::network::default_interface;
 pub use floe_artifacts::Limits as ArtifactLimits;
 pub use floe_forward::{
     Config as LogForwarder, Credentials as LogCredentials, Http as LogServer, MAX_LINE_BYTES, RESERVED_LABELS, Sink as LogSink,

@@ -211,7 +211,7 @@ impl Client {
         let link = Link::new(config.servers.clone(), node.id.clone());
         let node = watch::Sender::new(Arc::new(node));
         let host_volumes = watch::Sender::new(Arc::new(offered));
-        let volume_maker = volumes::Maker::new(folders);
+        let volume_maker = Arc::new(volumes::Maker::new(folders, node.borrow().id.clone(), host_volumes.clone(), db.clone()));
         let reporter = Reporter::default();
         let link_of_runners = link.clone();
         let (values, folders, registry) = (Values::default(), Mutex::default(), Registry::default());
@@ -675,7 +675,7 @@ impl NodeApi for Client {
         let entry = self.inner.registry.holder_of_data(&alloc, &paths);
         Box::pin(async move {
             match entry {
-                Some(entry) => disk::send(&entry, &paths),
+                Some(entry) => disk::send(entry.alloc.clone(), entry.runner.has_ended(), &paths),
                 None => Err(DiskError::UnknownAlloc(alloc)),
             }
         })
@@ -760,11 +760,11 @@ impl NodeApi for Client {
     }
 
     fn make_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<MadeHostVolume, NodeError>> {
-        Box::pin(volumes::make(self.inner.shared.clone(), volume))
+        Box::pin(volumes::make(self.inner.shared.volume_maker.clone(), volume))
     }
 
     fn remove_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<(), NodeError>> {
-        Box::pin(volumes::remove(self.inner.shared.clone(), volume))
+        Box::pin(volumes::remove(self.inner.shared.volume_maker.clone(), volume))
     }
 
     fn metadata(&self, more: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>> {

@@ -53,7 +53,7 @@ pub(crate) fn interfaces() -> Vec<Address> {
 }
 
 /// The interface of the default route.
-pub(crate) fn default_interface() -> Option<String> {
+pub fn default_interface() -> Option<String> {
     default_device(&fs::read_to_string("/proc/self/net/route").unwrap_or_default())
 }
 

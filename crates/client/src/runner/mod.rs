@@ -73,7 +73,7 @@ pub(crate) struct Shared {
     /// The volumes that this node offers.
     pub(crate) host_volumes: watch::Sender<Arc<Offered>>,
     /// What makes more of them.
-    pub(crate) volume_maker: Maker,
+    pub(crate) volume_maker: Arc<Maker>,
     pub(crate) paths: NodePaths,
     pub(crate) db: Db,
     /// `None` when this machine cannot connect allocations to a bridge.

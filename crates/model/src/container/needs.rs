@@ -90,6 +90,13 @@ pub fn version_13_feature(group: &TaskGroup) -> Option<&str> {
 }
 
 fn task_feature(task: &Task) -> Option<&str> {
+    if task
+        .artifacts
+        .iter()
+        .any(|artifact| crate::task_path::unmounted_entry(&artifact.relative_dest).is_some_and(|entry| !entry.is_empty()))
+    {
+        return Some("an artifact outside local/");
+    }
     if task.volume_mounts.iter().any(|mount| mount.propagation_mode == "bidirectional") {
         return Some("propagation_mode \"bidirectional\"");
     }

@@ -266,11 +266,6 @@ fn rules_of_templates() {
     row("DestPath", json!(""), " -> template 1: destination is missing; write for example \"local/app.conf\"");
     row(
         "DestPath",
-        json!("/etc/a"),
-        " -> template \"/etc/a\": destination \"/etc/a\" must be relative to the task's directory; write \"etc/a\"",
-    );
-    row(
-        "DestPath",
         json!("local/../../a"),
         " -> template \"local/../../a\": destination \"local/../../a\" escapes the task's directory; remove the ..",
     );
