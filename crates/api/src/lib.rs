@@ -13,12 +13,15 @@
 #![forbid(unsafe_code)]
 
 pub mod client;
+pub mod events;
 pub mod filter;
 pub mod node;
 pub mod query;
 pub mod reason;
 pub mod route;
 pub mod rpc;
+pub mod search;
+pub mod statuses;
 pub mod types;
 
 pub use client::{ApiClient, ApiError, Rows};

@@ -1,7 +1,7 @@
 //! The parameters that all routes share, read the way real clients write them.
 
 use floe_model::{Namespace, Nanos, ids::DEFAULT_NAMESPACE};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map::Entry};
 
 /// The longest that a blocking query waits, in the words of the protocol 300 s.
 pub const MAX_WAIT: Nanos = Nanos::from_mins(5);
@@ -12,6 +12,8 @@ pub const MAX_QUERY_BYTES: usize = 8 * 1024;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
     params: BTreeMap<String, String>,
+    /// Later values of the parameters that are given more than once.
+    repeated: Vec<(String, String)>,
 }
 
 /// A parameter that cannot be read.
@@ -31,13 +33,17 @@ impl Query {
         if text.len() > MAX_QUERY_BYTES {
             return Err(QueryError { name: "*".to_owned(), reason: format!("the query is longer than {MAX_QUERY_BYTES} bytes") });
         }
-        let mut params = BTreeMap::new();
+        let (mut params, mut repeated) = (BTreeMap::new(), Vec::new());
         for pair in text.split('&').filter(|p| !p.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             let plain = |s: &str| percent_encoding::percent_decode_str(&s.replace('+', " ")).decode_utf8_lossy().into_owned();
-            params.entry(plain(key)).or_insert_with(|| plain(value));
+            if let Entry::Vacant(first) = params.entry(plain(key)) {
+                first.insert(plain(value));
+            } else {
+                repeated.push((plain(key), plain(value)));
+            }
         }
-        Ok(Query { params })
+        Ok(Query { params, repeated })
     }
 
     /// All parameters, in order of name.
@@ -50,6 +56,11 @@ impl Query {
         let encode = |text: &str| percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string();
         let pairs: Vec<String> = self.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
         if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
+    }
+
+    /// Every value of a parameter that may be repeated.
+    pub fn all<'q>(&'q self, name: &'q str) -> impl Iterator<Item = &'q str> {
+        self.get(name).into_iter().chain(self.repeated.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str()))
     }
 
     /// A parameter's text.

@@ -324,7 +324,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.applied = Applied { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
         self.check.replaced();
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some((meta, own));
-        self.publisher.publish(self.applied.state.clone(), vec![Change::Everything], Vec::new());
+        let (state, changes) = (self.applied.state.clone(), vec![Change::Everything]);
+        let event = Event { index: state.log_index(), effects: floe_state::Effects { changes: changes.clone() }, state: state.clone() };
+        self.publisher.publish(state, changes, vec![event]);
         Ok(())
     }
 

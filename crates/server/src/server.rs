@@ -1,5 +1,7 @@
 //! The server's handle: what its endpoints share.
 
+pub(crate) mod events;
+
 use crate::{
     autopilot::LatestHealth,
     autoscaler::{self, AutoscalerConfig},
@@ -89,6 +91,7 @@ pub struct Server {
 struct Inner {
     config: ServerConfig,
     consensus: Consensus,
+    events: events::EventLog,
     leader: LeaderHandle,
     reports: Reports,
     door: Option<Doorkeeper>,
@@ -108,6 +111,7 @@ impl Server {
     pub fn start(config: ServerConfig, consensus: Consensus, door: Option<Doorkeeper>) -> Self {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
+        let events = events::start(consensus.clone(), stop.clone(), &tasks);
         let leader = leader::start(&config, &consensus, &stop, &tasks);
         let reports = reports::start(consensus.clone(), &stop, &tasks);
         for _ in 0..config.workers.max(1) {
@@ -117,7 +121,7 @@ impl Server {
         let health = crate::autopilot::start(&consensus, config.autopilot.clone(), &stop, &tasks);
         let (snapshots, keks) = (SnapshotAgents::default(), RwLock::new(config.keks.clone()));
         let (root_keys, plans) = (RootKeys::default(), Semaphore::new(crate::http::MAX_PLANS));
-        let inner = Inner { config, consensus, leader, reports, door, health, snapshots, keks, root_keys, plans, stop, tasks };
+        let inner = Inner { config, consensus, events, leader, reports, door, health, snapshots, keks, root_keys, plans, stop, tasks };
         let server = Server { inner: Arc::new(inner) };
         drop(executor::spawn(server.inner.tasks.track_future(crate::keyring::run(server.clone()))));
         server.keep_snapshots(server.config().snapshots.clone());
@@ -168,6 +172,9 @@ impl Server {
     /// Where the servers of the cluster listen for RPC, as far as this one knows.
     pub(crate) fn rpc_addresses(&self) -> Vec<String> {
         self.inner.consensus.members().into_iter().map(|m| m.address.rpc).collect()
+    }
+    pub(crate) fn events(&self) -> &events::EventLog {
+        &self.inner.events
     }
     pub(crate) fn leader(&self) -> &LeaderHandle {
         &self.inner.leader

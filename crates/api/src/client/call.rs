@@ -35,9 +35,24 @@ impl ApiClient {
         endpoint: E,
         query: &[(&str, String)],
     ) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
+        Ok(self.stream_with_index(endpoint, query).await?.value)
+    }
+
+    /// As [`ApiClient::stream`], with the index at which the stream was opened.
+    ///
+    /// # Errors
+    /// As [`ApiClient::stream`].
+    pub async fn stream_with_index<E: Endpoint<Request = ()>>(
+        &self,
+        endpoint: E,
+        query: &[(&str, String)],
+    ) -> Result<Answer<BoxStream<'static, Result<Bytes, ApiError>>>, ApiError> {
         let path = endpoint.path();
-        let chunks = self.send(http_method(E::SPEC), &path, query, None, None).await?.bytes_stream();
-        Ok(chunks.map(move |chunk| chunk.map_err(|e| ApiError::BadAnswer { path: path.clone(), cause: e.to_string() })).boxed())
+        let response = self.send(http_method(E::SPEC), &path, query, None, None).await?;
+        let index = response.headers().get(crate::INDEX_HEADER).and_then(|index| index.to_str().ok()?.parse().ok()).unwrap_or(0);
+        let chunks =
+            response.bytes_stream().map(move |chunk| chunk.map_err(|e| ApiError::BadAnswer { path: path.clone(), cause: e.to_string() }));
+        Ok(Answer { value: chunks.boxed(), index })
     }
 
     async fn send_to(&self, spec: &RouteSpec, path: &str, query: &[(&str, String)], body: Option<Body>) -> Result<Response, ApiError> {

@@ -112,6 +112,15 @@ macro_rules! declare {
             $(($file::SPEC, |next| Route::ClientFiles(FileAction::$action, next())),)*
         ];
 
+        #[cfg(test)]
+        use super::reference::schema::{Body, Content};
+
+        #[cfg(test)]
+        pub(super) static BODIES: &[(&RouteSpec, Content, Content)] = &[
+            $(($name::SPEC, <<$name as Endpoint>::Request as Body>::content, <<$name as Endpoint>::Response as Body>::content),)*
+            $(($file::SPEC, <() as Body>::content, <<$file as Endpoint>::Response as Body>::content),)*
+        ];
+
         /// Calls the handler of a route, with `$context` as its first argument. Handler paths resolve where this is expanded.
         #[doc(hidden)]
         #[macro_export]

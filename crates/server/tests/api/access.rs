@@ -7,7 +7,7 @@ use axum::{
 };
 use serde_json::{Value, json};
 
-const OPERATOR: &str = "the operator's token";
+pub const OPERATOR: &str = "the operator's token";
 
 /// What a policy says that allows reading, or everything that is not for management.
 fn rules(level: &str, variables: &str) -> String {
@@ -19,7 +19,7 @@ fn rules(level: &str, variables: &str) -> String {
 }
 
 impl World {
-    async fn send_as(&self, method: &str, path: &str, token: &str, body: &Value) -> Answer {
+    pub async fn send_as(&self, method: &str, path: &str, token: &str, body: &Value) -> Answer {
         let method = Method::from_bytes(method.as_bytes()).unwrap();
         let request = Request::builder().method(method).uri(path).header("X-Nomad-Token", token);
         self.send(request.body(Body::from(if body.is_null() { String::new() } else { body.to_string() })).unwrap()).await
@@ -30,7 +30,7 @@ impl World {
     }
 
     /// A token with a policy of its own.
-    async fn token_with(&self, name: &str, rules: &str) -> String {
+    pub async fn token_with(&self, name: &str, rules: &str) -> String {
         self.as_operator("PUT", &format!("/v1/acl/policy/{name}"), &json!({ "Rules": rules })).await;
         let token = self.as_operator("PUT", "/v1/acl/token", &json!({ "Name": name, "Type": "client", "Policies": [name] })).await;
         token["SecretID"].as_str().unwrap().to_owned()
@@ -228,7 +228,7 @@ async fn the_body_of_a_request_leads_nowhere_else() {
     own["Namespace"] = json!("default");
     assert!(asked(&own).await.contains("plan-job in namespace \"default\""));
     own["Namespace"] = json!("dev");
-    assert!(asked(&own).await.contains("only the namespace \"default\" exists"), "it came to the next question");
+    assert!(asked(&own).await.contains("does not exist"), "it came to the next question");
     for (read_only, source, refused) in [(true, "data", false), (false, "data", true), (true, "other", true)] {
         own["TaskGroups"][0]["Volumes"] = json!({ "v": { "Name": "v", "Type": "host", "Source": source, "ReadOnly": read_only } });
         assert_eq!(asked(&own).await.contains("on the host volume"), refused, "{source} {read_only}");

@@ -1,0 +1,62 @@
+//! `floe status ID`: finds out what an ID belongs to, and runs that object's status command.
+
+use super::{client, job, wait};
+use crate::args::{Cli, Global, JobStatusArgs};
+use anyhow::{anyhow, bail};
+use clap::Parser;
+use floe_api::{ApiClient, ApiError, route::endpoint::Search, search::SearchRequest};
+use std::process::ExitCode;
+
+/// Search contexts, and the command group of each.
+const GROUPS: &[(&str, &str)] = &[
+    ("allocs", "alloc"),
+    ("nodes", "node"),
+    ("evals", "eval"),
+    ("deployment", "deployment"),
+    ("host_volumes", "volume"),
+    ("namespaces", "namespace"),
+];
+
+pub(super) fn command(global: &Global, args: &JobStatusArgs) -> anyhow::Result<ExitCode> {
+    let (client, mut found) = (client(global)?, None);
+    let code = wait(async {
+        if let Some(prefix) = &args.job {
+            found = find(&client, prefix).await?;
+        }
+        if found.is_some() { Ok(ExitCode::SUCCESS) } else { job::status(&client, args).await }
+    })?;
+    let Some((group, id)) = found else { return Ok(code) };
+    let flags = [
+        (args.json, "--json"),
+        (args.verbose, "--verbose"),
+        (args.short, "--short"),
+        (args.evals, "--evals"),
+        (args.all_allocs, "--all-allocs"),
+    ];
+    let flags = flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag));
+    let parsed = Cli::try_parse_from(["floe", group, "status"].into_iter().chain(flags).chain(["--", &id]));
+    let command = parsed.map_err(|error| anyhow!("floe {group} status {id}: {error}"))?.command;
+    super::run(Cli { global: global.clone(), command })
+}
+
+/// The command group and ID of the one object with this prefix. Jobs take precedence, and are left to `job status`.
+async fn find(client: &ApiClient, prefix: &str) -> anyhow::Result<Option<(&'static str, String)>> {
+    let matches = match client.call(Search, &[], &SearchRequest { prefix: prefix.to_owned(), context: "all".to_owned() }).await {
+        // Older servers have no search, and `job status` names a missing permission.
+        Err(ApiError::Refused { status: 403 | 501, .. }) => return Ok(None),
+        response => response?.value.matches,
+    };
+    if matches.get("jobs").is_some_and(|jobs| !jobs.is_empty()) {
+        return Ok(None);
+    }
+    let found = GROUPS.iter().flat_map(|(context, group)| matches.get(*context).into_iter().flatten().map(|id| (*group, id.clone())));
+    let mut found: Vec<_> = found.collect();
+    if found.iter().any(|(_, id)| id == prefix) {
+        found.retain(|(_, id)| id == prefix);
+    }
+    if found.len() > 1 {
+        let lines: Vec<_> = found.iter().map(|(group, id)| format!("  {group} {id}")).collect();
+        bail!("{prefix:?} matches several objects; use a longer prefix:\n{}", lines.join("\n"));
+    }
+    Ok(found.pop())
+}

@@ -1,0 +1,79 @@
+//! Consumers of the event stream and of search.
+
+use crate::{
+    cluster::{three, written},
+    command::Running,
+    files::floe,
+    job::service,
+    world::world,
+};
+
+#[test]
+fn every_server_streams_the_same_events() {
+    world(|world| {
+        let servers = three(world);
+        ["a", "b"].iter().for_each(|job| written(&servers[0], job));
+        let index = servers[0].api().get("/v1/job/b")["CreateIndex"].to_string();
+        let arguments = ["events", "-json", "-count", "2", "-topic", "Job", "-topic", "Evaluation", "-index", &index];
+        let outputs: Vec<_> = servers.iter().map(|server| floe(world, server, &arguments).ok()).collect();
+        assert!(
+            outputs.iter().all(|output| *output == outputs[0] && output.contains(r#""Type":"JobRegistered","Key":"b""#)),
+            "{outputs:?}"
+        );
+    });
+}
+
+#[test]
+fn events_outlast_a_restart_and_status_takes_any_id() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let follower = Running::start(world.command(&["events", "-index", "0", "-address", &format!("http://{}", agent.http())]));
+        let job = service("web", "exec sleep 1000");
+        let alloc = agent.api().run_one(&job);
+        follower.wait_for(&alloc);
+        let node = agent.api().alloc(&alloc)["NodeID"].as_str().unwrap().to_owned();
+        for id in [&alloc, &node] {
+            assert_eq!(floe(world, &agent, &["status", "-json", &id[..7]]).json()["ID"], **id);
+        }
+        assert!(floe(world, &agent, &["status", "we"]).ok().contains(&alloc[..8]));
+        floe(world, &agent, &["status", "unknown"]).fails(1, &["unknown"]);
+        agent.terminate();
+        agent.start();
+        agent.api().stop(&job);
+        follower.wait_for("JobDeregistered");
+        assert_eq!(follower.stdout().matches("JobRegistered").count(), 1);
+    });
+}
+
+mod slow {
+    use super::super::programs::{isolated, serve};
+    use crate::{http::Request, job::web, world::eventually};
+    use serde_json::json;
+
+    #[test]
+    fn traefik_in_watch_mode_follows_services() {
+        isolated(|world| {
+            let agent = world.start_agent("n1");
+            let api = agent.api();
+            api.put("/v1/acl/policy/traefik", &json!({"Rules": "namespace \"default\" { capabilities = [\"read-job\"] }"}));
+            let token = api.put("/v1/acl/token", &json!({"Type": "client", "Policies": ["traefik"]}));
+            let line = format!(
+                "traefik --global.checkNewVersion=false --entrypoints.web.address=127.0.0.1:8000 --providers.nomad.watch=true \
+                 --providers.nomad.refreshInterval=1h --providers.nomad.endpoint.address=http://{} --providers.nomad.endpoint.token={}",
+                agent.http(),
+                token["SecretID"],
+            );
+            let _traefik = serve(world, 8000, &line);
+            let responds = |status| {
+                let send = || Request::get("/").send(([127, 0, 0, 1], 8000).into()).ok();
+                eventually(&format!("Traefik returns {status}"), || send().filter(|response| response.status() == status));
+            };
+            responds(404);
+            let job = web("web").announced("www", &["traefik.http.routers.www.rule=PathPrefix(`/`)"]);
+            api.run_one(&job);
+            responds(200);
+            api.stop(&job);
+            responds(404);
+        });
+    }
+}

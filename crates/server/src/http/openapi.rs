@@ -1,0 +1,11 @@
+//! Serves the OpenAPI document, which a test of floe-api generates from the route table.
+
+use super::{
+    Ctx,
+    answer::{Failure, Reply},
+};
+use axum::{http::header::CONTENT_TYPE, response::IntoResponse};
+
+pub(super) fn document(_: &Ctx) -> Result<Reply, Failure> {
+    Ok(Reply::Raw(([(CONTENT_TYPE, "application/json")], include_str!("openapi.json")).into_response()))
+}

@@ -1,0 +1,164 @@
+//! Search across kinds of objects ("contexts"): by ID prefix, or for text in names.
+
+use super::{
+    Ctx,
+    answer::{Failure, Reply},
+    scaling::policy_id,
+    viewer::{Guard, READ_JOB, Viewer},
+};
+use floe_api::search::{FuzzyMatch, FuzzySearchRequest, FuzzySearchResponse, SearchRequest, SearchResponse};
+use floe_model::{Job, Namespace, acl::Capability};
+use floe_state::State;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most results per context.
+const MAX_PREFIX_MATCHES: usize = 20;
+const MAX_FUZZY_MATCHES: usize = 100;
+const MIN_FUZZY_BYTES: usize = 2;
+
+/// Receives an object's namespace, which is empty for a global one, its ID and its name.
+type Visit<'v> = &'v mut dyn FnMut(&str, &str, Option<&str>);
+
+struct Context(&'static str, Guard, fn(&State, Visit<'_>));
+
+const CONTEXTS: &[Context] = &[
+    Context("jobs", READ_JOB, |state, visit| state.jobs().for_each(|j| visit(j.namespace.as_str(), j.id.as_str(), Some(&j.name)))),
+    Context("allocs", READ_JOB, |state, visit| state.allocs().for_each(|a| visit(a.namespace.as_str(), a.id.as_str(), Some(&a.name)))),
+    Context("evals", READ_JOB, |state, visit| state.evals().for_each(|e| visit(e.namespace.as_str(), e.id.as_str(), None))),
+    Context("deployment", READ_JOB, |state, visit| state.deployments().for_each(|d| visit(d.namespace.as_str(), d.id.as_str(), None))),
+    Context("scaling_policy", READ_JOB, |state, visit| {
+        for job in state.jobs().filter(|job| !job.stop) {
+            let groups = job.task_groups.iter().filter(|group| group.scaling.is_some());
+            groups.for_each(|group| visit(job.namespace.as_str(), &policy_id(&job.key(), &group.name), None));
+        }
+    }),
+    Context("nodes", Guard::Node, |state, visit| state.nodes().for_each(|n| visit("", n.id.as_str(), Some(&n.name)))),
+    Context("node_pools", Guard::NodePool, |state, visit| state.node_pools().into_keys().for_each(|name| visit("", name, Some(name)))),
+    Context("namespaces", Guard::Namespace, |state, visit| {
+        state.namespaces().for_each(|n| visit("", n.name.as_str(), Some(n.name.as_str())))
+    }),
+    Context("vars", Guard::Variable, |state, visit| {
+        state
+            .variables()
+            .filter(|v| !v.key.namespace.is_empty())
+            .for_each(|v| visit(v.key.namespace.as_str(), &v.key.path, Some(&v.key.path)));
+    }),
+    Context("host_volumes", Guard::Capability(Capability::HostVolumeRead), |state, visit| {
+        state.host_volumes().for_each(|v| visit(v.namespace.as_str(), v.id.as_str(), None));
+    }),
+    // floe has no CSI objects, but Nomad's CLI searches them along with host volumes.
+    Context("volumes", READ_JOB, |_, _| {}),
+    Context("plugins", READ_JOB, |_, _| {}),
+];
+
+/// The objects that one request may search.
+struct Scope {
+    state: State,
+    viewer: Viewer,
+    namespace: Namespace,
+    contexts: Vec<&'static Context>,
+}
+
+impl Scope {
+    async fn of(ctx: &Ctx, wanted: &str) -> Result<Scope, Failure> {
+        let mut contexts: Vec<_> = CONTEXTS.iter().filter(|context| ["", "all", context.0].contains(&wanted)).collect();
+        if contexts.is_empty() {
+            let known = CONTEXTS.iter().map(|context| context.0).collect::<Vec<_>>().join(", ");
+            return Err(Failure::bad(format!("unknown search context {wanted:?}: use all, or one of {known}")));
+        }
+        let (viewer, namespace) = (Viewer::of(ctx), ctx.query.namespace());
+        viewer.check_any(contexts.iter().map(|context| context.1), namespace.as_str())?;
+        contexts.retain(|context| viewer.check(context.1, namespace.as_str()).is_ok());
+        Ok(Scope { state: ctx.present_state().await?, viewer, namespace, contexts })
+    }
+
+    fn includes(&self, guard: Guard, namespace: &str, id: &str) -> bool {
+        (namespace.is_empty() || self.namespace == "*" || self.namespace == namespace) && self.viewer.sees(guard, namespace, id)
+    }
+}
+
+/// Keeps the `limit` lowest items, and one more as the sign of truncation.
+fn keep<T: Ord>(best: &mut BTreeSet<T>, item: T, limit: usize) {
+    best.insert(item);
+    if best.len() > limit + 1 {
+        best.pop_last();
+    }
+}
+
+pub(super) async fn prefix(ctx: &Ctx) -> Result<Reply, Failure> {
+    let request = ctx.decode::<SearchRequest>()?.value;
+    let scope = Scope::of(ctx, &request.context).await?;
+    let mut response = SearchResponse::default();
+    for &&Context(context, guard, objects) in &scope.contexts {
+        let mut ids = BTreeSet::new();
+        objects(&scope.state, &mut |namespace, id, _| {
+            if id.starts_with(&request.prefix) && scope.includes(guard, namespace, id) {
+                keep(&mut ids, id.to_owned(), MAX_PREFIX_MATCHES);
+            }
+        });
+        response.truncations.insert(context.to_owned(), ids.len() > MAX_PREFIX_MATCHES);
+        response.matches.insert(context.to_owned(), ids.into_iter().take(MAX_PREFIX_MATCHES).collect());
+    }
+    Reply::read(&response, ctx.meta(scope.state.index())?)
+}
+
+/// Sorts by the position of the text, then by the length of the name, the name and the scope.
+type Ranked = (usize, usize, String, Vec<String>);
+
+struct Ranking {
+    text: String,
+    best: BTreeMap<&'static str, BTreeSet<Ranked>>,
+}
+
+impl Ranking {
+    fn offer(&mut self, context: &'static str, name: &str, scope: &[&str]) {
+        if let Some(position) = name.to_lowercase().find(&self.text) {
+            let scope = scope.iter().filter(|part| !part.is_empty()).map(ToString::to_string).collect();
+            keep(self.best.entry(context).or_default(), (position, name.len(), name.to_owned(), scope), MAX_FUZZY_MATCHES);
+        }
+    }
+
+    fn offer_parts(&mut self, job: &Job) {
+        let (namespace, id) = (job.namespace.as_str(), job.id.as_str());
+        for group in &job.task_groups {
+            self.offer("groups", &group.name, &[namespace, id]);
+            group.services.iter().for_each(|service| self.offer("services", &service.name, &[namespace, id, &group.name]));
+            for task in &group.tasks {
+                self.offer("tasks", &task.name, &[namespace, id, &group.name]);
+                let scope = [namespace, id, &group.name, &task.name];
+                task.services.iter().for_each(|service| self.offer("services", &service.name, &scope));
+                for (context, key) in [("images", "image"), ("commands", "command"), ("classes", "class")] {
+                    self.offer(context, task.config.get(key).and_then(|value| value.as_str()).unwrap_or_default(), &scope);
+                }
+            }
+        }
+    }
+}
+
+pub(super) async fn fuzzy(ctx: &Ctx) -> Result<Reply, Failure> {
+    let request = ctx.decode::<FuzzySearchRequest>()?.value;
+    let scope = Scope::of(ctx, &request.context).await?;
+    if request.text.len() < MIN_FUZZY_BYTES {
+        return Err(Failure::bad(format!("fuzzy search needs at least {MIN_FUZZY_BYTES} characters")));
+    }
+    let (mut ranking, mut response) =
+        (Ranking { text: request.text.to_lowercase(), best: BTreeMap::new() }, FuzzySearchResponse::default());
+    for &&Context(context, guard, objects) in &scope.contexts {
+        response.truncations.insert(context.to_owned(), false);
+        objects(&scope.state, &mut |namespace, id, name| match name {
+            _ if !scope.includes(guard, namespace, id) => {}
+            Some(name) => ranking.offer(context, name, &[namespace, id]),
+            None if id.starts_with(&ranking.text) => ranking.offer(context, id, &[]),
+            None => {}
+        });
+        if context == "jobs" {
+            scope.state.jobs().filter(|job| scope.includes(guard, job.namespace.as_str(), "")).for_each(|job| ranking.offer_parts(job));
+        }
+    }
+    for (context, best) in ranking.best {
+        response.truncations.insert(context.to_owned(), best.len() > MAX_FUZZY_MATCHES);
+        let matches = best.into_iter().take(MAX_FUZZY_MATCHES).map(|(_, _, id, scope)| FuzzyMatch { id, scope });
+        response.matches.insert(context.to_owned(), matches.collect());
+    }
+    Reply::read(&response, ctx.meta(scope.state.index())?)
+}

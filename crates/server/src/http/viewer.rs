@@ -1,0 +1,67 @@
+//! Read permissions for the routes that span many kinds of objects: the event stream and search.
+
+use super::{Ctx, access::Who, answer::Failure};
+use floe_model::acl::{Area, Capability, Level, PoolCapability, VariableCapability};
+
+/// The permission that guards a kind of object.
+#[derive(Clone, Copy)]
+pub(super) enum Guard {
+    Capability(Capability),
+    Namespace,
+    Node,
+    NodePool,
+    Variable,
+    Management,
+}
+
+pub(super) const READ_JOB: Guard = Guard::Capability(Capability::ReadJob);
+
+pub(super) struct Viewer {
+    pub(super) who: Who,
+    /// Variables and ACL objects never pass through a client agent.
+    via_client: bool,
+}
+
+impl Viewer {
+    pub(super) fn of(ctx: &Ctx) -> Self {
+        Self { who: ctx.who.clone(), via_client: ctx.credentials.is_from_client() }
+    }
+
+    /// Whether the caller may see one object.
+    pub(super) fn sees(&self, guard: Guard, namespace: &str, key: &str) -> bool {
+        match guard {
+            Guard::Capability(wanted) => self.who.has(|rights| rights.may(namespace, wanted)),
+            Guard::Namespace => self.who.has(|rights| rights.sees_namespace(key)),
+            Guard::Node => self.who.has(|rights| rights.may_area(Area::Node, Level::Read)),
+            Guard::NodePool => self.who.has(|rights| rights.may_pool(key, PoolCapability::Read)),
+            Guard::Variable => !self.via_client && self.who.has(|rights| rights.may_variable(namespace, key, VariableCapability::List)),
+            Guard::Management => !self.via_client && self.who.is_operator(),
+        }
+    }
+
+    /// Refuses a caller who certainly sees no object of this kind in `namespace`, which may be `*`.
+    pub(super) fn check(&self, guard: Guard, namespace: &str) -> Result<(), Failure> {
+        let missing = match guard {
+            Guard::Variable | Guard::Management if self.via_client => "a server agent".to_owned(),
+            Guard::Capability(wanted) if namespace == "*" && self.who.has(|rights| rights.may_anywhere(wanted)) => return Ok(()),
+            Guard::Capability(_) | Guard::Node | Guard::Management if self.sees(guard, namespace, "") => return Ok(()),
+            Guard::Capability(wanted) => format!("{wanted} in namespace {namespace:?}"),
+            Guard::Node => "node:read".to_owned(),
+            Guard::Management => "a management token".to_owned(),
+            // The rest are granted by name, so any policy may allow some.
+            _ if self.who.has(|rights| *rights != Default::default()) => return Ok(()),
+            _ => "a token with a policy".to_owned(),
+        };
+        Err(self.who.denied(&missing))
+    }
+
+    /// As [`Viewer::check`], where one of several kinds is enough.
+    pub(super) fn check_any(&self, guards: impl Iterator<Item = Guard>, namespace: &str) -> Result<(), Failure> {
+        let mut refusal = None;
+        for guard in guards {
+            let Err(failure) = self.check(guard, namespace) else { return Ok(()) };
+            refusal.get_or_insert(failure);
+        }
+        refusal.map_or(Ok(()), Err)
+    }
+}

@@ -1,0 +1,193 @@
+//! Derives events by comparing the changed rows before and after an entry.
+
+use super::Event;
+use floe_api::types::{AclPolicy, AclToken};
+use floe_model::{Allocation, Deployment, Namespace, Node, Value};
+use floe_state::{Change, State};
+use serde_json::json;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, OnceLock},
+};
+
+/// The events of one entry, in an order that all servers share.
+pub(super) fn events(changes: &[Change], before: &State, after: &State) -> Vec<Event> {
+    let mut entry = Entry { before, after, events: Vec::new() };
+    for change in changes.iter().collect::<BTreeSet<_>>() {
+        entry.namespaced(change);
+        entry.global(change);
+    }
+    entry.events
+}
+
+struct Entry<'s> {
+    before: &'s State,
+    after: &'s State,
+    events: Vec<Event>,
+}
+
+impl<'s> Entry<'s> {
+    /// The last version of a row, and whether the entry deleted it.
+    fn row<T: 's>(&self, find: impl Fn(&'s State) -> Option<&'s Arc<T>>) -> Option<(Arc<T>, bool)> {
+        find(self.after).map(|row| (row.clone(), false)).or_else(|| Some((find(self.before)?.clone(), true)))
+    }
+
+    /// The first of `keys` is the event's key, and the others are its filter keys.
+    fn push(&mut self, (topic, kind): (&str, &str), namespace: &Namespace, keys: &[&str], payload: Payload) {
+        let mut keys = keys.iter().map(ToString::to_string);
+        let header = floe_api::events::Event {
+            topic: topic.to_owned(),
+            kind: kind.to_owned(),
+            key: keys.next().unwrap_or_default(),
+            namespace: namespace.clone(),
+            filter_keys: keys.collect(),
+            index: self.after.index(),
+            payload: Value::Null,
+        };
+        self.events.push(Event { header, payload, json: OnceLock::new() });
+    }
+
+    /// Garbage collection of allocations, evaluations and deployments has no events.
+    fn namespaced(&mut self, change: &Change) -> Option<()> {
+        match change {
+            Change::Job(key) => {
+                let (job, deleted) = self.row(|state| state.job(key))?;
+                let kind = match self.before.job(key) {
+                    _ if deleted => "JobDeregistered",
+                    Some(old) if job.stop && !old.stop => "JobDeregistered",
+                    Some(old) if old.job_modify_index == job.job_modify_index => "AllocationUpdated",
+                    _ => "JobRegistered",
+                };
+                let payload = move || if deleted { json!({"Job": *job, "Deleted": true}) } else { json!({"Job": *job}) };
+                self.push(("Job", kind), &key.namespace, &[key.id.as_str()], Box::new(payload));
+            }
+            Change::Alloc(id) => {
+                let alloc = self.after.alloc(id)?;
+                let kind = self.before.alloc(id).map_or("PlanResult", |old| alloc_kind(old, alloc));
+                let (row, keys) = (alloc.clone(), [id.as_str(), alloc.job_id.as_str(), alloc.deployment_id.as_str()]);
+                let payload = move || json!({"Allocation": Allocation { job: None, ..Allocation::clone(&row) }});
+                self.push(("Allocation", kind), &alloc.namespace, &keys, Box::new(payload));
+            }
+            Change::Eval(id) => {
+                let eval = self.after.eval(id)?;
+                let keys = [id.as_str(), eval.job_id.as_str(), eval.deployment_id.as_str()];
+                self.push(("Evaluation", "EvaluationUpdated"), &eval.namespace, &keys, whole("Evaluation", eval));
+            }
+            Change::Deployment(id) => {
+                let new = self.after.deployment(id)?;
+                let kind = self.before.deployment(id).map_or("PlanResult", |old| deployment_kind(old, new));
+                self.push(("Deployment", kind), &new.namespace, &[id.as_str(), new.job_id.as_str()], whole("Deployment", new));
+            }
+            Change::Service { namespace, name } => self.services(namespace, name),
+            Change::HostVolume(id) => {
+                let (volume, deleted) = self.row(|state| state.host_volume(id))?;
+                let kind = if deleted { "HostVolumeDeleted" } else { "HostVolumeRegistered" };
+                self.push(
+                    ("HostVolume", kind),
+                    &volume.namespace,
+                    &[id.as_str(), &volume.name, &volume.plugin_id],
+                    whole("Volume", &volume),
+                );
+            }
+            // Variables without a namespace are internal.
+            Change::Variable(key) if !key.namespace.is_empty() => {
+                let (row, deleted) = self.row(|state| state.variable(key))?;
+                // Copies, so that the log does not keep the items alive.
+                let (own, created, modified) = (key.clone(), (row.create_index, row.create_time), (row.modify_index, row.modify_time));
+                let payload = move || {
+                    json!({"Deleted": deleted, "Metadata": {
+                        "Namespace": own.namespace, "Path": own.path,
+                        "CreateIndex": created.0, "CreateTime": created.1, "ModifyIndex": modified.0, "ModifyTime": modified.1,
+                    }})
+                };
+                self.push(("Variable", "VariableUpdated"), &key.namespace, &[&key.path], Box::new(payload));
+            }
+            _ => {}
+        }
+        Some(())
+    }
+
+    fn services(&mut self, namespace: &Namespace, name: &str) {
+        let (before, after) = (self.before, self.after);
+        let mut old: BTreeMap<_, _> = before.service(namespace, name).map(|row| (&row.id, row)).collect();
+        let new = after.service(namespace, name).filter(|row| old.remove(&row.id).is_none_or(|was| !Arc::ptr_eq(was, row) && was != *row));
+        let registered: Vec<_> = new.map(|row| ("ServiceRegistration", row)).collect();
+        for (kind, row) in old.into_values().map(|row| ("ServiceDeregistration", row)).chain(registered) {
+            self.push(("Service", kind), namespace, &[&row.id, row.job_id.as_str(), name], whole("Service", row));
+        }
+    }
+
+    fn global(&mut self, change: &Change) -> Option<()> {
+        match change {
+            Change::Node(id) => {
+                let (node, deleted) = self.row(|state| state.node(id))?;
+                let kind = self.before.node(id).map_or("NodeRegistration", |old| node_kind(old, &node));
+                let kind = if deleted { "NodeDeregistration" } else { kind };
+                self.push(("Node", kind), &Namespace::default(), &[id.as_str()], whole("Node", &node));
+            }
+            Change::NodePool(name) => {
+                let find = |state: &State| state.node_pools().remove(name.as_str());
+                let new = find(self.after);
+                let (deleted, pool) = (new.is_none(), new.or_else(|| find(self.before))?);
+                self.upserted("NodePool", deleted, &[name], whole("NodePool", &pool));
+            }
+            Change::Policy(name) => {
+                let (policy, deleted) = self.row(|state| state.policy(name))?;
+                self.upserted("ACLPolicy", deleted, &[name], Box::new(move || json!({"ACLPolicy": AclPolicy::from(&*policy)})));
+            }
+            Change::Token(accessor) => {
+                let (token, deleted) = self.row(|state| state.token(accessor))?;
+                self.upserted("ACLToken", deleted, &[accessor], Box::new(move || json!({"ACLToken": AclToken::from(&*token)})));
+            }
+            _ => {}
+        }
+        Some(())
+    }
+
+    fn upserted(&mut self, topic: &str, deleted: bool, keys: &[&str], payload: Payload) {
+        let kind = format!("{topic}{}", if deleted { "Deleted" } else { "Upserted" });
+        self.push((topic, &kind), &Namespace::default(), keys, payload);
+    }
+}
+
+type Payload = Box<dyn Fn() -> Value + Send + Sync>;
+
+fn whole<T: serde::Serialize + Send + Sync + 'static>(name: &'static str, row: &Arc<T>) -> Payload {
+    let row = row.clone();
+    Box::new(move || json!({name: *row}))
+}
+
+fn alloc_kind(old: &Allocation, new: &Allocation) -> &'static str {
+    if old.desired_status != new.desired_status || old.eval_id != new.eval_id {
+        "PlanResult"
+    } else if old.desired_transition != new.desired_transition {
+        "AllocationUpdateDesiredStatus"
+    } else {
+        "AllocationUpdated"
+    }
+}
+
+fn deployment_kind(old: &Deployment, new: &Deployment) -> &'static str {
+    let groups = || old.task_groups.values().zip(new.task_groups.values());
+    if groups().any(|(old, new)| new.promoted && !old.promoted) {
+        "DeploymentPromotion"
+    } else if old.status == new.status
+        && groups().any(|(old, new)| (old.healthy_allocs, old.unhealthy_allocs) != (new.healthy_allocs, new.unhealthy_allocs))
+    {
+        "DeploymentAllocHealth"
+    } else {
+        "DeploymentStatusUpdate"
+    }
+}
+
+fn node_kind(old: &Node, new: &Node) -> &'static str {
+    if old.drain_strategy != new.drain_strategy {
+        "NodeDrain"
+    } else if old.scheduling_eligibility != new.scheduling_eligibility {
+        "NodeEligibility"
+    } else if old.status != new.status || old.events != new.events {
+        "NodeStreamEvent"
+    } else {
+        "NodeRegistration"
+    }
+}
