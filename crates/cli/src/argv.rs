@@ -5,6 +5,7 @@ use std::ffi::{OsStr, OsString};
 /// Commands that may be written without their noun.
 pub(crate) const SHORT: &[(&str, &[&str])] = &[
     ("run", &["job", "run"]),
+    ("init", &["job", "init"]),
     ("plan", &["job", "plan"]),
     ("stop", &["job", "stop"]),
     ("validate", &["job", "validate"]),

@@ -61,6 +61,7 @@ pub mod requests;
 pub mod restore;
 mod rows;
 pub mod scaling;
+mod service_lookup;
 pub mod state;
 pub mod succession;
 mod table;

@@ -80,6 +80,8 @@ impl<'v> Evaluation<'_, 'v> {
         let found = self.find(selector);
         self.spend(1 + size(found), selector)?;
         match (test, found) {
+            // A list shows an absent block, such as `Periodic`, as false.
+            (Test::IsNil, found) => Ok(matches!(found, Found::Nothing | Found::Value(Value::Bool(false)))),
             (Test::IsEmpty, Found::Nothing) => Ok(true),
             (_, Found::Nothing) => Ok(false),
             (Test::Equals(literal), found) => self.equals(selector, found, literal),

@@ -18,6 +18,7 @@ pub(super) enum Test {
     Equals(Literal),
     Contains(Literal),
     IsEmpty,
+    IsNil,
     Matches(Pattern),
 }
 

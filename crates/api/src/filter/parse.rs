@@ -172,6 +172,9 @@ impl Parser<'_> {
             Kind::Word(w) if w == "matches" => Ok(matching(selector, Test::Matches(self.pattern()?), negated)),
             Kind::Word(w) if w == "is" && !negated => {
                 let negated = self.eat_word("not");
+                if self.eat_word("nil") {
+                    return Ok(matching(selector, Test::IsNil, negated));
+                }
                 if self.eat_word("empty") { Ok(matching(selector, Test::IsEmpty, negated)) } else { Err(self.peek().unexpected("empty")) }
             }
             _ if negated => Err(operator.unexpected("contains, matches or in")),

@@ -101,6 +101,8 @@ const TABLE: &[(&str, bool)] = &[
     (r#"None contains "x""#, false),
     // Emptiness and what is not there.
     ("None is empty", true),
+    ("Periodic is not nil and Stop is nil and Nothing is nil", true),
+    ("None is nil", false),
     ("Tags is empty", false),
     ("Tags is not empty", true),
     ("Empty is empty", true),

@@ -23,6 +23,8 @@ pub(crate) struct VariableArgs {
 pub(crate) enum JobCommand {
     /// Submit a job and monitor its deployment
     Run(JobRunArgs),
+    /// Create an example job file
+    Init(super::authoring::InitArgs),
     /// Show what submitting a job would change. Exits with 0 for no changes, 1 for changes, 255 on error
     Plan(JobPlanArgs),
     /// Sync the cluster with a directory of job files: run new and changed jobs, and with -prune stop removed ones

@@ -7,6 +7,8 @@ mod ca;
 mod cluster;
 mod drain;
 mod events;
+mod fmt;
+mod init;
 mod job;
 mod monitor;
 mod network_status;
@@ -56,8 +58,10 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Agent(args) => crate::agent::command(&args),
         Command::Status(args) => status::command(global, &args),
         Command::Events(args) => wait(events::follow(&client(global)?, &args)),
+        Command::Fmt(args) => fmt::command(&args),
         Command::Up(args) => up::command(&args),
         Command::Job { command } => match command {
+            JobCommand::Init(args) => init::command(&args),
             JobCommand::Run(args) => job::run(global, &args),
             JobCommand::Plan(args) => Ok(plan::command(global, &args)),
             JobCommand::Reconcile(args) => Ok(reconcile::command(global, &args)),

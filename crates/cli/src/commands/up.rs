@@ -36,6 +36,7 @@ pub(super) fn command(args: &UpArgs) -> anyhow::Result<ExitCode> {
 fn config(args: &UpArgs, project: &Project) -> anyhow::Result<AgentConfig> {
     let agent = AgentArgs { dev: true, config: project.agent_config.clone(), data_dir: args.data_dir.clone(), ..AgentArgs::default() };
     let mut config = AgentConfig::load(&agent)?;
+    config.warnings.iter().for_each(|warning| crate::output::warning(warning));
     config.mode = Mode::Everything;
     if let Some((_, job)) = project.jobs.iter().find(|(_, job)| job.region != floe_model::ids::DEFAULT_REGION) {
         config.region.clone_from(&job.region);

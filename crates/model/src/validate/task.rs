@@ -77,7 +77,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
     timeout(report, group, kill_timeout.unwrap_or_default());
     log_config.iter().for_each(|l| report.within("logs", |r| logs(r, group, l)));
     template::templates(report, templates);
-    artifact::artifacts(report, artifacts);
+    artifact::artifacts(report, artifacts, driver);
     service::services(report, group, Some(task), services);
     names::unique(report, "action", actions.iter().map(|a| a.name.as_str()));
     for (i, action) in actions.iter().enumerate() {

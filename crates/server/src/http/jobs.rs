@@ -56,8 +56,7 @@ pub(super) fn submitted(ctx: &Ctx, job: Option<Job>, namespace: Namespace, path_
     if path_id.is_some_and(|id| job.id != *id) {
         return Err(Failure::bad("Job ID does not match name"));
     }
-    // Clients fill in "default" for a job file that names no namespace.
-    if job.namespace.is_empty() || job.namespace == floe_model::ids::DEFAULT_NAMESPACE {
+    if job.namespace.is_empty() {
         job.namespace = if namespace.is_empty() { ctx.query.namespace() } else { namespace };
     }
     ctx.check_namespace(&job.namespace)?;
@@ -69,13 +68,15 @@ pub(super) fn submitted(ctx: &Ctx, job: Option<Job>, namespace: Namespace, path_
 pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Failure> {
     // A lagging follower may not have the stored version or the namespace yet.
     let is_namespaced = job.namespace != floe_model::ids::DEFAULT_NAMESPACE;
-    let state = if is_namespaced || floe_model::container_network::relies_on_default(job) {
-        ctx.present_state().await?
-    } else {
-        ctx.server()?.view()
-    };
+    let state =
+        if is_namespaced || floe_model::container_network::relies_on_default(job) || floe_model::service_name::relies_on_default(job) {
+            ctx.present_state().await?
+        } else {
+            ctx.server()?.view()
+        };
     let stored = state.job(&admission::key_of(job)).cloned();
     crate::job_scope::fill_defaults(job, &state, &ctx.server()?.config().region).map_err(Failure::bad)?;
+    floe_model::service_name::keep_legacy(job, stored.as_deref(), state.cluster_version());
     let mut warnings = job_network::decide(job, stored.as_deref(), state.cluster_version()).map_err(Failure::bad)?;
     warnings.extend(admission::admit_with_networks(job, unknown).map_err(Failure::bad)?);
     warnings.extend(job_network::warnings(job, &state));
@@ -139,7 +140,8 @@ pub(super) fn parse(ctx: &Ctx) -> Result<Reply, Failure> {
     if request.job_hcl.trim().is_empty() {
         return Err(Failure::bad("Job spec is empty: JobHCL has no text"));
     }
-    let mut job = floe_jobspec::parse_hcl_text(&request.job_hcl, &request.variables).map_err(Failure::bad)?.job;
+    let random = floe_jobspec::RandomOnly(|| uuid::Uuid::new_v4().into_bytes());
+    let mut job = floe_jobspec::parse_hcl_text_with(&request.job_hcl, &request.variables, &random).map_err(Failure::bad)?.job;
     if request.canonicalize {
         canonical::canonicalize(&mut job);
     }

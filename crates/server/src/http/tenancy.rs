@@ -8,7 +8,7 @@ use super::{
 use floe_api::types::{JobListStub, NodeListStub};
 use floe_model::{
     Job, Namespace, Node,
-    acl::{Capability, PoolCapability},
+    acl::{Area, Capability, Level, PoolCapability},
     ids::ALL_NODE_POOL,
     tenancy::{NamespaceSpec, NodePool, decode},
 };
@@ -109,6 +109,9 @@ pub(super) async fn delete_pool(ctx: &Ctx, name: String) -> Result<Reply, Failur
 }
 
 pub(super) async fn pool_nodes(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
+    if !ctx.who.has(|rights| rights.may_area(Area::Node, Level::Read)) {
+        return Err(ctx.who.denied("node:read"));
+    }
     check_pool(ctx, &name, PoolCapability::Read)?;
     let rows = |state: &State| {
         find_pool(state, &name)?;

@@ -77,7 +77,11 @@ fn topics(view: &State, asked: &AskValues) -> Vec<Topic> {
         let (namespace, name) = (alloc.namespace.clone(), want.name.clone());
         match want.kind.as_str() {
             VARIABLE => topics.extend([Topic::Row(Change::Variable(VariableKey { namespace, path: name }))]),
-            SERVICE => topics.extend([Topic::Row(Change::Service { namespace, name })]),
+            SERVICE => topics.extend(
+                floe_model::service_name::aliases(&want.name)
+                    .chain([name])
+                    .map(|name| Topic::Row(Change::Service { namespace: namespace.clone(), name })),
+            ),
             SERVICES => topics.extend([Topic::Table(Table::Services)]),
             _ => topics.extend([Topic::Table(Table::Variables), Topic::Table(Table::Services)]),
         }
@@ -129,7 +133,7 @@ impl<'a> Finding<'a> {
                 let key = VariableKey { namespace: alloc.namespace.clone(), path: want.name.clone() };
                 view.variable(&key).map_or(Finding::Absent, |row| Finding::Variable(row, view.restored().index))
             }
-            SERVICE => Finding::Service(view.service(&alloc.namespace, &want.name).map(|s| (**s).clone()).collect()),
+            SERVICE => Finding::Service(view.resolve_service(&alloc.namespace, &want.name).iter().map(|s| (**s).clone()).collect()),
             SERVICES => {
                 let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
                 for service in view.services().filter(|s| s.namespace == alloc.namespace) {

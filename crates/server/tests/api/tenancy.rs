@@ -120,6 +120,7 @@ async fn a_token_sees_only_its_namespaces_and_pools() {
         "GET /v1/namespace/other",
         "PUT /v1/namespace/mine",
         "GET /v1/node/pool/other",
+        "GET /v1/node/pool/mine/nodes",
         "PUT /v1/node/pool/mine",
         "DELETE /v1/node/pool/mine",
         "PUT /v1/operator/scheduler/configuration",

@@ -164,7 +164,7 @@ fn summed(state: &State, job: &Job) -> JobSummary {
         summary: groups,
         create_index: job.create_index,
         modify_index,
-        ..JobSummary::default()
+        children: Some(floe_model::job::JobChildrenSummary::default()),
     }
 }
 

@@ -43,8 +43,8 @@ routes! {
     DeleteNodePool(name): Delete "/v1/node/pool/{name}", Handler, Server,
         () => Value, [idempotent], tenancy::delete_pool(name).await;
 
-    /// List the nodes of a pool. Also needs `read` on the pool.
-    NodePoolNodes(name): Get "/v1/node/pool/{name}/nodes", Area(Area::Node, Level::Read), Server,
+    /// List the nodes of a pool. Needs `node:read`, and `read` on the pool.
+    NodePoolNodes(name): Get "/v1/node/pool/{name}/nodes", Handler, Server,
         () => Vec<types::NodeListStub>, [list], tenancy::pool_nodes(name).await;
 
     /// List the jobs of a pool that the token may list. Needs `read` on the pool.
