@@ -31,6 +31,8 @@ struct Layer {
 }
 
 const LAYERS: &[Layer] = &[
+    // Every crate may use this one.
+    Layer { name: "errors", kind: Kind::Pure, may_use: &[] },
     Layer { name: "model", kind: Kind::Pure, may_use: &[] },
     Layer { name: "nixlang", kind: Kind::Pure, may_use: &[] },
     Layer { name: "inventory", kind: Kind::Pure, may_use: &["model", "nixlang"] },
@@ -231,7 +233,7 @@ fn check_edge(layer: &Layer, package: &Package, dependency: &Dependency) -> Opti
     let how = if dependency.kind == DepKind::Dev { "in tests " } else { "" };
     if let Some(short) = to.strip_prefix("floe-") {
         // A test may look further down, but a pure crate's test stays pure: it runs in milliseconds and in the simulation.
-        let allowed = layer.may_use.contains(&short);
+        let allowed = short == "errors" || layer.may_use.contains(&short);
         let pure_test = dependency.kind == DepKind::Dev && kind_of(to) == Some(Kind::Pure);
         return (!allowed && !pure_test).then(|| format!("{from} -> {to}: {} may not {how}use {short}", layer.name));
     }

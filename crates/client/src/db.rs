@@ -1,6 +1,6 @@
 //! The local database behind a thread of its own: changes that arrive while one transaction is on its way to the disk go into the next.
 
-use crate::{metadata::Said, volumes::MadeVolume};
+use crate::volumes::MadeVolume;
 use floe_model::alloc::AllocUpdate;
 use floe_model::{AllocId, Allocation, VolumeId};
 use floe_network::Attachment;
@@ -31,7 +31,7 @@ pub(crate) enum Change {
     Volume(MadeVolume),
     NoVolume(VolumeId),
     /// What was said of the node while it ran.
-    Said(Said),
+    Said(BTreeMap<String, Option<String>>),
 }
 
 /// Why nothing was written, in words.
@@ -130,7 +130,7 @@ fn run(state: &LocalState, mut inbox: mpsc::Receiver<Write>, soon: &Mutex<Soon>)
         let taken = lock(soon).take();
         let changes: Vec<&Change> = taken.iter().chain(batch.iter().flat_map(|(changes, _)| changes)).collect();
         let nothing = changes.is_empty();
-        let result = if nothing { Ok(()) } else { apply(state, &changes).map_err(|e| DbError(words(&e))) };
+        let result = if nothing { Ok(()) } else { apply(state, &changes).map_err(|e| DbError(floe_errors::chain(&e))) };
         if let Err(error) = &result {
             tracing::error!(%error, "failed to write the client state");
             lock(soon).put_back(taken);
@@ -160,21 +160,6 @@ fn apply(state: &LocalState, changes: &[&Change]) -> Result<(), LocalError> {
         }
         Ok(())
     })
-}
-
-/// An error with its causes, in one line.
-pub(crate) fn words(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(e) = cause {
-        let next = e.to_string();
-        if !text.ends_with(&next) {
-            text.push_str(": ");
-            text.push_str(&next);
-        }
-        cause = e.source();
-    }
-    text
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! A session ends with its program, with the task, and with whoever wanted it: when its frames end, or nobody reads its output. Then everything
 //! that it started is ended ([`floe_runtime::TaskProcess::enter`]). At most [`MAX_SESSIONS`] run in an allocation.
 
-use crate::{db::words, keeper::Entry};
+use crate::keeper::Entry;
 use bytes::Bytes;
 use floe_api::node::{ExecData, ExecInput, ExecOutput, ExecRequest, NodeError};
 use floe_model::AllocId;
@@ -186,7 +186,7 @@ impl Outlet {
 fn start(process: &TaskProcess, wish: &EnterRequest, exe: &std::path::Path) -> Result<Session, NodeError> {
     let entered = process.enter(wish, exe).map_err(|error| match &error {
         EnterError::Command(_) | EnterError::Refused(_) => NodeError::Invalid(error.to_string()),
-        EnterError::System(_) => NodeError::Failed(words(&error)),
+        EnterError::System(_) => NodeError::Failed(floe_errors::chain(&error)),
     })?;
     Session::of(entered).map_err(|error| NodeError::Failed(format!("attach to the command's streams: {error}")))
 }

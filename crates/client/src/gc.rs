@@ -4,7 +4,6 @@
 //! node could take it for one that it has never run.
 
 use crate::{
-    db::words,
     keeper::{Registry, remove_folders},
     paths::NodePaths,
 };
@@ -39,7 +38,8 @@ fn remove(paths: &NodePaths, over: &[AllocId]) -> Result<usize, NodeError> {
             }
             Ok(false) => {}
             Err(error) => {
-                failed = failed.or_else(|| Some(format!("remove the directories of allocation {:?}: {}", id.as_str(), words(&error))))
+                failed = failed
+                    .or_else(|| Some(format!("remove the directories of allocation {:?}: {}", id.as_str(), floe_errors::chain(&error))))
             }
         }
     }

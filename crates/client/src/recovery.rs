@@ -1,7 +1,6 @@
 //! Recovery of a node whose database is lost or reset: its tasks are stopped and its dynamic host volumes are kept. Never deletes user data.
 
 use crate::{
-    db::words,
     paths::NodePaths,
     volumes::{MadeVolume, Manifest},
 };
@@ -43,7 +42,9 @@ fn save_manifest(state: &LocalState, data: &Path) -> Result<(), LocalError> {
 /// Stops the tasks of this data directory whose records were deleted or moved away, except the `known` ones.
 pub(crate) async fn stop_orphans(paths: &NodePaths, cgroup_parent: &str, known: BTreeSet<String>) {
     let (root, parent) = (paths.shims().to_owned(), PathBuf::from(cgroup_parent));
-    let stop = move || floe_runtime::stop_orphans(&root, &parent, &known, |moved| has_other_agent(moved, &root)).map_err(|e| words(&e));
+    let stop = move || {
+        floe_runtime::stop_orphans(&root, &parent, &known, |moved| has_other_agent(moved, &root)).map_err(|e| floe_errors::chain(&e))
+    };
     match tokio::task::spawn_blocking(stop).await.map_err(|e| e.to_string()).flatten() {
         Ok(orphans) => {
             orphans.destroyed.iter().for_each(|task| tracing::warn!(%task, "stopped an orphaned task"));

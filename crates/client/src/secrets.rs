@@ -1,7 +1,7 @@
 //! Tasks' folders for secrets, which are in memory and go when their allocation is over: with the machine, too, and then they are made anew
 //! with the task's next start.
 
-use crate::{db::words, paths::NodePaths};
+use crate::paths::NodePaths;
 use floe_model::{AllocId, Task};
 use std::{
     fs,
@@ -21,10 +21,10 @@ pub(crate) fn make(paths: &NodePaths, folder: &Path, task: &Task) -> Result<bool
     let bytes = asked.unwrap_or(DEFAULT_SECRETS_MB) << 20;
     // Only now: a node that has run nothing has nothing mounted.
     let made = floe_runtime::own_mount(paths.allocs()).and_then(|()| floe_runtime::mount_secrets(folder, bytes));
-    if made.map_err(|e| words(&e))? {
+    if made.map_err(|e| floe_errors::chain(&e))? {
         drop(fs::remove_file(mark(folder)));
     }
-    Ok(fs::read_to_string(mark(folder)).ok() != Some(floe_runtime::boot_id().map_err(|e| words(&e))?.to_string()))
+    Ok(fs::read_to_string(mark(folder)).ok() != Some(floe_runtime::boot_id().map_err(|e| floe_errors::chain(&e))?.to_string()))
 }
 
 /// Notes that artifacts and templates are in the folder, until the machine goes down. Where that fails, the next start brings them again.
@@ -43,7 +43,7 @@ pub(crate) fn forget(paths: &NodePaths, alloc: &AllocId) {
     for entry in fs::read_dir(&root).into_iter().flatten().flatten() {
         let folder = entry.path().join("secrets");
         if let Err(error) = floe_runtime::unmount_secrets(&folder) {
-            tracing::warn!(path = %folder.display(), error = %words(&error), "failed to remove a task's secrets");
+            tracing::warn!(path = %folder.display(), error = %floe_errors::chain(&error), "failed to remove a task's secrets");
         }
     }
 }
@@ -60,6 +60,6 @@ pub(crate) async fn forget_all(paths: &NodePaths, allocs: Vec<AllocId>) {
 /// Forgets all secrets of a node on which nothing runs any more.
 pub(crate) fn give_up(paths: &NodePaths) {
     if let Err(error) = floe_runtime::give_up_mount(paths.allocs()) {
-        tracing::warn!(error = %words(&error), "failed to unmount the allocations directory; it stays mounted until reboot");
+        tracing::warn!(error = %floe_errors::chain(&error), "failed to unmount the allocations directory; it stays mounted until reboot");
     }
 }

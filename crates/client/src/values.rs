@@ -7,7 +7,7 @@
 pub(crate) mod stores;
 mod table;
 
-use crate::{db::words, link::Link};
+use crate::link::Link;
 use floe_model::{AllocId, Allocation, Namespace};
 use floe_template::{Dependency, Found};
 use std::{
@@ -131,8 +131,8 @@ impl Values {
                 }
                 Some(Err(error)) => {
                     let since = *failing_since.get_or_insert_with(Instant::now);
-                    tracing::debug!(error = %words(&error), "failed to fetch template data");
-                    self.lock().failed(words(&error), since.elapsed() >= AWAY);
+                    tracing::debug!(error = %floe_errors::chain(&error), "failed to fetch template data");
+                    self.lock().failed(floe_errors::chain(&error), since.elapsed() >= AWAY);
                     self.found.send_modify(|n| *n += 1);
                     true
                 }

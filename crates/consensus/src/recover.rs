@@ -15,7 +15,6 @@ use crate::{
     log::awaited,
     membership::members_of,
     raft_types::{Entry, Membership, Payload, StoredMembership, Vote, log_id},
-    stop::with_causes,
     wish::{Encoded, Wish},
 };
 use floe_state::{Command, Stamp};
@@ -184,7 +183,7 @@ impl Survey {
 /// When the folder cannot be read or written, or there is nothing to recover from. Then nothing was changed.
 pub async fn recover(data: DataFolder, survivors: BTreeSet<ServerId>, stamp: Stamp) -> Result<Survey, RecoverError> {
     let folder = data.clone();
-    let stopped = |e: tokio::task::JoinError| RecoverError::Unreadable(with_causes(&e));
+    let stopped = |e: tokio::task::JoinError| RecoverError::Unreadable(floe_errors::chain(&e));
     let survey = tokio::task::spawn_blocking(move || Survey::of(&folder)).await.map_err(stopped)??;
     let folder = data.clone();
     let store = tokio::task::spawn_blocking(move || LogStore::open(&folder)).await.map_err(stopped)??;

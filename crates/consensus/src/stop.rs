@@ -41,7 +41,7 @@ impl StopCell {
 
     /// Stops because of `error`, and gives it to openraft in the only form that it takes.
     pub(crate) fn fail(&self, error: &(dyn Error + 'static)) -> io::Error {
-        let text = with_causes(error);
+        let text = floe_errors::chain(error);
         self.set(StopReason::Failed(text.clone()));
         io::Error::other(text)
     }
@@ -59,18 +59,4 @@ impl StopCell {
             _ => StopReason::Closed,
         }
     }
-}
-
-/// An error with all that caused it, in one line.
-pub(crate) fn with_causes(error: &(dyn Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let more = error.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        cause = error.source();
-    }
-    text
 }

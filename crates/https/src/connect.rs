@@ -49,7 +49,9 @@ impl Connector {
         };
         let stream = tokio::time::timeout(self.deadline, through(self.tcp, &proxy, target)).await;
         let stream = stream.unwrap_or_else(|_| Err("timed out".into()));
-        stream.map_err(|error| format!("proxy {} (list the host in NO_PROXY to bypass it): {}", proxy.uri(), crate::chain(&*error)).into())
+        stream.map_err(|error| {
+            format!("proxy {} (list the host in NO_PROXY to bypass it): {}", proxy.uri(), floe_errors::chain(&*error)).into()
+        })
     }
 }
 

@@ -128,19 +128,9 @@ fn system() -> Result<RootCertStore, TrustError> {
     Ok(roots)
 }
 
-fn chain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut behind = error.source();
-    while let Some(cause) = behind {
-        text = format!("{text}: {cause}");
-        behind = cause.source();
-    }
-    text
-}
-
 /// An error with all that is behind it: the outermost says little.
 pub fn causes(error: &dyn Error) -> String {
-    let mut text = chain(error);
+    let mut text = floe_errors::chain(error);
     if text.contains("invalid peer certificate") {
         text.push_str(
             " (its CA must be in ca_cert, or in the system trust store if that is unset, and its certificate must match the host name)",

@@ -187,7 +187,7 @@ impl Channels {
                     // The connection had died unnoticed: what did not leave may go by another one.
                     Some(unsent) if dead.is_none() => (request, dead) = (unsent, Some(number)),
                     message => {
-                        let reason = words(failed.error());
+                        let reason = floe_errors::chain(failed.error());
                         return Err(CallError::Broken { address: address.to_owned(), reason, unsent: message.is_some() });
                     }
                 },
@@ -276,7 +276,7 @@ async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream: S) ->
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     tokio::spawn(async move {
         if let Err(error) = connection.await {
-            tracing::debug!(error = words(&error), "a connection to another agent ended");
+            tracing::debug!(error = floe_errors::chain(&error), "a connection to another agent ended");
         }
     });
     Ok(sender)
@@ -290,20 +290,6 @@ pub async fn read_body(body: Incoming, limit: usize, within: Duration) -> io::Re
     let collected = timeout(within, Limited::new(body, limit).collect()).await;
     let collected = collected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
     collected.map(http_body_util::Collected::to_bytes).map_err(io::Error::other)
-}
-
-/// An error with what caused it.
-fn words(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
-        let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
-            text = format!("{text}: {cause_text}");
-        }
-        next = cause.source();
-    }
-    text
 }
 
 #[cfg(test)]

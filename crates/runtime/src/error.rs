@@ -1,6 +1,6 @@
 //! The one error that every system call in this crate turns into: what was attempted, on what, and the cause as its source.
 
-use std::error::Error;
+pub use floe_errors::chain;
 use std::io;
 
 /// A failed system call: the operation and its object in words, and the kernel's answer as the source.
@@ -39,22 +39,6 @@ impl<T, E: Into<io::Error>> Doing<T> for Result<T, E> {
     fn doing<S: Into<String>>(self, operation: impl FnOnce() -> S) -> Result<T, SystemError> {
         self.map_err(|source| SystemError::new(operation(), source))
     }
-}
-
-/// An error and all its causes on one line, for a record that outlives the process.
-pub fn chain(error: &(dyn Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        let inner_text = inner.to_string();
-        // Several libraries repeat the cause in their own message; say it once.
-        if !text.ends_with(&inner_text) {
-            text.push_str(": ");
-            text.push_str(&inner_text);
-        }
-        cause = inner.source();
-    }
-    text
 }
 
 #[cfg(test)]

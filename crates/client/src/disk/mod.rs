@@ -7,37 +7,24 @@
 //! | [`inherit`] | the folders of the allocation before | those of its successor, where the group wants that |
 //! | [`travel`] | an archive of those folders, from another node | the same |
 //! | [`watch`] | bytes, what the disk has free, time | when to look again, and whose end it is |
-//! | [`room`] | how full the disk is | folders of allocations that have ended, removed |
 
 mod inherit;
 mod measure;
 pub(crate) mod quota;
-mod room;
 mod travel;
-mod watch;
+pub(crate) mod watch;
 
-use crate::{
-    clock,
-    keeper::{Entry, Registry},
-    paths::NodePaths,
-    runner::{Event, Shared},
-};
+use crate::paths::NodePaths;
 use floe_model::Allocation;
 use measure::Usage;
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
-use tokio_util::sync::CancellationToken;
 
 pub(crate) use inherit::{awaits_data, giver, has_come, has_data, is_sticky, take_over, wants_to_travel};
-pub(crate) use room::keep_room;
 pub(crate) use travel::{fetch, send};
-use watch::Watch;
 
-/// How often is asked what the disk has free.
-const ASK_THE_DISK: Duration = Duration::from_secs(1);
 const MIB: u64 = 1 << 20;
 
 /// An allocation that takes more of the disk than its group asked for.
@@ -49,32 +36,7 @@ pub(crate) struct Excess {
     pub(crate) size_mb: u64,
 }
 
-/// Watches the disks of all allocations that have not ended, until the agent does.
-pub(crate) async fn keep_watch(shared: Arc<Shared>, registry: Registry, stop: CancellationToken) {
-    let mut watch = Watch::default();
-    while stop.run_until_cancelled(tokio::time::sleep(ASK_THE_DISK)).await.is_some() {
-        let free = free_bytes(shared.paths.allocs());
-        let began = clock::now();
-        if !watch.is_due(free, began) {
-            continue;
-        }
-        let live: Vec<Entry> = registry.read().values().filter(|e| !e.runner.has_ended()).cloned().collect();
-        let found = look(&shared.paths, live.iter().map(|e| e.alloc.clone()).collect()).await;
-        let standings: Vec<_> = found.iter().map(|(alloc, usage)| (alloc.id.clone(), watch::standing(*usage, size_bytes(alloc)))).collect();
-        for id in watch.looked(&standings, free, (began, clock::now())) {
-            let entry = live.iter().find(|e| e.alloc.id == id);
-            let usage = found.iter().find(|(alloc, _)| alloc.id == id).map(|(_, usage)| *usage);
-            if let (Some(entry), Some(usage)) = (entry, usage) {
-                let excess = excess(&entry.alloc, usage);
-                tracing::warn!(alloc = %id, used_mb = ?excess.used_mb, size_mb = excess.size_mb, "the allocation exceeds its disk limit");
-                // A runner that is gone takes nothing more.
-                let _ = entry.runner.events.send(Event::DiskExceeded(excess)).await;
-            }
-        }
-    }
-}
-
-fn excess(alloc: &Allocation, usage: Usage) -> Excess {
+pub(crate) fn excess(alloc: &Allocation, usage: Usage) -> Excess {
     let used_mb = match usage {
         Usage::Bytes(bytes) => Some(bytes.div_ceil(MIB)),
         Usage::Endless => None,
@@ -83,7 +45,7 @@ fn excess(alloc: &Allocation, usage: Usage) -> Excess {
 }
 
 /// What each of them takes; those that could not be measured are left out.
-async fn look(paths: &NodePaths, allocs: Vec<Arc<Allocation>>) -> Vec<(Arc<Allocation>, Usage)> {
+pub(crate) async fn look(paths: &NodePaths, allocs: Vec<Arc<Allocation>>) -> Vec<(Arc<Allocation>, Usage)> {
     let paths = paths.clone();
     let looked = tokio::task::spawn_blocking(move || {
         let measure = |alloc: Arc<Allocation>| {
@@ -108,7 +70,7 @@ async fn look(paths: &NodePaths, allocs: Vec<Arc<Allocation>>) -> Vec<(Arc<Alloc
 }
 
 /// What the allocation may take.
-fn size_bytes(alloc: &Allocation) -> u64 {
+pub(crate) fn size_bytes(alloc: &Allocation) -> u64 {
     u64::try_from(alloc.allocated_resources.shared.disk_mb).unwrap_or(0).saturating_mul(MIB)
 }
 
@@ -123,7 +85,7 @@ fn allowed_logs(alloc: &Allocation) -> u64 {
 }
 
 /// What the disk of a folder has free. Zero when nobody knows: then only time says when to look.
-fn free_bytes(folder: &Path) -> u64 {
+pub(crate) fn free_bytes(folder: &Path) -> u64 {
     let folder: PathBuf = folder.to_owned();
     nix::sys::statvfs::statvfs(&folder).map_or(0, |s| s.blocks_free().saturating_mul(s.fragment_size()))
 }

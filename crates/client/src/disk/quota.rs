@@ -4,7 +4,7 @@
 //! Nothing here keeps an allocation from running: one without a quota is measured, as all are.
 
 use super::{allowed_logs, has_data, measure, size_bytes, watch};
-use crate::{db::words, files::open_below, paths::NodePaths};
+use crate::{files::open_below, paths::NodePaths};
 use floe_model::{AllocId, Allocation};
 use floe_runtime::Project;
 use nix::{fcntl::OFlag, sys::stat::Mode};
@@ -30,7 +30,7 @@ pub(crate) fn begin(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocI
         project.assign(folder).map_err(io::Error::other)
     });
     if let Err(error) = assigned {
-        tracing::warn!(alloc = %alloc.id, error = %words(&error), "the allocation has no quota; polling its disk usage instead");
+        tracing::warn!(alloc = %alloc.id, error = %floe_errors::chain(&error), "the allocation has no quota; polling its disk usage instead");
     }
 }
 
@@ -58,14 +58,14 @@ pub(crate) fn hand_over(root: &Path) {
         ControlFlow::Continue(())
     });
     if let Err(error) = Project::NONE.assign(folder).map_err(io::Error::other).and(left) {
-        tracing::warn!(path = %root.display(), error = %words(&error), "an allocation's leftover files count against the next allocation's \
+        tracing::warn!(path = %root.display(), error = %floe_errors::chain(&error), "an allocation's leftover files count against the next allocation's \
             quota");
     }
 }
 
 fn set(root: &Path, bytes: Option<u64>) {
     if let Some(Err(error)) = project_of(root).map(|(project, folder)| project.limit(folder, bytes)) {
-        tracing::warn!(path = %root.display(), error = %words(&error), "failed to update an allocation's quota");
+        tracing::warn!(path = %root.display(), error = %floe_errors::chain(&error), "failed to update an allocation's quota");
     }
 }
 

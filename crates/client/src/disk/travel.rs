@@ -3,7 +3,6 @@
 
 use super::inherit::{Inherited, kept, take_over};
 use crate::{
-    keeper::Entry,
     link::{Link, LinkError},
     paths::{AllocPaths, NodePaths},
 };
@@ -43,9 +42,8 @@ const MIB: u64 = 1 << 20;
 type Piece = io::Result<Bytes>;
 
 /// What an allocation kept, as an archive. Only once it has ended: nobody writes it any more.
-pub(crate) fn send(entry: &Entry, paths: &NodePaths) -> Result<BoxStream<'static, Piece>, DiskError> {
-    let alloc = entry.alloc.clone();
-    if !entry.runner.has_ended() {
+pub(crate) fn send(alloc: Arc<Allocation>, has_ended: bool, paths: &NodePaths) -> Result<BoxStream<'static, Piece>, DiskError> {
+    if !has_ended {
         return Err(DiskError::StillRuns(alloc.id.clone()));
     }
     let root = paths.alloc(&alloc.id).root;

@@ -15,7 +15,7 @@ pub(super) const REST_TIMES: i64 = 19;
 
 /// Paces the looks, and remembers who was above its size at the last.
 #[derive(Debug, Default)]
-pub(super) struct Watch {
+pub(crate) struct Watch {
     next: Timestamp,
     /// Not before, whatever the disk says.
     rest_until: Timestamp,
@@ -25,7 +25,7 @@ pub(super) struct Watch {
 
 /// How an allocation stands to its size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(crate) enum Standing {
     Within,
     /// Above, which may be for a moment.
     Above,
@@ -34,11 +34,11 @@ pub(super) enum Standing {
 }
 
 /// From this many bytes on an allocation of this size is far above it: half as much again.
-pub(super) fn far_above(size_bytes: u64) -> u64 {
+pub(crate) fn far_above(size_bytes: u64) -> u64 {
     size_bytes.saturating_add(size_bytes / 2)
 }
 
-pub(super) fn standing(usage: Usage, size_bytes: u64) -> Standing {
+pub(crate) fn standing(usage: Usage, size_bytes: u64) -> Standing {
     match usage {
         Usage::Bytes(bytes) if bytes <= size_bytes => Standing::Within,
         Usage::Bytes(bytes) if bytes <= far_above(size_bytes) => Standing::Above,
@@ -48,13 +48,13 @@ pub(super) fn standing(usage: Usage, size_bytes: u64) -> Standing {
 
 impl Watch {
     /// Whether it is time to measure, with so much of the disk free.
-    pub(super) fn is_due(&self, free_bytes: u64, now: Timestamp) -> bool {
+    pub(crate) fn is_due(&self, free_bytes: u64, now: Timestamp) -> bool {
         now >= self.rest_until && (now >= self.next || free_bytes.saturating_add(STEP_BYTES) <= self.free_bytes)
     }
 
     /// Takes what a look found that began at `began` with so much of the disk free; those that are to end now. One that is above its size a
     /// second time in a row is among them.
-    pub(super) fn looked(&mut self, found: &[(AllocId, Standing)], free_bytes: u64, (began, now): (Timestamp, Timestamp)) -> Vec<AllocId> {
+    pub(crate) fn looked(&mut self, found: &[(AllocId, Standing)], free_bytes: u64, (began, now): (Timestamp, Timestamp)) -> Vec<AllocId> {
         let is_over = |(id, standing): &&(AllocId, Standing)| match standing {
             Standing::Within => false,
             Standing::Above => self.above.contains(id),

@@ -1,9 +1,6 @@
 //! Programs of the machine that tasks run: where they are, and whether a task sees them there.
 
-use crate::{
-    db::words,
-    program::{Terms, run},
-};
+use crate::program::{Terms, run};
 use floe_runtime::default_host_view;
 use nix::sys::signal::Signal;
 use std::{
@@ -76,7 +73,7 @@ pub(super) fn seen(program: Program, what: &str) -> Result<Program, String> {
 pub(super) async fn answer(command: Command, within: Duration) -> Result<String, String> {
     match tokio::time::timeout(within, run(command, TERMS, |_| {})).await {
         Err(_) => Err(format!("it did not respond within {} s", within.as_secs())),
-        Ok(Err(error)) => Err(words(&error)),
+        Ok(Err(error)) => Err(floe_errors::chain(&error)),
         Ok(Ok(ended)) if !ended.is_well => Err(format!("it failed: {}", ended.said.trim())),
         Ok(Ok(ended)) => Ok(format!("{}{}", ended.answer.unwrap_or_default(), ended.said)),
     }

@@ -43,7 +43,7 @@ impl Packages {
                     .arg(&path);
                 // What is being written, or removed, is in the store and yet no path of it.
                 let known = answer_of(ask, |_| {}).await.map_err(|error| {
-                    let error = crate::db::words(&error);
+                    let error = floe_errors::chain(&error);
                     tracing::warn!(path = %path.display(), %error, "nix path-info failed; the path is not shared with other nodes");
                     NodeError::NotFound(error)
                 })?;

@@ -12,9 +12,7 @@ use super::{
     spec::{Draft, EXEC_PATH, NIXOS_PATH, Outline},
 };
 use crate::{
-    crash,
-    db::words,
-    files,
+    crash, files,
     paths::fetcher_id,
     place::{self, Owner},
 };
@@ -193,7 +191,7 @@ impl Missing {
         let folders = &draft.stencil.folders;
         let (folder, relative) = folders.place(&destination);
         let parts = place::parts(&relative).map_err(|e| format!("{name}: destination {e}"))?;
-        if folder == folders.own && !parts.first().is_some_and(|first| ["local", "secrets", "tmp"].iter().any(|seen| first == seen)) {
+        if folder == folders.own && parts.first().is_none_or(|first| floe_model::task_path::RESERVED.iter().any(|name| first == name)) {
             return Err(format!("{name}: destination {destination:?} is not in a directory visible to the task: start it with local/"));
         }
         let owner = if artifact.chown { owner(draft).map_err(|why| format!("{name}: chown: {why}"))? } else { Owner::ROOT };
@@ -220,7 +218,7 @@ fn take(missing: &[Missing], stage: &Path, outcome: Result<Outcome, String>) -> 
     let mut arrived = Vec::new();
     let taken = missing.iter().filter(|m| outcome.fetched.contains(&m.artifact.number)).try_for_each(|m| {
         let from = in_stage(stage, FOLDER).join(m.artifact.number.to_string());
-        place::take(&from, &m.folder, &m.relative, m.owner).map_err(|e| format!("{}: {}", m.name, words(&e)))?;
+        place::take(&from, &m.folder, &m.relative, m.owner).map_err(|e| format!("{}: {}", m.name, floe_errors::chain(&e)))?;
         arrived.push(&m.mark);
         Ok::<_, String>(())
     });
@@ -292,13 +290,14 @@ impl Helper {
         };
         crash::point("start: what fetched artifacts has ended");
         let end = move || {
-            let destroyed = floe_runtime::destroy(&helper.records()).map_err(|e| words(&e));
+            let destroyed = floe_runtime::destroy(&helper.records()).map_err(|e| floe_errors::chain(&e));
             let exit = result?;
             destroyed?;
             if exit.oom_killed {
                 return Err(format!("unpacking them took more than {} MiB of memory", MEMORY_BYTES >> 20));
             }
-            let outcome = files::read_below(&helper.stage, OUTCOME.trim_start_matches('/'), MAX_OUTCOME_BYTES).map_err(|e| words(&e))?;
+            let outcome =
+                files::read_below(&helper.stage, OUTCOME.trim_start_matches('/'), MAX_OUTCOME_BYTES).map_err(|e| floe_errors::chain(&e))?;
             let outcome = outcome.and_then(|text| Outcome::read(&text));
             outcome.ok_or_else(|| format!("the process that fetches them ended with exit code {}", exit.code))
         };
@@ -317,16 +316,16 @@ impl Helper {
 
     fn start(&self) -> Result<(File, Arc<TaskProcess>), String> {
         // Of an agent that was killed.
-        floe_runtime::destroy(&self.records()).map_err(|e| words(&e))?;
+        floe_runtime::destroy(&self.records()).map_err(|e| floe_errors::chain(&e))?;
         let pipe = self.prepare().map_err(|e| format!("prepare {}: {e}", self.stage.display()))?;
-        let handle = floe_runtime::spawn(&self.spec(), &self.records(), &self.shared.zygote).map_err(|e| words(&e))?;
+        let handle = floe_runtime::spawn(&self.spec(), &self.records(), &self.shared.zygote).map_err(|e| floe_errors::chain(&e))?;
         match floe_runtime::reattach(&handle) {
             Ok(Attached::Running(process)) => Ok((pipe, Arc::new(process))),
             Ok(Attached::Exited(status)) => {
                 Err(status.error.unwrap_or_else(|| format!("it ended at once with exit code {}", status.exit_code)))
             }
             Ok(Attached::Lost { reason }) => Err(reason),
-            Err(error) => Err(words(&error)),
+            Err(error) => Err(floe_errors::chain(&error)),
         }
     }
 

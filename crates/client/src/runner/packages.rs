@@ -7,7 +7,6 @@ use super::{
 };
 use crate::{
     crash,
-    db::words,
     packages::{Closure, Packages, Wanted, named_in},
     paths::shim_id,
 };
@@ -62,7 +61,7 @@ async fn acquire(nix: &Packages, wanted: &Wanted, task: &str, events: &mpsc::Sen
     let (news, heard) = watch::channel(None);
     let closure = follow(nix.bring(wanted, &news), heard, (events, task), ("Fetching packages", "Packages")).await;
     crash::point("start: packages are put together");
-    closure.map_err(|e| LaunchError { words: format!("fetch packages: {}", words(&e)), fatal: e.is_fatal() })
+    closure.map_err(|e| LaunchError { words: format!("fetch packages: {}", floe_errors::chain(&e)), fatal: e.is_fatal() })
 }
 
 /// What the task names: as packages, or anywhere in what it is started with.
@@ -87,7 +86,7 @@ pub(super) async fn keep_host_view(shared: &Shared, spec: &TaskSpec) {
     let paths = spec.host_view.iter().map(|entry| &entry.host).chain(spec.devices.mounts.iter().map(|mount| &mount.source));
     let paths: Vec<_> = paths.cloned().collect();
     if let Err(error) = nix.keep_host_paths(&spec.id, paths).await {
-        tracing::warn!(task = %spec.id, error = words(&error), "failed to add Nix GC roots; restart the task after the next system switch");
+        tracing::warn!(task = %spec.id, error = floe_errors::chain(&error), "failed to add Nix GC roots; restart the task after the next system switch");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Where volumes may be. None may hold the agent's own data, or lie in it: there are keys. One folder in it is for volumes alone.
 
 use super::MadeVolume;
-use crate::db::words;
+
 use floe_runtime::open_volume;
 use std::{
     fs::DirBuilder,
@@ -45,7 +45,7 @@ impl Folders {
             let (path, data) = (path.display(), self.data.display());
             return Err(format!("{path} overlaps the agent's data directory {data}: choose another path"));
         }
-        open_volume(path).map(drop).map_err(|error| words(&error))
+        open_volume(path).map(drop).map_err(|error| floe_errors::chain(&error))
     }
 
     fn is_own(&self, path: &Path) -> bool {

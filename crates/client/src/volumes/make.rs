@@ -4,18 +4,25 @@
 //! dies in between leaves nothing that the same request does not find again.
 
 use super::{Folders, MadeVolume, manifest, mkdir, plugin};
-use crate::{crash, db::Change, runner::Shared};
+use crate::{
+    crash,
+    db::{Change, Db},
+};
 use floe_api::node::{MadeHostVolume, NodeError};
-use floe_model::{HostVolume, VolumeId, host_volume::MKDIR};
+use floe_model::{HostVolume, NodeId, VolumeId, host_volume::MKDIR};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
 };
+use tokio::sync::watch;
 
 /// Makes and removes volumes, each by one request at a time.
 pub(crate) struct Maker {
     pub(crate) folders: Folders,
+    node_id: NodeId,
+    offered: watch::Sender<Arc<super::Offered>>,
+    db: Db,
     busy: Mutex<BTreeSet<VolumeId>>,
 }
 
@@ -29,8 +36,8 @@ impl Drop for Turn<'_> {
 }
 
 impl Maker {
-    pub(crate) fn new(folders: Folders) -> Self {
-        Self { folders, busy: Mutex::default() }
+    pub(crate) fn new(folders: Folders, node_id: NodeId, offered: watch::Sender<Arc<super::Offered>>, db: Db) -> Self {
+        Self { folders, node_id, offered, db, busy: Mutex::default() }
     }
 
     fn turn(&self, id: &VolumeId) -> Result<Turn<'_>, NodeError> {
@@ -41,10 +48,10 @@ impl Maker {
 }
 
 /// Makes a volume, or takes the folder that it names, and offers it to tasks.
-pub(crate) async fn make(shared: Arc<Shared>, volume: HostVolume) -> Result<MadeHostVolume, NodeError> {
+pub(crate) async fn make(maker: Arc<Maker>, volume: HostVolume) -> Result<MadeHostVolume, NodeError> {
     finish(async move {
-        let _turn = shared.volume_maker.turn(&volume.id)?;
-        let folders = &shared.volume_maker.folders;
+        let _turn = maker.turn(&volume.id)?;
+        let folders = &maker.folders;
         let (path, capacity_bytes) = match volume.plugin_id.as_str() {
             "" => (registered(folders, Path::new(&volume.host_path))?, volume.capacity_bytes),
             MKDIR => {
@@ -59,7 +66,7 @@ pub(crate) async fn make(shared: Arc<Shared>, volume: HostVolume) -> Result<Made
         crash::point("volume: made");
         let made = MadeVolume { id: volume.id.clone(), name: volume.name.clone(), path };
         let host_path = made.path.display().to_string();
-        if let Err(why) = offer(&shared, made).await {
+        if let Err(why) = offer(&maker, made).await {
             // Nobody has had it yet.
             if volume.host_path.is_empty()
                 && let Err(error) = unmake(folders, &HostVolume { host_path, ..volume.clone() }).await
@@ -68,22 +75,22 @@ pub(crate) async fn make(shared: Arc<Shared>, volume: HostVolume) -> Result<Made
             }
             return Err(why);
         }
-        manifest::update(&shared).await;
+        update_manifest(&maker).await;
         Ok(MadeHostVolume { host_path, capacity_bytes })
     })
     .await
 }
 
 /// Removes a volume, and offers it no more. Of one that was registered the folder stays.
-pub(crate) async fn remove(shared: Arc<Shared>, volume: HostVolume) -> Result<(), NodeError> {
+pub(crate) async fn remove(maker: Arc<Maker>, volume: HostVolume) -> Result<(), NodeError> {
     finish(async move {
-        let _turn = shared.volume_maker.turn(&volume.id)?;
-        unmake(&shared.volume_maker.folders, &volume).await?;
+        let _turn = maker.turn(&volume.id)?;
+        unmake(&maker.folders, &volume).await?;
         crash::point("volume: removed");
-        write(&shared, vec![Change::NoVolume(volume.id.clone())]).await?;
+        write(&maker, vec![Change::NoVolume(volume.id.clone())]).await?;
         crash::point("volume: forgotten");
-        shared.host_volumes.send_modify(|offered| _ = Arc::make_mut(offered).made.remove(&volume.id));
-        manifest::update(&shared).await;
+        maker.offered.send_modify(|offered| _ = Arc::make_mut(offered).made.remove(&volume.id));
+        update_manifest(&maker).await;
         Ok(())
     })
     .await
@@ -123,17 +130,17 @@ fn registered(folders: &Folders, path: &Path) -> Result<PathBuf, NodeError> {
 }
 
 /// Offers a volume to tasks, if its folder can be one.
-async fn offer(shared: &Shared, volume: MadeVolume) -> Result<(), NodeError> {
-    let (folders, path) = (shared.volume_maker.folders.clone(), volume.path.clone());
+async fn offer(maker: &Maker, volume: MadeVolume) -> Result<(), NodeError> {
+    let (folders, path) = (maker.folders.clone(), volume.path.clone());
     let kept = folders.kept(&volume);
     blocking(move || folders.look_at(&path)).await?;
     // One of the same name is of a volume that the servers have forgotten: they give a name once.
-    let known = shared.host_volumes.borrow().made.clone();
+    let known = maker.offered.borrow().made.clone();
     let forgotten: Vec<VolumeId> = known.into_values().filter(|v| v.name == volume.name && v.id != volume.id).map(|v| v.id).collect();
     let changes = forgotten.iter().cloned().map(Change::NoVolume).chain([Change::Volume(kept)]);
-    write(shared, changes.collect()).await?;
+    write(maker, changes.collect()).await?;
     crash::point("volume: remembered");
-    shared.host_volumes.send_modify(|offered| {
+    maker.offered.send_modify(|offered| {
         let made = &mut Arc::make_mut(offered).made;
         made.retain(|id, _| !forgotten.contains(id));
         made.insert(volume.id.clone(), volume);
@@ -141,6 +148,20 @@ async fn offer(shared: &Shared, volume: MadeVolume) -> Result<(), NodeError> {
     Ok(())
 }
 
-async fn write(shared: &Shared, changes: Vec<Change>) -> Result<(), NodeError> {
-    shared.db.write(changes).await.map_err(|e| NodeError::Failed(format!("persist the volume: {e}")))
+async fn write(maker: &Maker, changes: Vec<Change>) -> Result<(), NodeError> {
+    maker.db.write(changes).await.map_err(|e| NodeError::Failed(format!("persist the volume: {e}")))
+}
+
+/// Saves the volumes that the node offers now.
+async fn update_manifest(maker: &Arc<Maker>) {
+    /// Keeps an older list from overwriting a newer one.
+    static WRITER: Mutex<()> = Mutex::new(());
+    let maker = maker.clone();
+    let save = move || {
+        let _writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
+        let folders = &maker.folders;
+        let volumes = maker.offered.borrow().made.values().map(|volume| folders.kept(volume)).collect();
+        manifest::Manifest { node_id: maker.node_id.clone(), volumes }.save(&folders.data);
+    };
+    let _ = tokio::task::spawn_blocking(save).await;
 }

@@ -2,7 +2,6 @@
 //! is lost. The database is authoritative: the copy is read only into an empty one.
 
 use super::MadeVolume;
-use crate::runner::Shared;
 use floe_model::NodeId;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -10,7 +9,6 @@ use std::{
     io::{self, Read, Write},
     os::unix::fs::OpenOptionsExt,
     path::Path,
-    sync::{Arc, Mutex, PoisonError},
 };
 
 const FILE_NAME: &str = "host_volumes.json";
@@ -53,20 +51,6 @@ impl Manifest {
         fs::rename(temporary, data.join(FILE_NAME))?;
         File::open(data)?.sync_all()
     }
-}
-
-/// Saves the volumes that the node offers now.
-pub(super) async fn update(shared: &Arc<Shared>) {
-    /// Keeps an older list from overwriting a newer one.
-    static WRITER: Mutex<()> = Mutex::new(());
-    let shared = shared.clone();
-    let save = move || {
-        let _writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
-        let folders = &shared.volume_maker.folders;
-        let volumes = shared.host_volumes.borrow().made.values().map(|volume| folders.kept(volume)).collect();
-        Manifest { node_id: shared.node().id.clone(), volumes }.save(&folders.data);
-    };
-    let _ = tokio::task::spawn_blocking(save).await;
 }
 
 #[cfg(test)]

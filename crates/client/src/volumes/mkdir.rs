@@ -45,12 +45,12 @@ pub(super) fn make(volumes: &Path, id: &str, parameters: &StringMap) -> Result<P
     let path = place(volumes, id)?;
     let fail = |what: &str, error: std::io::Error| format!("{what} {}: {error}", path.display());
     // A disk that is not mounted yet must not be taken for an empty one.
-    floe_runtime::open_volume(volumes).map_err(|error| crate::db::words(&error))?;
+    floe_runtime::open_volume(volumes).map_err(|error| floe_errors::chain(&error))?;
     match DirBuilder::new().mode(MODE).create(&path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(fail("make", error)),
         _ => {}
     }
-    floe_runtime::open_volume(&path).map_err(|error| crate::db::words(&error))?;
+    floe_runtime::open_volume(&path).map_err(|error| floe_errors::chain(&error))?;
     chown(&path, owner.uid, owner.gid).map_err(|e| fail("change the owner of", e))?;
     // The umask must not decide.
     fs::set_permissions(&path, Permissions::from_mode(owner.mode)).map_err(|e| fail("change the mode of", e))?;

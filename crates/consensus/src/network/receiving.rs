@@ -9,7 +9,6 @@ use crate::{
     config::SNAPSHOT_BYTES,
     executor,
     raft_types::{Raft, Snapshot, SnapshotMeta, SnapshotResponse, WatchReceiver},
-    stop::with_causes,
 };
 use floe_store::{SnapshotFile, SnapshotStore};
 use std::time::Duration;
@@ -102,8 +101,11 @@ fn gather(partial: &mut Option<Partial>, piece: Piece) -> Result<Option<Vec<u8>>
 
 /// Checks the whole file and keeps it. Blocks.
 fn stage(snapshots: &SnapshotStore, bytes: &[u8]) -> Result<(SnapshotMeta, SnapshotFile), String> {
-    let file = snapshots.stage(bytes).map_err(|e| with_causes(&e))?;
-    let meta = file.read().map_err(|e| with_causes(&e)).and_then(|found| codec::decode_meta(&found.meta).map_err(|e| with_causes(&e)));
+    let file = snapshots.stage(bytes).map_err(|e| floe_errors::chain(&e))?;
+    let meta = file
+        .read()
+        .map_err(|e| floe_errors::chain(&e))
+        .and_then(|found| codec::decode_meta(&found.meta).map_err(|e| floe_errors::chain(&e)));
     match meta {
         Ok(meta) => Ok((meta, file)),
         Err(reason) => {

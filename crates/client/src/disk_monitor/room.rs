@@ -58,7 +58,7 @@ fn used_percent(folder: &Path) -> f64 {
 /// The oldest allocation that has ended and still has folders; none whose data may be wanted by the next one of its group.
 fn first_to_go(shared: &Shared, registry: &Registry) -> Option<AllocId> {
     let entries = registry.read();
-    let may_go = |e: &&Entry| e.runner.has_ended() && !super::is_sticky(&e.alloc) && shared.paths.alloc(&e.alloc.id).root.exists();
+    let may_go = |e: &&Entry| e.runner.has_ended() && !crate::disk::is_sticky(&e.alloc) && shared.paths.alloc(&e.alloc.id).root.exists();
     entries.values().filter(may_go).min_by_key(|e| e.alloc.create_time).map(|e| e.alloc.id.clone())
 }
 

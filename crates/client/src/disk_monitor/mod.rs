@@ -1,0 +1,44 @@
+//! Background loops that stop allocations over their disk limit and free space on a full disk.
+
+mod room;
+
+use crate::{
+    clock,
+    disk::{
+        excess, free_bytes, look, size_bytes,
+        watch::{self, Watch},
+    },
+    keeper::{Entry, Registry},
+    runner::{Event, Shared},
+};
+pub(crate) use room::keep_room;
+use std::{sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
+
+/// How often is asked what the disk has free.
+const ASK_THE_DISK: Duration = Duration::from_secs(1);
+
+/// Watches the disks of all allocations that have not ended, until the agent does.
+pub(crate) async fn keep_watch(shared: Arc<Shared>, registry: Registry, stop: CancellationToken) {
+    let mut watch = Watch::default();
+    while stop.run_until_cancelled(tokio::time::sleep(ASK_THE_DISK)).await.is_some() {
+        let free = free_bytes(shared.paths.allocs());
+        let began = clock::now();
+        if !watch.is_due(free, began) {
+            continue;
+        }
+        let live: Vec<Entry> = registry.read().values().filter(|e| !e.runner.has_ended()).cloned().collect();
+        let found = look(&shared.paths, live.iter().map(|e| e.alloc.clone()).collect()).await;
+        let standings: Vec<_> = found.iter().map(|(alloc, usage)| (alloc.id.clone(), watch::standing(*usage, size_bytes(alloc)))).collect();
+        for id in watch.looked(&standings, free, (began, clock::now())) {
+            let entry = live.iter().find(|e| e.alloc.id == id);
+            let usage = found.iter().find(|(alloc, _)| alloc.id == id).map(|(_, usage)| *usage);
+            if let (Some(entry), Some(usage)) = (entry, usage) {
+                let excess = excess(&entry.alloc, usage);
+                tracing::warn!(alloc = %id, used_mb = ?excess.used_mb, size_mb = excess.size_mb, "the allocation exceeds its disk limit");
+                // A runner that is gone takes nothing more.
+                let _ = entry.runner.events.send(Event::DiskExceeded(excess)).await;
+            }
+        }
+    }
+}
