@@ -1,8 +1,11 @@
 //! Files for job files: the folder that a job file stands in, and nothing outside of it.
 
+mod search_path;
+
 use floe_agent::files::read_error as io;
 pub(crate) use floe_agent::files::{make_private_folder, read_bounded, write_whole};
 use floe_jobspec::{Files, FilesError};
+pub(crate) use search_path::SearchPath;
 use std::{
     fs,
     path::{Path, PathBuf},

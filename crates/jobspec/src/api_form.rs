@@ -11,7 +11,11 @@ use crate::{
 pub(crate) fn detect(data: &Data) -> Option<&Data> {
     let Node::Map(entries) = &data.node else { return None };
     let find = |name: &str| entries.iter().find(|e| &*e.key == name);
-    if let Some(job) = find("Job") {
+    // In the job language, `job` holds labelled blocks, so none of its values is a string.
+    let has_id = |job: &Data| {
+        job.to_json().as_object().is_some_and(|job| job.iter().any(|(key, value)| key.eq_ignore_ascii_case("ID") && value.is_string()))
+    };
+    if let Some(job) = find("Job").or_else(|| entries.iter().find(|e| e.key.eq_ignore_ascii_case("Job") && has_id(&e.value))) {
         return Some(&job.value);
     }
     let bare = |e: &Entry| e.key.eq_ignore_ascii_case("TaskGroups") || &*e.key == "ID";
@@ -23,7 +27,7 @@ pub(crate) fn decode(whole: &Data, job: &Data, faults: &mut Faults) -> Option<Jo
     if !std::ptr::eq(whole, job)
         && let Node::Map(entries) = &whole.node
     {
-        for entry in entries.iter().filter(|e| &*e.key != "Job") {
+        for entry in entries.iter().filter(|e| !std::ptr::eq(&e.value, job)) {
             faults.add(&entry.key_at, format!("unknown key {}: Job must be the only top-level key", entry.key));
         }
     }

@@ -253,6 +253,14 @@ fn place(text: &str, span: Span) -> Place {
     }
 }
 
+/// The report of a single fault in a single file.
+pub(crate) fn report_file(fault: Box<Fault>, name: &str, text: &str) -> ParseErrors {
+    let (mut sources, mut faults) = (Sources::default(), Faults::default());
+    sources.add(name, text);
+    faults.push(fault);
+    faults.report(&sources)
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

@@ -42,6 +42,54 @@ pub trait Files: Sync {
     /// # Errors
     /// Says why not, also when there are more.
     fn list(&self, max: usize) -> Result<Vec<String>, FilesError>;
+
+    /// The files below `directory`, relative to it.
+    ///
+    /// # Errors
+    /// As [`Files::list`].
+    fn list_below(&self, directory: &str, max: usize) -> Result<Vec<String>, FilesError> {
+        let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };
+        Ok(self.list(max)?.iter().filter_map(|file| file.strip_prefix(&prefix).map(str::to_owned)).collect())
+    }
+
+    /// Converts a path in an HCL function to what the other methods take, or refuses it.
+    fn locate(&self, path: &str) -> Option<String> {
+        normalise(path)
+    }
+
+    /// The working directory, for `abspath`.
+    fn working_directory(&self) -> Option<String> {
+        None
+    }
+
+    /// The home directory, for `pathexpand`.
+    fn home_directory(&self) -> Option<String> {
+        None
+    }
+
+    /// Fresh random bytes, for `uuidv4` and `bcrypt`.
+    fn random(&self) -> Option<[u8; 16]> {
+        None
+    }
+}
+
+/// Like [`NoFiles`], with a source of random bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct RandomOnly(pub fn() -> [u8; 16]);
+
+impl Files for RandomOnly {
+    fn read(&self, path: &str, max_bytes: usize) -> Result<Vec<u8>, FilesError> {
+        NoFiles.read(path, max_bytes)
+    }
+    fn exists(&self, path: &str) -> Result<bool, FilesError> {
+        NoFiles.exists(path)
+    }
+    fn list(&self, max: usize) -> Result<Vec<String>, FilesError> {
+        NoFiles.list(max)
+    }
+    fn random(&self) -> Option<[u8; 16]> {
+        Some(self.0())
+    }
 }
 
 /// No files: for job files that come over the network.

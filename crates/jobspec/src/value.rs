@@ -70,6 +70,8 @@ pub(crate) enum Value {
 #[derive(Debug)]
 pub(crate) struct List {
     pub(crate) items: Vec<Value>,
+    /// Iterating over a set gives each element as its own key.
+    pub(crate) is_set: bool,
     bytes: usize,
     depth: usize,
 }
@@ -98,11 +100,23 @@ impl Value {
     }
 
     pub(crate) fn list(items: Vec<Value>, budget: &Budget) -> Spent<Self> {
+        Self::sequence(items, false, budget)
+    }
+
+    /// A set of distinct `items`. Scalars are sorted.
+    pub(crate) fn set(mut items: Vec<Value>, budget: &Budget) -> Spent<Self> {
+        budget.work(items.len())?;
+        let number = |value: &Value| if let Self::Number(number) = value { number.as_f64() } else { f64::INFINITY };
+        items.sort_by(|a, b| number(a).total_cmp(&number(b)).then_with(|| a.to_text().cmp(&b.to_text())));
+        Self::sequence(items, true, budget)
+    }
+
+    fn sequence(items: Vec<Value>, is_set: bool, budget: &Budget) -> Spent<Self> {
         let bytes = items.iter().fold(2_usize, |sum, item| sum.saturating_add(item.bytes() + 1));
         let depth = nest(items.iter().map(Value::depth).max().unwrap_or(0))?;
         check_size(bytes, budget)?;
         budget.allocate(items.len() * size_of::<Value>())?;
-        Ok(Self::List(Rc::new(List { items, bytes, depth })))
+        Ok(Self::List(Rc::new(List { items, is_set, bytes, depth })))
     }
 
     pub(crate) fn map(entries: Entries, budget: &Budget) -> Spent<Self> {

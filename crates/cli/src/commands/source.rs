@@ -2,7 +2,7 @@
 
 use crate::{
     args::{JobFileArgs, VariableArgs},
-    files::{Folder, read_bounded},
+    files::{Folder, SearchPath, read_bounded},
     output,
 };
 use anyhow::{Context, anyhow, bail};
@@ -29,13 +29,14 @@ pub(super) fn read(args: &JobFileArgs) -> anyhow::Result<Source> {
         () => Format::from_path(&name),
     };
     let variables = variables(&args.variables)?;
-    let folder;
-    let mut input =
-        ParseInput { source: &text, name: &name, format, files: &NoFiles, variables: variables.clone(), limits: Limits::default() };
-    if name != "-" {
-        folder = Folder::of(&args.file).with_context(|| format!("directory of {name}"))?;
-        input.files = &folder;
-    }
+    let folder = (name != "-").then(|| Folder::of(&args.file)).transpose().with_context(|| format!("directory of {name}"))?;
+    let search_path = SearchPath::new(folder.as_ref());
+    let files: &dyn floe_jobspec::Files = match (format, &folder) {
+        (Format::Nix, Some(folder)) => folder,
+        (Format::Nix, None) => &NoFiles,
+        _ => &search_path,
+    };
+    let input = ParseInput { source: &text, name: &name, format, files, variables: variables.clone(), limits: Limits::default() };
     let parsed = floe_jobspec::parse(&input).map_err(|e| anyhow!("{e}"))?;
     for warning in &parsed.warnings {
         output::warning(&warning.to_string());

@@ -32,7 +32,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("lookup", 2, 3, lookup),
     function("merge", 0, super::ANY, merge),
     function("range", 1, 3, range),
-    function("reverse", 1, 1, |c| c.make_list(c.list(0)?.items.iter().rev().cloned().collect())),
+    function("reverse", 1, 1, |c| match c.arg(0).to_text() {
+        Some(text) => c.make_text(text.chars().rev().collect::<String>()),
+        None => c.make_list(c.list(0)?.items.iter().rev().cloned().collect()),
+    }),
     function("slice", 3, 3, slice),
     function("sort", 1, 1, |c| {
         let mut texts = c.texts(0)?;
@@ -144,6 +147,13 @@ fn index(c: &Call<'_>) -> Done {
         Value::Map(map) => {
             let key = c.text(1)?;
             map.entries.get(&key).cloned().ok_or_else(|| format!("the map has no key {}", crate::diagnostic::quoted(&key)).into())
+        }
+        // A valid index selects an element, as in Nomad. Anything else is searched for.
+        Value::List(list)
+            if matches!(c.arg(1), Value::Number(_))
+                && let Some(item) = c.count(1).ok().and_then(|at| list.items.get(at)) =>
+        {
+            Ok(item.clone())
         }
         _ => match position(c, &c.list(0)?.items, c.arg(1))? {
             Some(at) => Ok(int(at)),

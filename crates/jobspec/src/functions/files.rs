@@ -3,16 +3,22 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 use super::{Call, Done, Failure, Function, function};
-use crate::{files::normalise, limits::MAX_ELEMENTS, value::Value};
+use crate::{
+    FilesError,
+    limits::{MAX_ELEMENTS, MAX_REGEX_BYTES},
+    value::Value,
+};
 
 pub(super) const FUNCTIONS: &[Function] = &[
+    function("abspath", 1, 1, absolute),
+    function("pathexpand", 1, 1, expand_home),
     function("basename", 1, 1, |c| c.make_text(basename(&c.text(0)?))),
     function("dirname", 1, 1, |c| c.make_text(dirname(&c.text(0)?))),
     function("file", 1, 1, file),
     function("filebase64", 1, 1, |c| c.make_text(STANDARD.encode(read(c)?))),
     function("fileexists", 1, 1, |c| {
         let text = c.text(0)?;
-        let found = c.files.exists(&path(&text)?).map_err(|e| format!("cannot look for {text}: {e}"))?;
+        let found = c.files.exists(&path(c, &text)?).map_err(|e| format!("cannot look for {text}: {e}"))?;
         Ok(Value::Bool(found))
     }),
     function("fileset", 2, 2, fileset),
@@ -35,8 +41,8 @@ fn dirname(path: &str) -> &str {
     }
 }
 
-fn path(text: &str) -> Result<String, Failure> {
-    normalise(text).ok_or_else(|| {
+fn path(c: &Call<'_>, text: &str) -> Result<String, Failure> {
+    c.files.locate(text).ok_or_else(|| {
         let shown = crate::diagnostic::quoted(text);
         Failure::Message(format!("the path {shown} is refused: name a file in the job file's directory, relative to it"))
     })
@@ -46,7 +52,7 @@ fn read(c: &Call<'_>) -> Result<Vec<u8>, Failure> {
     let text = c.text(0)?;
     // A file costs a system call or two even when it is empty.
     c.budget.work(1_000)?;
-    let bytes = c.files.read(&path(&text)?, c.budget.limits().source_bytes);
+    let bytes = c.files.read(&path(c, &text)?, c.budget.limits().source_bytes);
     let bytes = bytes.map_err(|e| format!("cannot read {}: {e}", crate::diagnostic::quoted(&text)))?;
     c.room(bytes.len())?;
     Ok(bytes)
@@ -60,72 +66,60 @@ fn file(c: &Call<'_>) -> Done {
 }
 
 fn fileset(c: &Call<'_>) -> Done {
-    let (folder, pattern) = (path(&c.text(0)?)?, c.text(1)?);
-    let listed = c.files.list(MAX_ELEMENTS).map_err(|e| format!("cannot list files: {e}"))?;
-    let pattern: Vec<&str> = pattern.split('/').collect();
+    c.budget.work(10_000)?;
+    let (directory, pattern) = (path(c, &c.text(0)?)?, glob(&c.text(1)?)?);
     let mut found = Vec::new();
-    for file in &listed {
-        c.budget.work(1 + file.len() / 16)?;
-        let inside = if folder.is_empty() { Some(file.as_str()) } else { file.strip_prefix(&folder).and_then(|f| f.strip_prefix('/')) };
-        let Some(inside) = inside else { continue };
-        let parts: Vec<&str> = inside.split('/').collect();
-        if matches(c, &pattern, &parts)? {
-            found.push(inside.to_owned());
+    for file in c.files.list_below(&directory, MAX_ELEMENTS).map_err(|e| format!("cannot list files: {e}"))? {
+        c.budget.work(1 + file.len() * pattern.as_str().len() / 256)?;
+        if pattern.is_match(&file) {
+            found.push(c.make_text(file)?);
         }
     }
-    found.sort();
-    c.make_texts(found.into_iter())
+    c.make_set(found)
 }
 
-/// Whether the parts of a path match the parts of a pattern, where `**` stands for any number of folders.
-fn matches(c: &Call<'_>, pattern: &[&str], parts: &[&str]) -> Result<bool, Failure> {
-    // One row of a table for each part of the pattern: which beginnings of the path are matched so far.
-    let mut row: Vec<bool> = (0..=parts.len()).map(|i| i == 0).collect();
-    for piece in pattern {
-        let mut next = vec![false; parts.len() + 1];
-        let mut any = false;
-        for (i, matched) in row.iter().enumerate() {
-            any |= matched;
-            if *piece == "**" {
-                if let Some(cell) = next.get_mut(i) {
-                    *cell = any;
-                }
-            } else if *matched
-                && let Some(part) = parts.get(i)
-                && glob(c, piece, part)?
-                && let Some(cell) = next.get_mut(i + 1)
-            {
-                *cell = true;
-            }
-        }
-        row = next;
+/// Compiles a pattern with `*`, `**`, `?`, `[a-z]` and `{a,b}`.
+fn glob(pattern: &str) -> Result<regex::Regex, Failure> {
+    if pattern.len() > MAX_REGEX_BYTES {
+        return Err(format!("the pattern has more than {MAX_REGEX_BYTES} bytes").into());
     }
-    Ok(row.last().copied().unwrap_or(false))
+    let (mut out, mut braces) = (String::new(), 0_usize);
+    let mut chars = pattern.trim_start_matches("./").chars().peekable();
+    while let Some(c) = chars.next() {
+        braces = (braces + usize::from(c == '{')).saturating_sub(usize::from(c == '}'));
+        match c {
+            '*' if chars.next_if_eq(&'*').is_none() => out.push_str("[^/]*"),
+            '*' if chars.next_if_eq(&'/').is_some() => out.push_str("(?:.*/)?"),
+            '*' => out.push_str(if chars.peek().is_none() { ".*" } else { "[^/]*" }),
+            '?' => out.push_str("[^/]"),
+            '[' => out.extend(std::iter::once('[').chain(chars.by_ref().take_while(|c| *c != ']')).chain([']'])),
+            '{' => out.push_str("(?:"),
+            ',' if braces > 0 => out.push('|'),
+            '}' => out.push(')'),
+            _ => out.push_str(&regex::escape(&chars.next_if(|_| c == '\\').unwrap_or(c).to_string())),
+        }
+    }
+    regex::Regex::new(&format!("(?s)^{out}$")).map_err(|_| "the pattern is invalid: check its brackets and braces".into())
 }
 
-/// Whether one part matches a pattern of `*` and `?`, in time that grows with the product of the lengths.
-fn glob(c: &Call<'_>, pattern: &str, text: &str) -> Result<bool, Failure> {
-    c.budget.work(1 + pattern.len() * text.len() / 16)?;
-    let text: Vec<char> = text.chars().collect();
-    let mut row: Vec<bool> = (0..=text.len()).map(|i| i == 0).collect();
-    for x in pattern.chars() {
-        let mut next = vec![false; text.len() + 1];
-        let mut any = false;
-        for (i, matched) in row.iter().enumerate() {
-            any |= matched;
-            let hit = if x == '*' { any } else { false };
-            if hit && let Some(cell) = next.get_mut(i) {
-                *cell = true;
-            }
-            if x != '*'
-                && *matched
-                && text.get(i).is_some_and(|y| x == '?' || x == *y)
-                && let Some(cell) = next.get_mut(i + 1)
-            {
-                *cell = true;
-            }
+fn absolute(c: &Call<'_>) -> Done {
+    let (base, path) = (c.files.working_directory().ok_or_else(|| FilesError::Refused.to_string())?, c.text(0)?);
+    let mut parts = Vec::new();
+    for part in base.split('/').filter(|_| !path.starts_with('/')).chain(path.split('/')) {
+        match part {
+            "" | "." => {}
+            ".." => _ = parts.pop(),
+            name => parts.push(name),
         }
-        row = next;
     }
-    Ok(row.last().copied().unwrap_or(false))
+    c.make_text(format!("/{}", parts.join("/")))
+}
+
+fn expand_home(c: &Call<'_>) -> Done {
+    let path = c.text(0)?;
+    let Some(rest) = path.strip_prefix('~') else { return c.make_text(path) };
+    if !rest.is_empty() && !rest.starts_with('/') {
+        return Err("another user's home directory cannot be expanded".into());
+    }
+    c.make_text(c.files.home_directory().ok_or("there is no home directory here")? + rest)
 }

@@ -7,6 +7,9 @@ use super::{Call, Done, Failure, Function, function};
 pub(super) const FUNCTIONS: &[Function] = &[
     function("sha256", 1, 1, |c| c.make_text(hex(&sha2::Sha256::digest(c.text(0)?.as_bytes())))),
     function("sha512", 1, 1, |c| c.make_text(hex(&sha2::Sha512::digest(c.text(0)?.as_bytes())))),
+    function("md5", 1, 1, |c| c.make_text(hex(&md5::Md5::digest(c.text(0)?.as_bytes())))),
+    function("sha1", 1, 1, |c| c.make_text(hex(&sha1::Sha1::digest(c.text(0)?.as_bytes())))),
+    function("uuidv4", 0, 0, |c| uuid(c, 4, c.random()?.to_vec())),
     function("uuidv5", 2, 2, uuid_v5),
 ];
 
@@ -41,9 +44,12 @@ fn uuid_v5(c: &Call<'_>) -> Done {
     let mut hash = sha1::Sha1::new();
     hash.update(namespace(&c.text(0)?)?);
     hash.update(c.text(1)?.as_bytes());
-    let mut bytes: Vec<u8> = hash.finalize().iter().copied().take(16).collect();
+    uuid(c, 5, hash.finalize().iter().copied().take(16).collect())
+}
+
+fn uuid(c: &Call<'_>, number: u8, mut bytes: Vec<u8>) -> Done {
     if let Some(version) = bytes.get_mut(6) {
-        *version = (*version & 0x0f) | 0x50;
+        *version = (*version & 0x0f) | (number << 4);
     }
     if let Some(variant) = bytes.get_mut(8) {
         *variant = (*variant & 0x3f) | 0x80;

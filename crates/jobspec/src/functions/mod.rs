@@ -1,7 +1,8 @@
-//! The functions of the job language. All are pure; those that read files do so through [`Files`](crate::Files).
+//! The functions of the job language. All are pure; files and random bytes come from [`Files`](crate::Files).
 
 mod cidr;
 pub(crate) mod collections;
+mod crypto;
 mod encoding;
 mod files;
 mod format;
@@ -10,6 +11,7 @@ mod numbers;
 mod sets;
 mod strings;
 mod time;
+mod yaml;
 
 use std::rc::Rc;
 
@@ -49,18 +51,8 @@ const TABLES: &[&[Function]] = &[
     time::FUNCTIONS,
     cidr::FUNCTIONS,
     files::FUNCTIONS,
-];
-
-/// Functions that Nomad has and floe refuses, with the reason.
-const REFUSED: &[(&str, &str)] = &[
-    ("abspath", "a job file may only name files in its own directory"),
-    ("pathexpand", "a job file may only name files in its own directory"),
-    ("bcrypt", "hash the password beforehand, or keep it in a variable of the cluster"),
-    ("rsadecrypt", "keep secrets in variables of the cluster"),
-    ("uuidv4", "a job file must give the same job each time; use uuidv5, or NOMAD_ALLOC_ID at run time"),
-    ("timestamp", "a job file must give the same job each time"),
-    ("yamldecode", "convert the text to JSON and use jsondecode"),
-    ("yamlencode", "use jsonencode: JSON is YAML"),
+    crypto::FUNCTIONS,
+    yaml::FUNCTIONS,
 ];
 
 /// The special forms, which do not evaluate all their arguments.
@@ -71,9 +63,6 @@ pub(crate) fn find(name: &str) -> Result<Function, String> {
     let all = || TABLES.iter().copied().flatten();
     if let Some(found) = all().find(|f| f.name == name) {
         return Ok(*found);
-    }
-    if let Some((_, reason)) = REFUSED.iter().find(|(n, _)| *n == name) {
-        return Err(format!("not supported yet: function {name}: {reason}"));
     }
     if FORMS.contains(&name) {
         let count = if name == "convert" { "a value and a type" } else { "one expression" };
@@ -152,6 +141,12 @@ impl<'c> Call<'c> {
     }
     fn make_list(&self, items: Vec<Value>) -> Done {
         Ok(Value::list(items, self.budget)?)
+    }
+    fn make_set(&self, items: Vec<Value>) -> Done {
+        Ok(Value::set(items, self.budget)?)
+    }
+    fn random(&self) -> Result<[u8; 16], Failure> {
+        self.files.random().ok_or_else(|| "random values are not available in this kind of file".into())
     }
     fn make_map(&self, entries: crate::value::Entries) -> Done {
         Ok(Value::map(entries, self.budget)?)

@@ -1,4 +1,4 @@
-//! Functions on sets. A set is a list without duplicates.
+//! Functions on sets. A set is a sorted list without duplicates.
 
 use super::{Call, Done, Failure, Function, collections::distinct, function};
 use crate::{limits::MAX_ELEMENTS, value::Value};
@@ -16,7 +16,7 @@ fn union(c: &Call<'_>) -> Done {
         c.room(items.len() * size_of::<Value>())?;
         all.extend(items.iter().cloned());
     }
-    c.make_list(distinct(all, c.budget)?)
+    c.make_set(distinct(all, c.budget)?)
 }
 
 fn intersection(c: &Call<'_>) -> Done {
@@ -34,7 +34,7 @@ fn intersection(c: &Call<'_>) -> Done {
         }
         kept = both;
     }
-    c.make_list(kept)
+    c.make_set(kept)
 }
 
 fn product(c: &Call<'_>) -> Done {

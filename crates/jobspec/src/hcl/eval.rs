@@ -190,10 +190,18 @@ impl<'a> Context<'a> {
         if let Some(map) = self.scope.root(self, name, &at)? {
             return Ok(map);
         }
-        if is_runtime_root(name) {
+        if self.is_left_for_node(name, &at) {
             return self.text(format!("${{{name}}}"), &at);
         }
         Err(Fault::new(&at, unknown_name(name)))
+    }
+
+    /// Whether an undefined name becomes `${name}`. It may also be a typo or lack its quotes, hence the warning.
+    fn is_left_for_node(&self, name: &str, at: &At) -> bool {
+        if self.scope.is_job && !is_runtime_root(name) && self.warnings.borrow().len() < MAX_WARNINGS {
+            self.warn(at, format!("{} (it is left for the node to interpolate)", unknown_name(name)));
+        }
+        self.scope.is_job || is_runtime_root(name)
     }
 
     fn traversal(&self, t: &Traversal, whole: &Expression, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
@@ -205,7 +213,7 @@ impl<'a> Context<'a> {
                     let value = self.scope.member(self, root_name, name.as_str(), &unit.at(merge(root.span(), name.span())))?;
                     return self.operators(value, t.operators.get(1..).unwrap_or(&[]), unit, env);
                 }
-            } else if !bound && is_runtime_root(root_name) {
+            } else if !bound && self.is_left_for_node(root_name, &unit.at_node(root)) {
                 return self.text(format!("${{{}}}", source_text(whole, unit)), &unit.at_node(whole));
             }
         }
@@ -357,6 +365,7 @@ fn is_splatted(operator: &TraversalOperator, full: bool) -> bool {
 /// Keys and values of what `for` goes through.
 pub(crate) fn pairs(collection: &Value, at: &At) -> Fallible<Vec<(Value, Value)>> {
     match collection {
+        Value::List(set) if set.is_set => Ok(set.items.iter().map(|item| (item.clone(), item.clone())).collect()),
         Value::List(list) => {
             let index = |i: usize| Value::Number(Number::Int(i64::try_from(i).unwrap_or(i64::MAX)));
             Ok(list.items.iter().enumerate().map(|(i, v)| (index(i), v.clone())).collect())

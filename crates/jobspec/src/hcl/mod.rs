@@ -2,6 +2,10 @@
 
 pub(crate) mod body;
 pub(crate) mod eval;
+pub(crate) mod format;
+mod heredoc;
+pub(crate) mod legacy;
+mod lexer;
 pub(crate) mod operators;
 pub(crate) mod scan;
 pub(crate) mod scope;

@@ -45,13 +45,15 @@ enum Local<'a> {
 pub(crate) struct Scope<'a> {
     variables: BTreeMap<Rc<str>, Option<Value>>,
     locals: RefCell<BTreeMap<Rc<str>, Local<'a>>>,
+    /// In a job, an undefined name is left for the node to interpolate. In constants it is an error.
+    pub(crate) is_job: bool,
 }
 
 impl<'a> Scope<'a> {
     /// Variables by name; `None` for one whose value could not be found, which is reported already.
     pub(crate) fn new(variables: BTreeMap<Rc<str>, Option<Value>>, locals: BTreeMap<Rc<str>, Code<'a>>) -> Self {
         let locals = locals.into_iter().map(|(name, code)| (name, Local::Waiting(code))).collect();
-        Self { variables, locals: RefCell::new(locals) }
+        Self { variables, locals: RefCell::new(locals), is_job: true }
     }
 
     /// True for the names that this scope answers for.

@@ -1,6 +1,6 @@
 //! Templates: text with `${ ... }` and `%{ ... }`. What only the node knows stays as it was written.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use hcl_edit::{
     expr::{Expression, TraversalOperator},
@@ -35,16 +35,24 @@ pub(crate) fn quoted(cx: &Context<'_>, template: &Template, unit: Unit<'_>, env:
 
 /// The text of a template.
 pub(crate) fn render(cx: &Context<'_>, template: &Template, unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
-    dedented(cx, template, 0, unit, env, at)
+    write(cx, template, None, unit, env, at)
 }
 
-/// The text of a heredoc. What `<<-` takes off its lines, the library's parser takes only off those outside of directives.
+/// The text of a heredoc.
 pub(crate) fn heredoc(cx: &Context<'_>, heredoc: &HeredocTemplate, unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
-    dedented(cx, &heredoc.template, heredoc.indent().unwrap_or(0), unit, env, at)
+    spend(at, cx.budget.work(hcl_edit::Span::span(&heredoc.template).map_or(0, |span| span.len() / 8)))?;
+    write(cx, &heredoc.template, Some(super::heredoc::literals(heredoc, unit.text)).as_ref(), unit, env, at)
 }
 
-fn dedented(cx: &Context<'_>, template: &Template, indent: usize, unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
-    let mut out = Output { cx, text: String::new(), indent, level: 0 };
+fn write(
+    cx: &Context<'_>,
+    template: &Template,
+    heredoc: Option<&BTreeMap<usize, String>>,
+    unit: Unit<'_>,
+    env: &Env<'_>,
+    at: &At,
+) -> Fallible<Value> {
+    let mut out = Output { cx, text: String::new(), heredoc };
     out.elements(template, unit, env)?;
     cx.text(out.text, at)
 }
@@ -68,10 +76,8 @@ fn is_runtime(expression: &Expression, env: &Env<'_>) -> bool {
 struct Output<'c, 'a> {
     cx: &'c Context<'a>,
     text: String,
-    /// Spaces that are taken off each line inside directives.
-    indent: usize,
-    /// How many directives are open.
-    level: usize,
+    /// In a heredoc, the literals by offset, already stripped and dedented.
+    heredoc: Option<&'c BTreeMap<usize, String>>,
 }
 
 impl Output<'_, '_> {
@@ -88,9 +94,9 @@ impl Output<'_, '_> {
 
     fn element(&mut self, element: &Element, strip: (bool, bool), unit: Unit<'_>, env: &Env<'_>) -> Fallible<()> {
         match element {
-            Element::Literal(text) if self.level > 0 && self.indent > 0 => {
-                let text = dedent(text.value(), self.indent);
-                self.push(stripped(&text, strip), &unit.at_node(element))
+            Element::Literal(literal) if self.heredoc.is_some() => {
+                let text = self.heredoc.and_then(|literals| literals.get(&hcl_edit::Span::span(literal)?.start));
+                self.push(Cow::Borrowed(text.map_or("", String::as_str)), &unit.at_node(element))
             }
             Element::Literal(text) => self.push(stripped(text.value(), strip), &unit.at_node(element)),
             Element::Interpolation(i) => self.interpolation(i, unit, env),
@@ -131,12 +137,10 @@ impl Output<'_, '_> {
     /// The body of a directive, whose own markers strip its ends.
     fn inner(&mut self, template: &Template, strip: (bool, bool), unit: Unit<'_>, env: &Env<'_>) -> Fallible<()> {
         let start = self.text.len();
-        self.level += 1;
         self.elements(template, unit, env)?;
-        self.level -= 1;
         let written = self.text.get(start..).unwrap_or("");
         let kept = stripped(written, strip);
-        if kept.len() < written.len() {
+        if self.heredoc.is_none() && kept.len() < written.len() {
             let kept = kept.into_owned();
             self.text.truncate(start);
             self.text.push_str(&kept);
@@ -193,18 +197,6 @@ fn strips(element: &Element) -> (bool, bool) {
             Directive::For(d) => (d.for_expr.strip.strip_start(), d.endfor_expr.strip.strip_end()),
         },
     }
-}
-
-/// Takes up to `indent` spaces and tabs off each line but the first, which goes on a line that has begun.
-fn dedent(text: &str, indent: usize) -> String {
-    let mut lines = text.split('\n');
-    let mut out = lines.next().unwrap_or("").to_owned();
-    for line in lines {
-        let blank = line.bytes().take(indent).take_while(|b| matches!(b, b' ' | b'\t')).count();
-        out.push('\n');
-        out.push_str(line.get(blank..).unwrap_or(""));
-    }
-    out
 }
 
 fn strips_nothing(i: &Interpolation) -> bool {

@@ -118,7 +118,7 @@ impl Type {
             }
             (Type::Set(inner), Value::List(list)) => {
                 let items = convert_items(&list.items, |_| Some(&**inner), budget)?;
-                Ok(Value::list(crate::functions::collections::distinct(items, budget)?, budget)?)
+                Ok(Value::set(crate::functions::collections::distinct(items, budget)?, budget)?)
             }
             (Type::Tuple(types), Value::List(list)) => {
                 if types.len() != list.items.len() {

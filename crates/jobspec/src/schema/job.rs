@@ -7,7 +7,7 @@ use super::{
     Child, EMPTY, INT, Kind, Label, Schema, Shape, attr,
     group::{GROUP, inherit, inherited},
     many, named, one,
-    policy::{AFFINITY, CONSTRAINT, MIGRATE, RESCHEDULE, SPREAD, UPDATE},
+    policy::{AFFINITY, CONSTRAINT, DEPENDS_ON, MIGRATE, RESCHEDULE, SPREAD, UPDATE},
     task::{SECRET, TASK, VAULT},
     word,
 };
@@ -44,6 +44,7 @@ const CHILDREN: &[Child] = &[
     many("spread", "Spreads", &SPREAD),
     named("group", "TaskGroups", "Name", &GROUP),
     named("task", "~tasks", "Name", &TASK),
+    many("depends_on", "~depends_on", &DEPENDS_ON),
     one("update", "Update", &UPDATE),
     one("migrate", "Migrate", &MIGRATE),
     one("reschedule", "Reschedule", &RESCHEDULE),
@@ -120,8 +121,14 @@ fn finish(out: &mut Output, finish: &mut Finish<'_>) {
         }
     }
     let handed_down = inherited(out);
+    let dependencies = out.remove("~depends_on");
     if let Some(Json::Array(groups)) = out.get_mut("TaskGroups") {
         for group in groups.iter_mut().filter_map(Json::as_object_mut) {
+            if let Some(Json::Array(shared)) = &dependencies
+                && let Json::Array(own) = group.entry("DependsOn").or_insert_with(|| json!([]))
+            {
+                own.extend(shared.iter().cloned());
+            }
             if let Some(Json::Array(tasks)) = group.get_mut("Tasks") {
                 inherit(tasks, &handed_down);
             }

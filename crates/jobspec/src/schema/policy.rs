@@ -17,6 +17,16 @@ pub(super) const UPDATE: Schema = Schema {
         attr("canary", "Canary", COUNT),
         attr("auto_revert", "AutoRevert", Kind::Bool),
         attr("auto_promote", "AutoPromote", Kind::Bool),
+        attr("order", "Order", Kind::Word(word::<floe_model::rollout::UpdateOrder>)),
+    ],
+    ..EMPTY
+};
+
+pub(super) const DEPENDS_ON: Schema = Schema {
+    attrs: &[
+        attr("job", "Job", Kind::Text),
+        attr("group", "Group", Kind::Text),
+        attr("condition", "Condition", Kind::Word(word::<floe_model::dependency::Condition>)),
     ],
     ..EMPTY
 };

@@ -218,11 +218,11 @@ fn encodings_and_hashes() {
         ("csvdecode(\"a,b\\n1\\n\")", "row 1 has 1 fields"),
         ("csvdecode(\"a\\n\\\"x\")", "no closing quote"),
         ("uuidv5(\"nope\", \"x\")", "must be dns"),
-        ("uuidv4()", "not supported yet: function uuidv4"),
-        ("rsadecrypt(\"a\", \"b\")", "not supported yet: function rsadecrypt"),
-        ("pathexpand(\"~\")", "not supported yet: function pathexpand"),
-        ("abspath(\".\")", "not supported yet: function abspath"),
-        ("yamlencode([])", "not supported yet: function yamlencode"),
+        ("uuidv4()", "random values are not available"),
+        ("rsadecrypt(\"a\", \"b\")", "not base64"),
+        ("pathexpand(\"~\")", "no home directory"),
+        ("abspath(\".\")", "not allowed here"),
+        ("yamldecode(\"[\")", "invalid YAML"),
     ]);
 }
 

@@ -5,6 +5,7 @@ mod functions;
 mod heredocs;
 mod hostile;
 mod limits;
+mod nomad;
 mod variables;
 
 use floe_jobspec::{Format, MemoryFiles, ParseErrors, ParseInput, Parsed, parse};

@@ -1,0 +1,77 @@
+//! `floe fmt`.
+
+use super::source;
+use crate::{args::authoring::FmtArgs, output};
+use anyhow::{Context, anyhow};
+use std::{
+    fs,
+    io::{self, Write},
+    os::unix::fs::{MetadataExt, fchown},
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+pub(super) fn command(args: &FmtArgs) -> anyhow::Result<ExitCode> {
+    let mut files = Vec::new();
+    for path in &args.paths {
+        if path.is_dir() {
+            collect(path, args.recursive, &mut files).with_context(|| format!("list {}", path.display()))?;
+        } else {
+            files.push(path.clone());
+        }
+    }
+    files.sort();
+    let mut code = ExitCode::SUCCESS;
+    for file in files {
+        if format(&file, args).inspect_err(output::error).map_or(true, |differs| differs && args.check) {
+            code = ExitCode::FAILURE;
+        }
+    }
+    Ok(code)
+}
+
+/// Symlinks are skipped: they may loop, or lead out of the directory.
+fn collect(directory: &Path, recursive: bool, files: &mut Vec<PathBuf>) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let (path, kind) = (entry.path(), entry.file_type()?);
+        if kind.is_dir() && recursive {
+            collect(&path, recursive, files)?;
+        } else if kind.is_file() && path.extension().is_some_and(|e| e.eq_ignore_ascii_case("hcl") || e.eq_ignore_ascii_case("nomad")) {
+            files.push(path);
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the formatted text differs.
+fn format(path: &Path, args: &FmtArgs) -> anyhow::Result<bool> {
+    let (name, is_stdin) = (path.strip_prefix(".").unwrap_or(path).to_string_lossy(), path == Path::new("-"));
+    let text = if is_stdin { source::standard_input()? } else { source::file(path)? };
+    let formatted = floe_jobspec::format_hcl(&text, &name).map_err(|error| anyhow!("{error}"))?;
+    let differs = formatted != text;
+    if !args.check && (is_stdin || !(args.write || args.list)) {
+        output::raw(formatted.as_bytes());
+    } else if differs && !is_stdin {
+        if args.write && !args.check {
+            replace(path, &formatted).with_context(|| format!("write {name}"))?;
+        }
+        if args.list {
+            output::line(name);
+        }
+    }
+    Ok(differs)
+}
+
+/// Replaces a file atomically, keeping its mode.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let path = path.canonicalize()?;
+    let old = path.metadata()?;
+    let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
+    new.write_all(text.as_bytes())?;
+    // Only root can keep another user's ownership.
+    let _ = fchown(new.as_file(), Some(old.uid()), Some(old.gid()));
+    new.as_file().set_permissions(old.permissions())?;
+    new.as_file().sync_all()?;
+    new.persist(&path).map(drop).map_err(|failure| failure.error)
+}

@@ -1,0 +1,114 @@
+//! HCL1, the syntax of Nomad's agent configuration. It has no expressions, but allows quoted keys, commas and several keys on a line.
+
+use serde_json::{Map, Value, json};
+
+use super::lexer::{Kind, Token, tokens};
+use crate::{
+    ParseErrors,
+    diagnostic::{Fallible, report_file},
+    limits::MAX_DEPTH,
+};
+
+/// Reads HCL1 as JSON. Labels become nested objects, a repeated block becomes a list, and the last of a repeated attribute wins.
+///
+/// # Errors
+/// If the file has a syntax error.
+pub fn parse_hcl1(source: &str, name: &str) -> Result<Value, ParseErrors> {
+    let parsed = tokens(source).and_then(|mut tokens| {
+        tokens.retain(|token| !matches!(token.kind, Kind::Newline | Kind::Comment));
+        Parser { rest: &tokens }.body(None, 0)
+    });
+    parsed.map_err(|fault| report_file(fault, name, source))
+}
+
+struct Parser<'a> {
+    rest: &'a [Token<'a>],
+}
+
+impl<'a> Parser<'a> {
+    fn eat(&mut self, text: &str) -> bool {
+        self.rest.first().is_some_and(|token| token.text == text) && self.rest.split_off_first().is_some()
+    }
+
+    fn next(&mut self, within: &Token<'_>) -> Fallible<&'a Token<'a>> {
+        self.rest.split_off_first().ok_or_else(|| within.fault("the file ends before this is complete"))
+    }
+
+    fn body(&mut self, brace: Option<&Token<'_>>, depth: usize) -> Fallible<Value> {
+        let mut body = Map::new();
+        while let Some(first) = self.rest.split_off_first() {
+            if brace.is_some() && first.text == "}" {
+                return Ok(body.into());
+            }
+            let mut path = vec![self.key(first)?];
+            while let Some(label) = self.rest.first().filter(|t| matches!(t.kind, Kind::Word | Kind::Quoted)) {
+                self.next(label)?;
+                path.push(self.key(label)?);
+            }
+            if !(path.len() == 1 && self.eat("=")) && self.rest.first().is_none_or(|token| token.text != "{") {
+                return Err(first.fault("expected = or { after this key"));
+            }
+            insert(&mut body, &path, self.value(first, depth + path.len())?);
+            self.eat(",");
+        }
+        brace.map_or(Ok(body.into()), |brace| Err(brace.fault("this block is not closed")))
+    }
+
+    fn key(&mut self, token: &Token<'_>) -> Fallible<String> {
+        match token.kind {
+            Kind::Quoted => unquote(token),
+            Kind::Word => {
+                let mut key = token.text.to_owned();
+                while self.eat(".") {
+                    key.extend([".", self.next(token)?.text]);
+                }
+                Ok(key)
+            }
+            _ => Err(token.fault("expected a key")),
+        }
+    }
+
+    fn value(&mut self, key: &Token<'_>, depth: usize) -> Fallible<Value> {
+        let token = self.next(key)?;
+        let literal = |text: &str| serde_json::from_str(text).map_err(|_| token.fault("expected a value; strings need quotes"));
+        match (token.kind, token.text) {
+            _ if depth > MAX_DEPTH => Err(token.fault(&format!("blocks nest deeper than {MAX_DEPTH} levels"))),
+            (Kind::Quoted, _) => unquote(token).map(Value::from),
+            (Kind::Heredoc, text) => Ok(heredoc(text).into()),
+            (_, "{") => self.body(Some(token), depth),
+            (_, "[") => {
+                let mut items = Vec::new();
+                while !self.eat("]") {
+                    items.push(self.value(token, depth + 1)?);
+                    self.eat(",");
+                }
+                Ok(items.into())
+            }
+            (_, "-") => literal(&format!("-{}", self.next(token)?.text)),
+            (_, text) => literal(text),
+        }
+    }
+}
+
+fn unquote(token: &Token<'_>) -> Fallible<String> {
+    serde_json::from_str(&token.text.replace('\t', "\\t")).map_err(|_| token.fault("this string has an invalid escape or character"))
+}
+
+/// `<<-` removes the indentation of the closing delimiter.
+fn heredoc(text: &str) -> String {
+    let mut lines = text.split_inclusive('\n');
+    let closing = lines.next_back().filter(|_| text.starts_with("<<-")).unwrap_or_default();
+    let indent = closing.strip_suffix(closing.trim_start()).unwrap_or_default();
+    lines.skip(1).map(|line| line.strip_prefix(indent).unwrap_or(line)).collect()
+}
+
+fn insert(body: &mut Map<String, Value>, path: &[String], value: Value) {
+    let Some((key, labels)) = path.split_first() else { return };
+    let labelled = |value| labels.iter().rfold(value, |inner: Value, label| json!({ label: inner }));
+    match body.entry(key).or_insert(Value::Null) {
+        Value::Object(inner) if !labels.is_empty() => insert(inner, labels, value),
+        Value::Array(blocks) if value.is_object() => blocks.push(labelled(value)),
+        first if first.is_object() && value.is_object() => *first = Value::Array(vec![first.take(), value]),
+        slot => *slot = labelled(value),
+    }
+}
