@@ -37,7 +37,7 @@ let
       ];
   dotted = builtins.concatStringsSep ".";
   # As the agent counts: a key at the top, or the whole name of one further down.
-  refusals = map (path: builtins.head (builtins.split "\\." path)) keys.notYet;
+  refusals = map (path: builtins.head (builtins.split "\\." path)) (keys.notYet ++ keys.ignored);
   prefixes = path: builtins.genList (n: dotted (lib.take (n + 1) path)) (builtins.length path);
   settings = leaves [ ] cfg.settings;
   notYet = builtins.concatMap (

@@ -609,12 +609,12 @@ in
       says = "services.floe.settings.data_dir: must be /var/lib/floe, which systemd creates and protects";
     };
     what-is-not-supported-yet = {
-      module = both server { settings.telemetry.publish_node_metrics = true; };
-      says = "services.floe.settings: not supported yet: telemetry; remove it";
+      module = both server { settings.sentinel.import = true; };
+      says = "services.floe.settings: not supported yet: sentinel; remove it";
     };
     what-is-not-supported-yet-further-down = {
-      module = both server { settings.tls.verify_server_hostname = true; };
-      says = "services.floe.settings: not supported yet: tls.verify_server_hostname";
+      module = both server { settings.tls.verify_https_client = true; };
+      says = "services.floe.settings: not supported yet: tls.verify_https_client";
     };
     a-key-that-nobody-knows = {
       module = both server { settings.datacentre = "x"; };

@@ -6,15 +6,20 @@ mod autoscaler;
 mod bootstrap;
 mod check;
 mod containers;
+mod decode;
 mod dev_key;
+mod document;
 mod drivers;
 mod file;
 mod host_networks;
 mod images;
 mod keyring;
 mod logs;
+mod nomad;
 mod place;
+mod review;
 mod snapshot;
+mod sockaddr;
 mod stores;
 mod volumes;
 
@@ -25,7 +30,7 @@ pub(crate) use api::{Api, ApiTls};
 pub(crate) use file::ConfigFile;
 use file::{
     ArtifactBlock, AutopilotBlock, AutoscalerBlock, AwsStorageBlock, ClientBlock, ConsulBlock, DriverBlock, HostVolumeBlock, ImagesBlock,
-    LogForwardBlock, PluginBlock, RegistryBlock, ServerBlock, SnapshotBlock, VaultBlock,
+    LogForwardBlock, RegistryBlock, ServerBlock, SnapshotBlock, VaultBlock,
 };
 use floe_api::types::DrainSpec;
 use floe_consensus::Timings;
@@ -59,6 +64,8 @@ pub enum Mode {
 /// An agent's configuration, complete.
 #[derive(Clone, Debug)]
 pub struct AgentConfig {
+    /// Settings that are accepted but have no effect.
+    pub warnings: Vec<String>,
     /// The region name.
     pub region: String,
     pub(crate) datacenter: String,
@@ -141,11 +148,22 @@ impl AgentConfig {
 
     /// Reads files and flags that are for another machine: its addresses are not looked for here.
     pub(crate) fn check(args: &AgentArgs) -> anyhow::Result<()> {
-        Self::read(args, &Machine::Another).map(drop)
+        Self::read(args, &Machine::Another).map(|config| config.warnings.iter().for_each(|warning| crate::warning(warning)))
     }
 
     fn read(args: &AgentArgs, machine: &Machine) -> anyhow::Result<Self> {
-        Self::complete(args, file::read(&args.config)?, machine)
+        let (file, mut findings) = decode::decode(document::read(&args.config)?);
+        let Some(file) = file else { return Err(review::error(findings.problems)) };
+        match Self::complete(args, file.clone(), machine) {
+            Ok(mut config) if findings.problems.is_empty() => {
+                config.warnings = findings.warnings.into_iter().chain(review::warnings(&config)).collect();
+                Ok(config)
+            }
+            result => {
+                findings.problems.extend(result.err().into_iter().chain(review::block_problems(&file)).map(|error| format!("{error:#}")));
+                Err(review::error(findings.problems))
+            }
+        }
     }
 
     fn complete(args: &AgentArgs, file: ConfigFile, machine: &Machine) -> anyhow::Result<Self> {
@@ -174,9 +192,7 @@ impl AgentConfig {
         }
         let bind = machine.address("bind address", &text(&args.bind, &file.bind_addr, "127.0.0.1"))?;
         // Others may know this agent by a name, and by another port.
-        if place::is_looked_up(&file.advertise.rpc) {
-            file.advertise.rpc = machine.address("advertise.rpc", &file.advertise.rpc)?.to_string();
-        }
+        file.advertise.rpc = advertised_rpc(&file.advertise.rpc, bind, machine)?;
         if !file.client.advertise_ip.is_empty() {
             file.client.advertise_ip = machine.address("client.advertise_ip", &file.client.advertise_ip)?.to_string();
         }
@@ -196,9 +212,6 @@ impl AgentConfig {
         }
         let api = api::configured(&file, machine, (acl, server))?;
         let advertise_rpc = Some(file.advertise.rpc.clone()).filter(|a| !a.is_empty());
-        if bind.is_unspecified() && advertise_rpc.is_none() {
-            bail!("bind address {bind} cannot be advertised to other agents: set advertise.rpc, or bind to one address");
-        }
         let retry_join = [&args.retry_join, &file.server.retry_join, &file.server.server_join.retry_join].into_iter().flatten();
         let retry_join: Vec<String> = retry_join.map(|address| with_port(address)).collect();
         let log_level = text(&args.log_level, &file.log_level, "info");
@@ -206,7 +219,6 @@ impl AgentConfig {
         let raw_exec = file.client.raw_exec.or_else(|| file.plugin.get("raw_exec").and_then(|p| p.config.enabled)).unwrap_or(args.dev);
         let mode = if args.dev && data_dir.is_none() { Mode::Everything } else { Mode::Leave };
         check::client(&file.client)?;
-        check::plugins(&file.plugin)?;
         let join_token_file = args.join_token_file.clone().or_else(|| Some(PathBuf::from(&file.join_token_file)));
         let join_token_file = join_token_file.filter(|path| !path.as_os_str().is_empty());
         Ok(Self {
@@ -241,6 +253,7 @@ impl AgentConfig {
             keks: keyring::configs(&file.keyring, server)?,
             retry_join,
             is_dev: args.dev,
+            warnings: Vec::new(),
             temporary_name: "floe-dev",
             bind,
             server,
@@ -348,6 +361,21 @@ impl AgentConfig {
     }
 }
 
+/// Resolves `advertise.rpc`. An agent that listens on all addresses advertises a private one by default.
+fn advertised_rpc(text: &str, bind: IpAddr, machine: &Machine) -> anyhow::Result<String> {
+    if text.is_empty() && bind.is_unspecified() {
+        let private = machine.address("the default", "{{ GetPrivateIP }}");
+        return Ok(private.with_context(|| format!("bind address {bind} cannot be advertised: set advertise.rpc"))?.to_string());
+    }
+    if !place::is_looked_up(text) {
+        return Ok(text.to_owned());
+    }
+    Ok(match text.rsplit_once(':').and_then(|(template, port)| Some((template, port.parse().ok()?))) {
+        Some((template, port)) => SocketAddr::new(machine.address("advertise.rpc", template)?, port).to_string(),
+        None => machine.address("advertise.rpc", text)?.to_string(),
+    })
+}
+
 /// An address with the RPC port, when it names none.
 fn with_port(address: &str) -> String {
     match address.parse::<IpAddr>() {
@@ -405,5 +433,7 @@ fn timings(server: &ServerBlock) -> Timings {
     Timings::default().times(server.raft_multiplier.and_then(|factor| u8::try_from(factor).ok()).unwrap_or(1))
 }
 
+#[cfg(test)]
+mod nomad_tests;
 #[cfg(test)]
 mod tests;

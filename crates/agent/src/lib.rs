@@ -59,6 +59,7 @@ pub fn validate(paths: Vec<PathBuf>) -> anyhow::Result<()> {
 pub fn command(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     let config = AgentConfig::load(args)?;
     let log_level = start_logging(&config.log_level, config.log_json)?;
+    config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let mut reloader = Reloader::new(args, &config, log_level)?;
     let (reloads, asked) = Reloads::channel();
     let around = Around::new(Supervisor::from_environment(), reloads);

@@ -95,6 +95,7 @@ impl<'a> Reloader<'a> {
 
     async fn reload(&mut self, agent: &Agent) -> anyhow::Result<AgentReloaded> {
         let wanted = AgentConfig::load(self.args)?;
+        wanted.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let options = options(&wanted)?;
         let differ = differing(&self.present, &options);
         let (changed, need_restart) = differ.into_iter().partition(|option| RELOADABLE.contains(&option.as_str()));

@@ -76,7 +76,7 @@ mod tests {
         assert_eq!(files("/c", "/k").unwrap(), ApiTls::Files { certificate: "/c".into(), key: "/k".into() });
         assert!(files("/c", "").unwrap_err().contains("tls.key_file is missing"));
         assert!(api("acl { enabled = false }").unwrap_err().contains("without access control"));
-        assert!(api("addresses { http = \"127.0.0.1\" }").is_err());
+        assert!(api("addresses { http = \"127.0.0.0/8\" }").is_err());
         let alone = |more: &str| load(&[("a.hcl", &format!("data_dir = \"/a\"\nserver {{ enabled = true }}\n{more}"))], |_| {});
         assert!(alone("").unwrap().api.is_none());
         assert!(format!("{:#}", alone("tls { http = true }").unwrap_err()).contains("addresses.http"));

@@ -1,6 +1,6 @@
 //! What is wrong with a configuration that has the right form.
 
-use super::{AutopilotBlock, ClientBlock, PluginBlock, ServerBlock};
+use super::{AutopilotBlock, ClientBlock, ServerBlock};
 use anyhow::bail;
 use floe_consensus::Timings;
 use floe_control::keyring::MIN_ROTATION_THRESHOLD;
@@ -129,17 +129,6 @@ pub(super) fn client(client: &ClientBlock) -> anyhow::Result<()> {
         );
     }
     Ok(())
-}
-
-/// Refuses drivers that there are none of.
-pub(super) fn plugins(plugins: &BTreeMap<String, PluginBlock>) -> anyhow::Result<()> {
-    match plugins.iter().find(|(name, _)| name.as_str() != "raw_exec") {
-        Some((name, _)) if ["docker", "podman", "oci"].contains(&name.as_str()) => {
-            bail!("not supported yet: plugin {name:?}; configure container images in client.images")
-        }
-        Some((name, _)) => bail!("not supported yet: plugin {name:?}; only raw_exec has settings"),
-        None => Ok(()),
-    }
 }
 
 /// The path that an option names, if it names one.

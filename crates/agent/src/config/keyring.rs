@@ -1,6 +1,6 @@
 //! The `keyring` blocks: where the keys are that wrap the cluster's root keys. Reads no key; `floe_keyring::Keks` does.
 
-use super::{check, file::refuse_unknown};
+use super::check;
 use anyhow::{Context, bail};
 use floe_keyring::{KekConfig, Provider, Transit};
 use floe_model::wire;
@@ -85,7 +85,7 @@ fn instances(value: &Value) -> Vec<&Value> {
 fn decode<T: DeserializeOwned>(kind: &str, block: &Value) -> anyhow::Result<T> {
     let decoded = wire::from_value::<T>(block.clone()).with_context(|| format!("agent configuration: keyring {kind:?}"))?;
     let unknown: Vec<String> = decoded.unknown.iter().map(|key| format!("keyring.{kind}.{key}")).collect();
-    refuse_unknown(&unknown)?;
+    anyhow::ensure!(unknown.is_empty(), "unknown key {}", unknown.join(", "));
     Ok(decoded.value)
 }
 

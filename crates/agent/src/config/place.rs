@@ -5,9 +5,11 @@
 //! | `10.0.1.2`, `fd00::2` | that address |
 //! | `10.0.0.0/16` | the address that this machine has in the network |
 //! | `{{ GetInterfaceIP "enp7s0" }}` | the address of the interface, as Nomad's configurations write it; of IPv4, if it has one |
+//! | `{{ GetPrivateIP }}` and similar | the first match of a [`Selector`] |
 //!
 //! A machine that has none or several of what is asked for is told so: an agent that took any of them would be reached by luck.
 
+use super::sockaddr::Selector;
 use anyhow::{Context, anyhow, bail};
 use nix::ifaddrs::getifaddrs;
 use std::net::IpAddr;
@@ -18,6 +20,7 @@ enum Place {
     Ip(IpAddr),
     Network { address: IpAddr, bits: u32 },
     Interface(String),
+    Template(Selector),
 }
 
 /// What this machine has: interfaces with an address each.
@@ -55,7 +58,10 @@ fn parse(text: &str) -> anyhow::Result<Place> {
     if let Ok(ip) = text.parse() {
         return Ok(Place::Ip(ip));
     }
-    if let Some((address, bits)) = text.split_once('/') {
+    if let Some(selector) = text.trim().strip_prefix("{{").and_then(|t| Selector::parse(t.strip_suffix("}}")?)) {
+        return Ok(Place::Template(selector));
+    }
+    if let Some((address, bits)) = text.split_once('/').filter(|_| !text.contains("{{")) {
         let (address, bits): (IpAddr, u32) =
             (address.parse().context("is not a CIDR network: write ADDRESS/BITS")?, bits.parse().context("is not a CIDR network")?);
         if bits > width(address) {
@@ -64,7 +70,8 @@ fn parse(text: &str) -> anyhow::Result<Place> {
         return Ok(Place::Network { address, bits });
     }
     if let Some(inner) = text.trim().strip_prefix("{{").and_then(|t| t.strip_suffix("}}")) {
-        let name = inner.trim().strip_prefix("GetInterfaceIP").map(str::trim).and_then(|t| t.strip_prefix('"')?.strip_suffix('"'));
+        let name =
+            inner.trim().strip_prefix("GetInterfaceIP").map(str::trim).and_then(|t| t.strip_prefix(['"', '`'])?.strip_suffix(['"', '`']));
         return match name {
             Some(name) if !name.is_empty() && !name.contains('"') => Ok(Place::Interface(name.to_owned())),
             _ => {
@@ -83,6 +90,7 @@ fn width(address: IpAddr) -> u32 {
 fn find(place: &Place, all: &[(String, IpAddr)]) -> Result<IpAddr, String> {
     let mut found: Vec<IpAddr> = match place {
         Place::Ip(ip) => vec![*ip],
+        Place::Template(selector) => selector.select(all, floe_client::default_interface().as_deref()).into_iter().collect(),
         Place::Network { address, bits } => all.iter().map(|(_, ip)| *ip).filter(|ip| is_in(*ip, *address, *bits)).collect(),
         Place::Interface(name) => {
             if !all.iter().any(|(known, _)| known == name) {
@@ -180,7 +188,7 @@ mod tests {
             ("{{ GetInterfaceIP \"two\" }}", "several"),
             ("{{ GetInterfaceIP \"ll\" }}", "no such address"),
             ("{{ GetInterfaceIP \"eth9\" }}", "no interface \"eth9\" with an address; it has lo, eth0, enp7s0, wg0, two, ll"),
-            ("{{ GetPrivateIP }}", "not supported yet: {{ GetPrivateIP }}"),
+            ("{{ GetPrivateIPs }}", "not supported yet: {{ GetPrivateIPs }}"),
             ("{{ GetInterfaceIP }}", "not supported yet"),
             ("10.0.0.0/33", "has 32 bits"),
             ("10.0.0/8", "is not a CIDR network"),

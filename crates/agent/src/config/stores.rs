@@ -26,11 +26,8 @@ pub(super) fn configured(
     let vault = vault.filter(|block| block.enabled != Some(false)).map(|block| (Store::Vault, of_vault(block)));
     let consul = consul.map(|block| (Store::Consul, of_consul(block)));
     let mut stores = BTreeMap::new();
-    for (store, settings) in vault.into_iter().chain(consul) {
+    for (store, settings) in vault.into_iter().chain(consul).filter(|_| is_client) {
         let block = store.block();
-        if !is_client {
-            bail!("{block} is for clients, whose templates read it: enable the client (client {{ enabled = true }}), or remove it");
-        }
         stores.insert(store, settings.with_context(|| block.to_owned())?);
     }
     Ok(stores)
@@ -121,7 +118,6 @@ pub(super) fn instead_of(unknown: &str) -> Option<String> {
         "vault.token" | "consul.token" => {
             Some(format!("secrets are not allowed in the configuration: write the token to a file and set {key}_file"))
         }
-        "consul.ssl" => Some("not supported yet: consul.ssl; write address = \"https://HOST:PORT\"".to_owned()),
         _ => None,
     }
 }
@@ -203,9 +199,8 @@ mod tests {
             ("consul { cert_file = \"/c\" }", "set both cert_file and key_file"),
             ("consul { tls_server_name = \"a b\" }", "is not a DNS name"),
             ("consul { tls_server_name = \"a\" }", "starts with https://"),
-            ("consul { ssl = true }", "write address = \"https://HOST:PORT\""),
             ("consul { token = \"x\" }", "set consul.token_file"),
-            ("consul { grpc_address = \"x\" }", "not supported yet: consul.grpc_address"),
+            ("consul { auth = \"x\" }", "not supported yet: consul.auth"),
             ("consul { token_file = \"t\" }", "consul: token_file \"t\" must be absolute"),
             ("consul { poll_interval = \"999ms\" }", "use 1s to 1h"),
             ("consul { poll_interval = \"61m\" }", "use 1s to 1h"),
@@ -220,7 +215,7 @@ mod tests {
         }
         let paths = |count: usize| stores(&format!("consul {{ paths = {:?} }}", vec!["a"; count]));
         assert!(paths(MAX_PATHS).is_ok() && paths(MAX_PATHS + 1).unwrap_err().contains("at most 64"));
-        let server = load(&[("a.hcl", "data_dir = \"/a\"\nserver {\n enabled = true\n}\nconsul {}")], |_| {}).unwrap_err();
-        assert!(format!("{server:#}").contains("consul is for clients"));
+        let server = load(&[("a.hcl", "data_dir = \"/a\"\nserver {\n enabled = true\n}\nconsul {}")], |_| {}).unwrap();
+        assert!(server.stores.is_empty() && server.warnings.concat().contains("only clients"));
     }
 }

@@ -2,11 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 
-use super::{
-    super::reload::RELOADABLE,
-    file::{KEYS_NOT_YET, NOT_YET},
-    *,
-};
+use super::{super::reload::RELOADABLE, *};
 use floe_control::snapshots::Schedule;
 use floe_s3::CredentialFiles;
 use floe_server::Target;
@@ -84,7 +80,6 @@ fn what_is_said_about_artifacts_is_checked() {
     assert!(load("http_max_size = \"much\"").unwrap_err().contains("such as \"100GB\""));
     assert!(load("http_read_timeout = \"0s\"").unwrap_err().contains("greater than zero"));
     assert!(load("file_folders = [\"srv\"]").unwrap_err().contains("absolute path"));
-    assert!(load("gcs_timeout = \"5m\"").unwrap_err().contains("not supported yet: client.artifact.gcs_timeout"));
     let folders = |count: usize| load(&format!("file_folders = {:?}", vec!["/srv"; count]));
     assert!(folders(64).is_ok() && folders(65).unwrap_err().contains("at most 64"));
 }
@@ -167,7 +162,6 @@ fn mistakes_are_named() {
     assert!(why(&[]).contains("neither server nor client is enabled"));
     assert!(why(&[("a.hcl", "server { enabled = true }")]).contains("data_dir is missing"));
     let base = "data_dir = \"/a\"\nserver { enabled = true }\n";
-    assert!(why(&[("a.hcl", &format!("{base}bind_addr = \"0.0.0.0\""))]).contains("advertise.rpc"));
     assert!(why(&[("a.hcl", &format!("{base}tls {{ verify_https_client = true }}"))]).contains("not supported yet: tls"));
     assert!(why(&[("a.hcl", &format!("{base}datacentre = \"x\""))]).contains("did you mean datacenter"));
     assert!(why(&[("a.hcl", "server {")]).contains("a.hcl"));
@@ -212,11 +206,9 @@ fn what_the_agent_cannot_do_is_refused() {
         let text = format!("data_dir = \"/a\"\nclient {{\n enabled = true\n servers = [\"a\"]\n}}\n{text}");
         format!("{:#}", load(&[("a.hcl", &text)], |_| {}).unwrap_err())
     };
-    assert!(top("plugin \"docker\" {}").contains("not supported yet: plugin \"docker\""));
     assert!(top("server { num_schedulers = 0 }").contains("nothing would be scheduled"));
     assert!(top("server { root_key_rotation_threshold = \"59m\" }").contains("too short: use at least 1h"));
     assert!(top("server { root_key_gc_threshold = \"-1s\" }").contains("root_key_gc_threshold"));
-    assert!(top("server { root_key_gc_interval = \"1m\" }").contains("not supported yet: server.root_key_gc_interval"));
     assert!(top("server { raft_multiplier = 0 }").contains("use 1"));
     assert!(top("server { raft_multiplier = 11 }").contains("up to 10"));
     assert!(top("autopilot { last_contact_threshold = \"100ms\" }").contains("it must exceed the Raft heartbeat interval of 100ms"));
@@ -341,17 +333,14 @@ fn the_nixos_modules_know_the_same_keys() {
     let known = serde_json::to_value(ConfigFile::default()).unwrap();
     let mut known: Vec<&String> = known.as_object().unwrap().keys().collect();
     known.sort();
-    let mut not_yet = [NOT_YET, KEYS_NOT_YET].concat();
-    not_yet.sort_unstable();
+    let keys = |is_refused| {
+        nomad::rules().filter(|rule| rule.is_refused == is_refused).map(|rule| rule.key).collect::<std::collections::BTreeSet<_>>()
+    };
+    let current = serde_json::json!({ "known": known, "ignored": keys(false), "notYet": keys(true), "reloadable": RELOADABLE });
     if std::env::var_os("ACCEPT").is_some() {
-        let current = serde_json::json!({ "known": known, "notYet": not_yet, "reloadable": RELOADABLE });
         return std::fs::write(path, format!("{current:#}\n")).unwrap();
     }
-    assert_eq!(
-        list,
-        serde_json::json!({ "known": known, "notYet": not_yet, "reloadable": RELOADABLE }),
-        "modules/keys.json is stale: run this test with ACCEPT=1"
-    );
+    assert_eq!(list, current, "modules/keys.json is stale: run this test with ACCEPT=1");
 }
 
 /// Every key of a document, however deep.

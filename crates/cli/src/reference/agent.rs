@@ -103,5 +103,7 @@ fn the_page_is_current() {
     page.text += &listed("reloadable");
     page.text += "\n## Unsupported Nomad keys\n\nThe agent rejects these keys with \"not supported yet\".\n\n";
     page.text += &listed("notYet");
+    page.text += "\n## Ignored Nomad keys\n\nThese keys give a warning, unless they are [translated](../guide/from-nomad.md#agent-configuration).\n\n";
+    page.text += &listed("ignored");
     super::assert_page_is_current("agent", &page.text);
 }

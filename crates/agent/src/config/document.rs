@@ -1,0 +1,112 @@
+//! Configuration files as one JSON document, before it is decoded.
+
+use anyhow::{Context, anyhow, bail};
+use serde_json::{Map, Value, json};
+use std::path::{Path, PathBuf};
+
+/// The largest configuration file in bytes.
+const MAX_FILE_BYTES: usize = 1 << 20;
+
+/// Reads and merges the files; later ones override earlier ones.
+pub(super) fn read(paths: &[PathBuf]) -> anyhow::Result<Value> {
+    let mut merged = json!({});
+    for path in paths {
+        for file in files_of(path)? {
+            merge(&mut merged, read_file(&file).with_context(|| format!("configuration file {}", file.display()))?);
+        }
+    }
+    Ok(merged)
+}
+
+/// The configuration files that a path names: itself, or the `.hcl` and `.json` files of a folder in order of name.
+fn files_of(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let wanted = |p: &Path| p.extension().is_some_and(|e| e == "hcl" || e == "json");
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let entries = std::fs::read_dir(path).with_context(|| format!("read configuration directory {}", path.display()))?;
+    let mut files: Vec<PathBuf> = entries.filter_map(|e| Some(e.ok()?.path())).filter(|p| p.is_file() && wanted(p)).collect();
+    files.sort();
+    if files.is_empty() {
+        bail!("configuration directory {} has no .hcl or .json file", path.display());
+    }
+    Ok(files)
+}
+
+fn read_file(path: &Path) -> anyhow::Result<Value> {
+    let text = String::from_utf8(crate::files::read_bounded(path, MAX_FILE_BYTES)?)?;
+    let text = text.trim_start_matches('\u{feff}');
+    let mut document = if path.extension().is_some_and(|e| e == "json") || text.trim_start().starts_with('{') {
+        serde_json::from_str(text)?
+    } else {
+        // Nomad reads HCL1, and floe also takes HCL2. The error omits the source line, which may hold a secret.
+        let first_line = |error: floe_jobspec::ParseErrors| anyhow!("{}", error.to_string().lines().next().unwrap_or_default());
+        hcl::from_str(text)
+            .or_else(|_| floe_jobspec::parse_hcl1(text, &path.file_name().unwrap_or_default().to_string_lossy()))
+            .map_err(first_line)?
+    };
+    let Value::Object(blocks) = &mut document else { bail!("expected a JSON object") };
+    // Each keyring block is a key of its own.
+    for (key, block) in blocks.iter_mut().filter(|(key, _)| !key.eq_ignore_ascii_case("keyring")) {
+        let is_other_cluster = |block: &Value| block.get("name").is_some_and(|name| name != "default");
+        let mut repeats = block.as_array().map_or(std::slice::from_ref(&*block), Vec::as_slice).iter();
+        if matches!(key.as_str(), "vault" | "consul") && repeats.any(is_other_cluster) {
+            bail!("not supported yet: named {key} clusters; keep one {key} block without a name");
+        }
+        merge_repeated(block);
+    }
+    Ok(document)
+}
+
+/// Merges each list of objects, which is how a repeated block is read, into one object.
+fn merge_repeated(value: &mut Value) {
+    match value {
+        Value::Object(block) => block.values_mut().for_each(merge_repeated),
+        Value::Array(blocks) if !blocks.is_empty() && blocks.iter().all(Value::is_object) => {
+            for mut block in std::mem::take(blocks) {
+                merge_repeated(&mut block);
+                merge(value, block);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Lays `over` on `base`: objects key by key, everything else as a whole.
+fn merge(base: &mut Value, over: Value) {
+    match (base, over) {
+        (Value::Object(base), Value::Object(over)) => {
+            for (key, value) in over {
+                merge(base.entry(key).or_insert(Value::Null), value);
+            }
+        }
+        (base, over) => *base = over,
+    }
+}
+
+/// The object that holds a dotted path, and the key in it. Keys match in any case, and may contain dots themselves.
+fn locate<'a>(document: &'a mut Value, path: &str) -> Option<(&'a mut Map<String, Value>, String)> {
+    let block = document.as_object_mut()?;
+    let leads = |key: &&String| {
+        path.split_at_checked(key.len())
+            .is_some_and(|(head, rest)| head.eq_ignore_ascii_case(key) && (rest.is_empty() || rest.starts_with('.')))
+    };
+    let key = block.keys().filter(leads).max_by_key(|key| (key.len(), path.starts_with(*key)))?.clone();
+    match path.get(key.len() + 1..) {
+        Some(rest) => locate(block.get_mut(&key)?, rest),
+        None => Some((block, key)),
+    }
+}
+
+pub(super) fn get<'a>(document: &'a mut Value, path: &str) -> Option<&'a mut Value> {
+    locate(document, path).and_then(|(block, key)| block.get_mut(&key))
+}
+
+pub(super) fn take(document: &mut Value, path: &str) -> Option<Value> {
+    locate(document, path).and_then(|(block, key)| block.remove(&key))
+}
+
+/// Sets a key, and creates the blocks that lead to it.
+pub(super) fn set(document: &mut Value, path: &str, value: Value) {
+    merge(document, path.rsplit('.').fold(value, |inner, key| json!({ key: inner })));
+}

@@ -1,0 +1,73 @@
+//! Configurations written for Nomad.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+
+use super::*;
+
+/// Checks a file that has no extension.
+fn read(text: &str) -> Result<AgentConfig, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    let args =
+        AgentArgs { config: vec![file.path().to_owned()], server: true, client: true, data_dir: Some("/a".into()), ..AgentArgs::default() };
+    AgentConfig::read(&args, &Machine::Another).map_err(|error| format!("{error:#}"))
+}
+
+const HCL1: &str = r#"
+bind_addr = "0.0.0.0"
+ports { http = "5646", serf = 4648 }
+client {
+  network_interface = "eth1"
+  options { "driver.raw_exec.enable" = "1" docker.caps.whitelist = "CHOWN, NET_ADMIN" }
+  meta { "disk.kind" = "ssd" fast = true }
+  server_join { retry_join = ["b",] }
+}
+client { servers = ["a"] host_volume "a.b" { path = "/srv" read_only = "true" } }
+plugin "docker" { config { allow_privileged = true volumes { enabled = true } } }
+"#;
+
+#[test]
+fn nomad_keys_take_effect() {
+    let config = read(HCL1).unwrap();
+    assert!(config.raw_exec && config.images.privileged && config.images.host_paths && config.host_volumes["a.b"].read_only);
+    assert_eq!((config.http_port, config.advertise_rpc.as_deref(), config.api), (5646, Some("192.0.2.1"), None));
+    assert_eq!(config.warnings, ["ignoring ports.serf: floe has no gossip protocol"]);
+    let client = config.file.client;
+    assert_eq!(client.servers, ["a:4647", "b:4647"]);
+    assert_eq!(client.images.allow_caps.unwrap(), ["CHOWN", "NET_ADMIN"]);
+    assert_eq!([&client.meta["disk.kind"], &client.meta["fast"], &client.advertise_ip], ["ssd", "true", "192.0.2.1"]);
+}
+
+#[test]
+fn a_file_cut_inside_a_block_is_refused() {
+    for cut in (0..HCL1.len()).map(|end| &HCL1[..end]).filter(|cut| cut.matches('{').count() > cut.matches('}').count()) {
+        assert!(read(cut).is_err(), "{cut}");
+    }
+    assert!(read(&"\"a\" {".repeat(10_000)).unwrap_err().contains("deeper"));
+}
+
+#[test]
+fn json_may_wrap_blocks_in_lists_and_floes_own_key_wins() {
+    let config =
+        read(r#"{"plugin": [{"docker": [{"config": [{"allow_privileged": true}]}]}], "client": {"images": {"privileged": false}}}"#)
+            .unwrap();
+    assert!(!config.images.privileged && config.warnings[0].contains("client.images.privileged is already false"));
+}
+
+#[test]
+fn nomads_certificate_serves_the_api_only_if_it_did_there() {
+    let api = |more: &str| {
+        read(&format!(r#"bind_addr = "10.0.0.1" tls {{ ca_file = "/ca" cert_file = "/c" key_file = "/k" }} {more}"#)).unwrap().api
+    };
+    assert_eq!(api("tls { http = true }").unwrap().tls, ApiTls::Files { certificate: "/c".into(), key: "/k".into() });
+    assert_eq!((api(""), api("tls { http = true } addresses { http = \"127.0.0.1\" }")), (None, None));
+}
+
+#[test]
+fn all_problems_are_reported_and_restrictions_are_never_ignored() {
+    let text = r#"nme = "a" ports { http = "x" } server { num_schedulers = 0 } consul { token = "hunter2" }
+        client { memory_total_mb = 0 disable_remote_exec = true options { "driver.denylist" = "exec" } }"#;
+    let error = read(text).unwrap_err();
+    assert!(error.starts_with("7 problems") && !error.contains("hunter2"), "{error}");
+    let many: String = (0..500).map(|n| format!("key{n} = 1\n")).collect();
+    assert!(read(&many).unwrap_err().contains("the rest was not checked"));
+}

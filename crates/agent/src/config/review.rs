@@ -1,0 +1,56 @@
+//! Warnings about a valid configuration, and the full list of problems of an invalid one.
+
+use super::{AgentConfig, ConfigFile, artifacts, bootstrap, check, containers, drivers, host_networks, images, logs, volumes};
+
+/// The first problem of each block that can be checked on its own.
+pub(super) fn block_problems(file: &ConfigFile) -> impl Iterator<Item = anyhow::Error> {
+    let client = &file.client;
+    [
+        bootstrap::check(&file.server).err(),
+        check::server(&file.server).err(),
+        check::client(client).err(),
+        images::settings(&client.images).err(),
+        containers::policy(client).err(),
+        artifacts::settings(&client.artifact).err(),
+        drivers::configured(&client.drivers).err(),
+        host_networks::configured(client).err(),
+        volumes::configured(&client.host_volumes).err(),
+        logs::forwarders(&client.log_forward).err(),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+pub(super) fn error(mut problems: Vec<String>) -> anyhow::Error {
+    problems.sort();
+    problems.dedup();
+    match problems.as_slice() {
+        [one] => anyhow::anyhow!("{one}"),
+        all => anyhow::anyhow!("{} problems in the agent configuration:\n  * {}", all.len(), all.join("\n  * ")),
+    }
+}
+
+/// Settings that do less here than in Nomad.
+pub(super) fn warnings(config: &AgentConfig) -> impl Iterator<Item = String> {
+    let file = &config.file;
+    let joins = || config.retry_join.iter().chain(&file.client.servers);
+    let is_remote = |address: &String| !["127.", "localhost", "::1", "[::1]"].iter().any(|local| address.starts_with(local));
+    [
+        (!config.client && (file.vault.is_some() || file.consul.is_some()), "ignoring vault and consul: only clients use them"),
+        (
+            config.rpc_port != 4648 && joins().any(|address| address.ends_with(":4648")),
+            "port 4648 is Nomad's gossip port; join servers on their RPC port, by default 4647",
+        ),
+        (
+            joins().any(|address| address.contains("provider=")),
+            "cloud auto-join (provider=...) finds no servers; list their addresses or DNS names",
+        ),
+        (
+            config.bind.is_loopback() && config.advertise_rpc.as_ref().is_some_and(is_remote),
+            "advertise.rpc is set, but the agent listens on loopback only; set bind_addr",
+        ),
+    ]
+    .into_iter()
+    .filter(|(applies, _)| *applies)
+    .map(|(_, warning)| warning.to_owned())
+}
