@@ -153,13 +153,11 @@ mod tests {
     #[test]
     fn what_is_not_there_says_why() {
         assert_eq!(get("/v1/jobs/parse"), Err(RouteError::MethodNotAllowed));
-        assert_eq!(Route::parse(Method::Put, "/v1/job/a/revert"), Err(RouteError::NotSupportedYet));
+        assert_eq!(Route::parse(Method::Put, "/v1/quota/a"), Err(RouteError::NotSupportedYet));
         assert_eq!(Route::parse(Method::Put, "/v1/job/a/scale"), Ok(Route::ScaleJob("a".to_owned())));
         assert_eq!(Route::parse(Method::Put, "/v1/job/a/b/plan"), Ok(Route::PlanJob("a/b".to_owned())));
         assert_eq!(get("/v1/job/a/plan"), Err(RouteError::MethodNotAllowed));
-        for path in ["/v1/job/a/versions/x/tag"] {
-            assert_eq!(Route::parse(Method::Put, path), Err(RouteError::NotSupportedYet), "{path}");
-        }
+        assert_eq!(Route::parse(Method::Put, "/v1/job/a/b/versions/x/tag"), Ok(Route::TagJobVersion("a/b".to_owned(), "x".to_owned())));
         assert_eq!(get("/v1/job/periodic/force"), Ok(Route::Job("periodic/force".to_owned())));
         assert_eq!(get("/v1/job/a/force"), Ok(Route::Job("a/force".to_owned())));
         assert_eq!(Route::parse(Method::Delete, "/v1/evaluations"), Err(RouteError::NotSupportedYet));

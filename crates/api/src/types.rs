@@ -3,12 +3,17 @@
 mod acl;
 mod batch;
 mod plan;
+mod rollout;
 mod scaling;
 mod volumes;
 
 pub use acl::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken};
 pub use batch::{JobDispatchRequest, JobDispatchResponse, SchedulerConfigResponse, SchedulerUpdateResponse};
 pub use plan::{JobPlanRequest, JobPlanResponse, PlanAnnotations};
+pub use rollout::{
+    DeploymentAllocHealthRequest, DeploymentPauseRequest, DeploymentPromoteRequest, DeploymentUpdateResponse, EvalCountResponse,
+    EvalDeleteRequest, JobRevertRequest, JobStabilityRequest, JobVersionUpdateResponse, TagVersionRequest,
+};
 pub use scaling::{JobScaleRequest, JobScaleStatus, ScalingPolicyListStub, TARGET_GROUP, TaskGroupScaleStatus};
 pub use volumes::{HostVolumeDetails, HostVolumeRequest, HostVolumeResponse, HostVolumeStub};
 

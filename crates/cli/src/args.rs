@@ -10,6 +10,7 @@ mod fs;
 mod job;
 mod keyring;
 mod node;
+pub(crate) mod rollout;
 mod scaling;
 mod snapshot;
 pub(crate) mod tenancy;
@@ -106,6 +107,12 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: NodeCommand,
     },
+    /// Inspect, promote, pause and fail deployments
+    #[command(subcommand)]
+    Deployment(rollout::DeploymentCommand),
+    /// Inspect and delete evaluations
+    #[command(subcommand)]
+    Eval(rollout::EvalCommand),
     /// Manage namespaces
     #[command(subcommand)]
     Namespace(tenancy::NamespaceCommand),

@@ -17,7 +17,7 @@ pub fn expired(view: &State, now: Timestamp) -> Vec<Command> {
                 .task_groups
                 .values()
                 .filter(|g| g.progress_deadline.0 > 0)
-                .any(|g| g.healthy_allocs < g.desired_total && !g.require_progress_by.is_never() && g.require_progress_by <= now);
+                .any(|g| must_progress(view, g) && !g.require_progress_by.is_never() && g.require_progress_by <= now);
             // Without a deadline the first unhealthy allocation decides.
             let unhealthy = d.task_groups.values().any(|g| g.progress_deadline.0 == 0 && g.unhealthy_allocs > 0);
             let description = if late { NO_PROGRESS } else { UNHEALTHY };
@@ -30,12 +30,17 @@ pub fn expired(view: &State, now: Timestamp) -> Vec<Command> {
         .collect()
 }
 
+/// Healthy canaries may wait for their promotion indefinitely.
+fn must_progress(view: &State, group: &floe_model::deployment::DeploymentState) -> bool {
+    if group.needs_promotion() { !view.is_promotable(group) } else { group.healthy_allocs < group.desired_total }
+}
+
 /// The next moment at which [`expired`] may name a deployment.
 pub fn next_moment(view: &State) -> Option<Timestamp> {
     let active = view.deployments().filter(|d| d.status == DeploymentStatus::Running);
     active
         .flat_map(|d| d.task_groups.values())
-        .filter(|g| g.progress_deadline.0 > 0 && g.healthy_allocs < g.desired_total)
+        .filter(|g| g.progress_deadline.0 > 0 && must_progress(view, g))
         .map(|g| g.require_progress_by)
         .filter(|t| !t.is_never())
         .min()

@@ -30,6 +30,7 @@ pub fn steps(view: &State, now: Timestamp) -> Vec<Command> {
             if is_due(drain, now) || (is_system(alloc) && !others) {
                 moves.insert(alloc.id.clone());
             } else if job_type(alloc) == JobType::Service {
+                moves.extend((is_marked(alloc) && view.has_healthy_replacement(alloc)).then(|| alloc.id.clone()));
                 services.insert((alloc.job_key(), alloc.task_group.clone()));
             }
         }
@@ -70,13 +71,13 @@ fn turns(view: &State, key: &JobKey, name: &str, now: Timestamp) -> Vec<AllocId>
     let patience = migrate.healthy_deadline.unwrap_or_default();
     let live: Vec<&Arc<Allocation>> =
         view.allocs_of_job(key).filter(|a| a.task_group == name && !a.is_terminal() && !is_marked(a)).collect();
-    let serving = live.iter().filter(|a| serves(a, patience, now)).count();
+    let serving = live.iter().filter(|a| !a.is_canary() && serves(a, patience, now)).map(|a| &a.name).collect::<BTreeSet<_>>().len();
     let mut room = serving.saturating_sub(wanted(group).saturating_sub(parallel));
     let drains = |a: &&&Arc<Allocation>| view.node(&a.node_id).is_some_and(|node| node.drain);
     let mut may_go = Vec::new();
     for alloc in live.iter().filter(drains) {
         // Who does not serve is not missed.
-        if alloc.is_unhealthy() || alloc.client_status == AllocClientStatus::Unknown {
+        if alloc.is_unhealthy() || alloc.is_canary() || alloc.client_status == AllocClientStatus::Unknown {
             may_go.push(alloc.id.clone());
         } else if room > 0 {
             room -= 1;

@@ -50,6 +50,7 @@ pub fn collect(view: &State, now: Timestamp, keep: Thresholds) -> Vec<Command> {
     let jobs: Vec<_> = view
         .jobs()
         .filter(|j| j.status == JobStatus::Dead && old(j.submit_time, keep.jobs))
+        .filter(|j| view.job_versions(&j.key()).iter().all(|version| version.version_tag.is_none()))
         .filter(|j| {
             view.allocs_of_job(&j.key()).all(|a| gone.contains(&a.id)) && view.evals_of_job(&j.key()).all(|e| gone_evals.contains(&e.id))
         })
@@ -87,6 +88,7 @@ fn halts_rollout(view: &State, deployment: &Deployment) -> bool {
 /// scheduler reads from them that they were run.
 fn evals_and_allocs(view: &State, now: Timestamp, keep: Thresholds) -> (Vec<EvalId>, Vec<AllocId>) {
     let (mut evals, mut allocs) = (Vec::new(), Vec::new());
+    let required = view.required_jobs();
     for eval in view.evals().filter(|e| e.is_terminal()) {
         if evals.len() >= BATCH || allocs.len() >= BATCH {
             break;
@@ -94,7 +96,7 @@ fn evals_and_allocs(view: &State, now: Timestamp, keep: Thresholds) -> (Vec<Eval
         let batch = eval.job_type.is_batch();
         let threshold = if batch { keep.batch_evals } else { keep.evals };
         let job = view.job(&eval.job_key());
-        let needed = batch && job.is_some_and(|j| j.status != JobStatus::Dead);
+        let needed = batch && job.is_some_and(|j| j.status != JobStatus::Dead || required.contains(&j.key()));
         if needed || Timestamp(eval.modify_time).plus(threshold) > now {
             continue;
         }

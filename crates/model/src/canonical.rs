@@ -59,6 +59,7 @@ pub fn canonicalize(job: &mut Job) {
     job.constraints.iter_mut().for_each(block::constraint);
     job.affinities.iter_mut().for_each(block::affinity);
     job.spreads.iter_mut().for_each(block::spread);
+    job.update = job.update.take().and_then(without_zero_fill);
     job.update = policy::update(job.job_type, job.update.as_ref(), None);
     job.periodic.iter_mut().for_each(block::periodic);
     job.parameterized_job.iter_mut().for_each(block::parameterized);
@@ -73,6 +74,16 @@ pub fn canonicalize(job: &mut Job) {
     for group in &mut job.task_groups {
         group_defaults(group, &from);
     }
+}
+
+/// Nomad stores only `stagger` and `max_parallel` of a job's `update` block, and `job inspect` fills the other fields with zeros.
+fn without_zero_fill(update: UpdateStrategy) -> Option<UpdateStrategy> {
+    let zero = Some(crate::Nanos::ZERO);
+    if [update.healthy_deadline, update.min_healthy_time, update.progress_deadline] != [zero; 3] {
+        return Some(update);
+    }
+    let stagger = update.stagger.filter(|_| update.stagger != zero);
+    (update.max_parallel != Some(0)).then(|| UpdateStrategy { stagger, max_parallel: update.max_parallel, ..UpdateStrategy::default() })
 }
 
 fn group_defaults(group: &mut TaskGroup, from: &FromJob<'_>) {
@@ -98,6 +109,8 @@ fn group_defaults(group: &mut TaskGroup, from: &FromJob<'_>) {
     group.networks.iter_mut().for_each(block::network);
     group.consul.iter_mut().for_each(block::consul);
     let names = Names { job: from.name, group: &group.name, task: GROUP_SERVICE_TASK };
+    group.services.iter_mut().for_each(|s| fill_text(&mut s.name, "${JOB}-${TASKGROUP}"));
+    group.tasks.iter_mut().for_each(crate::task_path::canonicalize);
     group.services.iter_mut().for_each(|s| service::service(s, &names));
     for task in &mut group.tasks {
         task::task(task, from.name, &group.name, &restart);

@@ -82,6 +82,7 @@ fn group_change(old: &TaskGroup, new: &TaskGroup) -> Option<String> {
         reschedule_policy: _,
         update: _,
         migrate: _,
+        depends_on: _,
         shutdown_delay: _,
         max_run_duration: _,
         stop_after_client_disconnect: _,

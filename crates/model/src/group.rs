@@ -41,6 +41,8 @@ wire! {
         "Scaling" scaling: Option<ScalingPolicy>,
         "Consul" consul: Option<Consul>,
         "PreventRescheduleOnLost" prevent_reschedule_on_lost: Option<bool>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "DependsOn" depends_on: Vec<crate::dependency::Dependency>,
     }
 
     /// A condition on a node's attributes (or on where siblings run).
@@ -109,6 +111,8 @@ wire! {
         "Canary" canary: Option<i64>,
         "AutoRevert" auto_revert: Option<bool>,
         "AutoPromote" auto_promote: Option<bool>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Order" order: Option<crate::rollout::UpdateOrder>,
     }
 
     /// How allocations move off a draining node.

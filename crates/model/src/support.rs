@@ -13,8 +13,7 @@ pub(crate) use group::asks_consul;
 
 use crate::{
     Job,
-    canonical::default_update,
-    group::{HealthCheck, UpdateStrategy},
+    group::UpdateStrategy,
     report::{Report, labelled},
 };
 
@@ -85,23 +84,19 @@ pub fn unsupported(job: &Job) -> Vec<String> {
 }
 
 /// An update strategy after the job's was merged into it.
-fn update(report: &mut Report, u: &UpdateStrategy) {
+fn update(u: &UpdateStrategy) {
     let UpdateStrategy {
         max_parallel: _,
         min_healthy_time: _,
         healthy_deadline: _,
         progress_deadline: _,
-        stagger,
-        health_check,
-        canary,
-        auto_revert,
-        auto_promote,
+        stagger: _,
+        health_check: _,
+        canary: _,
+        auto_revert: _,
+        auto_promote: _,
+        order: _,
     } = u;
-    report.refuse_if(*stagger != default_update().stagger, "stagger", "max_parallel and min_healthy_time set the pace; remove it");
-    report.refuse_if(*health_check == Some(HealthCheck::Manual), "health_check \"manual\"", "use \"checks\" or \"task_states\"");
-    report.refuse_if(canary.is_some_and(|c| c != 0), "canary", "set it to 0 or remove it");
-    report.refuse_if(*auto_revert == Some(true), "auto_revert", "register the earlier version again");
-    report.refuse_if(*auto_promote == Some(true), "auto_promote", "there are no canaries; remove it");
 }
 
 impl Report {

@@ -17,6 +17,7 @@ mod network;
 mod order;
 mod policy;
 mod resources;
+mod rollout;
 mod service;
 mod task;
 mod template;

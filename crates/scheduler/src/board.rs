@@ -132,6 +132,12 @@ impl<'a> Board<'a> {
         }
     }
 
+    /// Adds an allocation to the siblings on its node, or removes it, without changing the node's usage.
+    pub(crate) fn count_sibling(&mut self, alloc: &Allocation, counts: bool) {
+        let on_node = self.nodes.entry(alloc.node_id.clone()).or_default();
+        if counts { on_node.join(&alloc.task_group) } else { on_node.leave(&alloc.task_group) }
+    }
+
     /// Places a new allocation.
     pub(crate) fn place(&mut self, alloc: Allocation) {
         self.come(&alloc);
@@ -147,7 +153,7 @@ impl<'a> Board<'a> {
     pub(crate) fn volumes_of(&self, node: &NodeId, job: &Job, but: &AllocId) -> Vec<(String, AccessMode)> {
         let stays = |a: &&Arc<Allocation>| !a.is_terminal() && a.id != *but && !self.stopped.contains(&a.id);
         let present = self.view.allocs_of_node(node).filter(stays).filter_map(|a| Some(used_by(a.job.as_deref()?, a)));
-        let placed = self.placements.iter().filter(|a| a.node_id == *node).map(|a| used_by(job, a));
+        let placed = self.placements.iter().filter(|a| a.node_id == *node).map(|a| used_by(a.job.as_deref().unwrap_or(job), a));
         present.chain(placed).flatten().collect()
     }
 

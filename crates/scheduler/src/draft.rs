@@ -27,6 +27,8 @@ pub(crate) struct Draft {
     pub(crate) failed: BTreeMap<String, AllocationMetric>,
     /// How many of each group are wanted and not placed.
     pub(crate) queued: BTreeMap<String, u64>,
+    /// Whether some of them wait for `depends_on`.
+    pub(crate) waits_for_dependencies: bool,
     pub(crate) explanation: Explanation,
 }
 
@@ -114,7 +116,7 @@ fn answers(request: &Request<'_>, draft: &Draft, ids: &mut IdSource) -> Vec<Eval
     if !draft.deployment_id.is_empty() {
         answered.deployment_id = draft.deployment_id.clone();
     }
-    if draft.failed.is_empty() {
+    if draft.failed.is_empty() && !draft.waits_for_dependencies {
         return vec![answered];
     }
     if was_blocked(eval) {
@@ -136,7 +138,8 @@ fn was_blocked(eval: &Evaluation) -> bool {
 fn block(eval: &mut Evaluation, draft: &Draft, seen: u64) {
     eval.status = EvalStatus::Blocked;
     eval.snapshot_index = seen;
-    words::BLOCKED.clone_into(&mut eval.status_description);
+    let description = if draft.failed.is_empty() { words::BLOCKED_BY_DEPENDENCIES } else { words::BLOCKED };
+    description.clone_into(&mut eval.status_description);
     eval.escaped_computed_class = true;
     eval.failed_tg_allocs.clone_from(&draft.failed);
     eval.queued_allocations.clone_from(&draft.queued);

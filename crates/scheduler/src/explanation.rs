@@ -27,6 +27,8 @@ pub struct GroupChanges {
     pub in_place_update: u64,
     /// Stopped and replaced by a newer version.
     pub destructive_update: u64,
+    /// Canaries that found a node.
+    pub canary: u64,
     /// Failed ones that are replaced.
     pub reschedule: u64,
     /// Wanted, but no node was found.
@@ -49,6 +51,7 @@ pub(crate) enum Step {
     InPlace,
     Destructive,
     Reschedule,
+    Canary,
 }
 
 impl Explanation {
@@ -63,6 +66,7 @@ impl Explanation {
             Step::InPlace => &mut changes.in_place_update,
             Step::Destructive => &mut changes.destructive_update,
             Step::Reschedule => &mut changes.reschedule,
+            Step::Canary => &mut changes.canary,
         };
         *counter += n;
     }
@@ -74,7 +78,7 @@ impl Explanation {
         match step {
             Step::Migrate => changes.unplaced_migrate += 1,
             Step::Destructive => changes.unplaced_destructive += 1,
-            Step::Ignore | Step::Place | Step::Stop | Step::InPlace | Step::Reschedule => {}
+            Step::Ignore | Step::Place | Step::Stop | Step::InPlace | Step::Reschedule | Step::Canary => {}
         }
     }
 
@@ -95,6 +99,7 @@ impl GroupChanges {
             place: self.place + self.reschedule + unplaced,
             migrate: self.migrate + self.unplaced_migrate,
             stop: self.stop,
+            canary: self.canary,
             in_place_update: self.in_place_update,
             destructive_update: self.destructive_update + self.unplaced_destructive,
             reschedule_now: self.reschedule,
@@ -117,6 +122,7 @@ impl fmt::Display for GroupChanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let counts = [
             (self.place, "place"),
+            (self.canary, "canary"),
             (self.migrate, "migrate"),
             (self.reschedule, "reschedule"),
             (self.destructive_update, "replace"),

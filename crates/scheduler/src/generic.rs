@@ -1,5 +1,7 @@
 //! Service and batch jobs: carries out what [`reconcile`](crate::reconcile) found to be needed.
 
+mod overlap;
+
 use crate::{
     Request,
     draft::{self, Draft},
@@ -28,6 +30,8 @@ struct Run<'a, 'i> {
     placer: Placer<'a>,
     ids: &'i mut IdSource,
     draft: Draft,
+    /// By group position: the placer's position for the group's fallback version, and that version.
+    fallbacks: BTreeMap<usize, (usize, &'a Arc<Job>)>,
 }
 
 /// An allocation that is stopped when another takes its place.
@@ -44,7 +48,7 @@ struct Successor<'a> {
 pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>, ids: &mut IdSource) -> Draft {
     let standing = Standing::of(request.view, job);
     let draft = Draft { deployment_updates: rollout::outdated(request.view, &job.key(), Some(job)), ..Draft::default() };
-    let mut run = Run { request, job, standing, placer, ids, draft };
+    let mut run = Run { request, job, standing, placer, ids, draft, fallbacks: BTreeMap::new() };
     let mut by_group: BTreeMap<&str, Vec<&Arc<Allocation>>> = BTreeMap::new();
     for alloc in request.view.allocs_of_job(&job.key()) {
         by_group.entry(&alloc.task_group).or_default().push(alloc);
@@ -59,6 +63,7 @@ pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>
     }
     run.begin_deployment(&needs);
     for (_, group, needs) in &needs {
+        run.hand_over(group, needs);
         run.stop_and_update(group, needs);
     }
     for (position, group, needs) in needs {
@@ -70,12 +75,15 @@ pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>
 impl<'a> Run<'a, '_> {
     fn compare(&mut self, position: usize, group: &'a TaskGroup, allocs: &[&'a Arc<Allocation>]) -> Needs<'a> {
         let Request { view, eval, now, .. } = *self.request;
-        let inputs = Inputs { view, job: self.job, group, eval, now, standing: self.standing };
+        let waits = view.blocking_dependency(self.job, group).is_some();
+        let inputs = Inputs { view, job: self.job, group, eval, now, standing: self.standing, waits_for_dependency: waits, is_held: waits };
         let placer = &mut self.placer;
-        reconcile::reconcile(&inputs, allocs, &mut |alloc| match view.node(&alloc.node_id) {
+        let needs = reconcile::reconcile(&inputs, allocs, &mut |alloc| match view.node(&alloc.node_id) {
             Some(node) => placer.obstacle_to_stay(position, alloc, node),
             None => Some(words::NODE_GONE.to_owned()),
-        })
+        });
+        self.fallbacks.extend(needs.fallback.and_then(|job| Some((position, (placer.add_group(job, &group.name)?, job)))));
+        needs
     }
 
     /// Stops what belongs to a group that the job has no more.
@@ -97,16 +105,20 @@ impl<'a> Run<'a, '_> {
             return;
         }
         let begins = |group: &TaskGroup, needs: &Needs<'_>| {
-            let updates = !needs.replace.is_empty() || !needs.in_place.is_empty();
+            let updates = !needs.replace.is_empty() || !needs.in_place.is_empty() || needs.desired_canaries > 0;
             rollout::max_parallel(self.job, group).is_some() && group.count() > 0 && (!needs.had_current || updates)
         };
-        let groups: BTreeMap<_, _> =
-            needs.iter().filter(|(_, g, n)| begins(g, n)).map(|(_, g, _)| (g.name.clone(), rollout::group_state(g))).collect();
+        let groups: BTreeMap<_, _> = needs
+            .iter()
+            .filter(|(_, g, n)| begins(g, n))
+            .map(|(_, g, n)| (g.name.clone(), rollout::group_state(g, n.desired_canaries)))
+            .collect();
         if groups.is_empty() {
             return;
         }
         let mut deployment = rollout::begin(self.ids.next_uuid().into(), self.job, self.request.eval.priority);
         deployment.task_groups = groups;
+        deployment.running_description().clone_into(&mut deployment.status_description);
         self.draft.deployment_id = deployment.id.clone();
         self.draft.deployment = Some(deployment);
     }
@@ -220,6 +232,8 @@ impl<'a> Run<'a, '_> {
             let want = self.successor(position, group, alloc, alloc.reschedule_tracker.clone());
             successors.push(Successor { alloc, want, why: words::MOVED, step: Step::Migrate, failure: None });
         }
+        successors
+            .retain_mut(|successor| needs.outgoing.contains_key(successor.alloc.name.as_str()) || !self.start_first(group, successor));
         self.replace(group, successors);
         for alloc in moving {
             let want = self.successor(position, group, alloc, alloc.reschedule_tracker.clone());
@@ -228,7 +242,7 @@ impl<'a> Run<'a, '_> {
         for (index, previous) in needs.place {
             let mut want = match previous {
                 Some(lost) => self.successor(position, group, lost, lost.reschedule_tracker.clone()),
-                None => self.want(position, group),
+                None => self.want_in_place_of(position, group, None),
             };
             want.name = alloc_name(&self.job.id, &group.name, index);
             // Its data is out of reach with its node.
@@ -236,6 +250,7 @@ impl<'a> Run<'a, '_> {
             let step = if previous.is_some() { Step::Migrate } else { Step::Place };
             self.try_place(group, &want, step);
         }
+        self.place_canaries(position, group, needs.canaries);
     }
 
     /// Whether an allocation that is to go elsewhere stays until there is a place for it. One that a user stops does not.
@@ -256,7 +271,7 @@ impl<'a> Run<'a, '_> {
             previous: of.id.clone(),
             tracker,
             prefer: sticky.then(|| of.node_id.clone()),
-            ..self.want(position, group)
+            ..self.want_in_place_of(position, group, Some(of))
         }
     }
 

@@ -27,6 +27,7 @@ mod ask;
 mod board;
 mod chance;
 mod cores;
+mod dependencies;
 mod devices;
 mod draft;
 pub mod explain;
@@ -144,11 +145,13 @@ fn decide(request: &Request<'_>, roster: &mut Roster) -> Decision {
         Some(job) if job.is_template() => stop_all(request, Some(job)),
         Some(job) => {
             let placer = Placer::new(request.view, job, request.eval, roster.candidates(job), request.seed);
-            if job.job_type.is_system() {
+            let mut draft = if job.job_type.is_system() {
                 system::run(request, job, placer, &mut ids)
             } else {
                 generic::run(request, job, placer, &mut ids)
-            }
+            };
+            dependencies::queue(request, job, &mut draft);
+            draft
         }
     };
     draft::finish(request, job, draft, &mut ids)

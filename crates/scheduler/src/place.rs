@@ -1,5 +1,6 @@
 //! Finds a node for an allocation: walks the candidates in the seed's order, scores the first few that can take it, takes the best.
 
+mod overlap;
 mod preempt;
 
 use crate::{
@@ -15,7 +16,7 @@ use crate::{
 };
 use floe_model::{
     AllocId, Allocation, DeploymentId, Evaluation, Job, Node, NodeId,
-    alloc::{AllocationMetric, RescheduleTracker},
+    alloc::{AllocDeploymentStatus, AllocationMetric, RescheduleTracker},
     network::NetworkResource,
     resources::Amounts,
     scheduler_config::{SchedulerAlgorithm, SchedulerConfig},
@@ -48,14 +49,21 @@ pub(crate) struct Placer<'a> {
     pub(crate) board: Board<'a>,
     /// By the group's position in the job.
     rules: Vec<Rules<'a>>,
+    /// See [`Placer::discount`].
+    discounted: BTreeSet<AllocId>,
     config: SchedulerConfig,
     /// The group for which preemption last failed, with the number of freed nodes then and the last of them.
     failed_preemption: Option<(usize, usize, Option<NodeId>)>,
 }
 
 /// An allocation that is wanted.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Want {
+    /// An earlier job version to run instead of the current one.
+    pub(crate) version: Option<Arc<Job>>,
+    pub(crate) is_canary: bool,
+    /// It uses only free capacity, and preempts nothing.
+    pub(crate) is_optional: bool,
     /// The position of the group in the job.
     pub(crate) group: usize,
     pub(crate) id: AllocId,
@@ -127,6 +135,7 @@ impl<'a> Placer<'a> {
             board: Board::new(view, &job.key()),
             rules,
             config: view.scheduler_config_for(job),
+            discounted: BTreeSet::new(),
             failed_preemption: None,
         };
         if placer.rules.iter().any(Rules::has_tallies) {
@@ -150,6 +159,7 @@ impl<'a> Placer<'a> {
 
     /// Stops an allocation.
     pub(crate) fn stop(&mut self, alloc: &Allocation, stop: Stop) {
+        self.recount(alloc);
         if self.board.is_stopped(&alloc.id) {
             return;
         }
@@ -208,7 +218,7 @@ impl<'a> Placer<'a> {
                 None => self.search(want, &mut seen),
             };
         }
-        if offers.is_empty() && self.preempt_anywhere(want) {
+        if offers.is_empty() && !want.is_optional && self.preempt_anywhere(want) {
             return Ok(());
         }
         // The first of equals wins: the order is the seed's.
@@ -378,7 +388,9 @@ impl<'a> Placer<'a> {
             task_group: spec.name.clone(),
             allocated_resources: held,
             metrics,
+            job: want.version.clone(),
             deployment_id: want.deployment.clone(),
+            deployment_status: want.is_canary.then(|| AllocDeploymentStatus { canary: true, ..AllocDeploymentStatus::default() }),
             previous_allocation: want.previous.clone(),
             reschedule_tracker: want.tracker.clone(),
             ..Allocation::default()

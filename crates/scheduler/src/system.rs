@@ -1,5 +1,6 @@
 //! System and sysbatch jobs: one allocation of each group on every node that is meant for it.
 
+mod pace;
 mod rollout;
 
 use crate::{
@@ -28,6 +29,8 @@ struct Run<'a, 'i> {
     room: usize,
     /// True when some had to wait for the next batch.
     held_back: bool,
+    /// Whether the `depends_on` of the group at hand is unmet.
+    waits_for_dependency: bool,
     /// Without one, batches follow each other after `stagger` whatever their health.
     rollout: Option<Rollout<'a>>,
 }
@@ -45,7 +48,17 @@ enum Present<'a> {
 /// Decides for a system or sysbatch job that is to run.
 pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>, ids: &mut IdSource) -> Draft {
     let room = batch_room(request, job);
-    let mut run = Run { request, job, placer, ids, draft: Draft::default(), room, held_back: false, rollout: Rollout::of(request, job) };
+    let mut run = Run {
+        request,
+        job,
+        placer,
+        ids,
+        draft: Draft::default(),
+        room,
+        held_back: false,
+        waits_for_dependency: false,
+        rollout: Rollout::of(request, job),
+    };
     let mut by_group: BTreeMap<&str, Vec<&Arc<Allocation>>> = BTreeMap::new();
     for alloc in request.view.allocs_of_job(&job.key()) {
         by_group.entry(&alloc.task_group).or_default().push(alloc);
@@ -84,6 +97,8 @@ impl<'a> Run<'a, '_> {
             let stays = |alloc: &&Allocation| lost(self.request.view, alloc).is_none() && alloc.desired_transition.migrate != Some(true);
             self.room = rollout.batch_size(group, allocs.iter().map(|alloc| &***alloc).filter(stays));
         }
+        self.waits_for_dependency = self.request.view.blocking_dependency(self.job, group).is_some();
+        let batch_size = self.room;
         let mut by_node: BTreeMap<&NodeId, Vec<&Allocation>> = BTreeMap::new();
         for alloc in allocs {
             by_node.entry(&alloc.node_id).or_default().push(alloc);
@@ -97,6 +112,11 @@ impl<'a> Run<'a, '_> {
         if group.count() == 0 {
             return;
         }
+        if self.waits_for_dependency {
+            // Keeps the deployment open.
+            self.rollout.iter_mut().for_each(|rollout| rollout.defer(group));
+            return;
+        }
         let mut outdated = Vec::new();
         for i in 0..self.placer.candidates().len {
             let Some(node) = self.placer.candidates().get(i) else { break };
@@ -107,6 +127,7 @@ impl<'a> Run<'a, '_> {
                 None => self.fill(i, position, group, AllocId::default()),
             }
         }
+        self.pace(group, allocs, outdated.len(), batch_size - self.room);
         // Broken allocations go first, so that a second bad version takes down no further node.
         outdated.sort_by_key(|(_, alloc, _)| !is_suspect(alloc));
         for (i, alloc, why) in outdated {
@@ -170,7 +191,7 @@ impl<'a> Run<'a, '_> {
 
     fn running(&mut self, position: usize, group: &TaskGroup, alloc: &'a Allocation) -> Option<Present<'a>> {
         let node = self.request.view.node(&alloc.node_id)?;
-        if is_current(alloc, self.job) && !self.rollout.as_ref().is_some_and(|rollout| rollout.is_retry) {
+        if self.waits_for_dependency || (is_current(alloc, self.job) && !self.rollout.as_ref().is_some_and(|rollout| rollout.is_retry)) {
             self.draft.explanation.count(&group.name, Step::Ignore, 1);
             return Some(Present::Stays);
         }

@@ -22,6 +22,12 @@ pub(crate) const RESCHEDULED: &str = "failed and was replaced";
 pub(crate) const WAITS: &str = "failed and will be replaced after a delay";
 /// A stop: the node is not among those of a system job any more.
 pub(crate) const NODE_LEFT_OUT: &str = "its node no longer matches the job";
+/// A stop: a replacement that started first is given up.
+pub(crate) const ABANDONED: &str = "its update or drain ended before it became healthy";
+/// A replacement that runs beside the old allocation.
+pub(crate) const STARTS_FIRST: &str = "starts before the old allocation stops";
+/// An evaluation that waits for `depends_on`.
+pub(crate) const BLOCKED_BY_DEPENDENCIES: &str = "waiting for dependencies";
 /// An update in place.
 pub(crate) const UPDATED: &str = "updated in place";
 

@@ -202,7 +202,7 @@ impl World {
                     (host.server, host.agent) = (Some(server), agent);
                 }
             }
-            Some(Err(error)) => self.could_not_open(&name, &with_causes(&error)),
+            Some(Err(error)) => self.could_not_open(&name, &floe_errors::chain(&error)),
         }
     }
 
@@ -212,14 +212,13 @@ impl World {
             let mut hosts = self.hosts.borrow_mut();
             let host = hosts.get_mut(name).filter(|host| host.owner.is_none() && host.fate != Fate::Refuses)?;
             let tail = if self.plan.keeps_tail { TAIL_BYTES } else { 0 };
-            let log = LogStore::open_driven(host.disk.clone(), tail).map_err(|e| with_causes(&e));
-            log.and_then(|log| SnapshotStore::open_in(Arc::new(host.folder.clone())).map(|s| (log, s)).map_err(|e| with_causes(&e))).map(
-                |((log, writer), snapshots)| {
+            let log = LogStore::open_driven(host.disk.clone(), tail).map_err(|e| floe_errors::chain(&e));
+            log.and_then(|log| SnapshotStore::open_in(Arc::new(host.folder.clone())).map(|s| (log, s)).map_err(|e| floe_errors::chain(&e)))
+                .map(|((log, writer), snapshots)| {
                     let owner = self.executor.owner(host.disk_ms);
                     (host.owner, host.log, host.snapshots) = (Some(owner), Some(log.clone()), Some(snapshots.clone()));
                     (owner, self.config(host), log, snapshots, writer)
-                },
-            )
+                })
         };
         match opened {
             Ok((owner, config, log, snapshots, writer)) => {
@@ -309,9 +308,4 @@ pub(crate) async fn drive(mut writer: LogWriter, owner: Owner) {
         }
     }
     writer.finish();
-}
-
-/// An error with all that caused it, in one line.
-pub(crate) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
-    std::iter::successors(error.source(), |e| e.source()).fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }

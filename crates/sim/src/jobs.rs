@@ -156,6 +156,7 @@ impl World {
                 return Err(format!("of svc{number} {count} are wanted, {} are placed, {running} run", placed.len()));
             }
         }
+        crate::rollouts::unsettled(&state).map_or(Ok(()), Err)?;
         for (number, node) in self.nodes.iter().enumerate() {
             let id = node_id(number);
             let expected = if node.is_alive.get() { NodeStatus::Ready } else { NodeStatus::Down };

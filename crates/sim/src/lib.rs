@@ -41,12 +41,14 @@ mod observer;
 mod periodic;
 mod plan;
 mod recovery;
+mod rollouts;
 mod trace;
 mod wire;
 mod world;
 
 pub use invariant::{Invariant, Violation};
 pub use periodic::FIRST_PERIODIC_SEED;
+pub use rollouts::FIRST_ROLLOUT_SEED;
 
 use floe_consensus::DataFolder;
 use std::{collections::BTreeMap, fmt};

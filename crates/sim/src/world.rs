@@ -97,7 +97,9 @@ impl World {
     pub(crate) async fn run(seed: u64, prints: bool, data: DataFolder) -> (Rc<Self>, Option<Violation>) {
         let world = Self::new(seed, prints, data);
         world.trace.say(format_args!("seed {seed}: {:?}", world.plan));
-        if seed >= crate::FIRST_PERIODIC_SEED {
+        if seed >= crate::FIRST_ROLLOUT_SEED {
+            world.executor.spawn(Owner::WORLD, Rc::clone(&world).run_rollouts());
+        } else if seed >= crate::FIRST_PERIODIC_SEED {
             world.executor.spawn(Owner::WORLD, Rc::clone(&world).run_periodic_job());
         }
         let entered = world.executor.enter();

@@ -171,6 +171,17 @@ fn a_seed_run_twice_gives_the_same_trace() {
 }
 
 #[test]
+fn rollouts_converge_under_faults() {
+    let mut seen: BTreeMap<&str, u64> = BTreeMap::new();
+    for seed in (floe_sim::FIRST_ROLLOUT_SEED..).take(12) {
+        let report = floe_sim::run(seed, false);
+        assert!(report.violation.is_none(), "{report}");
+        report.counts.iter().for_each(|(event, count)| *seen.entry(event).or_default() += count);
+    }
+    assert!(["rollout promoted", "rollout reverted", "rollout released"].iter().all(|event| seen.contains_key(event)), "{seen:?}");
+}
+
+#[test]
 fn periodic_jobs_launch_once_across_leader_changes() {
     let mut seen: BTreeMap<&str, u64> = BTreeMap::new();
     for seed in (floe_sim::FIRST_PERIODIC_SEED..).take(8) {

@@ -242,6 +242,8 @@ pub enum Command {
     Acl(Box<AclChange>),
     /// How many allocations a group of a job is to have.
     ScaleJob(Box<ScaleJob>),
+    /// An operator's change to a deployment, a job version or evaluations.
+    Rollout(Box<crate::rollout::RolloutChange>),
     /// Launches a child of a periodic or parameterized job.
     LaunchChild(Box<crate::children::LaunchChild>),
     /// Changes a namespace, a node pool or the scheduler's settings.
@@ -281,6 +283,8 @@ impl Command {
             Command::MarkRestarting { .. } | Command::ExpireDisconnected { .. } => DISCONNECTS,
             Command::LaunchChild(_) => crate::children::CHILD_JOBS,
             Command::RegisterJob(r) if r.job.is_template() && r.job.job_type.is_batch() => crate::children::CHILD_JOBS,
+            Command::Rollout(_) => crate::rollout::ROLLOUTS,
+            Command::RegisterJob(r) if r.job.uses_rollout_features() => crate::rollout::ROLLOUTS,
             Command::Tenancy(_) => crate::tenancy::TENANCY,
             Command::Acl(change) if crate::tenancy::has_pool_capabilities(change) => crate::tenancy::TENANCY,
             Command::RegisterJob(r) if disconnect::is_asked_for(&r.job) => DISCONNECTS,
@@ -361,6 +365,7 @@ impl Command {
             Command::HostVolume(change) => change.name(),
             Command::Acl(change) => change.name(),
             Command::ScaleJob(_) => "scale-job",
+            Command::Rollout(_) => "rollout",
             Command::LaunchChild(_) => "launch-child",
             Command::Tenancy(_) => "tenancy",
             Command::MarkRestarting { .. } => "mark-restarting",
@@ -414,7 +419,14 @@ pub enum Outcome {
         /// The child's create index.
         create_index: u64,
     },
-    /// Evaluations were made.
+    /// An operator changed a deployment.
+    Deployment {
+        /// The evaluation that acts on the change.
+        eval_id: EvalId,
+        /// The job version that `auto_revert` returned to.
+        reverted_to: Option<u64>,
+    },
+    /// Evaluations were made, or deleted.
     Evals(Vec<EvalId>),
     /// A plan was applied.
     Plan {
@@ -545,6 +557,9 @@ pub enum Refusal {
     /// What is not done to policies and tokens.
     #[error(transparent)]
     Acl(#[from] AclRefusal),
+    /// A deployment, a job version or a dependency prevents the change.
+    #[error(transparent)]
+    Rollout(#[from] crate::rollout::RolloutRefusal),
     /// Why a count stays.
     #[error(transparent)]
     Scaling(#[from] ScalingRefusal),

@@ -82,7 +82,7 @@ pub fn may_wait(view: &State, alloc: &Allocation, now: Timestamp) -> bool {
 
 /// Whether an evaluation is open that moves an allocation marked before it. One that waits for room is of no use when the time is up.
 pub fn is_asked(view: &State, alloc: &Allocation, now: Timestamp) -> bool {
-    let waits = may_wait(view, alloc, now);
+    let waits = may_wait(view, alloc, now) && !view.has_healthy_replacement(alloc);
     view.evals_of_job(&alloc.job_key()).any(|eval| match eval.status {
         EvalStatus::Pending => eval.wait_until <= now,
         EvalStatus::Blocked => waits,

@@ -24,7 +24,7 @@ pub struct Plan {
     pub job: Option<Box<Job>>,
     /// Allocations to stop.
     pub stops: Vec<Stop>,
-    /// New allocations, and existing ones (same id) to be updated in place. Their `job` field is empty.
+    /// New allocations, and existing ones (same id) to be updated in place. Their `job` field is set only for an earlier version.
     pub placements: Vec<Allocation>,
     /// A deployment to begin, or an existing one with new desired totals.
     pub deployment: Option<Deployment>,
@@ -56,6 +56,9 @@ pub struct Stop {
     pub client_status: Option<AllocClientStatus>,
     /// The evaluation that will replace it later.
     pub followup_eval_id: EvalId,
+    /// An existing allocation that takes its place.
+    #[serde(skip_serializing_if = "AllocId::is_empty")]
+    pub successor: AllocId,
 }
 
 /// A deployment's end.

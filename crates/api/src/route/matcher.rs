@@ -8,17 +8,7 @@ use percent_encoding::percent_decode_str;
 use std::{cmp::Reverse, collections::BTreeMap, sync::LazyLock};
 
 /// Nomad routes that would otherwise be taken for another route. A table entry with the same method and path overrides one.
-const UNSUPPORTED: &[(Method, &str)] = &[
-    (Method::Put, "/v1/job/{id*}/dispatch"),
-    (Method::Put, "/v1/job/{id*}/dispatch/payload"),
-    (Method::Put, "/v1/job/{id*}/periodic/force"),
-    (Method::Put, "/v1/job/{id*}/revert"),
-    (Method::Put, "/v1/job/{id*}/stable"),
-    (Method::Put, "/v1/job/{id*}/versions/{name}/tag"),
-    (Method::Delete, "/v1/job/{id*}/versions/{name}/tag"),
-    (Method::Delete, "/v1/evaluations"),
-    (Method::Put, "/v1/volumes"),
-];
+const UNSUPPORTED: &[(Method, &str)] = &[(Method::Put, "/v1/volumes")];
 
 /// First segments under which an unknown path is reported as unsupported, because Nomad has more routes there.
 const NOMAD_PREFIXES: &str = "acl event namespace namespaces operator plugin plugins quota quotas quota-usages recommendation \

@@ -131,8 +131,9 @@ impl Run {
         for number in 0..count {
             self.api.call("DELETE", &format!("/v1/job/task-{number}"), Value::Null).await;
         }
-        until("the tasks to stop", async || self.subject.processes().len() == 1).await;
-        // Unmounts the task directories.
+        let has_ended = |alloc: &Value| alloc["ClientStatus"] == "complete" || alloc["ClientStatus"] == "failed";
+        let have_ended = |allocs: Value| allocs.as_array().unwrap().iter().all(has_ended);
+        until("the tasks to stop", async || have_ended(self.api.json("GET", "/v1/allocations", Value::Null).await)).await;
         self.api.call("PUT", "/v1/client/gc", Value::Null).await;
     }
 

@@ -19,8 +19,8 @@ const TOKEN_FILE: &str = "/run/floe/tokens/4646";
 const DEADLINE: Duration = Duration::from_secs(90);
 
 pub(crate) struct Subject {
-    _process: Process,
-    _dir: tempfile::TempDir,
+    process: Process,
+    dir: tempfile::TempDir,
     program: PathBuf,
 }
 
@@ -29,12 +29,12 @@ impl Subject {
         let _absent = fs::remove_file(TOKEN_FILE);
         // Not in /tmp, where a sync may cost nothing.
         let dir = tempfile::tempdir_in("/var/tmp").unwrap();
-        let mut config = if is_nomad { nomad_config() } else { floe_config() };
+        let mut config = if is_nomad { nomad_config() } else { floe_config(program, &dir.path().join("kek")) };
         config["data_dir"] = json!(dir.path().join("data"));
         let file = dir.path().join("agent.json");
         fs::write(&file, config.to_string()).unwrap();
         let args = ["CHECKPOINT_DISABLE=1", program.to_str().unwrap(), "agent", "-log-level", "error", "-config", file.to_str().unwrap()];
-        let subject = Self { _process: Process::start("env", args.map(str::to_owned).into()), _dir: dir, program: program.to_owned() };
+        let subject = Self { process: Process::start("env", args.map(str::to_owned).into()), dir, program: program.to_owned() };
         until("the node to be ready", async || {
             let answer = Api::new().0.send("GET", "/v1/nodes", "application/json", Vec::new()).await;
             answer.is_some_and(|answer| serde_json::from_slice::<Value>(&answer.body).is_ok_and(|nodes| nodes[0]["Status"] == "ready"))
@@ -69,10 +69,25 @@ impl Subject {
     }
 }
 
-fn floe_config() -> Value {
+impl Drop for Subject {
+    /// Detaches the agent's mounts, so that its directory can be removed.
+    fn drop(&mut self) {
+        self.process.kill();
+        let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+        for path in mounts.lines().rev().filter_map(|line| line.split(' ').nth(1)).map(Path::new) {
+            if path.starts_with(self.dir.path()) {
+                let _already_detached = nix::mount::umount2(path, nix::mount::MntFlags::MNT_DETACH);
+            }
+        }
+    }
+}
+
+fn floe_config(program: &Path, key: &Path) -> Value {
+    let created = std::process::Command::new(program).args(["server", "keyring-key", "-out"]).arg(key).output().unwrap();
+    assert!(created.status.success(), "{created:?}");
     let mut client = crate::agent::client();
     client["raw_exec"] = json!(true);
-    json!({ "server": { "enabled": true }, "client": client })
+    json!({ "server": { "enabled": true }, "client": client, "keyring": { "file": { "path": key } } })
 }
 
 fn nomad_config() -> Value {

@@ -51,6 +51,8 @@ pub(crate) enum JobCommand {
     /// Show a job's version history, newest first
     #[command(visible_alias = "history")]
     Versions(JobVersionsArgs),
+    #[command(flatten)]
+    Rollout(super::rollout::JobRolloutCommand),
 }
 
 #[derive(Clone, Debug, Args)]
@@ -189,6 +191,12 @@ pub(crate) struct JobVersionsArgs {
     /// Show the diff between each version and the previous one
     #[arg(short = 'p', long)]
     pub(crate) diff: bool,
+    /// Compare each version with this one instead
+    #[arg(long, value_name = "N", requires = "diff", conflicts_with = "diff_tag")]
+    pub(crate) diff_version: Option<u64>,
+    /// Compare each version with the one that has this tag instead
+    #[arg(long, value_name = "TAG", requires = "diff")]
+    pub(crate) diff_tag: Option<String>,
     /// Show this version only
     #[arg(long, value_name = "N")]
     pub(crate) version: Option<u64>,

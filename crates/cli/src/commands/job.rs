@@ -118,6 +118,7 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
             "Job": job,
             "Summary": client.job_summary(&id).await?,
             "Allocations": allocs,
+            "Dependencies": super::rollout::job::dependencies(client, &job).await?,
             "LatestDeployment": client.job_deployment(&id).await?,
             "Evaluations": client.job_evaluations(&id).await?,
         });
@@ -136,10 +137,12 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
     if args.evals {
         evaluations(&evals, args.verbose);
     }
+    super::rollout::job::show_dependencies(client, &job).await?;
     failures(&evals);
     if let Some(deployment) = client.job_deployment(&id).await? {
         show_deployment(&deployment, args.verbose);
     }
+    output::title("Allocations");
     allocations(allocs, args.verbose);
     Ok(ExitCode::SUCCESS)
 }
@@ -225,7 +228,7 @@ fn evaluations(evals: &[Evaluation], verbose: bool) {
 
 /// Why something of the job waits, from the newest evaluation that says so.
 fn failures(evals: &[Evaluation]) {
-    let waits = evals.iter().any(|e| e.status == EvalStatus::Blocked);
+    let waits = evals.iter().any(|e| e.status == EvalStatus::Blocked && !e.failed_tg_allocs.is_empty());
     let Some(eval) = evals.iter().filter(|e| !e.failed_tg_allocs.is_empty()).max_by_key(|e| e.modify_index).filter(|_| waits) else {
         return;
     };
@@ -245,23 +248,10 @@ fn show_deployment(deployment: &Deployment, verbose: bool) {
         ("Status", output::status(deployment.status.as_str())),
         ("Description", deployment.status_description.clone()),
     ]));
-    let mut rows = vec![row(&["Task Group", "Desired", "Placed", "Healthy", "Unhealthy", "Progress Deadline"])];
-    for (group, s) in &deployment.task_groups {
-        let deadline = if s.require_progress_by.is_never() { "-".to_owned() } else { output::moment(s.require_progress_by.0) };
-        rows.push(vec![
-            group.clone(),
-            s.desired_total.to_string(),
-            s.placed_allocs.to_string(),
-            s.healthy_allocs.to_string(),
-            s.unhealthy_allocs.to_string(),
-            deadline,
-        ]);
-    }
-    output::line(format!("\n{}", columns(&rows)));
+    super::rollout::deployment::show_groups(deployment);
 }
 
-fn allocations(mut allocs: Vec<AllocationListStub>, verbose: bool) {
-    output::title("Allocations");
+pub(super) fn allocations(mut allocs: Vec<AllocationListStub>, verbose: bool) {
     if allocs.is_empty() {
         output::line("No allocations placed");
         return;
@@ -275,7 +265,7 @@ fn allocations(mut allocs: Vec<AllocationListStub>, verbose: bool) {
             output::id(a.node_id.as_str(), verbose),
             a.node_name.clone(),
             a.task_group.clone(),
-            a.job_version.to_string(),
+            format!("{}{}", a.job_version, if a.deployment_status.as_ref().is_some_and(|s| s.canary) { " (canary)" } else { "" }),
             a.desired_status.to_string(),
             output::status(a.client_status.as_str()),
             output::ago(a.create_time, now),

@@ -19,6 +19,7 @@ mod plan;
 mod reasons;
 mod reconcile;
 mod resolve;
+mod rollout;
 mod scaling;
 mod scheduler_config;
 mod server;
@@ -68,6 +69,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             JobCommand::Status(args) => wait(job::status(&client(global)?, &args)),
             JobCommand::Dispatch(args) => wait(batch::dispatch(&client(global)?, &args)),
             JobCommand::Periodic(crate::args::batch::PeriodicCommand::Force(args)) => wait(batch::force(&client(global)?, &args)),
+            JobCommand::Rollout(command) => wait(rollout::job::command(&client(global)?, &command)),
             JobCommand::Scale(args) => wait(scaling::scale(&client(global)?, &args)),
             JobCommand::ScalingEvents(args) => wait(scaling::events(&client(global)?, &args)),
             JobCommand::Stop(args) => wait(job::stop(&client(global)?, &args)),
@@ -97,6 +99,8 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             ServiceCommand::List { json } => wait(service::list(&client(global)?, json)),
             ServiceCommand::Info(args) => wait(service::info(&client(global)?, &args)),
         },
+        Command::Deployment(command) => wait(rollout::deployment::command(&client(global)?, &command)),
+        Command::Eval(command) => wait(rollout::eval::command(&client(global)?, &command)),
         Command::Namespace(command) => wait(tenancy::namespace(&client(global)?, &command)),
         Command::Scaling { command } => wait(scaling::command(&client(global)?, &command)),
         Command::Var { command } => wait(var::command(&client(global)?, &command)),

@@ -63,7 +63,10 @@ impl<'a> Monitor<'a> {
                 self.progress.say(&format!("    {line}"));
             }
         }
-        if !eval.blocked_eval.is_empty() {
+        for unmet in super::rollout::job::dependencies(self.client, &job).await?.iter().filter(|d| d.blocking) {
+            self.progress.say(&format!("  group {:?} waits for {} ({})", unmet.task_group, unmet.depends_on, unmet.description));
+        }
+        if !eval.blocked_eval.is_empty() && !eval.failed_tg_allocs.is_empty() {
             self.progress.say(&format!("  evaluation {} is waiting for capacity", self.id(eval.blocked_eval.as_str())));
         }
         let ran = self.allocations(&job, since, &eval).await?;
@@ -98,7 +101,13 @@ impl<'a> Monitor<'a> {
             // One that went well before says nothing of what comes now.
             let is_past = |d: &Deployment| d.status == DeploymentStatus::Successful && d.modify_index < since;
             let is_mine = |d: &Deployment| d.job_version == job.version && d.job_create_index == job.create_index;
-            let deployment = self.client.job_deployment(&self.job).await?.filter(|d| is_mine(d) && !is_past(d));
+            let mut deployment = self.client.job_deployment(&self.job).await?;
+            // A rollback begins its own deployment as soon as this one fails.
+            if deployment.as_ref().is_some_and(|latest| latest.job_version > job.version) {
+                let all = self.client.call(floe_api::route::endpoint::JobDeployments(self.job.clone()), &[], &()).await?.value;
+                deployment = all.into_iter().find(|d| is_mine(d) && d.status == DeploymentStatus::Failed);
+            }
+            let deployment = deployment.filter(|d| is_mine(d) && !is_past(d));
             if deployment.is_none() && self.is_superseded(job).await? {
                 return Ok(Came::Short);
             }
@@ -108,6 +117,20 @@ impl<'a> Monitor<'a> {
                 Some(came) => return Ok(came),
                 None => {}
             }
+        }
+    }
+
+    /// Prints, once, the command that a deployment waits for.
+    fn say_next_step(&mut self, deployment: &Deployment) {
+        let id = self.id(deployment.id.as_str());
+        let is_ready = deployment.task_groups.values().any(|g| g.needs_promotion() && g.healthy_allocs >= g.desired_canaries);
+        let hint = match deployment.status {
+            DeploymentStatus::Paused => format!("  the deployment is paused; continue with: floe deployment resume {id}"),
+            _ if is_ready && deployment.needs_manual_promotion() => format!("  canaries await promotion: floe deployment promote {id}"),
+            _ => return,
+        };
+        if self.said.entry(id).or_default().insert(hint.clone()) {
+            self.progress.say(&hint);
         }
     }
 
@@ -149,7 +172,8 @@ impl<'a> Monitor<'a> {
                 Came::Short
             });
         }
-        if deployment.is_some() {
+        if let Some(deployment) = deployment {
+            self.say_next_step(deployment);
             self.progress.waiting("waiting for allocations to become healthy");
             return None;
         }

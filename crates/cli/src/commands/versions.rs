@@ -12,7 +12,10 @@ use std::process::ExitCode;
 
 pub(super) async fn show(client: &ApiClient, args: &JobVersionsArgs) -> anyhow::Result<ExitCode> {
     let id = resolve::job(client, &args.job).await?;
-    let mut found = client.job_versions(&id, args.diff).await?;
+    let mut query = vec![("diffs", args.diff.to_string())];
+    query.extend(args.diff_version.map(|version| ("diff_version", version.to_string())));
+    query.extend(args.diff_tag.clone().map(|tag| ("diff_tag", tag)));
+    let mut found = client.call(floe_api::route::endpoint::JobVersions(id.clone()), &query, &()).await?.value;
     if let Some(version) = args.version {
         only(&mut found, version).with_context(|| format!("job {id:?}"))?;
     }
@@ -42,6 +45,7 @@ fn words(job: &Job, changed: Option<&JobDiff>, args: &JobVersionsArgs) -> String
         vec![("Version", job.version.to_string()), ("Stable", job.stable.to_string()), ("Submit Date", output::moment(job.submit_time))];
     if let Some(tag) = &job.version_tag {
         lines.push(("Tag Name", tag.name.clone()));
+        lines.extend((!tag.description.is_empty()).then(|| ("Tag Description", tag.description.clone())));
     }
     let head = format!("{}\n", pairs(&lines));
     match changed {

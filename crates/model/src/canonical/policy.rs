@@ -17,6 +17,7 @@ pub fn default_update() -> UpdateStrategy {
         canary: Some(0),
         auto_revert: Some(false),
         auto_promote: Some(false),
+        order: None,
     }
 }
 
@@ -116,6 +117,7 @@ impl UpdateStrategy {
             canary: self.canary.or(under.canary),
             auto_revert: self.auto_revert.or(under.auto_revert),
             auto_promote: self.auto_promote.or(under.auto_promote),
+            order: self.order.or(under.order),
         }
     }
 }

@@ -21,6 +21,7 @@ impl Service {
     /// Expands the registered fields that refer to variables. Checks are left as they are.
     pub fn interpolate(&mut self, mut expand: impl FnMut(&str) -> String) {
         replace([&mut self.name, &mut self.port_label, &mut self.address].into_iter().chain(&mut self.tags), &mut expand);
+        replace(&mut self.canary_tags, &mut expand);
     }
 
     /// Whether the service or one of its checks refers to a variable.

@@ -23,6 +23,7 @@ pub(super) fn group(r: &mut Report, group: &TaskGroup) {
         shutdown_delay: _,
         max_run_duration: _,
         scaling: _,
+        depends_on: _,
         // Looked at.
         tasks,
         volumes,
@@ -42,7 +43,7 @@ pub(super) fn group(r: &mut Report, group: &TaskGroup) {
     }
     let (None | Some(DisconnectStrategy { stop_on_client_after: _, lost_after: _, replace: _, reconcile: _ })) = disconnect;
     let (None | Some(EphemeralDisk { size_mb: _, sticky: _, migrate: _ })) = ephemeral_disk;
-    updates.iter().for_each(|u| r.within("update", |r| update(r, u)));
+    updates.iter().for_each(update);
     networks.iter().for_each(|n| r.within("network", |r| network(r, group, n)));
     for (i, s) in services.iter().enumerate() {
         r.within(labelled("service", &s.name, i), |r| service::service(r, s));

@@ -13,8 +13,8 @@ pub(super) fn service(r: &mut Report, s: &Service) {
         port_label: _,
         address: _,
         task_name: _,
+        canary_tags: _,
         // Looked at.
-        canary_tags,
         enable_tag_override,
         address_mode,
         checks,
@@ -40,8 +40,7 @@ pub(super) fn service(r: &mut Report, s: &Service) {
         r.within(labelled("check", &c.name, i), |r| check(r, c));
     }
     r.refuse_if(connect.is_some(), "connect", "remove it");
-    r.refuse_if(!canary_tags.is_empty(), "canary_tags", "there are no canaries; use tags");
-    r.refuse_if(!canary_meta.is_empty(), "canary_meta", "there are no canaries; remove it");
+    r.refuse_if(!canary_meta.is_empty(), "canary_meta", "registrations carry none; use canary_tags");
     r.refuse_if(!meta.is_empty(), "meta", "registrations carry none; use tags");
     r.refuse_if(*enable_tag_override, "enable_tag_override", own);
     r.refuse_if(!tagged_addresses.is_empty(), "tagged_addresses", own);

@@ -5,21 +5,19 @@ use crate::{
     artifact::{self, BadSource},
     report::{Report, labelled, quoted},
     task::TaskArtifact,
+    task_path,
 };
 
-/// The folders of a task that it sees. Paths of a job may have a slash before them, as the task writes them.
-pub(super) const SEEN: [&str; 4] = ["local", "secrets", "tmp", "alloc"];
-
-pub(super) fn artifacts(report: &mut Report, artifacts: &[TaskArtifact]) {
+pub(super) fn artifacts(report: &mut Report, artifacts: &[TaskArtifact], driver: &str) {
     if !report.list("artifacts", artifacts.len()) {
         return;
     }
     for (i, a) in artifacts.iter().enumerate() {
-        report.within(labelled("artifact", &a.getter_source, i), |r| artifact(r, a));
+        report.within(labelled("artifact", &a.getter_source, i), |r| artifact(r, a, driver));
     }
 }
 
-fn artifact(report: &mut Report, a: &TaskArtifact) {
+fn artifact(report: &mut Report, a: &TaskArtifact, driver: &str) {
     let TaskArtifact { getter_source, getter_options, getter_headers, getter_mode, getter_insecure: _, relative_dest, chown: _ } = a;
     // What stands for something else is read on the node.
     let is_known = !getter_source.contains("${") && !getter_options.values().any(|v| v.contains("${"));
@@ -35,20 +33,21 @@ fn artifact(report: &mut Report, a: &TaskArtifact) {
             report.say(format_args!("headers: {} must be a valid header name with a single-line value", quoted(name)));
         }
     }
-    destination(report, relative_dest);
+    destination(report, relative_dest, driver);
 }
 
 /// A destination is a folder or file that the task sees.
-fn destination(report: &mut Report, path: &str) {
+fn destination(report: &mut Report, path: &str, driver: &str) {
     let inner = TASK_DIRECTORIES.iter().find_map(|d| path.strip_prefix(d));
     if escapes(inner.unwrap_or(path)) {
         return report.say(format_args!("destination {} escapes the task's directory; remove the ..", quoted(path)));
     }
-    let first = path.split('/').find(|part| !matches!(*part, "" | ".")).unwrap_or_default();
-    if inner.is_none()
-        && !first.contains("${")
-        && (!SEEN.contains(&first) || path.starts_with("/tmp") || path.split('/').any(|part| part == ".."))
-    {
+    let unmounted = task_path::unmounted_entry(path);
+    let climbs = !path.starts_with("${") && path.split('/').any(|part| part == "..");
+    let is_free = !climbs && unmounted.is_some_and(|entry| !entry.is_empty() && !task_path::RESERVED.contains(&entry));
+    if is_free && super::runs_images(driver) {
+        report.warn(task_path::mount_hint(path));
+    } else if climbs || (unmounted.is_some() && !(is_free && driver == "raw_exec")) {
         let rest = path.trim_matches('/');
         report.say(format_args!(
             "destination {} is not in a directory visible to the task; write for example {}",

@@ -34,6 +34,8 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
         shutdown_delay,
         max_run_duration,
         scaling,
+        // Checked in `rollout`.
+        depends_on: _,
         // Moved into `disconnect`, unless they contradict it.
         stop_after_client_disconnect: _,
         max_client_disconnect: _,
@@ -48,9 +50,10 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
     constraint::affinities(report, affinities);
     constraint::spreads(report, spreads);
     system_preferences(report, job_type, !affinities.is_empty(), !spreads.is_empty());
-    restart_policy.iter().for_each(|p| report.within("restart", |r| policy::restart(r, p)));
+    restart_policy.iter().for_each(|p| report.within("restart", |r| policy::group_restart(r, p)));
     reschedule_policy.iter().for_each(|p| report.within("reschedule", |r| policy::reschedule(r, job_type, p)));
     update.iter().for_each(|u| report.within("update", |r| policy::update(r, job_type, u)));
+    super::rollout::group(report, job, group);
     migrate.iter().for_each(|m| report.within("migrate", |r| policy::migrate(r, job_type, m)));
     disconnect.iter().for_each(|d| report.within("disconnect", |r| policy::disconnect(r, job_type, d)));
     for (old, new) in crate::disconnect::legacy_conflicts(group) {

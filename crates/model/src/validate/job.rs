@@ -85,6 +85,7 @@ fn groups(report: &mut Report, job: &Job, groups: &[crate::TaskGroup]) {
     if !report.list_of("groups", groups.len(), MAX_GROUPS) {
         return;
     }
+    super::rollout::job(report, job);
     names::unique(report, "group", groups.iter().map(|g| g.name.as_str()));
     let total = groups.iter().filter_map(|g| g.count).fold(0i64, |sum, c| sum.saturating_add(c.max(0)));
     if total > MAX_JOB_COUNT {

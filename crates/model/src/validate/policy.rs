@@ -27,6 +27,7 @@ pub(super) fn update(report: &mut Report, job_type: JobType, u: &UpdateStrategy)
         progress_deadline,
         canary,
         auto_revert: _,
+        order: _,
         auto_promote,
     } = u;
     if job_type.is_batch() {
@@ -71,7 +72,8 @@ pub(super) fn migrate(report: &mut Report, job_type: JobType, m: &MigrateStrateg
     if *health_check == Some(HealthCheck::Manual) {
         report.say("health_check \"manual\" is not allowed for migrate; use \"checks\" or \"task_states\"");
     }
-    health_times(report, *min_healthy_time, *healthy_deadline);
+    // Unlike in an update, the two may be equal.
+    health_times(report, min_healthy_time.filter(|least| Some(*least) != *healthy_deadline), *healthy_deadline);
 }
 
 pub(super) fn restart(report: &mut Report, p: &RestartPolicy) {
@@ -83,7 +85,12 @@ pub(super) fn restart(report: &mut Report, p: &RestartPolicy) {
     if attempts == 0 && *mode == Some(RestartMode::Delay) {
         report.say("mode \"delay\" with 0 attempts never restarts and never fails; set attempts to at least 1, or mode to \"fail\"");
     }
-    fits(report, attempts, delay.unwrap_or_default(), interval.unwrap_or_default());
+}
+
+/// A group's policy. As in Nomad, only here must the attempts fit into the interval.
+pub(super) fn group_restart(report: &mut Report, p: &RestartPolicy) {
+    restart(report, p);
+    fits(report, p.attempts.unwrap_or(0), p.delay.unwrap_or_default(), p.interval.unwrap_or_default());
 }
 
 /// The attempts with their delays must fit into the interval, or the bound could never be reached.

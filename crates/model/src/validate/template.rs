@@ -1,6 +1,6 @@
 //! Rules of templates.
 
-use super::{artifact::SEEN, names, task::change};
+use super::{names, task::change};
 use crate::{
     Nanos,
     report::{Report, labelled, quoted},
@@ -97,8 +97,7 @@ fn source(report: &mut Report, path: &str) {
 
 /// Whether it lies in a folder that the task sees, as the task would write it.
 fn is_seen(path: &str) -> bool {
-    // An image has a /tmp of its own.
-    path.trim_start_matches('/').split('/').next().is_some_and(|first| SEEN.contains(&first) && first != "tmp")
+    crate::task_path::unmounted_entry(path).is_none()
 }
 
 /// A destination is a file inside the task's own directory, or in one that the client names.
@@ -106,8 +105,7 @@ fn destination(report: &mut Report, path: &str) {
     report.required("destination", path, "write for example \"local/app.conf\"");
     let inner = TASK_DIRECTORIES.iter().find_map(|d| path.strip_prefix(d));
     if inner.is_none() && path.starts_with('/') && !is_seen(path) {
-        let relative = path.trim_start_matches('/');
-        report.say(format_args!("destination {} must be relative to the task's directory; write {}", quoted(path), quoted(relative)));
+        report.warn(crate::task_path::mount_hint(path));
     }
     if escapes(inner.unwrap_or(path)) {
         report.say(format_args!("destination {} escapes the task's directory; remove the ..", quoted(path)));

@@ -177,7 +177,7 @@ fn blocks_are_completed_where_they_are_written() {
 fn services_are_named_after_where_they_stand() {
     let name =
         |name: &str| after(JobType::Service, &[(&format!("{GROUP}/Services/0/Name"), json!(name))], &format!("{GROUP}/Services/0/Name"));
-    assert_eq!(name(""), "web-front-group");
+    assert_eq!(name(""), "web-front");
     assert_eq!(name("${JOB}-api"), "web-api");
     assert_eq!(name("${NOMAD_DC}-${TASKGROUP}"), "${NOMAD_DC}-front");
     let in_task =

@@ -36,11 +36,6 @@ fn each_field_that_is_not_acted_on_is_refused_by_name() {
         ("/DispatchIdempotencyToken", json!("x"), "", "dispatch_idempotency_token: "),
         ("/ConsulNamespace", json!("x"), "", "consul_namespace"),
         ("/VaultNamespace", json!("x"), "", "vault_namespace"),
-        ("/Update", json!({"Stagger": "31s"}), g, "update -> stagger: "),
-        ("/Update", json!({"HealthCheck": "manual"}), g, "update -> health_check \"manual\": "),
-        ("/Update", json!({"Canary": 1}), g, "update -> canary: "),
-        ("/TaskGroups/0/Update", json!({"AutoRevert": true}), g, "update -> auto_revert: "),
-        ("/TaskGroups/0/Update", json!({"AutoPromote": true}), g, "update -> auto_promote: "),
         ("/TaskGroups/0/Consul", json!({"Cluster": "x"}), g, "consul: "),
         ("/TaskGroups/0/Networks/0/CNI", json!({}), g, "network -> cni: "),
         ("/TaskGroups/0/Networks/0/Device", json!("eth0"), g, "network -> device: "),
@@ -50,7 +45,6 @@ fn each_field_that_is_not_acted_on_is_refused_by_name() {
         ("/TaskGroups/0/Services/0/Provider", json!("consul"), s, "provider \"consul\": "),
         ("/TaskGroups/0/Services/0/AddressMode", json!("driver"), s, "address_mode \"driver\": "),
         ("/TaskGroups/0/Services/0/Connect", json!({}), s, "connect: "),
-        ("/TaskGroups/0/Services/0/CanaryTags", json!(["a"]), s, "canary_tags: "),
         ("/TaskGroups/0/Services/0/CanaryMeta", json!({"a": "b"}), s, "canary_meta: "),
         ("/TaskGroups/0/Services/0/Meta", json!({"a": "b"}), s, "meta: "),
         ("/TaskGroups/0/Services/0/EnableTagOverride", json!(true), s, "enable_tag_override: "),
@@ -384,15 +378,13 @@ fn networks_are_refused_by_their_mode() {
 }
 
 #[test]
-fn a_system_job_takes_an_update_block_without_canaries() {
+fn a_system_job_takes_an_update_block_with_canaries() {
     let mut job = generate::ordinary(JobType::System);
     assert_eq!(unsupported(&canonical(job.clone())), Vec::<String>::new());
     set(&mut job, "/Update", json!({"MaxParallel": 2}));
     assert_eq!(unsupported(&canonical(job.clone())), Vec::<String>::new());
     set(&mut job, "/Update", json!({"MaxParallel": 2, "Canary": 50}));
-    let lines = unsupported(&canonical(job));
-    assert!(lines[0].starts_with("not supported yet: group \"front\" -> update -> canary: "), "{lines:?}");
-    assert_eq!(lines.len(), 1);
+    assert_eq!(unsupported(&canonical(job)), Vec::<String>::new());
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub(super) fn classify(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
         return Class::Gone;
     }
     // A newer version does not wait for the successor of what failed under the old one, unless it may not place anything itself.
-    let waits = !alloc.followup_eval_id.is_empty() && (current || !inputs.standing.may_go_on());
+    let waits = !alloc.followup_eval_id.is_empty() && (current || !inputs.may_update() && !was_restarted(inputs, alloc));
     match alloc.client_status {
         _ if alloc.desired_status == floe_model::AllocDesiredStatus::Evict => Class::Gone,
         AllocClientStatus::Complete if is_batch => Class::Done,
@@ -45,6 +45,12 @@ pub(super) fn classify(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
         _ if alloc.is_server_terminal() => Class::Gone,
         _ => classify_running(inputs, alloc),
     }
+}
+
+/// Whether a held group's allocation stopped waiting for its replacement before the current version, for example because the job was stopped.
+fn was_restarted(inputs: &Inputs<'_>, alloc: &Allocation) -> bool {
+    let followup = || inputs.view.eval(&alloc.followup_eval_id);
+    inputs.is_held && followup().is_none_or(|eval| eval.is_terminal() && eval.modify_index < inputs.job.job_modify_index)
 }
 
 fn classify_running(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
@@ -86,7 +92,7 @@ fn ended_by_node(view: &floe_state::State, alloc: &Allocation) -> Option<Timesta
 
 fn classify_failed(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
     // A newer version replaces what failed under the old one, as part of the update.
-    if !is_current(alloc, inputs.job) && inputs.standing.may_go_on() {
+    if !is_current(alloc, inputs.job) && inputs.may_update() {
         return Class::FailedKept;
     }
     // What failed in a deployment that failed stays for people to look at.

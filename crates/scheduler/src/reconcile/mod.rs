@@ -12,12 +12,15 @@
 //! | awaited | it is `unknown`, and may not | it keeps its index |
 //! | failed | the client gave up | replaced now, later, or never, by the group's policy |
 
+mod canary;
 mod class;
 mod names;
+mod overlap;
 pub(crate) mod retry;
 pub(crate) mod rollout;
 mod updates;
 
+pub(crate) use canary::Canary;
 pub(crate) use class::lost;
 use class::{Class, classify};
 use floe_model::{AllocId, Allocation, Evaluation, Job, JobType, Nanos, TaskGroup, Timestamp};
@@ -37,6 +40,21 @@ pub(crate) struct Inputs<'a> {
     pub(crate) eval: &'a Evaluation,
     pub(crate) now: Timestamp,
     pub(crate) standing: Standing<'a>,
+    /// The group's `depends_on` is unmet.
+    pub(crate) waits_for_dependency: bool,
+    /// The group stays on its previous version, for that reason or until its canaries are promoted.
+    pub(crate) is_held: bool,
+}
+
+impl Inputs<'_> {
+    fn may_update(&self) -> bool {
+        self.standing.may_go_on() && !self.is_held
+    }
+}
+
+/// Whether two allocations of the job may share an index. An older leader would stop one of them at once.
+pub(crate) fn has_rollouts(view: &State, job: &Job) -> bool {
+    job.job_type == JobType::Service && view.cluster_version() >= floe_state::rollout::ROLLOUTS
 }
 
 /// What a group needs.
@@ -60,6 +78,16 @@ pub(crate) struct Needs<'a> {
     pub(crate) failed_later: Vec<(&'a Allocation, Timestamp)>,
     /// New allocations: the index, and whom it succeeds.
     pub(crate) place: Vec<(u32, Option<&'a Allocation>)>,
+    /// To be stopped in favour of an allocation with the same name.
+    pub(crate) handovers: Vec<overlap::Handover<'a>>,
+    /// By name: those that run until their replacements are healthy.
+    pub(crate) outgoing: BTreeMap<&'a str, &'a Allocation>,
+    /// How many canaries must be promoted before the update continues.
+    pub(crate) desired_canaries: usize,
+    /// The canaries to place.
+    pub(crate) canaries: Vec<Canary<'a>>,
+    /// The earlier job version that other placements run.
+    pub(crate) fallback: Option<&'a Arc<Job>>,
     /// How many stay as they are.
     pub(crate) ignored: u64,
     /// How many would be replaced if the update might go on.
@@ -113,10 +141,15 @@ pub(crate) fn reconcile<'a>(
     stays: &mut dyn FnMut(&Allocation) -> Option<String>,
 ) -> Needs<'a> {
     let mut needs = Needs { had_current: allocs.iter().any(|a| is_current(a, inputs.job)), ..Needs::default() };
+    let (canaries, allocs): (Vec<&Arc<Allocation>>, Vec<_>) = allocs.iter().copied().partition(|alloc| alloc.is_canary());
+    let has_rollouts = has_rollouts(inputs.view, inputs.job);
+    needs.desired_canaries = if has_rollouts { canary::desired(inputs, &allocs, stays) } else { 0 };
+    let inputs = &Inputs { is_held: inputs.is_held || needs.desired_canaries > 0, ..*inputs };
+    needs.fallback = canary::fallback(inputs, &allocs).filter(|_| has_rollouts);
     let mut orphans: BTreeMap<u32, &Allocation> = BTreeMap::new();
     let mut slots = Slots::default();
     let mut vacant: Vec<&Allocation> = Vec::new();
-    let superseded = superseded(allocs);
+    let superseded = superseded(&allocs);
     for alloc in allocs {
         if superseded.contains(&alloc.id) {
             continue;
@@ -135,12 +168,23 @@ pub(crate) fn reconcile<'a>(
             Class::FailedKept => slots.failed_kept.push(alloc),
         }
     }
+    if has_rollouts {
+        overlap::resolve(inputs, &mut slots, &mut needs);
+    }
     remove_surplus(inputs, &mut slots, &mut needs);
+    overlap::trim(&slots, &mut needs);
     needs.lost.sort_by_key(|(a, _)| (a.index(), a.id.clone()));
     vacant.extend(needs.lost.iter().map(|(a, _)| *a).filter(|a| a.next_allocation.is_empty()));
     vacant.sort_by_key(|a| (a.index(), a.id.clone()));
     fill(inputs, &slots, &vacant, orphans, &mut needs);
+    canary::plan(inputs, &canaries, &mut slots, &mut needs);
     updates::plan(inputs, slots, stays, &mut needs);
+    if inputs.is_held && needs.fallback.is_none() && (inputs.waits_for_dependency || !inputs.standing.may_go_on()) {
+        // There is no version that may run.
+        needs.place.clear();
+        needs.failed_now.clear();
+        needs.surplus.append(&mut needs.moving);
+    }
     needs
 }
 
@@ -204,14 +248,15 @@ fn fill<'a>(
     let count = inputs.group.count();
     let mut missing = (count as usize).saturating_sub(slots.len());
     let mut names = Names::new(slots.iter().filter_map(Allocation::index));
-    let may_grow = inputs.standing.may_go_on();
+    let may_grow = (inputs.standing.may_go_on() || needs.fallback.is_some()) && !inputs.waits_for_dependency;
     for alloc in vacant.iter().take(missing) {
         needs.place.push((names.take(alloc.index(), count), Some(alloc)));
     }
     missing -= needs.place.len();
     for _ in 0..missing {
         let index = names.next();
-        let orphan = orphans.remove(&index);
+        // One that was lost before the job was stopped must not start ahead of the group's dependencies.
+        let orphan = orphans.remove(&index).filter(|a| !inputs.waits_for_dependency || a.modify_index > inputs.job.job_modify_index);
         if may_grow || orphan.is_some() {
             needs.place.push((index, orphan));
         } else {

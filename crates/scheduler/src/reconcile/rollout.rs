@@ -107,8 +107,11 @@ pub(crate) fn begin(id: DeploymentId, job: &Job, eval_priority: i64) -> Deployme
 }
 
 /// A group at the beginning of its deployment.
-pub(crate) fn group_state(group: &TaskGroup) -> DeploymentState {
+pub(crate) fn group_state(group: &TaskGroup, canaries: usize) -> DeploymentState {
     DeploymentState {
+        auto_revert: group.update.as_ref().is_some_and(|u| u.auto_revert == Some(true)),
+        auto_promote: group.update.as_ref().is_some_and(|u| u.auto_promote == Some(true)),
+        desired_canaries: i64::try_from(canaries).unwrap_or(i64::MAX),
         progress_deadline: group.update.as_ref().and_then(|u| u.progress_deadline).unwrap_or_default(),
         require_progress_by: Timestamp::NEVER,
         desired_total: i64::from(group.count()),

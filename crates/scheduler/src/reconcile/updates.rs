@@ -12,6 +12,8 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, slots: Slots<'a>, stays: &mut dyn Fn
     for alloc in &slots.live {
         if is_current(alloc, inputs.job) {
             needs.ignored += 1;
+        } else if inputs.waits_for_dependency {
+            needs.held_back += 1;
         } else if let Some(why) = change(inputs, alloc, &mut known).or_else(|| stays(alloc)) {
             replace.push((*alloc, why));
         } else {
@@ -19,7 +21,7 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, slots: Slots<'a>, stays: &mut dyn Fn
         }
     }
     for alloc in &slots.failed_kept {
-        if is_current(alloc, inputs.job) || !inputs.standing.may_go_on() {
+        if is_current(alloc, inputs.job) || !inputs.may_update() {
             needs.ignored += 1;
         } else {
             replace.push((*alloc, "it failed under an older version".to_owned()));
@@ -39,6 +41,7 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, slots: Slots<'a>, stays: &mut dyn Fn
 /// How many may be replaced: missing ones are placed first and count.
 fn room(inputs: &Inputs<'_>, slots: &Slots<'_>, needs: &Needs<'_>) -> usize {
     match rollout::max_parallel(inputs.job, inputs.group) {
+        _ if inputs.is_held => 0,
         None => usize::MAX,
         Some(max) => {
             let placed = needs.place.len() + slots.failed_now.len() + slots.moving.len();
@@ -48,7 +51,7 @@ fn room(inputs: &Inputs<'_>, slots: &Slots<'_>, needs: &Needs<'_>) -> usize {
 }
 
 /// Why the allocation's version of the job cannot become the present one in place. Asked once per version.
-fn change(inputs: &Inputs<'_>, alloc: &Allocation, known: &mut BTreeMap<(u64, u64), Option<String>>) -> Option<String> {
+pub(super) fn change(inputs: &Inputs<'_>, alloc: &Allocation, known: &mut BTreeMap<(u64, u64), Option<String>>) -> Option<String> {
     let Some(old) = alloc.job.as_deref() else { return Some("its version of the job is not known".to_owned()) };
     if old.create_index != inputs.job.create_index {
         return Some("it is of an earlier job with the same id".to_owned());

@@ -27,6 +27,8 @@ pub(super) struct Rollout<'a> {
     pub(super) is_retry: bool,
     /// By group: the outdated allocations that this evaluation could not replace.
     remaining: BTreeMap<String, usize>,
+    /// By group that awaits promotion: how many canaries it needs.
+    pub(super) canaries: BTreeMap<String, usize>,
 }
 
 impl<'a> Rollout<'a> {
@@ -36,7 +38,14 @@ impl<'a> Rollout<'a> {
         if job.job_type != JobType::System || view.cluster_version() < SYSTEM_DEPLOYMENTS {
             return None;
         }
-        let mut rollout = Rollout { view, job, standing: Standing::of(view, job), is_retry: false, remaining: BTreeMap::new() };
+        let mut rollout = Rollout {
+            view,
+            job,
+            standing: Standing::of(view, job),
+            is_retry: false,
+            remaining: BTreeMap::new(),
+            canaries: BTreeMap::new(),
+        };
         let is_broken = |alloc: &Allocation| alloc.is_unhealthy() || alloc.client_status == AllocClientStatus::Failed;
         match rollout.standing {
             Standing::Active(deployment) if rollout.members(deployment).into_iter().any(is_broken) => {
@@ -50,6 +59,11 @@ impl<'a> Rollout<'a> {
             _ => {}
         }
         Some(rollout)
+    }
+
+    /// The running or paused deployment.
+    pub(super) fn active(&self) -> Option<&'a Deployment> {
+        self.standing.active()
     }
 
     /// The allocations of a deployment that the servers have not stopped.
@@ -86,12 +100,20 @@ impl<'a> Rollout<'a> {
         members.retain(|alloc| counts(alloc) && !changed.contains(&alloc.id));
         for group in self.job.task_groups.iter().filter(|group| max_parallel(group).is_some()) {
             let mut total = members.iter().filter(|a| a.task_group == group.name).count() + self.remaining.get(&group.name).unwrap_or(&0);
+            let canaries = self.canaries.get(&group.name).copied();
             for placement in draft.placements.iter_mut().filter(|p| p.task_group == group.name) {
                 (placement.deployment_id, placement.deployment_status) = (deployment.id.clone(), None);
+                if canaries.is_some() && placement.create_index == 0 {
+                    placement.deployment_status.get_or_insert_default().canary = true;
+                }
                 total += 1;
             }
-            let state = deployment.task_groups.entry(group.name.clone()).or_insert_with(|| rollout::group_state(group));
+            let state = deployment.task_groups.entry(group.name.clone()).or_insert_with(|| rollout::group_state(group, 0));
+            state.desired_canaries = canaries.and_then(|n| i64::try_from(n).ok()).unwrap_or(state.desired_canaries);
             state.desired_total = i64::try_from(total).unwrap_or(i64::MAX);
+        }
+        if deployment.status == DeploymentStatus::Running {
+            deployment.running_description().clone_into(&mut deployment.status_description);
         }
         draft.deployment_id = deployment.id.clone();
         draft.deployment = Some(deployment).filter(|deployment| self.standing.active() != Some(deployment));
@@ -108,12 +130,12 @@ impl<'a> Rollout<'a> {
 }
 
 /// Whether an allocation is healthy or can still become so. One on a disconnected node must not hold up the others.
-fn counts(alloc: &Allocation) -> bool {
+pub(super) fn counts(alloc: &Allocation) -> bool {
     !alloc.is_terminal() && alloc.client_status != AllocClientStatus::Unknown
 }
 
 /// `None` when the group is updated all at once, without a deployment.
-fn max_parallel(group: &TaskGroup) -> Option<usize> {
+pub(super) fn max_parallel(group: &TaskGroup) -> Option<usize> {
     usize::try_from(group.update.as_ref()?.max_parallel?).ok().filter(|most| *most > 0)
 }
 

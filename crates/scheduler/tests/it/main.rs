@@ -4,6 +4,7 @@
 mod support;
 
 mod convergence;
+mod dependencies;
 mod devices;
 mod disconnect;
 mod drain;
@@ -13,6 +14,7 @@ mod preview;
 mod properties;
 mod registrations;
 mod rolling;
+mod rollouts;
 mod system_updates;
 mod unblock;
 mod volumes;

@@ -148,8 +148,7 @@ async fn step(server: &Server, target: &Target, schedule: &Schedule, status: &La
         Ok(rest) => rest,
         Err(error) => {
             status.edit(|s| s.failures += 1);
-            let causes = std::iter::successors(std::error::Error::source(&error), |e| e.source()).map(|e| format!(": {e}"));
-            tracing::warn!(%target, error = format!("{error}{}", causes.collect::<String>()), "failed to save a snapshot");
+            tracing::warn!(%target, error = floe_errors::chain(&error), "failed to save a snapshot");
             AFTER_FAILURE.min(schedule.interval.to_std())
         }
     }

@@ -188,6 +188,7 @@ fn refused(refusal: &Refusal) -> Failure {
         | Refusal::Keyring(_)
         | Refusal::Variable(_)
         | Refusal::Drain(_)
+        | Refusal::Rollout(_)
         | Refusal::HostVolume(_)
         | Refusal::Acl(_)
         | Refusal::Scaling(_) => Failure::bad(refusal),

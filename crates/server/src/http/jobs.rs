@@ -80,6 +80,7 @@ pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Resul
     let mut warnings = job_network::decide(job, stored.as_deref(), state.cluster_version()).map_err(Failure::bad)?;
     warnings.extend(admission::admit_with_networks(job, unknown).map_err(Failure::bad)?);
     warnings.extend(job_network::warnings(job, &state));
+    warnings.extend(super::dependencies::check(ctx, job).await?);
     warnings.extend(crate::job_scope::check(job, &state, ctx.server()?.now()).map_err(Failure::bad)?);
     Ok(warnings)
 }
@@ -185,10 +186,13 @@ pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn evaluate(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    if !ctx.body.is_empty() && ctx.decode::<floe_api::types::JobEvaluateRequest>()?.value.eval_options.force_reschedule {
-        return Err(Failure::bad("not supported yet: ForceReschedule"));
-    }
-    let (index, outcome) = ctx.write(Command::EvaluateJob { key: ctx.job_key(&id) }).await?;
+    let key = ctx.job_key(&id);
+    let command = if !ctx.body.is_empty() && ctx.decode::<floe_api::types::JobEvaluateRequest>()?.value.eval_options.force_reschedule {
+        Command::Rollout(Box::new(floe_state::rollout::RolloutChange::ForceReschedule(key)))
+    } else {
+        Command::EvaluateJob { key }
+    };
+    let (index, outcome) = ctx.write(command).await?;
     deregistered(outcome, index)
 }
 
@@ -208,19 +212,14 @@ pub(super) async fn summary(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn versions(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    for later in ["diff_version", "diff_tag"] {
-        if ctx.query.get(later).is_some() {
-            return Err(Failure::bad(format!(
-                "not supported yet: query parameter {later}; diffs=true compares each version with the one before it"
-            )));
-        }
-    }
+    let base = super::job_versions::diff_base(ctx, &ctx.job_key(&id)).await?;
     let with_diffs = ctx.query.flag("diffs").map_err(Failure::bad)?;
     let key = ctx.job_key(&id);
     ctx.read(Change::Job(key.clone()), "job versions", |state| {
         let versions = state.job_versions(&key);
         let index = versions.first()?.modify_index;
-        let successive = versions.iter().zip(versions.iter().skip(1)).filter(|_| with_diffs);
+        let earlier = base.iter().cycle().chain(versions.iter().skip(1));
+        let successive = versions.iter().zip(earlier).filter(|_| with_diffs);
         let diffs = successive.map(|(new, old)| floe_model::diff::diff(Some(old), Some(new))).collect();
         Some((index, JobVersionsResponse { versions: versions.iter().map(|j| (**j).clone()).collect(), diffs }))
     })

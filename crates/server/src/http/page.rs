@@ -145,7 +145,7 @@ fn parse_token(order: Order, token: &str) -> Result<(u64, String, String), Failu
 }
 
 /// Does what may take up to half a second without holding up the other requests of this thread.
-fn aside<T>(work: impl FnOnce() -> T) -> T {
+pub(super) fn aside<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         // There is no other thread that could take over.
         RuntimeFlavor::CurrentThread => work(),

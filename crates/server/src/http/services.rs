@@ -47,7 +47,7 @@ pub(super) async fn read(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
         Ok(if namespace == "*" {
             state.services().filter(|s| s.service_name == name && ctx.may_see(&s.namespace)).cloned().collect()
         } else {
-            state.service(&namespace, &name).cloned().collect()
+            state.resolve_service(&namespace, &name)
         })
     })
     .await

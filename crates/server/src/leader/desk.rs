@@ -282,6 +282,10 @@ impl Desk {
             self.propose(Command::UpdateEvals { evals });
         }
         self.check_nodes(view, now);
+        // Index 0: no capacity changed, so evaluations in progress need not be repeated.
+        for eval in self.blocked.capacity_freed(0, |eval| view.is_released(eval)) {
+            self.broker.enqueue(eval, now);
+        }
         for launch in self.launcher.due(now, steady) {
             self.propose(launch);
         }

@@ -10,6 +10,7 @@ mod keyring;
 mod lists;
 mod objects;
 mod plan;
+mod rollouts;
 mod route_table;
 mod search;
 mod snapshot;

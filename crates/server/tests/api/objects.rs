@@ -154,7 +154,6 @@ async fn versions_differ_from_those_before_them() {
     let edited = json!("Edited");
     assert_eq!(changes, [(&edited, &json!("60"), &json!("70")), (&edited, &json!("50"), &json!("60"))]);
     assert_eq!(world.get("/v1/job/web/versions").await.ok()["Diffs"], json!([]));
-    let refused = "not supported yet: query parameter diff_version; diffs=true compares each version with the one before it";
-    world.get("/v1/job/web/versions?diff_version=0").await.fails(400, refused);
+    world.get("/v1/job/web/versions?diff_version=9").await.fails_with(400, "version 9 not found");
     world.end().await;
 }

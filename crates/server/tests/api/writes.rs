@@ -119,7 +119,7 @@ async fn what_is_not_supported_is_refused_and_not_ignored() {
     let stop = format!("/v1/allocation/{alloc}/stop?reschedule=true");
     world.put(&stop, &json!({})).await.fails(400, "not supported yet: query parameter reschedule");
     let force = json!({"JobID": "web", "EvalOptions": {"ForceReschedule": true}});
-    world.put("/v1/job/web/evaluate", &force).await.fails(400, "not supported yet: ForceReschedule");
+    world.put("/v1/job/web/evaluate", &force).await.ok();
     world.end().await;
 }
 

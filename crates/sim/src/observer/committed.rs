@@ -108,6 +108,7 @@ impl Observer {
                 super::work::look(world, &state, &entry.command);
                 let earlier = self.committed.entries.values().rev().map(|entry| (entry.term, &entry.state));
                 crate::periodic::check_launch(world, (term, &state), (&entry.command, &outcome), earlier);
+                crate::rollouts::check(world, (&before, &state), &outcome);
                 look_at_restore(world, &before, &state, (&entry.command, &outcome));
                 value = written(&entry.command).map(str::to_owned);
             }

@@ -40,7 +40,8 @@ fn look_at_plan(world: &World, state: &State, plan: &Plan) {
             world.violated(Invariant::NodeNeverOverfilled, format!("{shares} of {NODE_SHARES} are given away on {id}"));
         }
     }
-    let Some(job) = &plan.job else { return };
+    // Jobs whose versions overlap have their own check.
+    let Some(job) = plan.job.as_ref().filter(|job| !job.uses_rollout_features()) else { return };
     let lives = |alloc: &&std::sync::Arc<Allocation>| alloc.desired_status == AllocDesiredStatus::Run && !alloc.client_status.is_terminal();
     let mut names = BTreeSet::new();
     // `disconnect` keeps an unknown allocation beside its replacement until its node reports it.

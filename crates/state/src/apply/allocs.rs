@@ -72,7 +72,9 @@ impl Writer<'_> {
         if update.network_status.is_some() {
             alloc.network_status.clone_from(&update.network_status);
         }
-        if let Some(AllocDeploymentStatus { healthy: Some(healthy), timestamp, .. }) = &update.deployment_status {
+        if let Some(AllocDeploymentStatus { healthy: Some(healthy), timestamp, .. }) = &update.deployment_status
+            && !(self.has_rollouts() && old.has_manual_health())
+        {
             let status = alloc.deployment_status.get_or_insert_default();
             status.healthy = Some(*healthy);
             status.timestamp = *timestamp;

@@ -48,27 +48,33 @@ impl Writer<'_> {
         let mut deployment = (**present).clone();
         for (name, group) in &mut deployment.task_groups {
             group.desired_total = planned.task_groups.get(name).map_or(group.desired_total, |planned| planned.desired_total);
+            group.desired_canaries = planned.task_groups.get(name).map_or(group.desired_canaries, |planned| planned.desired_canaries);
         }
         self.put_progress(deployment);
     }
 
-    fn continue_deployment(&mut self, key: &JobKey, id: DeploymentId) {
+    pub(super) fn continue_deployment(&mut self, key: &JobKey, id: DeploymentId) {
         if let Some(job) = self.state.job(key).cloned() {
             self.new_eval(&job, EvalTrigger::DeploymentWatcher, |e| e.deployment_id = id);
         }
     }
 
     /// Writes an active deployment with new counts. Returns whether they complete it.
-    fn put_progress(&mut self, mut deployment: Deployment) -> bool {
-        let complete = deployment.is_complete();
+    pub(super) fn put_progress(&mut self, mut deployment: Deployment) -> bool {
+        self.auto_promote(&mut deployment);
+        let (id, key, version) = (deployment.id.clone(), deployment.job_key(), deployment.job_version);
+        // A drained allocation and its replacement are both counted until the former stops.
+        let complete = deployment.is_complete() && !self.has_overlap(&key, |alloc| alloc.deployment_id == id && alloc.is_available());
         if complete {
             deployment.status = DeploymentStatus::Successful;
             "Deployment completed successfully".clone_into(&mut deployment.status_description);
         }
-        let (key, version) = (deployment.job_key(), deployment.job_version);
         self.put_deployment(deployment);
         if complete {
             self.mark_stable(&key, version);
+            if self.has_overlap(&key, |_| true) {
+                self.continue_deployment(&key, id);
+            }
         }
         complete
     }
@@ -83,11 +89,8 @@ impl Writer<'_> {
 
     pub(super) fn update_deployment(&mut self, id: &DeploymentId, status: DeploymentStatus, description: &str) -> Result<Outcome, Refusal> {
         let old = self.state.deployment(id).filter(|d| d.is_active()).ok_or_else(|| Refusal::DeploymentNotFound(id.clone()))?;
-        let mut deployment: Deployment = (**old).clone();
-        deployment.status = status;
-        description.clone_into(&mut deployment.status_description);
-        let key = deployment.job_key();
-        self.put_deployment(deployment);
+        let (key, deployment) = (old.job_key(), (**old).clone());
+        self.set_deployment_status(deployment, status, description);
         let job = self.state.job(&key).cloned();
         let evals = job.map(|job| self.new_eval(&job, EvalTrigger::DeploymentWatcher, |e| e.deployment_id = id.clone()));
         Ok(Outcome::Evals(evals.into_iter().collect()))

@@ -78,6 +78,9 @@ impl Writer<'_> {
         for alloc in wanted.cloned().collect::<Vec<_>>() {
             let mut alloc = (*alloc).clone();
             alloc.desired_transition.migrate = None;
+            if self.state.overlapping_replacement(&alloc).is_some() {
+                self.eval_for_node(&alloc.job_key(), id, EvalTrigger::NodeDrain);
+            }
             self.put_alloc(alloc);
         }
     }

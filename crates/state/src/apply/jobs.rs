@@ -13,6 +13,7 @@ impl Writer<'_> {
         if self.state.cluster_version() >= crate::tenancy::TENANCY {
             self.state.require_namespace(&key.namespace)?;
         }
+        self.refuse_dependency_cycle(&job)?;
         if let Some(wanted) = request.enforce_index {
             let found = present.as_ref().map_or(0, |j| j.job_modify_index);
             if wanted != found {
@@ -74,6 +75,7 @@ impl Writer<'_> {
         if !job.stop {
             job.stop = true;
             job.version += 1;
+            job.version_tag.take_if(|_| self.has_rollouts());
             job.stable = false;
         }
         job.job_modify_index = self.index;

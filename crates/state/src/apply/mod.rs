@@ -18,11 +18,13 @@ mod nodes;
 mod plans;
 mod preemption;
 mod restore;
+mod rollout;
 mod scaling;
 mod services;
 mod tenancy;
 mod tokens;
 mod variables;
+mod versions;
 mod volume_adoption;
 mod writer;
 
@@ -110,6 +112,7 @@ impl Writer<'_> {
             Command::Acl(change) => self.acl(change),
             Command::LaunchChild(launch) => self.launch_child(launch),
             Command::Tenancy(change) => self.tenancy(change),
+            Command::Rollout(change) => self.rollout(change),
             Command::ScaleJob(wish) => self.scale_job(wish),
             Command::UpdateDeployment { id, status, description } => self.update_deployment(id, *status, description),
         }

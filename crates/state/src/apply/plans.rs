@@ -105,20 +105,25 @@ impl Writer<'_> {
     /// Whether the volumes of new allocations are there, and theirs to have beside what stays on the node. Only what was made through the API is known
     /// so well.
     fn has_volumes(&self, node: &Node, on_node: &OnNode<'_>, job: &Job) -> bool {
-        if job.task_groups.iter().all(|group| group.volumes.is_empty()) {
+        if job.task_groups.iter().all(|group| group.volumes.is_empty()) && on_node.placements.iter().all(|p| p.job.is_none()) {
             return true;
         }
         let is_new = |p: &&&Allocation| self.state.alloc(&p.id).is_none();
         on_node.placements.iter().filter(is_new).all(|new| {
-            let Some(group) = job.group(&new.task_group) else { return true };
+            let Some(group) = self.own_version(new).unwrap_or(job).group(&new.task_group) else { return true };
             let others = || {
                 let stays = |a: &&Arc<Allocation>| !a.is_terminal() && !on_node.gone.contains(&a.id);
                 let present = self.state.allocs_of_node(&node.id).filter(stays).filter_map(|a| Some(used_by(a.job.as_deref()?, a)));
-                let beside = on_node.placements.iter().filter(|p| p.id != new.id).map(|p| used_by(job, p));
+                let beside = on_node.placements.iter().filter(|p| p.id != new.id).map(|p| used_by(self.own_version(p).unwrap_or(job), p));
                 present.chain(beside).flatten().collect()
             };
             self.state.volume_obstacle(Seeker { job, group, name: &new.name }, node, others).is_none()
         })
+    }
+
+    /// The earlier job version that a new allocation runs instead of the plan's.
+    fn own_version<'p>(&self, placement: &'p Allocation) -> Option<&'p Job> {
+        placement.job.as_deref().filter(|_| self.has_rollouts() && self.state.alloc(&placement.id).is_none())
     }
 
     /// The row of the job's version when it is equal, so that allocations share one copy.
@@ -141,6 +146,9 @@ impl Writer<'_> {
             // The plan is older than the node's silence.
             alloc.client_status = AllocClientStatus::Lost;
         }
+        if !stop.successor.is_empty() {
+            alloc.next_allocation = stop.successor.clone();
+        }
         if !stop.followup_eval_id.is_empty() {
             alloc.followup_eval_id = stop.followup_eval_id.clone();
         }
@@ -152,7 +160,7 @@ impl Writer<'_> {
     /// Writes a new allocation, or a new version of one that runs; what the client said of it stays.
     fn apply_placement(&mut self, placement: &Allocation, job: Option<&Arc<Job>>) -> JobKey {
         let mut alloc = self.at_current_address(placement);
-        alloc.job = job.cloned();
+        alloc.job = self.own_version(placement).map(|own| self.shared_job(own)).or_else(|| job.cloned());
         alloc.alloc_modify_index = self.index;
         let mut fresh_in_deployment = true;
         if let Some(old) = self.state.alloc(&alloc.id) {
@@ -179,7 +187,7 @@ impl Writer<'_> {
             self.claim_volumes(&alloc);
         }
         if fresh_in_deployment {
-            self.count_placed(&alloc);
+            self.count_placed(&mut alloc);
         }
         let key = alloc.job_key();
         self.put_alloc(alloc);
@@ -198,7 +206,7 @@ impl Writer<'_> {
         }
     }
 
-    fn count_placed(&mut self, alloc: &Allocation) {
+    fn count_placed(&mut self, alloc: &mut Allocation) {
         if alloc.deployment_id.is_empty() {
             return;
         }
@@ -207,7 +215,15 @@ impl Writer<'_> {
         let now = self.now;
         if let Some(group) = deployment.task_groups.get_mut(&alloc.task_group) {
             group.placed_allocs += 1;
-            if group.require_progress_by.is_never() && group.progress_deadline.0 > 0 {
+            let is_canary = alloc.is_canary() && self.has_rollouts();
+            // A system job's plan may be older than the promotion.
+            if is_canary && group.promoted && alloc.job.as_ref().is_some_and(|job| job.job_type.is_system()) {
+                alloc.deployment_status = None;
+            }
+            group.placed_canaries.extend(is_canary.then(|| alloc.id.clone()));
+            // The deadline may have passed while a canary that is now drained or lost waited for promotion.
+            let restarts = is_canary && alloc.reschedule_tracker.is_none();
+            if (restarts || group.require_progress_by.is_never()) && group.progress_deadline.0 > 0 {
                 group.require_progress_by = now.plus(group.progress_deadline);
             }
             self.put_deployment(deployment);
@@ -216,9 +232,7 @@ impl Writer<'_> {
 
     fn end_deployment(&mut self, id: &str, status: DeploymentStatus, description: &str) {
         let Some(deployment) = self.state.deployment(&id.into()).filter(|d| d.is_active()) else { return };
-        let mut deployment = (**deployment).clone();
-        deployment.status = status;
-        description.clone_into(&mut deployment.status_description);
-        self.put_deployment(deployment);
+        let deployment = (**deployment).clone();
+        self.set_deployment_status(deployment, status, description);
     }
 }

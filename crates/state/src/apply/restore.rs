@@ -42,7 +42,7 @@ impl Writer<'_> {
         }
         let staging = self.state.staging.take_if(|s| s.id == wish.id).ok_or(RestoreRefusal::Superseded)?;
         restore::check_version(wish.cluster_version, self.state)?;
-        let backup = archive::decode(&staging.whole()?).map_err(|e| RestoreRefusal::Unreadable(archive::in_words(&e)))?;
+        let backup = archive::decode(&staging.whole()?).map_err(|e| RestoreRefusal::Unreadable(floe_errors::chain(&e)))?;
         restore::check(&backup.metadata, self.state, &wish.cluster_id, wish.force)?;
         *self.state = self.state.with_content_of(backup.state, wish)?;
         self.index = self.state.index();

@@ -114,7 +114,7 @@ fn wanted(alloc: &Allocation, node: &Node, version: u32) -> Wanted {
     };
     let Some(group) = job.group(&alloc.task_group) else { return wanted };
     let mut add = |task: &str, owner: &str, service: &Service| {
-        let mut service = service.clone();
+        let mut service = service.for_alloc(alloc);
         service.interpolate(|field| {
             let value = alloc.service_values.get(task).and_then(|values| values.get(field));
             wanted.lacks_values |= value.is_none();

@@ -51,8 +51,11 @@ impl Writer<'_> {
         let (key, job) = (job.key(), Arc::new(job));
         self.state.set_job(job.clone());
         self.state.job_versions.insert((key.clone(), job.version), job.clone());
-        let untagged = self.state.job_versions(&key).into_iter().filter(|j| j.version_tag.is_none());
-        for old in untagged.skip(TRACKED_JOB_VERSIONS) {
+        let versions = self.state.job_versions(&key);
+        // `auto_revert` needs the latest stable version, however many failed after it.
+        let stable = versions.iter().find(|j| j.stable && self.has_rollouts()).map(|j| j.version);
+        let untagged = versions.into_iter().filter(|j| j.version_tag.is_none());
+        for old in untagged.skip(TRACKED_JOB_VERSIONS).filter(|j| Some(j.version) != stable) {
             self.state.job_versions.remove(&(key.clone(), old.version));
             self.state.submissions.remove(&(key.clone(), old.version));
         }

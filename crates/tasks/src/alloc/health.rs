@@ -43,6 +43,8 @@ impl Watch {
             let update = group.update.clone().unwrap_or_default();
             (update.health_check, update.min_healthy_time, update.healthy_deadline)
         };
+        // `migrate` allows equal times, which would leave the tasks no time to start.
+        let deadline = deadline.map(|most| if min_healthy == Some(most) { most.saturating_add(most) } else { most });
         Some(Watch {
             deployment: alloc.deployment_id.clone(),
             min_healthy: min_healthy.unwrap_or_default(),

@@ -49,9 +49,9 @@ routes! {
     JobSummary(id): Get "/v1/job/{id*}/summary", Namespace(Cap::ReadJob), Server,
         () => model::job::JobSummary, [blocking], jobs::summary(id).await;
 
-    /// Read the version history. `diffs` adds the changes between versions.
+    /// Read the version history. `diffs` adds the changes between versions, or from `diff_version` or `diff_tag`.
     JobVersions(id): Get "/v1/job/{id*}/versions", Namespace(Cap::ReadJob), Server,
-        () => types::JobVersionsResponse, [blocking, query("diffs:bool")], jobs::versions(id).await;
+        () => types::JobVersionsResponse, [blocking, query("diffs:bool diff_version:int diff_tag")], jobs::versions(id).await;
 
     /// Read the source file of the job version given by `version`.
     JobSubmission(id): Get "/v1/job/{id*}/submission", Namespace(Cap::ReadJob), Server,

@@ -14,6 +14,8 @@ use super::{Endpoint, FileAction, RouteSpec, spec::Constructor};
 #[macro_use]
 mod jobs;
 #[macro_use]
+mod job_versions;
+#[macro_use]
 mod scaling;
 #[macro_use]
 mod allocs;
@@ -49,6 +51,7 @@ mod operator;
 // In the order of the API reference.
 collect! {[
     jobs
+    job_versions
     scaling
     allocs
     files

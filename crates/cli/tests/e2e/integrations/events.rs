@@ -31,9 +31,9 @@ fn events_outlast_a_restart_and_status_takes_any_id() {
         let job = service("web", "exec sleep 1000");
         let alloc = agent.api().run_one(&job);
         follower.wait_for(&alloc);
-        let node = agent.api().alloc(&alloc)["NodeID"].as_str().unwrap().to_owned();
-        for id in [&alloc, &node] {
-            assert_eq!(floe(world, &agent, &["status", "-json", &id[..7]]).json()["ID"], **id);
+        let row = agent.api().alloc(&alloc);
+        for id in ["ID", "NodeID", "EvalID", "DeploymentID"].map(|field| row[field].as_str().unwrap()) {
+            assert_eq!(floe(world, &agent, &["status", "-json", &id[..7]]).json()["ID"], id);
         }
         assert!(floe(world, &agent, &["status", "we"]).ok().contains(&alloc[..8]));
         floe(world, &agent, &["status", "unknown"]).fails(1, &["unknown"]);
@@ -42,6 +42,20 @@ fn events_outlast_a_restart_and_status_takes_any_id() {
         agent.api().stop(&job);
         follower.wait_for("JobDeregistered");
         assert_eq!(follower.stdout().matches("JobRegistered").count(), 1);
+    });
+}
+
+#[test]
+fn a_client_agent_forwards_the_stream_without_acl_events() {
+    world(|world| {
+        let server = world.agent("s").server_only().start();
+        let client = world.agent("c").client_of(&server).start();
+        let token = server.api().put("/v1/acl/token", &serde_json::json!({"Type": "management"}));
+        written(&server, "a");
+        let (secret, index) = (token["SecretID"].as_str().unwrap(), token["CreateIndex"].to_string());
+        let first = |agent, topic| floe(world, agent, &["events", "-token", secret, "-index", &index, "-count", "1", "-topic", topic]);
+        assert!(first(&server, "*").ok().contains("ACLToken") && !first(&client, "*").ok().contains("ACLToken"));
+        first(&client, "Variable").fails(1, &["a server agent"]);
     });
 }
 

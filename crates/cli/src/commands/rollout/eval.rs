@@ -1,0 +1,112 @@
+//! `floe eval`.
+
+use super::{confirm, follow, json, table};
+use crate::{
+    args::rollout::{EvalCommand, EvalListArgs, Follow, Show},
+    commands::resolve,
+    output::{self, pairs},
+};
+use floe_api::{ApiClient, route::endpoint, types::EvalDeleteRequest};
+use floe_model::Evaluation;
+use std::process::ExitCode;
+
+pub(crate) async fn command(client: &ApiClient, command: &EvalCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        EvalCommand::List(args) => list(client, args).await,
+        EvalCommand::Status { eval, monitor: false, show } => status(client, &find(client, eval).await?, *show).await,
+        EvalCommand::Status { eval, show, .. } => {
+            let eval = find(client, eval).await?;
+            follow(client, eval.job_id.as_str(), &eval.id, Follow { detach: false, verbose: show.verbose }).await
+        }
+        EvalCommand::Delete { eval, filter, yes } => delete(client, eval.as_deref(), filter.clone().unwrap_or_default(), *yes).await,
+    }
+}
+
+async fn find(client: &ApiClient, prefix: &str) -> anyhow::Result<Evaluation> {
+    anyhow::ensure!(!prefix.is_empty(), "the evaluation ID is empty");
+    let found = client.call(endpoint::Evaluations, &[("prefix", prefix.to_owned())], &()).await?.value;
+    let id = resolve::one("evaluation", prefix, found.iter().map(|eval| eval.id.to_string()).collect())?;
+    let eval = client.call(endpoint::Evaluation(id), &[], &()).await?.value;
+    client.narrow_namespace(eval.namespace.as_str());
+    Ok(eval)
+}
+
+async fn list(client: &ApiClient, args: &EvalListArgs) -> anyhow::Result<ExitCode> {
+    let query = [
+        ("reverse", Some("true".to_owned())),
+        ("job", args.job.clone()),
+        ("status", args.status.map(|status| status.to_string())),
+        ("filter", args.filter.clone()),
+        // The extra row is the first of the next page.
+        ("per_page", args.per_page.map(|size| (size + 1).to_string())),
+        ("next_token", args.page_token.clone()),
+    ];
+    let query: Vec<_> = query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let mut evals = client.call(endpoint::Evaluations, &query, &()).await?.value;
+    let next = if args.per_page.is_some_and(|size| evals.len() > usize::from(size)) { evals.pop() } else { None };
+    let row = |e: &Evaluation| {
+        let (id, status) = (output::id(e.id.as_str(), args.show.verbose), output::status(e.status.as_str()));
+        let failures = (!e.failed_tg_allocs.is_empty()).to_string();
+        [id, e.priority.to_string(), e.triggered_by.to_string(), e.job_id.to_string(), e.namespace.to_string(), status, failures]
+    };
+    if args.show.json {
+        output::json(&evals)?;
+    } else if evals.is_empty() {
+        output::line("No evaluations found");
+    } else {
+        table(["ID", "Priority", "Triggered By", "Job ID", "Namespace", "Status", "Placement Failures"], evals.iter().map(row));
+    }
+    if let Some(next) = next {
+        output::note(&format!("For the next page, add -page-token {}.{}", next.create_index, next.id));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn status(client: &ApiClient, eval: &Evaluation, show: Show) -> anyhow::Result<ExitCode> {
+    if show.json {
+        return json(eval);
+    }
+    let id = |id: &str| output::id(id, show.verbose);
+    let mut rows = vec![
+        ("ID", id(eval.id.as_str())),
+        ("Create Time", output::moment(eval.create_time)),
+        ("Status", output::status(eval.status.as_str())),
+        ("Description", eval.status_description.clone()),
+        ("Type", eval.job_type.to_string()),
+        ("Triggered By", eval.triggered_by.to_string()),
+        ("Job ID", eval.job_id.to_string()),
+        ("Namespace", eval.namespace.to_string()),
+        ("Priority", eval.priority.to_string()),
+        ("Node ID", id(eval.node_id.as_str())),
+        ("Deployment ID", id(eval.deployment_id.as_str())),
+        ("Previous Eval", id(eval.previous_eval.as_str())),
+        ("Next Eval", id(eval.next_eval.as_str())),
+        ("Blocked Eval", id(eval.blocked_eval.as_str())),
+    ];
+    rows.extend((!eval.wait_until.is_never()).then(|| ("Wait Until", output::moment(eval.wait_until.0))));
+    rows.retain(|(_, value)| !value.is_empty());
+    output::line(pairs(&rows));
+    for (group, metric) in &eval.failed_tg_allocs {
+        output::title(&format!("Placement Failure of Task Group {group:?}"));
+        floe_scheduler::explain(metric, group).iter().for_each(output::line);
+    }
+    output::title("Allocations");
+    let allocs = client.call(endpoint::EvaluationAllocations(eval.id.to_string()), &[], &()).await?.value;
+    crate::commands::job::allocations(allocs, show.verbose);
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn delete(client: &ApiClient, prefix: Option<&str>, filter: String, yes: bool) -> anyhow::Result<ExitCode> {
+    let mut request = EvalDeleteRequest { eval_ids: Vec::new(), filter };
+    if let Some(prefix) = prefix {
+        request.eval_ids.push(find(client, prefix).await?.id);
+    } else if !yes {
+        let count = client.call(endpoint::CountEvaluations, &[("filter", request.filter.clone())], &()).await?.value.count;
+        if !confirm(&format!("Delete up to {count} evaluations?"))? {
+            output::line("Cancelled");
+            return Ok(ExitCode::SUCCESS);
+        }
+    }
+    output::line(format!("Evaluations deleted: {}", client.call(endpoint::DeleteEvaluations, &[], &request).await?.value.count));
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,47 @@
+//! Commands that steer and inspect the rollout of a registered job.
+
+pub(super) mod deployment;
+pub(super) mod eval;
+pub(super) mod job;
+mod restart;
+
+use super::monitor::{Came, Monitor};
+use crate::{
+    args::rollout::Follow,
+    output::{self, Progress, columns},
+};
+use floe_api::ApiClient;
+use floe_model::EvalId;
+use std::process::ExitCode;
+
+/// The exit code when a change was accepted but the job did not come up.
+const NOT_UP: u8 = 2;
+
+/// Monitors the evaluation that a command created.
+async fn follow(client: &ApiClient, job: &str, eval: &EvalId, how: Follow) -> anyhow::Result<ExitCode> {
+    if eval.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if how.detach {
+        output::line(format!("Evaluation ID: {eval}"));
+        return Ok(ExitCode::SUCCESS);
+    }
+    let came = Monitor::new(client, job, how.verbose, &mut Progress::new()).follow(eval.as_str()).await?;
+    Ok(if came == Came::Up { ExitCode::SUCCESS } else { ExitCode::from(NOT_UP) })
+}
+
+fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) {
+    output::line(columns(&std::iter::once(head.map(output::bold)).chain(rows).map(Vec::from).collect::<Vec<_>>()));
+}
+
+fn json(value: &impl serde::Serialize) -> anyhow::Result<ExitCode> {
+    output::json(value).map(|()| ExitCode::SUCCESS)
+}
+
+fn confirm(question: &str) -> anyhow::Result<bool> {
+    anyhow::ensure!(output::is_terminal(), "{question} Use -yes to confirm without a terminal");
+    output::raw(format!("{question} [y/N] ").as_bytes());
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+}

@@ -1,0 +1,165 @@
+//! Canaries, and whether a replacement may run beside the allocation that it replaces.
+
+use crate::{
+    Allocation, Deployment, Job, Task, TaskGroup, Value,
+    bind_mount::BindMount,
+    container::{blocks, needs::is_volume, setting, strings},
+    container_network::is_isolated,
+    deployment::DeploymentState,
+    group::{HealthCheck, UpdateStrategy},
+    service::Service,
+    validate::runs_images,
+};
+
+words! {
+    /// Whether a replacement starts before or after the old allocation stops.
+    pub enum UpdateOrder { Auto = "auto", StartFirst = "start_first", StopFirst = "stop_first" }
+}
+
+/// Drivers without images whose tasks can write only to their allocation directory and their volumes.
+const CONFINED_DRIVERS: [&str; 4] = ["exec", "nix", "java", "wasm"];
+/// Container settings that name something only one container can have.
+const EXCLUSIVE_SETTINGS: [&str; 6] = ["devices", "ipv4_address", "ipv6_address", "mac_address", "static_ips", "static_mac"];
+
+impl TaskGroup {
+    /// The services of the group and of its tasks.
+    fn every_service(&self) -> impl Iterator<Item = &Service> {
+        self.services.iter().chain(self.tasks.iter().flat_map(|task| &task.services))
+    }
+
+    /// `update.canary`: a count, or a percentage in a system job. Zero if the group has no deployments.
+    pub fn canaries(&self) -> usize {
+        let update = self.update.as_ref().filter(|update| update.max_parallel.is_some_and(|most| most > 0));
+        update.and_then(|update| usize::try_from(update.canary?).ok()).unwrap_or(0)
+    }
+
+    /// `update.order`.
+    pub fn update_order(&self) -> UpdateOrder {
+        self.update.as_ref().and_then(|update| update.order).unwrap_or_default()
+    }
+
+    /// Whether an allocation of this group may start while one of `old` still runs. `leaves_node` is set in a drain.
+    pub fn starts_before(&self, old: &TaskGroup, leaves_node: bool) -> bool {
+        let is_safe = |group: &TaskGroup| group.singleton_reason().is_none() && (leaves_node || !group.has_fixed_port());
+        match self.update_order() {
+            UpdateOrder::Auto => self.every_service().next().is_some() && is_safe(self) && is_safe(old),
+            order => order == UpdateOrder::StartFirst,
+        }
+    }
+
+    /// Why two instances with the same index may be unsafe.
+    pub fn singleton_reason(&self) -> Option<&'static str> {
+        let is_fenced = self.stop_on_client_after().is_some() || self.disconnect.as_ref().is_some_and(|d| d.replace == Some(false));
+        let reasons = [
+            (self.update_order() == UpdateOrder::StopFirst, "order = \"stop_first\""),
+            (self.volumes.values().any(|volume| !volume.read_only), "a writable volume"),
+            (self.ephemeral_disk.as_ref().is_some_and(|disk| disk.sticky == Some(true)), "a sticky disk"),
+            (is_fenced, "a disconnect block that prevents a second instance"),
+        ];
+        reasons.into_iter().find_map(|(holds, why)| holds.then_some(why)).or_else(|| self.tasks.iter().find_map(shared_state))
+    }
+
+    /// Whether it has a static port, or may listen on a host port that the scheduler did not choose.
+    fn has_fixed_port(&self) -> bool {
+        let is_dynamic = |service: &Service| {
+            self.networks.iter().flat_map(|network| &network.dynamic_ports).any(|port| port.label == service.port_label && port.to <= 0)
+        };
+        self.networks.iter().any(|network| !network.reserved_ports.is_empty())
+            || (self.tasks.iter().any(|task| !is_isolated(self, task)) && !self.every_service().all(is_dynamic))
+    }
+}
+
+/// How a task can reach state outside its allocation.
+fn shared_state(task: &Task) -> Option<&'static str> {
+    if !runs_images(&task.driver) {
+        return (!CONFINED_DRIVERS.contains(&task.driver.as_str())).then_some("a driver that can write to the host");
+    }
+    let values = |key: &str| task.config.get(key).into_iter().flat_map(blocks);
+    let is_outside = |source: &str| {
+        let is_own = ["${NOMAD_ALLOC_DIR}", "${NOMAD_TASK_DIR}", "${NOMAD_SECRETS_DIR}"].iter().any(|own| source.starts_with(own));
+        source.contains("../..") || (source.starts_with(['/', '$']) && !is_own)
+    };
+    let is_named = |source: &str| !source.contains('/') && setting(task, "volume_driver").is_some();
+    let writes_volume = |text| BindMount::parse(text).ok().is_none_or(|m| !m.read_only && (is_outside(&m.source) || is_named(&m.source)));
+    let writes_mount = |mount: &Value| {
+        let source = mount.get("source").and_then(Value::as_str).unwrap_or_default();
+        mount.get("readonly") != Some(&Value::Bool(true)) && !source.is_empty() && (is_volume(mount) || is_outside(source))
+    };
+    if strings(task, "volumes").into_iter().any(writes_volume) || values("mount").chain(values("mounts")).any(writes_mount) {
+        return Some("a writable bind mount or named volume");
+    }
+    let is_exclusive = task.is_privileged() || EXCLUSIVE_SETTINGS.into_iter().flat_map(values).any(|value| value != "");
+    is_exclusive.then_some("a privileged container, a host device or a fixed address")
+}
+
+impl Job {
+    /// Whether the job uses update settings or dependencies that cluster version 12 lacks.
+    pub fn uses_rollout_features(&self) -> bool {
+        let is_new = |u: &UpdateStrategy| {
+            u.canary.is_some_and(|n| n > 0)
+                || u.auto_revert == Some(true)
+                || u.health_check == Some(HealthCheck::Manual)
+                || u.order.is_some()
+        };
+        self.task_groups.iter().any(|group| !group.depends_on.is_empty() || group.update.as_ref().is_some_and(is_new))
+    }
+}
+
+impl Service {
+    /// The service as an allocation registers it. A canary uses `canary_tags` and `canary_meta` where they are set.
+    #[must_use]
+    pub fn for_alloc(&self, alloc: &Allocation) -> Service {
+        let mut service = self.clone();
+        let (tags, meta) = (std::mem::take(&mut service.canary_tags), std::mem::take(&mut service.canary_meta));
+        if alloc.is_canary() && !tags.is_empty() {
+            service.tags = tags;
+        }
+        if alloc.is_canary() && !meta.is_empty() {
+            service.meta = meta;
+        }
+        service
+    }
+}
+
+impl Allocation {
+    /// Whether it is a canary that has not been promoted.
+    pub fn is_canary(&self) -> bool {
+        self.deployment_status.as_ref().is_some_and(|status| status.canary)
+    }
+
+    /// Whether it is wanted, running and healthy.
+    pub fn is_available(&self) -> bool {
+        self.is_healthy() && !self.is_server_terminal() && self.client_status == crate::AllocClientStatus::Running
+    }
+
+    /// Whether only an operator sets its health.
+    pub fn has_manual_health(&self) -> bool {
+        let check = || crate::disconnect::group_of(self)?.update.as_ref()?.health_check;
+        !self.deployment_id.is_empty() && check() == Some(HealthCheck::Manual)
+    }
+}
+
+impl DeploymentState {
+    /// Whether the group has canaries that are not promoted yet.
+    pub fn needs_promotion(&self) -> bool {
+        self.desired_canaries > 0 && !self.promoted
+    }
+}
+
+impl Deployment {
+    /// Whether some group has canaries that only an operator can promote.
+    pub fn needs_manual_promotion(&self) -> bool {
+        self.task_groups.values().any(|group| group.needs_promotion() && !group.auto_promote)
+    }
+
+    /// The status description while it runs. Nomad's clients match these strings.
+    pub fn running_description(&self) -> &'static str {
+        if self.needs_manual_promotion() {
+            "Deployment is running but requires manual promotion"
+        } else if self.task_groups.values().any(DeploymentState::needs_promotion) {
+            "Deployment is running pending automatic promotion"
+        } else {
+            "Deployment is running"
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! Paths of templates and artifacts, which are relative to the task's directory even with a leading slash.
+
+/// Entries of the task's directory that belong to the client.
+pub const RESERVED: [&str; 2] = ["private", "image"];
+/// The directories that every task sees.
+const MOUNTED: [&str; 4] = ["local", "secrets", "tmp", "alloc"];
+
+/// The path's top-level entry, if an isolated task sees it only through a mount of its own.
+pub(crate) fn unmounted_entry(path: &str) -> Option<&str> {
+    let first = path.split('/').find(|part| !matches!(*part, "" | ".")).unwrap_or_default();
+    // An image has its own /tmp.
+    (!first.contains("${") && (!MOUNTED.contains(&first) || path.starts_with("/tmp"))).then_some(first)
+}
+
+/// The warning for a destination that the task does not see.
+pub(crate) fn mount_hint(path: &str) -> String {
+    let relative = crate::report::quoted(path.trim_start_matches('/'));
+    format!("the destination is {relative} in the task's directory, which an isolated task does not see; mount it, or write below local/")
+}
+
+/// Rewrites `../alloc/` to `alloc/`, the spelling that all clients resolve.
+pub(crate) fn canonicalize(task: &mut crate::Task) {
+    let templates = task.templates.iter_mut().flat_map(|template| [&mut template.source_path, &mut template.dest_path]);
+    for path in templates.chain(task.artifacts.iter_mut().map(|artifact| &mut artifact.relative_dest)) {
+        if let Some(rest) = path.strip_prefix("../alloc").filter(|rest| rest.is_empty() || rest.starts_with('/')) {
+            *path = format!("alloc/{}", rest.trim_start_matches('/'));
+        }
+    }
+}

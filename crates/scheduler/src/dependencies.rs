@@ -1,0 +1,27 @@
+//! Groups that wait for `depends_on` stay queued in a blocked evaluation, which the leader releases.
+
+use crate::{Request, draft::Draft};
+use floe_model::{EvalStatus, Job};
+
+/// Queues the groups of `job` whose dependencies are unmet.
+pub(crate) fn queue(request: &Request<'_>, job: &Job, draft: &mut Draft) {
+    let waiting: Vec<_> = job.task_groups.iter().filter_map(|g| Some((g, request.view.blocking_dependency(job, g)?))).collect();
+    // A batch job ends when a stage has failed for good, and so does not block its next periodic launch.
+    if waiting.is_empty() || (job.job_type.is_batch() && waiting.iter().all(|(_, d)| d.job.is_empty()) && is_idle(request, job, draft)) {
+        return;
+    }
+    for (group, dependency) in waiting {
+        *draft.queued.entry(group.name.clone()).or_default() += u64::from(group.count());
+        draft.explanation.because(&group.name, &format!("wait for {dependency}"), u64::from(group.count()));
+    }
+    draft.waits_for_dependencies = true;
+}
+
+fn is_idle(request: &Request<'_>, job: &Job, draft: &Draft) -> bool {
+    let Request { view, eval, .. } = *request;
+    draft.placements.is_empty()
+        && draft.failed.is_empty()
+        && draft.follow_ups.is_empty()
+        && view.allocs_of_job(&job.key()).all(|alloc| alloc.is_terminal())
+        && view.evals_of_job(&job.key()).all(|other| other.id == eval.id || other.status != EvalStatus::Pending)
+}

@@ -1,0 +1,97 @@
+//! Canaries of a service job. They hold no index until they are promoted, and the rest of the group stays on its previous version.
+
+use super::{
+    Inputs, Needs, Slots,
+    class::{Class, classify},
+    is_current,
+    rollout::Standing,
+    updates,
+};
+use floe_model::{AllocClientStatus, Allocation, Job, Nanos};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// A canary to place.
+#[derive(Debug)]
+pub(crate) enum Canary<'a> {
+    /// With its index, and the allocation that it replaces after promotion.
+    New(u32, Option<&'a Allocation>),
+    /// In place of one that failed, after this delay.
+    Retry(&'a Allocation, Nanos),
+}
+
+/// How many canaries the group needs before its update continues. A first version and an in-place update need none.
+pub(super) fn desired(inputs: &Inputs<'_>, allocs: &[&Arc<Allocation>], stays: &mut dyn FnMut(&Allocation) -> Option<String>) -> usize {
+    let count = inputs.group.canaries();
+    if count == 0 || inputs.group.count() == 0 {
+        return 0;
+    }
+    let is_needed = match inputs.standing {
+        Standing::Active(d) | Standing::Paused(d) | Standing::Failed(d) => {
+            d.task_groups.get(&inputs.group.name).is_some_and(|g| g.needs_promotion())
+        }
+        Standing::None => {
+            let mut known = BTreeMap::new();
+            // A deployment succeeds just before its last old allocations stop.
+            let updated: BTreeSet<_> = allocs.iter().filter(|a| a.is_available() && is_current(a, inputs.job)).map(|a| &a.name).collect();
+            let mut outdated =
+                allocs.iter().filter(|a| !a.is_terminal() && earlier_version(a, inputs.job).is_some() && !updated.contains(&a.name));
+            outdated.any(|alloc| updates::change(inputs, alloc, &mut known).or_else(|| stays(alloc)).is_some())
+        }
+    };
+    if is_needed { count } else { 0 }
+}
+
+fn earlier_version<'a>(alloc: &'a Allocation, job: &Job) -> Option<&'a Arc<Job>> {
+    alloc.job.as_ref().filter(|old| old.create_index == job.create_index && old.version != job.version)
+}
+
+/// The version that replaces failed, lost and drained allocations while the current one is held back or has failed beside them.
+pub(super) fn fallback<'a>(inputs: &Inputs<'a>, allocs: &[&'a Arc<Allocation>]) -> Option<&'a Arc<Job>> {
+    if !inputs.is_held && inputs.standing.failed().is_none() {
+        return None;
+    }
+    let awaits_replacement = |a: &Allocation| {
+        !a.followup_eval_id.is_empty() || a.client_status == AllocClientStatus::Lost || !a.preempted_by_allocation.is_empty()
+    };
+    let is_stable = |job: &Job| inputs.view.job_version(&job.key(), job.version).is_some_and(|stored| stored.stable);
+    let open = allocs.iter().copied().filter(|a| a.next_allocation.is_empty() && (!a.is_server_terminal() || awaits_replacement(a)));
+    let versions = open.filter_map(|alloc| Some((alloc, earlier_version(alloc, inputs.job)?)));
+    let (_, job) = versions.max_by_key(|(alloc, job)| (!alloc.is_terminal(), is_stable(job), job.version))?;
+    (inputs.is_held || inputs.group.starts_before(job.group(&inputs.group.name)?, false)).then_some(job)
+}
+
+/// Stops the canaries of other and failed deployments, and finds those to place.
+pub(super) fn plan<'a>(inputs: &Inputs<'a>, canaries: &[&'a Arc<Allocation>], slots: &mut Slots<'a>, needs: &mut Needs<'a>) {
+    let deployment = inputs.standing.active().filter(|_| needs.desired_canaries > 0);
+    let mut taken = BTreeSet::new();
+    for &alloc in canaries {
+        let is_wanted = deployment.is_some_and(|d| d.id == alloc.deployment_id);
+        match classify(inputs, alloc) {
+            Class::Gone | Class::Done => continue,
+            Class::Lost(why) => {
+                needs.lost.push((alloc, why));
+                continue;
+            }
+            class if !is_wanted || matches!(class, Class::Moving | Class::Disconnected) => {
+                needs.surplus.extend((!alloc.is_server_terminal()).then_some(&**alloc));
+                continue;
+            }
+            Class::FailedNow(delay) => needs.canaries.push(Canary::Retry(alloc, delay)),
+            Class::FailedLater(at) => slots.failed_later.push((alloc, at)),
+            Class::LostLater(at) => slots.lost_later.push((alloc, at)),
+            _ => needs.ignored += 1,
+        }
+        taken.extend(alloc.index());
+    }
+    let missing = needs.desired_canaries.saturating_sub(taken.len());
+    if missing == 0 || !inputs.standing.may_go_on() || inputs.waits_for_dependency {
+        return;
+    }
+    let outdated: BTreeMap<_, _> =
+        slots.live.iter().filter(|a| !is_current(a, inputs.job)).filter_map(|a| Some((a.index()?, *a))).collect();
+    let indexes = outdated.keys().copied().chain(0..u32::MAX).filter(|index| taken.insert(*index)).take(missing);
+    needs.canaries.extend(indexes.map(|index| Canary::New(index, outdated.get(&index).copied())));
+}

@@ -1,0 +1,61 @@
+//! Two allocations with one index: a replacement that started first, or a promoted canary, and the old allocation.
+//!
+//! Nothing links the pair but its name. The replacement holds the index, so it is rescheduled and counted like any other allocation.
+//! The old one stops when the replacement is healthy, and gets the index back if the update or drain is abandoned.
+
+use super::{Inputs, Needs, Slots};
+use crate::words;
+use floe_model::{AllocClientStatus, Allocation};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An allocation that stops and leaves its index to an existing one.
+#[derive(Debug)]
+pub(crate) struct Handover<'a> {
+    pub(crate) from: &'a Allocation,
+    pub(crate) to: &'a Allocation,
+    pub(crate) why: &'static str,
+}
+
+/// Leaves one allocation per index in `slots`.
+pub(super) fn resolve<'a>(inputs: &Inputs<'a>, slots: &mut Slots<'a>, needs: &mut Needs<'a>) {
+    let mut by_name: BTreeMap<&str, Vec<&Allocation>> = BTreeMap::new();
+    slots.iter().for_each(|alloc| by_name.entry(&alloc.name).or_default().push(alloc));
+    for mut allocs in by_name.into_values().filter(|allocs| allocs.len() > 1) {
+        allocs.sort_by_key(|a| (a.job.as_ref().map(|job| (job.create_index, job.version)), a.create_index));
+        let Some(new) = allocs.pop() else { continue };
+        allocs.sort_by_key(|a| (a.is_available(), !a.is_terminal()));
+        let Some(old) = allocs.pop() else { continue };
+        // A drain replaces with the fallback version, which may be the earlier of the two.
+        let is_downgrade = new.desired_transition.migrate == Some(true) && old.create_index > new.create_index;
+        let (old, new) = if is_downgrade { (new, old) } else { (old, new) };
+        needs.handovers.extend(allocs.into_iter().map(|from| Handover { from, to: new, why: words::NOT_NEEDED }));
+        match decide(inputs, old, new) {
+            Some(handover) => needs.handovers.push(handover),
+            None => _ = needs.outgoing.insert(&old.name, old),
+        }
+    }
+    slots.remove(&needs.handovers.iter().map(|handover| &handover.from.id).chain(needs.outgoing.values().map(|old| &old.id)).collect());
+}
+
+/// `None` while both keep running.
+fn decide<'a>(inputs: &Inputs<'a>, old: &'a Allocation, new: &'a Allocation) -> Option<Handover<'a>> {
+    let is_moving = old.desired_transition.migrate == Some(true);
+    let is_wanted = inputs.standing.active().is_some_and(|d| d.id == new.deployment_id) || (is_moving && new.deployment_id.is_empty());
+    let is_ready = new.is_available() && !inputs.view.is_unreachable(&new.node_id);
+    if !is_ready && !is_wanted {
+        return Some(Handover { from: new, to: old, why: words::ABANDONED });
+    }
+    let must_leave = is_moving && !floe_state::drain::may_wait(inputs.view, old, inputs.now);
+    let why = if is_moving { words::MOVED } else { words::REPLACED };
+    (is_ready || must_leave || old.client_status != AllocClientStatus::Running).then_some(Handover { from: old, to: new, why })
+}
+
+/// Stops the old allocations whose index a smaller count has removed.
+pub(super) fn trim<'a>(slots: &Slots<'a>, needs: &mut Needs<'a>) {
+    if needs.outgoing.is_empty() {
+        return;
+    }
+    let held: BTreeSet<&str> = slots.iter().map(|alloc| alloc.name.as_str()).collect();
+    needs.surplus.extend(needs.outgoing.values().filter(|old| !held.contains(old.name.as_str())));
+    needs.outgoing.retain(|name, _| held.contains(name));
+}

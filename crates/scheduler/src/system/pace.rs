@@ -1,0 +1,59 @@
+//! What holds back the next batch of a system job besides `max_parallel`: canaries and `stagger`.
+
+use super::{Run, rollout::counts};
+use crate::{draft, words};
+use floe_model::{Allocation, Deployment, EvalTrigger, Evaluation, Nanos, TaskGroup, Timestamp, canonical::default_update};
+use std::sync::Arc;
+
+impl Run<'_, '_> {
+    /// Lowers the number of `outdated` allocations that may be replaced now. `started` others got the new version in this evaluation.
+    pub(super) fn pace(&mut self, group: &TaskGroup, allocs: &[&Arc<Allocation>], outdated: usize, started: usize) {
+        let Some(rollout) = &mut self.rollout else { return };
+        let deployment = rollout.active();
+        let is_member = |a: &&Allocation| deployment.is_some_and(|d| d.id == a.deployment_id) && !self.placer.board.is_stopped(&a.id);
+        let members: Vec<&Allocation> = allocs.iter().map(|alloc| &***alloc).filter(is_member).filter(|alloc| counts(alloc)).collect();
+        let present = members.iter().filter(|alloc| alloc.is_canary()).count() + started;
+        if let Some(desired) = desired_canaries(deployment, group, outdated) {
+            // Nodes may have left since the deployment began.
+            let desired = desired.min(present + outdated);
+            rollout.canaries.insert(group.name.clone(), desired);
+            self.room = self.room.min(desired.saturating_sub(present));
+        }
+        let last_batch = members.iter().map(|alloc| Timestamp(alloc.create_time)).max();
+        let next_batch = last_batch.zip(stagger(group)).map(|(last, stagger)| last.plus(stagger));
+        if let Some(at) = next_batch.filter(|at| *at > self.request.now && outdated > 0 && self.room > 0) {
+            self.room = 0;
+            self.continue_at(at);
+        }
+    }
+
+    fn continue_at(&mut self, at: Timestamp) {
+        let eval = self.request.eval;
+        let is_due = |other: &Arc<Evaluation>| other.id != eval.id && !other.is_terminal() && other.wait_until == at;
+        if !self.request.view.evals_of_job(&self.job.key()).any(is_due) {
+            self.draft.follow_ups.push(draft::delayed(
+                eval,
+                self.ids.next_uuid().into(),
+                EvalTrigger::RollingUpdate,
+                words::NEXT_BATCH,
+                at,
+            ));
+        }
+    }
+}
+
+/// `canary` percent of the outdated allocations, rounded up, and at most `max_parallel`. `None` if no promotion is needed.
+fn desired_canaries(deployment: Option<&Deployment>, group: &TaskGroup, outdated: usize) -> Option<usize> {
+    match deployment.and_then(|d| d.task_groups.get(&group.name)) {
+        Some(state) if state.needs_promotion() => usize::try_from(state.desired_canaries).ok(),
+        Some(state) if state.placed_allocs > 0 => None,
+        _ => Some((group.canaries() * outdated).div_ceil(100).min(super::rollout::max_parallel(group)?)).filter(|desired| *desired > 0),
+    }
+}
+
+/// Every client fills in the default, so only another value is a request. The wait must not use up the progress deadline.
+fn stagger(group: &TaskGroup) -> Option<Nanos> {
+    let update = group.update.as_ref().filter(|update| update.stagger != default_update().stagger)?;
+    let longest = update.progress_deadline.filter(|deadline| deadline.0 > 0).map_or(Nanos::MAX, |deadline| Nanos(deadline.0 / 2));
+    Some(update.stagger?.min(longest))
+}

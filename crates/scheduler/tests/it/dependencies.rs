@@ -1,0 +1,89 @@
+//! `depends_on` between groups and jobs.
+
+use crate::{
+    rollouts::{heal, latest, submit, tick, versions, with},
+    support::{World, changed, job, key, service},
+};
+use floe_control::garbage::{self, Thresholds};
+use floe_model::{
+    AllocClientStatus::{Complete, Failed, Running},
+    Job, JobStatus, JobType, NodeStatus, TaskGroup,
+    deployment::DeploymentStatus,
+};
+use serde_json::json;
+
+/// Group `g` depends on its copy `first`.
+fn stages(base: &Job) -> Job {
+    let mut job = with(base, json!({"DependsOn": [{"Group": "first"}]}));
+    job.task_groups.push(TaskGroup { name: "first".to_owned(), ..base.task_groups[0].clone() });
+    job
+}
+
+#[test]
+fn every_job_type_waits_for_the_condition() {
+    for job_type in JobType::ALL {
+        for (condition, when_running) in [("started", 1), ("healthy", 0)] {
+            let mut w = World::with_nodes(1).of_today();
+            submit(&mut w, &with(&job("web", *job_type, 1), json!({"DependsOn": [{"Job": "db", "Condition": condition}]})));
+            submit(&mut w, &job("db", JobType::Service, 1));
+            assert!(versions(&w).is_empty());
+            w.report("db.g[0]", Running);
+            tick(&mut w);
+            assert_eq!(versions(&w).len(), when_running);
+            w.report_health("db.g[0]", true);
+            tick(&mut w);
+            assert_eq!(versions(&w), [0]);
+            assert!(w.state.evals().all(|eval| eval.is_terminal()));
+        }
+    }
+}
+
+#[test]
+fn a_batch_pipeline_continues_after_success_and_ends_after_failure() {
+    for (end, placed, status) in [(Complete, 1, JobStatus::Running), (Failed, 0, JobStatus::Dead)] {
+        let mut w = World::with_nodes(1).of_today();
+        submit(&mut w, &stages(&job("web", JobType::Batch, 1)));
+        for end in [Failed, end] {
+            assert_eq!(w.live("web").len(), 1);
+            w.report("web.first[0]", end);
+            tick(&mut w);
+            w.wait(10);
+            tick(&mut w);
+        }
+        assert_eq!((w.live("web").len(), w.state.job(&key("web")).unwrap().status), (placed, status));
+    }
+}
+
+#[test]
+fn groups_with_canaries_update_in_dependency_order() {
+    for job_type in [JobType::Service, JobType::System] {
+        let base = with(&job("web", job_type, 1), json!({"Update": {"Canary": 1, "AutoPromote": true}}));
+        let mut w = World::with_nodes(1).of_today();
+        submit(&mut w, &stages(&base));
+        heal(&mut w, 2);
+        submit(&mut w, &stages(&changed(&base, "1")));
+        assert_eq!(w.find("web.g[0]").job_version(), 0);
+        heal(&mut w, 1);
+        assert!(w.find("web.g[0]").is_canary(), "{}", w.log);
+        heal(&mut w, 1);
+        assert_eq!((versions(&w), latest(&w).status), (vec![1, 1], DeploymentStatus::Successful));
+    }
+}
+
+#[test]
+fn a_waiting_update_keeps_repairing_the_old_version_and_completion_survives_collection() {
+    let (web, migration) = (with(&service(1), json!({"DependsOn": [{"Job": "m"}]})), job("m", JobType::Batch, 1));
+    let mut w = World::with_nodes(2).of_today();
+    submit(&mut w, &service(1));
+    heal(&mut w, 1);
+    submit(&mut w, &changed(&web, "1"));
+    w.node_status(w.find("web.g[0]").node_id.as_str(), NodeStatus::Down);
+    submit(&mut w, &migration);
+    assert_eq!(versions(&w), [0]);
+    w.report("m.g[0]", Complete);
+    for command in garbage::collect(&w.state, w.now, Thresholds::NOTHING) {
+        w.run(command);
+    }
+    tick(&mut w);
+    assert_eq!(versions(&w), [1]);
+}

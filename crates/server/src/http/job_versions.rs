@@ -1,0 +1,91 @@
+//! Reverting to a job version, tagging it and marking it stable.
+
+use super::{
+    Ctx,
+    answer::{Failure, Reply},
+    jobs::{find, job_outcome},
+    rollouts::check_id,
+};
+use floe_api::types::{JobRegisterResponse, JobRevertRequest, JobStabilityRequest, JobVersionUpdateResponse, TagVersionRequest};
+use floe_model::{Job, JobKey};
+use floe_state::{
+    Command,
+    command::RegisterJob,
+    rollout::{RolloutChange, RolloutRefusal, VersionAction},
+};
+use std::sync::Arc;
+
+const MAX_TAG_NAME_BYTES: usize = 128;
+const MAX_TAG_DESCRIPTION_BYTES: usize = 4_096;
+
+pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    super::scheduler_config::check_accepts_jobs(ctx)?;
+    let request = ctx.decode::<JobRevertRequest>()?.value;
+    check_id("JobID", request.job_id.as_str(), &id)?;
+    let version = request.job_version.ok_or_else(|| Failure::bad("JobVersion must be specified"))?;
+    let (key, state) = (ctx.job_key(&id), ctx.present_state().await?);
+    let current = find(&state, &key)?;
+    let is_repeated = ctx.request.as_ref().is_some_and(|request| state.request(&request.id).is_some());
+    if let Some(expected) = request.enforce_prior_version.filter(|expected| *expected != current.version && !is_repeated) {
+        return Err(Failure::bad(format!("the current job version is {}, not the enforced version {expected}", current.version)));
+    }
+    if version == current.version {
+        return Err(Failure::bad(format!("version {version} is already the current version")));
+    }
+    // A repeated request only fetches its earlier outcome, and may have pushed its target out of the history.
+    let target = state.job_version(&key, version).or(is_repeated.then_some(current));
+    let job = Job { version_tag: None, ..(**target.ok_or_else(|| Failure::bad(RolloutRefusal::NoVersion(version)))?).clone() };
+    // The caller and today's namespace rules must allow what the old version uses.
+    ctx.check_mounts(&job)?;
+    let warnings = crate::job_scope::check(&job, &state, ctx.server()?.now()).map_err(Failure::bad)?.join("\n");
+    let submission = state.submission(&key, version).map(|source| (**source).clone());
+    let register = RegisterJob { job: Box::new(job), submission, enforce_index: Some(current.job_modify_index), eval_priority: None };
+    let (index, outcome) = ctx.write(Command::RegisterJob(register)).await?;
+    let (eval_id, job_modify_index) = job_outcome(outcome)?;
+    let eval_create_index = if eval_id.is_empty() { 0 } else { index };
+    Reply::written(&JobRegisterResponse { eval_id, eval_create_index, job_modify_index, warnings, index }, index)
+}
+
+pub(super) async fn set_stable(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    let request = ctx.decode::<JobStabilityRequest>()?.value;
+    check_id("JobID", request.job_id.as_str(), &id)?;
+    write(ctx, RolloutChange::Version(ctx.job_key(&id), Some(request.job_version), VersionAction::SetStable(request.stable))).await
+}
+
+pub(super) async fn tag(ctx: &Ctx, id: String, name: String) -> Result<Reply, Failure> {
+    let TagVersionRequest { version, latest, description } =
+        if ctx.body.is_empty() { TagVersionRequest::default() } else { ctx.decode::<TagVersionRequest>()?.value };
+    if name.is_empty() || name.len() > MAX_TAG_NAME_BYTES || name.contains(char::is_control) {
+        return Err(Failure::bad(format!("a tag name must have 1 to {MAX_TAG_NAME_BYTES} bytes and no control characters")));
+    }
+    if description.len() > MAX_TAG_DESCRIPTION_BYTES || description.contains(|c: char| c.is_control() && !c.is_whitespace()) {
+        return Err(Failure::bad(format!(
+            "a tag description must have at most {MAX_TAG_DESCRIPTION_BYTES} bytes and no control characters"
+        )));
+    }
+    let version = version.filter(|version| *version != 0 || !latest);
+    write(ctx, RolloutChange::Version(ctx.job_key(&id), version, VersionAction::Tag { name, description })).await
+}
+
+pub(super) async fn untag(ctx: &Ctx, id: String, name: String) -> Result<Reply, Failure> {
+    write(ctx, RolloutChange::Untag(ctx.job_key(&id), name)).await
+}
+
+async fn write(ctx: &Ctx, change: RolloutChange) -> Result<Reply, Failure> {
+    let (index, outcome) = ctx.write(Command::Rollout(Box::new(change))).await?;
+    Reply::written(&JobVersionUpdateResponse { job_modify_index: job_outcome(outcome)?.1, index }, index)
+}
+
+/// The version that `diff_version` or `diff_tag` names.
+pub(super) async fn diff_base(ctx: &Ctx, key: &JobKey) -> Result<Option<Arc<Job>>, Failure> {
+    let (version, tag) = (ctx.query.number("diff_version").map_err(Failure::bad)?, ctx.query.get("diff_tag").filter(|tag| !tag.is_empty()));
+    let missing = match (version, tag) {
+        (None, None) => return Ok(None),
+        (Some(version), None) => RolloutRefusal::NoVersion(version),
+        (None, Some(tag)) => RolloutRefusal::NoTag(tag.to_owned()),
+        (Some(_), Some(_)) => return Err(Failure::bad("diff_version and diff_tag are mutually exclusive")),
+    };
+    let is_base =
+        |job: &Arc<Job>| Some(job.version) == version || job.version_tag.as_ref().is_some_and(|own| Some(own.name.as_str()) == tag);
+    ctx.present_state().await?.job_versions(key).into_iter().find(is_base).map(Some).ok_or_else(|| Failure::bad(missing))
+}

@@ -1,0 +1,69 @@
+//! Operator actions on a deployment.
+
+use super::{
+    Ctx,
+    answer::{Failure, Reply},
+};
+use axum::http::StatusCode;
+use floe_api::types::{DeploymentAllocHealthRequest, DeploymentPauseRequest, DeploymentPromoteRequest, DeploymentUpdateResponse};
+use floe_state::{
+    Command, Outcome,
+    rollout::{DeploymentAction, RolloutChange},
+};
+use std::collections::BTreeMap;
+
+/// An ID in the body is optional, but must be that of the path, for which permissions were checked.
+pub(super) fn check_id(field: &str, in_body: &str, in_path: &str) -> Result<(), Failure> {
+    if in_body.is_empty() || in_body == in_path { Ok(()) } else { Err(Failure::bad(format!("{field} does not match the ID in the path"))) }
+}
+
+pub(super) async fn promote(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    let request = ctx.decode::<DeploymentPromoteRequest>()?.value;
+    check_id("DeploymentID", request.deployment_id.as_str(), &id)?;
+    if !request.all && request.groups.is_empty() {
+        return Err(Failure::bad("set All, or name the Groups to promote"));
+    }
+    act(ctx, id, DeploymentAction::Promote(if request.all { Vec::new() } else { request.groups })).await
+}
+
+pub(super) async fn pause(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    let request = ctx.decode::<DeploymentPauseRequest>()?.value;
+    check_id("DeploymentID", request.deployment_id.as_str(), &id)?;
+    act(ctx, id, DeploymentAction::Pause(request.pause)).await
+}
+
+pub(super) async fn fail(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    act(ctx, id, DeploymentAction::Fail).await
+}
+
+pub(super) async fn set_health(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    let request = ctx.decode::<DeploymentAllocHealthRequest>()?.value;
+    check_id("DeploymentID", request.deployment_id.as_str(), &id)?;
+    let mut verdicts: BTreeMap<_, _> = request.healthy.into_iter().map(|alloc| (alloc, true)).collect();
+    if request.unhealthy.into_iter().any(|alloc| verdicts.insert(alloc, false) == Some(true)) {
+        return Err(Failure::bad("an allocation cannot be both healthy and unhealthy"));
+    }
+    if verdicts.is_empty() {
+        return Err(Failure::bad("name at least one healthy or unhealthy allocation"));
+    }
+    act(ctx, id, DeploymentAction::SetHealth(verdicts.into_iter().collect())).await
+}
+
+/// Only multi-region deployments are ever blocked.
+pub(super) async fn unblock(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    let status = ctx.present_state().await?.deployment(&id.into()).ok_or_else(|| Failure::not_found("deployment"))?.status;
+    Err(Failure::bad(format!(
+        "the deployment is {status}, not blocked: only multi-region deployments block, and federation is not supported"
+    )))
+}
+
+async fn act(ctx: &Ctx, id: String, action: DeploymentAction) -> Result<Reply, Failure> {
+    let (index, outcome) = ctx.write(Command::Rollout(Box::new(RolloutChange::Deployment(id.into(), action)))).await?;
+    let Outcome::Deployment { eval_id, reverted_to: reverted_job_version } = outcome else {
+        return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("unexpected outcome of a deployment update: {outcome:?}")));
+    };
+    Reply::written(
+        &DeploymentUpdateResponse { eval_id, eval_create_index: index, deployment_modify_index: index, reverted_job_version, index },
+        index,
+    )
+}

@@ -1,0 +1,108 @@
+//! Canaries, rollbacks, start-first updates and `depends_on` under faults. The two jobs ask for almost no resources.
+
+use crate::{invariant::Invariant, world::World};
+use floe_model::{
+    Allocation, Job, JobKey, Nanos, Task, TaskGroup,
+    dependency::Dependency,
+    group::{DelayFunction, HealthCheck, ReschedulePolicy, UpdateStrategy},
+    resources::Resources,
+    rollout::UpdateOrder,
+};
+use floe_state::{
+    Command, Outcome, State,
+    command::RegisterJob,
+    rollout::{DeploymentAction, RolloutChange},
+};
+use std::{rc::Rc, time::Duration};
+
+/// Seeds from this one on include the jobs. Lower seeds keep the traces that they were checked in for.
+pub const FIRST_ROLLOUT_SEED: u64 = 2_000_000;
+/// The second depends on the first.
+pub(crate) const JOBS: [&str; 2] = ["backend", "frontend"];
+
+fn key(id: &str) -> JobKey {
+    JobKey::new("default", id)
+}
+
+fn register(id: &str, release: u64) -> Command {
+    let resources = Some(Resources { cpu: Some(0), memory_mb: Some(1), ..Resources::default() });
+    let env = [("RELEASE".to_owned(), release.to_string())].into();
+    let update = UpdateStrategy {
+        max_parallel: Some(1),
+        canary: Some(i64::from(release.is_multiple_of(2))),
+        auto_promote: Some(true),
+        auto_revert: Some(true),
+        health_check: Some(HealthCheck::Manual),
+        order: Some(UpdateOrder::StartFirst),
+        ..UpdateStrategy::default()
+    };
+    let (delay, delay_function) = (Some(Nanos::from_secs(5)), Some(DelayFunction::Constant));
+    let [backend, _] = JOBS;
+    let group = TaskGroup {
+        name: "g".to_owned(),
+        count: Some(2),
+        tasks: vec![Task { name: "task".to_owned(), driver: "exec".to_owned(), resources, env, ..Task::default() }],
+        update: Some(update),
+        reschedule_policy: Some(ReschedulePolicy { delay, delay_function, unlimited: Some(true), ..ReschedulePolicy::default() }),
+        depends_on: (id != backend).then(|| Dependency { job: backend.to_owned(), ..Dependency::default() }).into_iter().collect(),
+        ..TaskGroup::default()
+    };
+    let job = Job { id: id.into(), namespace: "default".into(), task_groups: vec![group], ..Job::default() };
+    Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None })
+}
+
+impl World {
+    /// An operator who releases versions and judges their health. After the faults, it only brings both jobs to a healthy state.
+    pub(crate) async fn run_rollouts(self: Rc<Self>) {
+        while !self.is_done.get() && !self.nodes.is_empty() {
+            for id in JOBS {
+                tokio::time::sleep(Duration::from_millis(150)).await;
+                if let Some(command) = self.newest().and_then(|state| self.next_rollout_step(&state, id)) {
+                    self.wish(command).await;
+                }
+            }
+        }
+    }
+
+    fn next_rollout_step(&self, state: &State, id: &str) -> Option<Command> {
+        let (key, misbehaves) = (key(id), !self.is_over.get() && self.below(5) == 0);
+        let Some(job) = state.job(&key) else { return Some(register(id, 0)) };
+        let deployment = state.latest_deployment(&key).filter(|d| d.job_version == job.version)?;
+        if !deployment.is_active() {
+            let is_degraded = state.allocs_of_job(&key).filter(|a| a.is_available()).count() < 2;
+            return (misbehaves || is_degraded).then(|| register(id, self.below(1_000_000)));
+        }
+        let is_open = |a: &Allocation| a.client_status == floe_model::AllocClientStatus::Running && !a.is_terminal() && !a.is_healthy();
+        let alloc = state.allocs_of_job(&key).find(|a| a.deployment_id == deployment.id && is_open(a))?;
+        let action = DeploymentAction::SetHealth(vec![(alloc.id.clone(), !misbehaves)]);
+        Some(Command::Rollout(Box::new(RolloutChange::Deployment(deployment.id.clone(), action))))
+    }
+}
+
+/// Checks a committed entry.
+pub(crate) fn check(world: &World, (before, state): (&State, &State), outcome: &Outcome) {
+    if matches!(outcome, Outcome::Deployment { reverted_to: Some(_), .. }) {
+        world.trace.count("rollout reverted");
+    }
+    for key in JOBS.map(key) {
+        let mut names = std::collections::BTreeSet::new();
+        for alloc in state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal()) {
+            if !names.insert((&alloc.name, alloc.job_version(), alloc.is_canary())) {
+                world.violated(Invariant::OneAllocationAName, format!("{} is wanted twice in version {}", alloc.name, alloc.job_version()));
+            }
+            match before.alloc(&alloc.id) {
+                Some(old) if old.is_canary() && !alloc.is_canary() => world.trace.count("rollout promoted"),
+                None if before.eval(&alloc.eval_id).is_some_and(|eval| before.is_released(eval)) => world.trace.count("rollout released"),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Why the jobs have not converged.
+pub(crate) fn unsettled(state: &State) -> Option<String> {
+    JOBS.map(key).iter().find_map(|key| {
+        let (deployment, live) = (state.latest_deployment(key)?, state.allocs_of_job(key).filter(|a| !a.is_terminal()).count());
+        (deployment.is_active() || live != 2).then(|| format!("{} has {live} allocations and a {} deployment", key.id, deployment.status))
+    })
+}

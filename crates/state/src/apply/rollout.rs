@@ -1,0 +1,211 @@
+//! Promotion, pauses, manual health and rollbacks. Automatic promotion and rollback happen in the entry that causes them, so a leader
+//! change can neither lose nor repeat one.
+
+use super::writer::Writer;
+use crate::{
+    command::{Outcome, Refusal, RegisterJob},
+    rollout::{DeploymentAction, ROLLOUTS, RolloutChange, RolloutRefusal},
+};
+use floe_model::{
+    AllocClientStatus, AllocId, Allocation, Deployment, DeploymentId, EvalId, EvalTrigger, Job, JobKey, JobType, Timestamp, change,
+    dependency,
+    deployment::{DeploymentState, DeploymentStatus},
+};
+use std::collections::BTreeSet;
+
+const FAILED_BY_OPERATOR: &str = "Deployment marked as failed";
+
+fn restart_deadline(group: &mut DeploymentState, now: Timestamp) {
+    if !group.require_progress_by.is_never() {
+        group.require_progress_by = now.plus(group.progress_deadline);
+    }
+}
+
+impl Writer<'_> {
+    pub(super) fn has_rollouts(&self) -> bool {
+        self.state.cluster_version() >= ROLLOUTS
+    }
+
+    pub(super) fn rollout(&mut self, change: &RolloutChange) -> Result<Outcome, Refusal> {
+        match change {
+            RolloutChange::Deployment(id, action) => self.act_on_deployment(id, action),
+            RolloutChange::Version(key, version, action) => self.change_version(key, *version, action),
+            RolloutChange::Untag(key, name) => self.untag_version(key, name),
+            RolloutChange::ForceReschedule(key) => self.force_reschedule(key),
+            RolloutChange::DeleteEvals(ids) => Ok(Outcome::Evals(ids.iter().filter(|id| self.delete_eval(id)).cloned().collect())),
+        }
+    }
+
+    fn act_on_deployment(&mut self, id: &DeploymentId, action: &DeploymentAction) -> Result<Outcome, Refusal> {
+        let mut deployment = self.deployment_copy(id)?;
+        if !deployment.is_active() {
+            return Err(RolloutRefusal::Finished(deployment.status.to_string()).into());
+        }
+        let (key, mut reverted_to) = (deployment.job_key(), None);
+        match action {
+            DeploymentAction::Promote(groups) => {
+                self.promote(&mut deployment, groups)?;
+                self.put_progress(deployment);
+            }
+            DeploymentAction::Pause(true) => _ = self.set_deployment_status(deployment, DeploymentStatus::Paused, "Deployment is paused"),
+            DeploymentAction::Pause(false) => {
+                deployment.status = DeploymentStatus::Running;
+                deployment.task_groups.values_mut().for_each(|group| restart_deadline(group, self.now));
+                self.put_progress(deployment);
+            }
+            DeploymentAction::Fail => reverted_to = self.set_deployment_status(deployment, DeploymentStatus::Failed, FAILED_BY_OPERATOR),
+            DeploymentAction::SetHealth(verdicts) => reverted_to = self.set_health(id, verdicts)?,
+        }
+        let job = self.state.job(&key).cloned();
+        let eval_id = job.map(|job| self.new_eval(&job, EvalTrigger::DeploymentWatcher, |eval| eval.deployment_id = id.clone()));
+        Ok(Outcome::Deployment { eval_id: eval_id.unwrap_or_default(), reverted_to })
+    }
+
+    fn deployment_copy(&self, id: &DeploymentId) -> Result<Deployment, Refusal> {
+        self.state.deployment(id).map(|found| (**found).clone()).ok_or_else(|| Refusal::DeploymentNotFound(id.clone()))
+    }
+
+    /// The groups that a promotion of everything covers. One that still waits for a dependency is promoted later.
+    fn groups_to_promote(&self, deployment: &Deployment) -> Vec<String> {
+        let job = self.state.job(&deployment.job_key());
+        let waits = |name: &str| job.and_then(|job| self.state.blocking_dependency(job, job.group(name)?)).is_some();
+        deployment
+            .task_groups
+            .iter()
+            .filter(|(name, group)| group.needs_promotion() && !waits(name))
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// Changes nothing if it fails. The caller writes the deployment.
+    fn promote(&mut self, deployment: &mut Deployment, named: &[String]) -> Result<(), RolloutRefusal> {
+        let names = if named.is_empty() { self.groups_to_promote(deployment) } else { named.to_vec() };
+        if names.is_empty() {
+            return Err(RolloutRefusal::NoCanaries);
+        }
+        for name in &names {
+            let group = deployment.task_groups.get(name).filter(|group| group.needs_promotion());
+            let group = group.ok_or_else(|| RolloutRefusal::NoCanariesIn(name.clone()))?;
+            if !self.state.is_promotable(group) {
+                return Err(RolloutRefusal::UnhealthyCanaries(name.clone(), self.state.healthy_canaries(group), group.desired_canaries));
+            }
+        }
+        for (_, group) in deployment.task_groups.iter_mut().filter(|(name, _)| names.contains(name)) {
+            group.promoted = true;
+            restart_deadline(group, self.now);
+            for id in &group.placed_canaries {
+                let Some(canary) = self.state.alloc(id).filter(|alloc| !alloc.is_terminal()) else { continue };
+                let mut alloc = Allocation { alloc_modify_index: self.index, ..(**canary).clone() };
+                alloc.deployment_status.get_or_insert_default().canary = false;
+                self.put_alloc(alloc);
+            }
+        }
+        Ok(())
+    }
+
+    /// Promotes a running deployment if `auto_promote` allows it and its canaries are healthy.
+    pub(super) fn auto_promote(&mut self, deployment: &mut Deployment) {
+        if !self.has_rollouts() || deployment.status != DeploymentStatus::Running {
+            return;
+        }
+        let is_due = !deployment.needs_manual_promotion() && deployment.task_groups.values().any(|group| self.state.is_promotable(group));
+        if is_due && self.promote(deployment, &[]).is_ok() {
+            self.continue_deployment(&deployment.job_key(), deployment.id.clone());
+        }
+        deployment.running_description().clone_into(&mut deployment.status_description);
+    }
+
+    /// Whether two of a service job's live allocations that match `counts` share a name.
+    pub(super) fn has_overlap(&self, key: &JobKey, counts: impl Fn(&Allocation) -> bool) -> bool {
+        let mut names = BTreeSet::new();
+        self.has_rollouts()
+            && self.state.job(key).is_some_and(|job| job.job_type == JobType::Service)
+            && self.state.allocs_of_job(key).any(|alloc| !alloc.is_terminal() && counts(alloc) && !names.insert(&alloc.name))
+    }
+
+    fn set_health(&mut self, id: &DeploymentId, verdicts: &[(AllocId, bool)]) -> Result<Option<u64>, Refusal> {
+        let mut changed = Vec::new();
+        for (alloc_id, healthy) in verdicts {
+            let found = self.state.alloc(alloc_id).filter(|alloc| alloc.deployment_id == *id && !(*healthy && alloc.is_terminal()));
+            found.ok_or_else(|| RolloutRefusal::ForeignAlloc(alloc_id.clone()))?;
+            changed.push((*healthy, alloc_id));
+        }
+        // The failure comes before the healthy allocations, which could otherwise complete the deployment.
+        let (healthy, unhealthy): (Vec<_>, Vec<_>) = changed.into_iter().partition(|(healthy, _)| *healthy);
+        let mut reverted_to = None;
+        if !unhealthy.is_empty() {
+            unhealthy.into_iter().for_each(|(_, alloc)| self.put_health(alloc, false));
+            let deployment = self.deployment_copy(id)?;
+            reverted_to = self.set_deployment_status(deployment, DeploymentStatus::Failed, "Failed due to unhealthy allocations");
+        }
+        healthy.into_iter().for_each(|(_, alloc)| self.put_health(alloc, true));
+        Ok(reverted_to)
+    }
+
+    fn put_health(&mut self, id: &AllocId, healthy: bool) {
+        let Some(mut alloc) = self.state.alloc(id).map(|alloc| (**alloc).clone()) else { return };
+        let status = alloc.deployment_status.get_or_insert_default();
+        (status.healthy, status.timestamp, status.modify_index) = (Some(healthy), self.now, self.index);
+        self.put_alloc(alloc);
+    }
+
+    /// Writes a new status, and rolls the job back if a group with `auto_revert` failed. Returns the version that it returned to.
+    pub(super) fn set_deployment_status(&mut self, mut deployment: Deployment, status: DeploymentStatus, description: &str) -> Option<u64> {
+        let has_failed =
+            |g: &DeploymentState| description == FAILED_BY_OPERATOR || g.healthy_allocs < g.desired_total || g.needs_promotion();
+        let reverts = status == DeploymentStatus::Failed && deployment.task_groups.values().any(|g| g.auto_revert && has_failed(g));
+        let version = (deployment.job_create_index, deployment.job_version);
+        let job = self
+            .state
+            .job(&deployment.job_key())
+            .filter(|job| reverts && self.has_rollouts() && (job.create_index, job.version) == version);
+        let rollback = job.cloned().map(|job| self.roll_back(&job));
+        deployment.status = status;
+        deployment.status_description = match &rollback {
+            None => description.to_owned(),
+            Some(Ok(version)) => format!("{description} - rolling back to job version {version}"),
+            Some(Err(why)) => format!("{description} - not rolling back: {why}"),
+        };
+        self.put_deployment(deployment);
+        rollback?.ok()
+    }
+
+    fn roll_back(&mut self, current: &Job) -> Result<u64, String> {
+        let key = current.key();
+        let stable = self.state.job_versions(&key).into_iter().find(|job| job.stable && !job.stop && job.version < current.version);
+        let stable = stable.ok_or("the job has no stable version")?;
+        let mut job = Job { version_tag: None, ..(*stable).clone() };
+        self.keep_counts(&mut job, current);
+        if !change::spec_changed(&job, current) {
+            return Err(format!("stable version {} is identical", stable.version));
+        }
+        let submission = self.state.submission(&key, stable.version).map(|source| (**source).clone());
+        let request = RegisterJob { job: Box::new(job), submission, enforce_index: None, eval_priority: None };
+        self.register_job(&request).map(|_| stable.version).map_err(|refusal| refusal.to_string())
+    }
+
+    /// Checked here because two concurrent submissions could each add half of a cycle.
+    pub(super) fn refuse_dependency_cycle(&self, job: &Job) -> Result<(), RolloutRefusal> {
+        let cycle = dependency::cycle(job, |id| self.state.sibling_job(job, id).filter(|other| !other.stop));
+        cycle.map_or(Ok(()), |cycle| Err(RolloutRefusal::Cycle(cycle)))
+    }
+
+    fn force_reschedule(&mut self, key: &JobKey) -> Result<Outcome, Refusal> {
+        let outcome = self.evaluate_job(key)?;
+        let failed = self.state.allocs_of_job(key).filter(|a| a.client_status == AllocClientStatus::Failed && a.next_allocation.is_empty());
+        for mut alloc in failed.map(|alloc| (**alloc).clone()).collect::<Vec<_>>() {
+            alloc.desired_transition.force_reschedule = Some(true);
+            self.put_alloc(alloc);
+        }
+        Ok(outcome)
+    }
+
+    fn delete_eval(&mut self, id: &EvalId) -> bool {
+        let Some(key) = self.state.eval(id).filter(|eval| self.state.is_eval_deletable(eval)).map(|eval| eval.job_key()) else {
+            return false;
+        };
+        self.remove_eval(id);
+        self.refresh_job_status(&key);
+        true
+    }
+}

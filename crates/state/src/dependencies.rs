@@ -1,0 +1,111 @@
+//! Whether the `depends_on` blocks of a group are met.
+
+use crate::State;
+use floe_model::{
+    AllocClientStatus, Allocation, Evaluation, Job, JobKey, JobStatus, TaskGroup,
+    dependency::{Condition, Dependency, DependencyStatus},
+    deployment::DeploymentStatus,
+};
+use std::collections::BTreeSet;
+
+fn runs_version(alloc: &Allocation, job: &Job) -> bool {
+    alloc.job.as_ref().is_some_and(|own| (own.create_index, own.version) == (job.create_index, job.version))
+}
+
+impl State {
+    /// The job that a dependency of `job` names.
+    pub fn dependency_target<'a>(&'a self, job: &'a Job, dependency: &Dependency) -> Option<&'a Job> {
+        if dependency.job.is_empty() { Some(job) } else { self.sibling_job(job, &dependency.job) }
+    }
+
+    pub(crate) fn sibling_job(&self, job: &Job, id: &str) -> Option<&Job> {
+        self.job(&JobKey { namespace: job.namespace.clone(), id: id.into() }).map(|found| &**found)
+    }
+
+    /// The first dependency that keeps a group from starting its job's current version.
+    pub fn blocking_dependency<'a>(&self, job: &Job, group: &'a TaskGroup) -> Option<&'a Dependency> {
+        if group.depends_on.is_empty() || !self.has_yet_to_start(job, group) {
+            return None;
+        }
+        group.depends_on.iter().find(|dependency| self.why_unmet(job, dependency).is_some())
+    }
+
+    /// The state of every dependency of a job.
+    pub fn dependencies(&self, job: &Job) -> Vec<DependencyStatus> {
+        let mut all = Vec::new();
+        for group in job.task_groups.iter().filter(|group| !group.depends_on.is_empty()) {
+            let has_yet_to_start = self.has_yet_to_start(job, group);
+            for dependency in &group.depends_on {
+                let why = self.why_unmet(job, dependency);
+                let condition = self.dependency_target(job, dependency).map(|target| dependency.condition_for(target));
+                all.push(DependencyStatus {
+                    task_group: group.name.clone(),
+                    depends_on: Dependency { condition: condition.or(dependency.condition), ..dependency.clone() },
+                    met: why.is_none(),
+                    blocking: why.is_some() && has_yet_to_start,
+                    description: why.unwrap_or_default(),
+                });
+            }
+        }
+        all
+    }
+
+    /// Whether a blocked evaluation queued a group for dependencies that no longer block it.
+    pub fn is_released(&self, eval: &Evaluation) -> bool {
+        let unplaced = |name: &str| eval.failed_tg_allocs.get(name).map_or(0, |metric| metric.coalesced_failures + 1);
+        eval.queued_allocations.iter().filter(|(name, queued)| **queued > unplaced(name)).any(|(name, _)| {
+            let Some(job) = self.job(&eval.job_key()) else { return false };
+            job.group(name).is_some_and(|group| !group.depends_on.is_empty() && self.blocking_dependency(job, group).is_none())
+        })
+    }
+
+    /// The jobs that a live job depends on. Garbage collection keeps the record of their completion.
+    pub fn required_jobs(&self) -> BTreeSet<JobKey> {
+        let mut required = BTreeSet::new();
+        for job in self.jobs().filter(|job| job.status != JobStatus::Dead) {
+            let dependencies = job.task_groups.iter().flat_map(|group| &group.depends_on);
+            required.extend(dependencies.filter_map(|d| self.sibling_job(job, &d.job)).filter(|target| !target.stop).map(Job::key));
+        }
+        required
+    }
+
+    fn has_yet_to_start(&self, job: &Job, group: &TaskGroup) -> bool {
+        !job.stop && group.count() > 0 && !self.allocs_of_job(&job.key()).any(|a| a.task_group == group.name && runs_version(a, job))
+    }
+
+    fn why_unmet(&self, job: &Job, dependency: &Dependency) -> Option<String> {
+        let Some(target) = self.dependency_target(job, dependency) else { return Some("the job is not registered".to_owned()) };
+        if target.stop {
+            return Some("the job is stopped".to_owned());
+        }
+        // After another job's failed update, its previous version still serves.
+        let failed =
+            self.latest_deployment(&target.key()).is_some_and(|d| d.job_version == target.version && d.status == DeploymentStatus::Failed);
+        let any_version = failed && !dependency.job.is_empty();
+        let mut groups = target.task_groups.iter().filter(|g| g.count() > 0 && (dependency.group.is_empty() || g.name == dependency.group));
+        dependency.problem(target).or_else(|| groups.find_map(|g| self.shortfall(target, g, dependency.condition_for(target), any_version)))
+    }
+
+    fn shortfall(&self, job: &Job, group: &TaskGroup, condition: Condition, any_version: bool) -> Option<String> {
+        let (mut present, mut reached, mut failed) = (0, 0, 0);
+        for alloc in self.allocs_of_job(&job.key()).filter(|a| a.task_group == group.name && a.next_allocation.is_empty()) {
+            let counts = (any_version || runs_version(alloc, job)) && !alloc.is_canary();
+            if alloc.is_server_terminal() || (alloc.is_terminal() && !counts) {
+                continue;
+            }
+            let is_running = alloc.client_status == AllocClientStatus::Running;
+            let has_reached = match condition {
+                Condition::Started => is_running || (job.job_type.is_batch() && alloc.ran_successfully()),
+                // System allocations report no health outside a deployment.
+                Condition::Healthy => is_running && (alloc.is_healthy() || (job.job_type.is_system() && alloc.deployment_id.is_empty())),
+                Condition::Complete => alloc.ran_successfully(),
+            };
+            present += 1;
+            reached += u32::from(counts && has_reached);
+            failed += u32::from(alloc.client_status == AllocClientStatus::Failed);
+        }
+        let wanted = if job.job_type.is_system() { group.count().max(present) } else { group.count() };
+        let failures = if failed > 0 { format!(", {failed} failed") } else { String::new() };
+        (reached < wanted).then(|| format!("group {:?}: {reached} of {wanted} {condition}{failures}", group.name))
+    }
+}

@@ -1,0 +1,117 @@
+//! Operator commands on deployments, job versions and evaluations.
+
+use crate::State;
+use floe_model::{AllocClientStatus, AllocId, Allocation, DeploymentId, EvalId, Evaluation, JobKey, deployment::DeploymentState};
+use serde::{Deserialize, Serialize};
+
+/// The cluster version that adds these commands, canaries, rollbacks, start-first replacement and `depends_on`.
+pub const ROLLOUTS: u32 = 13;
+/// The most tagged versions of one job.
+pub const MAX_VERSION_TAGS: usize = 1_000;
+
+/// See [`crate::Command::Rollout`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RolloutChange {
+    /// Acts on an active deployment.
+    Deployment(DeploymentId, DeploymentAction),
+    /// Changes a version of a job; `None` is the current one.
+    Version(JobKey, Option<u64>, VersionAction),
+    /// Removes the tag with this name.
+    Untag(JobKey, String),
+    /// Replaces a job's failed allocations now, regardless of its reschedule policy.
+    ForceReschedule(JobKey),
+    /// Deletes those of the evaluations that have no allocations.
+    DeleteEvals(Vec<EvalId>),
+}
+
+/// What an operator does to a deployment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeploymentAction {
+    /// Promotes the canaries of these groups, or of all if the list is empty.
+    Promote(Vec<String>),
+    /// Pauses or resumes it.
+    Pause(bool),
+    /// Fails it.
+    Fail,
+    /// Sets the health of allocations. An unhealthy one fails the deployment.
+    SetHealth(Vec<(AllocId, bool)>),
+}
+
+/// What an operator does to a job version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VersionAction {
+    /// Sets whether `auto_revert` may return to it.
+    SetStable(bool),
+    /// Tags it.
+    Tag {
+        /// Unique within the job.
+        name: String,
+        /// Free text.
+        description: String,
+    },
+}
+
+/// Why a [`RolloutChange`] or a job's dependencies were refused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum RolloutRefusal {
+    /// The deployment has this terminal status.
+    #[error("the deployment is already {0} and cannot be changed")]
+    Finished(String),
+    /// Nothing awaits promotion.
+    #[error("the deployment has no canaries to promote")]
+    NoCanaries,
+    /// The named group does not await promotion.
+    #[error("the deployment has no canaries to promote in group {0:?}")]
+    NoCanariesIn(String),
+    /// The group, and its healthy and desired canaries.
+    #[error("group {0:?} has {1} of {2} healthy canaries; all must be healthy before promotion")]
+    UnhealthyCanaries(String, i64, i64),
+    /// The allocation is unknown, terminal or in another deployment.
+    #[error("allocation {0:?} is not an active allocation of this deployment")]
+    ForeignAlloc(AllocId),
+    /// The version is not kept.
+    #[error("job version {0} not found; floe job history lists the versions")]
+    NoVersion(u64),
+    /// No version has the tag.
+    #[error("tag {0:?} not found")]
+    NoTag(String),
+    /// Another version has the tag.
+    #[error("tag {0:?} already exists on version {1}; unset it first")]
+    TagInUse(String, u64),
+    /// The limit on tags.
+    #[error("the job already has {MAX_VERSION_TAGS} tagged versions; unset one first")]
+    TooManyTags,
+    /// The job would close this cycle.
+    #[error("depends_on forms a cycle: {0}; remove one of these dependencies")]
+    Cycle(String),
+}
+
+impl State {
+    /// How many canaries of a deployment's group are running and healthy.
+    pub fn healthy_canaries(&self, group: &DeploymentState) -> i64 {
+        group.placed_canaries.iter().filter_map(|id| self.alloc(id)).map(|alloc| i64::from(alloc.is_available())).sum()
+    }
+
+    /// Whether a deployment's group waits only for its promotion.
+    pub fn is_promotable(&self, group: &DeploymentState) -> bool {
+        group.needs_promotion() && group.healthy_allocs >= group.desired_canaries && self.healthy_canaries(group) >= group.desired_canaries
+    }
+
+    /// The replacement that was started beside `old`, even if it failed and awaits rescheduling.
+    pub(crate) fn overlapping_replacement(&self, old: &Allocation) -> Option<&Allocation> {
+        let key = old.job_key();
+        let newer = self.allocs_of_job(&key).filter(|a| a.create_index > old.create_index && a.name == old.name && !a.is_canary());
+        let open = newer.filter(|a| a.next_allocation.is_empty() && (!a.is_terminal() || a.client_status == AllocClientStatus::Failed));
+        open.max_by_key(|a| a.create_index).filter(|_| self.cluster_version() >= ROLLOUTS && !old.is_canary()).map(|alloc| &**alloc)
+    }
+
+    /// Whether the replacement that was started beside `old` is healthy, so that `old` can stop.
+    pub fn has_healthy_replacement(&self, old: &Allocation) -> bool {
+        self.overlapping_replacement(old).is_some_and(Allocation::is_available)
+    }
+
+    /// Whether no allocation refers to the evaluation. Allocations are garbage-collected through theirs.
+    pub fn is_eval_deletable(&self, eval: &Evaluation) -> bool {
+        self.allocs_of_job(&eval.job_key()).all(|alloc| alloc.eval_id != eval.id)
+    }
+}
