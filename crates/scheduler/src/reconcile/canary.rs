@@ -36,8 +36,11 @@ pub(super) fn desired(inputs: &Inputs<'_>, allocs: &[&Arc<Allocation>], stays: &
             let mut known = BTreeMap::new();
             // A deployment succeeds just before its last old allocations stop.
             let updated: BTreeSet<_> = allocs.iter().filter(|a| a.is_available() && is_current(a, inputs.job)).map(|a| &a.name).collect();
-            let mut outdated =
-                allocs.iter().filter(|a| !a.is_terminal() && earlier_version(a, inputs.job).is_some() && !updated.contains(&a.name));
+            // A replacement that has not become healthy is abandoned in favour of the allocation beside it.
+            let serving: BTreeMap<_, _> = allocs.iter().filter(|a| a.is_available()).map(|a| (&a.name, a.create_index)).collect();
+            let is_abandoned = |a: &Allocation| !a.is_available() && serving.get(&a.name).is_some_and(|index| *index < a.create_index);
+            let live = allocs.iter().filter(|a| !a.is_terminal() && !is_abandoned(a));
+            let mut outdated = live.filter(|a| earlier_version(a, inputs.job).is_some() && !updated.contains(&a.name));
             outdated.any(|alloc| updates::change(inputs, alloc, &mut known).or_else(|| stays(alloc)).is_some())
         }
     };
@@ -92,6 +95,10 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, canaries: &[&'a Arc<Allocation>], sl
     }
     let outdated: BTreeMap<_, _> =
         slots.live.iter().filter(|a| !is_current(a, inputs.job)).filter_map(|a| Some((a.index()?, *a))).collect();
-    let indexes = outdated.keys().copied().chain(0..u32::MAX).filter(|index| taken.insert(*index)).take(missing);
+    // Those that can be updated in place come last, because a promoted canary replaces its namesake.
+    let mut known = BTreeMap::new();
+    let mut order: Vec<_> = outdated.iter().map(|(index, a)| (updates::change(inputs, a, &mut known).is_none(), *index)).collect();
+    order.sort_unstable();
+    let indexes = order.into_iter().map(|(_, index)| index).chain(0..u32::MAX).filter(|index| taken.insert(*index)).take(missing);
     needs.canaries.extend(indexes.map(|index| Canary::New(index, outdated.get(&index).copied())));
 }

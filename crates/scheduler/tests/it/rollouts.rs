@@ -359,3 +359,15 @@ proptest! {
         prop_assert_eq!((versions(&w), latest(&w).status), (vec![latest(&w).job_version; 2], DeploymentStatus::Successful), "{}", w.log);
     }
 }
+
+#[test]
+fn returning_to_the_running_version_needs_no_canary() {
+    let stable = web(2, json!({"Canary": 1}));
+    let mut w = running(2, &stable);
+    submit(&mut w, &changed(&web(2, json!({"Canary": 0})), "1"));
+    assert_eq!(versions(&w), [0, 0, 1]);
+    submit(&mut w, &stable);
+    assert_eq!(versions(&w), [2, 2]);
+    heal(&mut w, 1);
+    assert_eq!(latest(&w).status, DeploymentStatus::Successful);
+}
