@@ -24,7 +24,7 @@ pub struct BindMount {
 impl BindMount {
     /// Whether an entry of `volumes` lets the container's own mounts propagate to the host.
     pub fn is_shared(text: &str) -> bool {
-        text.splitn(3, ':').skip(2).flat_map(|options| options.split(',')).any(|option| matches!(option, "shared" | "rshared"))
+        text.splitn(3, ':').skip(2).flat_map(|options| options.split([',', ':'])).any(|option| matches!(option, "shared" | "rshared"))
     }
 
     /// Parses an entry of `volumes`.
@@ -37,7 +37,7 @@ impl BindMount {
             return Err(format!("{} must be source:destination or source:destination:options", quoted(text)));
         };
         let mut mount = Self { source: source.to_owned(), destination: destination.to_owned(), ..Self::default() };
-        for option in parts.flat_map(|options| options.split(',')) {
+        for option in parts.flat_map(|options| options.split([',', ':'])) {
             match option {
                 "ro" => mount.read_only = true,
                 "noexec" => mount.no_exec = true,
@@ -54,5 +54,16 @@ impl BindMount {
             }
         }
         Ok(mount)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_are_separated_by_commas_or_colons() {
+        assert_eq!(BindMount::parse("/a:/b:ro:rprivate").map(|mount| mount.read_only), Ok(true));
+        assert!(BindMount::is_shared("/a:/b:rw:rshared"));
     }
 }

@@ -12,6 +12,7 @@ mod delimiters;
 mod functions;
 mod items;
 mod lookup;
+mod nested;
 mod numbers;
 mod outside;
 mod pattern;
@@ -123,6 +124,7 @@ pub fn check(source: &str, delimiters: &Delimiters) -> Result<BTreeSet<Store>, T
 pub fn render(source: &str, style: &Style, values: &Values) -> Result<Rendered, TemplateError> {
     let (template, rewritten) = parse(source, &style.delimiters)?;
     let work = || template.render(&Context::from(Value::NoValue)).map(|text| bytes::from_text(&text));
+    let work = || nested::scope(source, || parse(source, &style.delimiters).ok().map(|(copy, _)| copy), work);
     let (result, session) = lookup::with_session(values, style.error_on_missing_key, work);
     let mut output = None;
     match result {

@@ -29,6 +29,7 @@ pub(crate) const ALL: &[(&str, Func)] = &[
     ("sprig_squote", |args| each(args, |s| format!("'{s}'"))),
     ("sprig_indent", |args| indented("sprig_indent", args, "")),
     ("sprig_nindent", |args| indented("sprig_nindent", args, "\n")),
+    ("sprig_repeat", repeat),
     ("sprig_replace", texts::replace_all),
     ("sprig_contains", |args| of_part("sprig_contains", args, |s, part| s.contains(part))),
     ("sprig_hasPrefix", |args| of_part("sprig_hasPrefix", args, |s, part| s.starts_with(part))),
@@ -108,6 +109,14 @@ fn indented(name: &str, args: &[Value], before: &str) -> Answer {
     bounded(name, lines.saturating_mul(spaces).saturating_add(subject.len()))?;
     let margin = " ".repeat(spaces);
     Ok(Value::from(format!("{before}{margin}{}", subject.replace('\n', &format!("\n{margin}")))))
+}
+
+/// `repeat COUNT TEXT`.
+fn repeat(args: &[Value]) -> Answer {
+    exactly("sprig_repeat", args, 2)?;
+    let (times, subject) = (count("sprig_repeat", args, 0)?, text("sprig_repeat", args, 1)?);
+    bounded("sprig_repeat", times.saturating_mul(subject.len()))?;
+    Ok(Value::from(subject.repeat(times)))
 }
 
 /// `contains PART TEXT`, and the like.
