@@ -178,6 +178,7 @@ client {
   # node_pool  = "default"
   # cdi_spec_dirs = ["/etc/cdi", "/var/run/cdi"] # CDI device specifications; later directories win
   # raw_exec   = false # allow tasks without a container, with the agent's privileges
+  # allow_caps = ["chown", "kill"] # what exec, java and nix tasks may add; default: Nomad's list
   # host_namespaces = false # tasks that see this node's processes, or have its users (pid_mode, ipc_mode, uts_mode, userns = "host")
 
   # meta {
@@ -260,6 +261,10 @@ client {
   # bridge_network_name         = "floe" # the nftables table has the same name
   # bridge_network_subnet       = "172.26.64.0/20"
   # bridge_network_hairpin_mode = true # an allocation reaches itself through its own port
+  # bridge_network_subnet_ipv6  = "" # such as fd00:26::/64, for a dual-stack bridge
+  # bridge_network_isolate_namespaces = false # drop direct traffic between allocations of different namespaces
+  # cni_path                    = "/opt/cni/bin:/usr/lib/cni:/usr/libexec/cni"
+  # cni_config_dir              = "/opt/cni/config"
   # netns_dir                   = "/run/floe/netns"
   # cgroup_parent               = "floe.slice"
 
@@ -295,6 +300,11 @@ client {
   #   sources    = ["/nix/store"] # directories that oci: and docker-archive: may name
   #   host_paths = false          # whether volumes, mounts and devices may name paths of the host
   #   privileged = false          # allow privileged containers
+  #   allow_caps       = ["chown", "kill"] # what image tasks may have; default: Nomad's list
+  #   allow_runtimes   = []    # "nvidia" lets tasks use GPUs without reserving them
+  #   allow_unconfined = false # allow seccomp=unconfined in security_opt
+  #   auth_config      = ""    # a Docker config.json with credentials or helpers
+  #   auth_helper      = ""    # a credential helper for all other registries
   #   registry "docker.io" {
   #     mirrors       = [] # https://host[:port][/prefix], asked first
   #     insecure      = false # plain HTTP; for trusted networks only

@@ -160,7 +160,7 @@ mod tests {
         assert_eq!(Route::parse(Method::Put, "/v1/job/a/b/versions/x/tag"), Ok(Route::TagJobVersion("a/b".to_owned(), "x".to_owned())));
         assert_eq!(get("/v1/job/periodic/force"), Ok(Route::Job("periodic/force".to_owned())));
         assert_eq!(get("/v1/job/a/force"), Ok(Route::Job("a/force".to_owned())));
-        assert_eq!(Route::parse(Method::Delete, "/v1/evaluations"), Err(RouteError::NotSupportedYet));
+        assert_eq!(Route::parse(Method::Delete, "/v1/evaluations"), Ok(Route::DeleteEvaluations));
         assert_eq!(get("/v1/vars"), Ok(Route::Variables));
         assert_eq!(get("/v1/var/a/b%20c"), Ok(Route::Variable("a/b c".to_owned())));
         assert_eq!(get("/v1/volumes"), Ok(Route::Volumes));

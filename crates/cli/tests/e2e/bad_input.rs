@@ -82,12 +82,9 @@ fn fields_that_are_not_acted_on_are_refused_by_name() {
             }
         };
         let base = || service("x", "exec sleep 10000");
-        refused(base().set(|j| j["Periodic"] = json!({ "Enabled": true, "Spec": "* * * * *", "SpecType": "cron" })), &["periodic"]);
-        refused(base().set(|j| j["Namespace"] = json!("other")), &["namespace"]);
-        refused(base().set(|j| j["Update"]["Canary"] = json!(-1)), &["canary"]);
+        refused(base().set(|j| j["Multiregion"] = json!({ "Regions": [{ "Name": "west" }] })), &["multiregion"]);
         refused(base().task(|t| t["Artifacts"] = json!([{ "GetterSource": "hg::http://x/y" }])), &["artifact"]);
-        refused(base().task(|t| t["Config"]["cap_add"] = json!(["sys_nothing"])), &["cap_add"]);
-        refused(base().network("cni/foo"), &["cni/foo"]);
+        refused(base().task(|t| t["Resources"]["IOPS"] = json!(5)), &["iops"]);
         assert_eq!(agent.api().get("/v1/jobs"), json!([]));
     });
 }
@@ -125,7 +122,6 @@ fn a_bad_configuration_is_refused_before_anything_starts() {
         agent("b.hcl", &format!("{data}server {{\n enabled = true\n colour = 1\n}}")).fails(1, &["unknown key", "colour"]);
         agent("c.hcl", &format!("{data}server {{ enabled = true }}\ntls {{ verify_https_client = true }}"))
             .fails(1, &["not supported yet", "tls"]);
-        agent("d.hcl", &format!("{data}bind_addr = \"0.0.0.0\"\nserver {{ enabled = true }}")).fails(1, &["advertise.rpc"]);
         let clear = "bind_addr = \"192.0.2.1\"\ntls {\n rpc = false\n}\nserver {\n enabled = true\n}";
         agent("d2.hcl", &format!("{data}{clear}")).fails(1, &["without TLS", "127.0.0.1"]);
         agent("d3.hcl", &format!("{data}server {{\n enabled = true\n retry_join = [\"192.0.2.9\"]\n}}"))

@@ -61,9 +61,11 @@ fn a_container_that_publishes_a_port_is_behind_the_bridge() {
         let job = job.network("").static_port("http", 8080, 80);
         assert_eq!(said(&agent, &job), "");
         assert_eq!(Request::new("GET", "/hello").send(([127, 0, 0, 1], 8080).into()).unwrap().text(), "hello from app\n");
-        let on_host = job.group(|g| g["Networks"][0]["Mode"] = json!("host"));
-        let refused = agent.api().send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": on_host.json() }).to_string())).text();
-        assert!(refused.contains("ports cannot be mapped"), "{refused}");
+        // Docker publishes ports in a host-mode group too.
+        let on_host = job.set(|j| j["ID"] = json!("on-host")).network("host").static_port("http", 8081, 80);
+        agent.api().run_one(&on_host);
+        let page = crate::world::eventually("the page", || Request::new("GET", "/hello").send(([127, 0, 0, 1], 8081).into()).ok());
+        assert_eq!(page.text(), "hello from app\n");
     });
 }
 

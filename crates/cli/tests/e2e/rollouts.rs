@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 fn app(script: &str, canary: u32) -> Job {
     let update = json!({"Canary": canary, "AutoRevert": true, "MinHealthyTime": "500ms", "ProgressDeadline": 0});
-    let job = service("app", script).dynamic_port("http", 0).announced("app", &["live"]).restarts(0, 100);
+    let job = service("app", script).network("host").dynamic_port("http", 0).announced("app", &["live"]).restarts(0, 100);
     job.group(|g| (g["Update"], g["Services"][0]["CanaryTags"]) = (update, json!(["next-${NOMAD_ALLOC_INDEX}"])))
 }
 

@@ -110,6 +110,9 @@ fn the_stack_survives_an_update_a_firewall_flush_a_server_stall_and_an_agent_sto
         };
 
         floe(&["job", "run", "-var", "greeting=Updated", "2-app.hcl"]);
+        // The old instances stop after their replacements are healthy.
+        let is_gone = |alloc: &serde_json::Value| alloc["JobVersion"] != 0 || alloc["ClientStatus"] == "complete";
+        api.wait("the old instances stop", "/v1/job/app/allocations", |allocs| allocs.as_array()?.iter().all(is_gone).then_some(()));
         check("update");
 
         run(world.program("nft", &["flush", "ruleset"])).ok();

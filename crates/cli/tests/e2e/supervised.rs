@@ -151,7 +151,7 @@ fn one_that_waits_begins_anew_once_its_configuration_is_right() {
         let mut supervised = Supervised::start(world, &agent);
         assert!(supervised.hears("ready", is_ready).contains("waiting to join the cluster through 127.0.0.1:1"));
         let reload = || world.floe(&["config", "reload", "-address", &format!("http://{}", agent.http())]);
-        agent.reconfigure(|c| c["server"]["retry_join"] = json!(1));
+        agent.reconfigure(|c| c["server"]["retry_join"] = json!([[1]]));
         reload().fails(1, &["server.retry_join"]);
         agent.reconfigure(|c| c["server"]["retry_join"] = json!([first.rpc()]));
         reload().ok();

@@ -135,7 +135,10 @@ fn what_would_lead_elsewhere_is_refused() {
             (mount(json!({ "Volume": "v", "Destination": "/data/../proc" })), "must not contain \"..\""),
             (mount(json!({ "Volume": "v", "Destination": "/proc/sys" })), "is a kernel file system"),
             (mount(json!({ "Volume": "v", "Destination": "/alloc" })), "is a directory that every task has"),
-            (mount(json!({ "Volume": "v", "Destination": "/x", "PropagationMode": "bidirectional" })), "mounts cannot propagate out"),
+            (
+                mount(json!({ "Volume": "v", "Destination": "/x", "PropagationMode": "bidirectional", "ReadOnly": true })),
+                "would be writable",
+            ),
             (mount(json!({ "Volume": "v", "Destination": "/x", "SELinuxLabel": "Z" })), "selinux_label"),
             (mount(json!({ "Volume": "v", "Destination": "/x" })).driver("raw_exec"), "it uses the host file system directly"),
         ] {

@@ -345,7 +345,7 @@ mod tests {
         n.attributes.insert(BRIDGE_ATTRIBUTE.to_owned(), "1".to_owned());
         assert_eq!(obstacle(&j, &n), None);
         j.task_groups[0].networks[0].mode = "cni/mesh".to_owned();
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing network mode \"cni/mesh\"");
+        assert_eq!(obstacle(&j, &n).unwrap(), "missing CNI network \"mesh\" (no file in client.cni_config_dir defines it)");
         n.node_resources.networks.push(NetworkResource { mode: "cni/mesh".to_owned(), ..NetworkResource::default() });
         assert_eq!(obstacle(&j, &n), None);
     }

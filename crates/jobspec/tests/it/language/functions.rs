@@ -239,7 +239,7 @@ fn moments() {
         ("timeadd(\"yesterday\", \"1h\")", "is not a timestamp"),
         ("timeadd(\"2024-01-01T00:00:00Z\", \"1 week\")", "invalid duration"),
         ("formatdate(\"YYYYY\", \"2018-01-02T23:12:01Z\")", "unknown letters"),
-        ("timestamp()", "not supported yet"),
+        ("timestamp()", "unknown function"),
     ]);
 }
 

@@ -16,8 +16,8 @@ fn heredocs_keep_their_lines() {
 
 #[test]
 fn directives_inside_heredocs() {
-    assert_eq!(name("<<-EOF\n  %{ if true ~}\n  yes\n  %{ else ~}\n  no\n  %{ endif ~}\n  end\n  EOF"), "yes\nend\n");
-    assert_eq!(name("<<-EOF\n  %{ for x in [1, 2] ~}\n    - ${x}\n  %{ endfor ~}\n  EOF"), "- 1\n- 2\n");
+    assert_eq!(name("<<-EOF\n  %{ if true ~}\n  yes\n  %{ else ~}\n  no\n  %{ endif ~}\n  end\n  EOF"), "  yes\n  end\n");
+    assert_eq!(name("<<-EOF\n  %{ for x in [1, 2] ~}\n    - ${x}\n  %{ endfor ~}\n  EOF"), "    - 1\n    - 2\n");
     assert_eq!(name("\"%{ for x in [\"a\", \"b\"] }<${x}>%{ endfor }\""), "<a><b>");
     assert_eq!(name("\"%{ if false }x%{ endif }y\""), "y");
 }
