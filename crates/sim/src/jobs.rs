@@ -142,6 +142,7 @@ impl World {
 
     fn is_at_rest(&self, counts: &[u64]) -> Result<(), String> {
         let state = self.newest().ok_or("no server is open")?;
+        crate::rollouts::unsettled(&state).map_or(Ok(()), Err)?;
         if let Some(eval) = state.evals().find(|eval| !eval.is_terminal()) {
             let of = if eval.status == EvalStatus::Blocked { " though there is room" } else { "" };
             return Err(format!("evaluation {} of {} ({}) is {}{of}", eval.id, eval.job_id, eval.triggered_by, eval.status));
@@ -156,7 +157,6 @@ impl World {
                 return Err(format!("of svc{number} {count} are wanted, {} are placed, {running} run", placed.len()));
             }
         }
-        crate::rollouts::unsettled(&state).map_or(Ok(()), Err)?;
         for (number, node) in self.nodes.iter().enumerate() {
             let id = node_id(number);
             let expected = if node.is_alive.get() { NodeStatus::Ready } else { NodeStatus::Down };

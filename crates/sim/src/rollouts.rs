@@ -101,8 +101,17 @@ pub(crate) fn check(world: &World, (before, state): (&State, &State), outcome: &
 
 /// Why the jobs have not converged.
 pub(crate) fn unsettled(state: &State) -> Option<String> {
-    JOBS.map(key).iter().find_map(|key| {
-        let (deployment, live) = (state.latest_deployment(key)?, state.allocs_of_job(key).filter(|a| !a.is_terminal()).count());
-        (deployment.is_active() || live != 2).then(|| format!("{} has {live} allocations and a {} deployment", key.id, deployment.status))
-    })
+    let is_unsettled = |key: &JobKey| {
+        let live = state.allocs_of_job(key).filter(|a| !a.is_terminal()).count();
+        state.latest_deployment(key).is_some_and(|deployment| deployment.is_active() || live != 2)
+            || state.evals_of_job(key).any(|eval| !eval.is_terminal())
+    };
+    let describe = |key: JobKey| {
+        let live = state.allocs_of_job(&key).filter(|a| !a.is_terminal());
+        let allocs: Vec<_> = live.map(|a| (&a.name, a.job_version(), a.client_status, a.is_healthy())).collect();
+        let deployment = state.latest_deployment(&key).map(|d| (d.job_version, &d.status_description));
+        let job = state.job(&key).map(|job| (job.version, state.dependencies(job)));
+        format!("{} is {job:?}, with deployment {deployment:?} and allocations {allocs:?}", key.id)
+    };
+    JOBS.map(key).iter().any(is_unsettled).then(|| JOBS.map(key).map(describe).join("; "))
 }

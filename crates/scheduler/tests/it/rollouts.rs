@@ -371,3 +371,12 @@ fn returning_to_the_running_version_needs_no_canary() {
     heal(&mut w, 1);
     assert_eq!(latest(&w).status, DeploymentStatus::Successful);
 }
+
+#[test]
+fn a_wanted_service_that_its_node_has_stopped_is_replaced() {
+    let mut w = running(1, &web(1, json!({})));
+    let stopped = of_version(&w, 0);
+    w.report_alloc(&stopped, Complete, None);
+    tick(&mut w);
+    assert_ne!(of_version(&w, 0).id, stopped.id);
+}

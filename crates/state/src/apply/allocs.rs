@@ -32,7 +32,8 @@ impl Writer<'_> {
                 alloc = self.reconcile_reported(alloc);
                 reconnected.insert(key.clone(), old.node_id.clone());
             }
-            let is_failed = alloc.client_status == AllocClientStatus::Failed || self.ended_unseen(&old, &alloc);
+            let is_failed =
+                alloc.client_status == AllocClientStatus::Failed || self.ended_unseen(&old, &alloc) || self.is_ended_service(&alloc);
             if is_failed && !alloc.is_server_terminal() {
                 ended_badly.insert(key.clone());
             }
@@ -59,6 +60,12 @@ impl Writer<'_> {
         let is_service = new.job.as_ref().is_some_and(|j| !j.job_type.is_batch());
         let since = if self.state.cluster_version() >= ENDED_AFTER_A_PLAN { old.create_index } else { old.modify_index };
         is_service && new.client_status.is_terminal() && since < self.state.restored().index
+    }
+
+    /// A service never ends by itself, but recovery from quorum loss can discard the entry that stopped it.
+    fn is_ended_service(&self, alloc: &Allocation) -> bool {
+        let is_service = alloc.job.as_ref().is_some_and(|job| job.job_type == floe_model::JobType::Service);
+        self.has_rollouts() && is_service && alloc.client_status.is_terminal()
     }
 
     fn merge_update(&self, old: &Arc<Allocation>, update: &AllocUpdate) -> Allocation {
