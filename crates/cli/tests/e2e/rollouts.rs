@@ -27,7 +27,7 @@ fn a_service_is_updated_rolled_back_and_restarted() {
         run("job tag apply -name good app").ok();
 
         // The client must not judge it healthy, however late it notices the exit.
-        submit(app("exit 1", 0).group(|g| g["Update"]["MinHealthyTime"] = json!("1m"))).fails(2, &[]);
+        submit(app("exit 1", 0).group(|g| g["Update"]["MinHealthyTime"] = json!("50s"))).fails(2, &[]);
         assert!(run("job deployments app").ok().contains("rolling back to job version 0"));
         assert_eq!(only_instance()["AllocID"], first["AllocID"]);
 

@@ -22,6 +22,7 @@ const PROBES: &[(&str, &str)] = &[
     ("update.health_check", r#""task_states""#),
     ("group.consul", r#"{"Cluster": "second"}"#),
     ("group.volume", r#"{"data": {}}"#),
+    ("network.cni", "null"),
     ("network.mode", r#""bridge""#),
     ("service.provider", "null"),
     ("service.on_update", "null"),

@@ -1,7 +1,8 @@
 //! Compares every function with Nomad.
 //!
 //! Each line of `nomad.jsonl` has a template and the file that Nomad 2.0 (consul-template 0.42.1) rendered from it over the values below: a string,
-//! an array of bytes, or null for an error. Where floe differs, the line also has floe's result and the reason.
+//! an array of bytes, or null for an error. Where floe differs, the line also has floe's result and the reason. Nomad had `executeTemplate`
+//! removed from its `function_denylist`.
 
 use super::*;
 use serde_json::{Value as Json, json};
