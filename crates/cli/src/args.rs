@@ -7,6 +7,7 @@ mod cluster;
 pub(crate) mod events;
 mod exec;
 mod fs;
+pub(crate) mod import;
 mod job;
 mod keyring;
 mod node;
@@ -121,6 +122,8 @@ pub(crate) enum Command {
     Status(JobStatusArgs),
     /// Follow changes to jobs, allocations, nodes and other objects
     Events(events::EventsArgs),
+    /// Copy namespaces, node pools, ACL policies, variables and jobs from a running Nomad cluster
+    Import(import::ImportArgs),
     /// Query service discovery
     Service {
         #[command(subcommand)]

@@ -65,7 +65,8 @@ pub fn decode<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T, String> 
     }
     let decoded = crate::wire::from_slice::<T>(json).map_err(|error| error.to_string())?;
     let raw: Value = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-    match decoded.unknown.iter().find(|path| !raw.get(path.as_str()).is_some_and(is_unset)) {
+    // Nomad derives `Hash` from the other fields.
+    match decoded.unknown.iter().find(|path| *path != "Hash" && !raw.get(path.as_str()).is_some_and(is_unset)) {
         Some(path) => Err(format!("not supported yet: field {path}; remove it")),
         None => Ok(decoded.value),
     }

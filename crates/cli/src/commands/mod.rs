@@ -8,6 +8,7 @@ mod cluster;
 mod drain;
 mod events;
 mod fmt;
+mod import;
 mod init;
 mod job;
 mod monitor;
@@ -59,6 +60,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Agent(args) => crate::agent::command(&args),
         Command::Status(args) => status::command(global, &args),
         Command::Events(args) => wait(events::follow(&client(global)?, &args)),
+        Command::Import(args) => wait(import::command(&client_from(global, Variables::Floe)?, &args)),
         Command::Fmt(args) => fmt::command(&args),
         Command::Up(args) => up::command(&args),
         Command::Job { command } => match command {
@@ -178,7 +180,19 @@ async fn reload(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
 
 /// A client of the agent that flags and environment name.
 fn client(global: &Global) -> anyhow::Result<ApiClient> {
-    let env = |names: [&str; 2]| names.iter().find_map(|n| std::env::var(n).ok()).filter(|v| !v.is_empty());
+    client_from(global, Variables::FloeAndNomad)
+}
+
+/// Which environment variables configure a client.
+#[derive(Clone, Copy, PartialEq)]
+enum Variables {
+    Floe,
+    FloeAndNomad,
+}
+
+fn client_from(global: &Global, variables: Variables) -> anyhow::Result<ApiClient> {
+    let is_read = |name: &&&str| variables == Variables::FloeAndNomad || name.starts_with("FLOE_");
+    let env = |names: [&str; 2]| names.iter().filter(is_read).find_map(|n| std::env::var(n).ok()).filter(|v| !v.is_empty());
     let address = global.address.clone().or_else(|| env(["FLOE_ADDR", "NOMAD_ADDR"]));
     let address = address.unwrap_or_else(|| format!("http://127.0.0.1:{}", floe_api::HTTP_PORT));
     let namespace = global.namespace.clone().or_else(|| env(["FLOE_NAMESPACE", "NOMAD_NAMESPACE"]));

@@ -63,6 +63,7 @@ mod host_programs;
 mod host_volumes;
 mod hostile_images;
 mod images;
+mod import;
 mod integrations;
 mod inventory;
 mod isolation;

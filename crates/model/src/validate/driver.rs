@@ -257,6 +257,8 @@ fn ports(report: &mut Report, key: &str, map: &serde_json::Map<String, Value>) {
 
 /// A port, written as a number or as text.
 pub fn port_number(value: &Value) -> Option<u16> {
+    let mut value = value.clone();
+    coerce::restore_integers(&mut value);
     let number = match value {
         Value::String(text) => text.parse().ok(),
         other => other.as_u64().and_then(|n| u16::try_from(n).ok()),

@@ -10,7 +10,22 @@ pub(crate) fn coerce_config(task: &mut Task) {
         if task.driver == "podman" && *key == "entrypoint" && value.is_string() {
             *value = Value::Array(vec![value.take()]);
         }
+        restore_integers(value);
         coerce(*kind, value);
+    }
+}
+
+/// Nomad's API writes the integers of a `config` as `80.0`.
+pub(super) fn restore_integers(value: &mut Value) {
+    match value {
+        Value::Number(number) if number.is_f64() => {
+            if let Some(whole) = number.to_string().strip_suffix(".0").and_then(|digits| digits.parse::<i64>().ok()) {
+                *value = whole.into();
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(restore_integers),
+        Value::Object(fields) => fields.values_mut().for_each(restore_integers),
+        _ => {}
     }
 }
 

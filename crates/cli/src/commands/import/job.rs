@@ -1,0 +1,66 @@
+//! Turns a job as Nomad stores it back into one that can be submitted.
+
+use serde_json::Value;
+
+/// Constraints that Nomad adds to describe its own requirements, as target prefix and value. floe's nodes would fail them.
+const IMPLICIT: &[(&str, &str)] = &[
+    ("${attr.vault.version}", ">= 0.6.1"),
+    ("${attr.consul.version}", ">= 1.8.0"),
+    ("${attr.nomad.version}", ">= 1.4.0"),
+    ("${attr.plugins.cni.version.", ">= 0.4.0"),
+];
+
+fn is_implicit(constraint: &Value) -> bool {
+    let text = |field: &str| constraint.get(field).and_then(Value::as_str).unwrap_or_default();
+    let is_listed = IMPLICIT.iter().any(|(target, value)| text("LTarget").starts_with(target) && text("RTarget") == *value);
+    (is_listed && text("Operand") == "semver") || text("LTarget") == "${attr.os.signals}"
+}
+
+fn items<'v>(value: &'v mut Value, field: &str) -> impl Iterator<Item = &'v mut Value> + use<'v> {
+    value.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten()
+}
+
+fn remove_implicit_constraints(owner: &mut Value) {
+    if let Some(Value::Array(constraints)) = owner.get_mut("Constraints") {
+        constraints.retain(|constraint| !is_implicit(constraint));
+    }
+}
+
+/// Removes what Nomad derived. The job is stopped unless `start` is set and it is active in Nomad.
+pub(super) fn prepare(job: &mut Value, start: bool) {
+    let Some(fields) = job.as_object_mut() else { return };
+    // Nomad keeps a remnant of the job's update block here, and the whole of it in each group.
+    fields.remove("Update");
+    // The target cluster has its own region.
+    fields.remove("Region");
+    if !start || fields.get("Status").is_some_and(|status| status == "dead") {
+        fields.insert("Stop".to_owned(), true.into());
+    }
+    for group in items(job, "TaskGroups") {
+        remove_implicit_constraints(group);
+        items(group, "Tasks").for_each(remove_implicit_constraints);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_nomads_own_constraints_are_removed() {
+        let constraint = |target: &str, value: &str| json!({"LTarget": target, "RTarget": value, "Operand": "semver"});
+        let own = constraint("${attr.consul.version}", ">= 1.15.0");
+        let added = [constraint("${attr.consul.version}", ">= 1.8.0"), constraint("${attr.plugins.cni.version.bridge}", ">= 0.4.0")];
+        let mut job = json!({"Status": "running", "Update": {}, "TaskGroups": [{"Constraints": [own], "Tasks": [{"Constraints": added}]}]});
+        prepare(&mut job, true);
+        assert_eq!(job, json!({"Status": "running", "TaskGroups": [{"Constraints": [own], "Tasks": [{"Constraints": []}]}]}));
+    }
+
+    #[test]
+    fn a_finished_job_is_not_run_again() {
+        let mut job = json!({"Status": "dead", "Stop": false});
+        prepare(&mut job, true);
+        assert_eq!(job, json!({"Status": "dead", "Stop": true}));
+    }
+}

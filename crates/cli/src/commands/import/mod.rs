@@ -1,0 +1,168 @@
+//! `floe import`: copies objects from a Nomad cluster, to which it sends only GET requests.
+
+mod job;
+
+use crate::{args::import::ImportArgs, output};
+use anyhow::{Context, anyhow, ensure};
+use floe_api::{
+    ApiClient, ApiError,
+    client::escape,
+    types::{AclPolicy, JobRegisterResponse, JobValidateResponse, Variable},
+};
+use floe_jobspec::{Format, ParseInput};
+use floe_model::{
+    tenancy::{self, NamespaceSpec, NodePool},
+    variable, wire,
+};
+use serde_json::{Value, json};
+use std::{path::PathBuf, process::ExitCode};
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    NodePool,
+    Namespace,
+    Policy,
+    Variable,
+    Job,
+}
+
+impl Kind {
+    /// Each may refer to those before it.
+    const ALL: [Kind; 5] = [Kind::NodePool, Kind::Namespace, Kind::Policy, Kind::Variable, Kind::Job];
+
+    /// Its name for people, its list route, the prefix of its own route, and the field that identifies it.
+    fn parts(self) -> [&'static str; 4] {
+        match self {
+            Kind::NodePool => ["node pool", "/v1/node/pools", "/v1/node/pool/", "Name"],
+            Kind::Namespace => ["namespace", "/v1/namespaces", "/v1/namespace/", "Name"],
+            Kind::Policy => ["ACL policy", "/v1/acl/policies", "/v1/acl/policy/", "Name"],
+            Kind::Variable => ["variable", "/v1/vars", "/v1/var/", "Path"],
+            Kind::Job => ["job", "/v1/jobs", "/v1/job/", "ID"],
+        }
+    }
+}
+
+fn text<'v>(value: &'v Value, field: &str) -> &'v str {
+    value.get(field).and_then(Value::as_str).unwrap_or_default()
+}
+
+struct Import<'a> {
+    source: ApiClient,
+    target: &'a ApiClient,
+    args: &'a ImportArgs,
+}
+
+/// Exits with 2 if an object could not be copied.
+pub(super) async fn command(target: &ApiClient, args: &ImportArgs) -> anyhow::Result<ExitCode> {
+    let about = target.agent_self().await.context("reach floe")?;
+    ensure!(about.stats.contains_key("floe"), "{} is not a floe agent: set -address or FLOE_ADDR to the new cluster", target.address());
+    let import = Import { source: source(&args.from)?, target, args };
+    ensure!(import.source.address() != target.address(), "-from and -address name the same agent");
+    let mut failures = 0;
+    for kind in Kind::ALL {
+        for entry in import.list(kind).await? {
+            let [noun, _, _, key] = kind.parts();
+            let namespace = Some(text(&entry, "Namespace")).filter(|namespace| !namespace.is_empty());
+            let label = format!("{noun} {:?}{}", text(&entry, key), namespace.map(|n| format!(" in namespace {n:?}")).unwrap_or_default());
+            match import.copy(kind, &entry).await {
+                Ok(outcome) => output::line(format!("{label}: {outcome}")),
+                Err(error) => {
+                    failures += 1;
+                    output::line(format!("{label}: FAILED: {error:#}"));
+                }
+            }
+        }
+    }
+    if failures > 0 {
+        output::warning(&format!("{failures} objects {} copied", if args.dry_run { "cannot be" } else { "were not" }));
+    }
+    Ok(ExitCode::from(if failures > 0 { 2 } else { 0 }))
+}
+
+fn source(address: &str) -> anyhow::Result<ApiClient> {
+    let env = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let ca_cert = env("NOMAD_CACERT").map(PathBuf::from);
+    let tls = address.starts_with("https://").then(|| floe_https::trust(ca_cert.as_deref())).transpose()?;
+    ApiClient::with_tls(address, (None, env("NOMAD_TOKEN")), tls).map_err(|error| anyhow!(error))
+}
+
+impl Import<'_> {
+    /// Leaves out child jobs and the built-in node pools.
+    async fn list(&self, kind: Kind) -> anyhow::Result<Vec<Value>> {
+        let [_, path, ..] = kind.parts();
+        let entries = match self.source.get::<Option<Vec<Value>>>(path, &[("namespace", "*".to_owned())]).await {
+            // Nomad before 1.6 has no node pools.
+            Err(error) if error.is_not_found() && kind == Kind::NodePool => None,
+            Err(error) if kind == Kind::Policy && error.to_string().contains("ACL support disabled") => None,
+            other => other.with_context(|| format!("read {path} from {}", self.source.address()))?.value,
+        };
+        let is_built_in = |entry: &Value| kind == Kind::NodePool && matches!(text(entry, "Name"), "all" | "default");
+        Ok(entries.into_iter().flatten().filter(|entry| text(entry, "ParentID").is_empty() && !is_built_in(entry)).collect())
+    }
+
+    /// Returns what happened to the object.
+    async fn copy(&self, kind: Kind, entry: &Value) -> anyhow::Result<String> {
+        let [_, _, prefix, key] = kind.parts();
+        let name = text(entry, key);
+        let name = if kind == Kind::Variable { name.split('/').map(escape).collect::<Vec<_>>().join("/") } else { escape(name) };
+        let (path, query) = (format!("{prefix}{name}"), [("namespace", text(entry, "Namespace").to_owned())]);
+        let exists = self.target.get::<Value>(&path, &query).await.map(|_| true).or_else(not_found)?;
+        if exists && !self.args.overwrite {
+            return Ok("kept, because floe already has it".to_owned());
+        }
+        let mut object: Value = self.source.get(&path, &query).await.context("read it from Nomad")?.value;
+        if kind == Kind::Job {
+            job::prepare(&mut object, self.args.start);
+            return self.copy_job(&path, &query, object).await;
+        }
+        let object = checked(kind, object)?;
+        if self.args.dry_run {
+            return Ok("would be copied".to_owned());
+        }
+        self.target.put::<Value>(&path, &query, &object).await?;
+        Ok("copied".to_owned())
+    }
+
+    async fn copy_job(&self, path: &str, query: &[(&str, String)], job: Value) -> anyhow::Result<String> {
+        let state = if job.get("Stop").is_some_and(|stop| stop == true) { "stopped" } else { "started" };
+        let request = json!({ "Job": job });
+        let (verb, warnings) = if self.args.dry_run {
+            let response: JobValidateResponse = self.target.put("/v1/validate/job", query, &request).await?.value;
+            ensure!(response.error.is_empty(), response.error);
+            ("would be copied", response.warnings)
+        } else {
+            ("copied", self.target.put::<JobRegisterResponse>(path, query, &request).await?.value.warnings)
+        };
+        Ok(warnings.lines().fold(format!("{verb}, {state}"), |text, warning| format!("{text}\n  warning: {warning}")))
+    }
+}
+
+fn not_found(error: ApiError) -> Result<bool, ApiError> {
+    if error.is_not_found() { Ok(false) } else { Err(error) }
+}
+
+/// Applies the server's checks, so that a dry run finds the same problems. Returns the body to write.
+fn checked(kind: Kind, object: Value) -> anyhow::Result<Value> {
+    let bytes = object.to_string().into_bytes();
+    match kind {
+        Kind::NodePool => tenancy::decode::<NodePool>(&bytes).and_then(|pool| pool.check()).map_err(|error| anyhow!(error))?,
+        Kind::Namespace => tenancy::decode::<NamespaceSpec>(&bytes).and_then(|spec| spec.check()).map_err(|error| anyhow!(error))?,
+        Kind::Policy => {
+            let rules = wire::from_slice::<AclPolicy>(&bytes)?.value.rules;
+            let format = if Format::sniff(&rules) == Format::Json { Format::Json } else { Format::Hcl2 };
+            let parsed = floe_jobspec::parse_policy(&ParseInput::text(&rules, "policy", format)).map_err(|error| anyhow!("{error}"))?;
+            if !rules.trim().is_empty() {
+                parsed.check()?;
+            }
+        }
+        Kind::Variable => {
+            // A lock belongs to its holder in the old cluster.
+            let Variable { path, items, .. } = wire::from_slice::<Variable>(&bytes)?.value;
+            variable::check_path(&path).map_err(|error| anyhow!("{error}"))?;
+            variable::check_items(&items).map_err(|error| anyhow!("{error}"))?;
+            return Ok(json!({ "Items": items }));
+        }
+        Kind::Job => {}
+    }
+    Ok(object)
+}
