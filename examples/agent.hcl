@@ -32,6 +32,11 @@ data_dir = "/var/lib/floe"
 # Access control (docs/guide/access.md). Without it, every API caller has all permissions.
 # acl {
 #   enabled = true # with -dev, and where tls.rpc is false, the default is false
+#   open_bootstrap = false # true: while no management token exists, any caller can create one
+# }
+
+# telemetry {
+#   publish_allocation_metrics = false # true: /v1/metrics shows jobs and allocations without a token
 # }
 
 # The address (and port) that other agents use, if it differs from the listening one. This, bind_addr and

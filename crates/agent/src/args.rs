@@ -24,6 +24,9 @@ pub struct AgentArgs {
     /// Bind address of the RPC port; defaults to 127.0.0.1
     #[arg(long, value_name = "IP")]
     pub bind: Option<String>,
+    /// Enforce ACLs; they are on by default, except with -dev
+    #[arg(long)]
+    pub acl_enabled: bool,
     /// Run as a server
     #[arg(long)]
     pub server: bool,

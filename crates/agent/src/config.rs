@@ -87,6 +87,10 @@ pub struct AgentConfig {
     pub tls: bool,
     /// Whether it is looked who asks something of the API.
     pub(crate) acl: bool,
+    /// Whether the first management token may be created without a token.
+    pub(crate) open_bootstrap: bool,
+    /// Whether the metrics of jobs and allocations may be read without a token.
+    pub(crate) public_workload_metrics: bool,
     /// What lets this machine into a cluster.
     pub(crate) join_token: Option<String>,
     /// Where that is to be found.
@@ -196,7 +200,8 @@ impl AgentConfig {
         if !file.client.advertise_ip.is_empty() {
             file.client.advertise_ip = machine.address("client.advertise_ip", &file.client.advertise_ip)?.to_string();
         }
-        let tls = file.tls.rpc.unwrap_or(!args.dev);
+        let wants_acl = args.acl_enabled.then_some(true).or(file.acl.enabled);
+        let tls = file.tls.rpc.unwrap_or(!args.dev || wants_acl == Some(true));
         if !tls && !bind.is_loopback() {
             bail!(
                 "bind address {bind} without TLS: any caller that can reach the port would be trusted; use 127.0.0.1, or remove tls.rpc = \
@@ -206,9 +211,9 @@ impl AgentConfig {
         if !tls && file.server.bootstrap_expect.is_some_and(|expect| expect > 1) {
             bail!("server.bootstrap_expect of more than 1 needs TLS: remove tls.rpc = false (and -dev), or start with one server");
         }
-        let acl = file.acl.enabled.unwrap_or(tls);
+        let acl = wants_acl.unwrap_or(tls);
         if acl && !tls {
-            bail!("acl.enabled needs TLS between agents, or callers could bypass ACLs on the RPC port: remove tls.rpc = false (and -dev)");
+            bail!("acl.enabled needs TLS between agents, or callers could bypass ACLs on the RPC port: remove tls.rpc = false");
         }
         let api = api::configured(&file, machine, (acl, server))?;
         let advertise_rpc = Some(file.advertise.rpc.clone()).filter(|a| !a.is_empty());
@@ -245,6 +250,8 @@ impl AgentConfig {
             advertise_rpc,
             tls,
             acl,
+            open_bootstrap: file.acl.open_bootstrap.unwrap_or(args.dev && api.is_none()),
+            public_workload_metrics: file.telemetry.publish_allocation_metrics == Some(true),
             api,
             join_token: join_token_file.as_deref().map(join_token).transpose()?.flatten(),
             join_token_file,

@@ -169,6 +169,8 @@ impl Agent {
         }
         let servers = Servers::new(common.channels.clone(), known_servers(common));
         self.servers = Some(servers.clone());
+        let mut access = self.operator.as_deref().map_or_else(AccessControl::off, AccessControl::with_operator);
+        (access.open_bootstrap, access.public_workload_metrics) = (config.open_bootstrap, config.public_workload_metrics);
         let agent = http::Agent {
             server: self.server.clone(),
             node: Arc::default(),
@@ -176,7 +178,7 @@ impl Agent {
             security: common.security.clone(),
             config: self.shown.clone(),
             reloads: around.reloads.clone(),
-            access: self.operator.as_deref().map_or_else(AccessControl::off, AccessControl::with_operator),
+            access,
             version: VERSION,
         };
         // The RPC port is open before the client starts, because that registers at once.

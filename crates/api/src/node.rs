@@ -205,6 +205,10 @@ pub trait NodeApi: Send + Sync + 'static {
     fn health(&self) -> PartHealth;
     /// Figures for monitoring.
     fn samples(&self) -> Vec<Sample>;
+    /// Measures the host, and the tasks of the namespaces that `is_visible` accepts.
+    fn usage_samples(&self, _is_visible: &dyn Fn(&floe_model::Namespace) -> bool) -> BoxFuture<'static, Vec<Sample>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
     /// A task's output, as it comes.
     fn logs(&self, request: LogRequest) -> BoxFuture<'static, Result<BoxStream<'static, Result<LogPiece, LogError>>, LogError>>;
 

@@ -1,6 +1,7 @@
 //! Requests and responses, with the JSON names that clients know.
 
 mod acl;
+mod allocation;
 mod batch;
 mod plan;
 mod rollout;
@@ -8,6 +9,7 @@ mod scaling;
 mod volumes;
 
 pub use acl::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken};
+pub use allocation::AllocationDetails;
 pub use batch::{JobDispatchRequest, JobDispatchResponse, SchedulerConfigResponse, SchedulerUpdateResponse};
 pub use plan::{JobPlanRequest, JobPlanResponse, PlanAnnotations};
 pub use rollout::{
@@ -20,7 +22,7 @@ pub use volumes::{HostVolumeDetails, HostVolumeRequest, HostVolumeResponse, Host
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, DeploymentId, EvalId, Job, JobId, JobStatus, JobType, Namespace, Nanos,
     Node, NodeId, NodeStatus, StringMap, TaskState, Timestamp,
-    alloc::{AllocDeploymentStatus, RescheduleTracker},
+    alloc::{AllocDeploymentStatus, DesiredTransition, RescheduleTracker},
     diff::JobDiff,
     job::{JobSubmission, JobSummary},
     node::{DrainMetadata, DriverInfo, NodeReservedResources, NodeResources, SchedulingEligibility},
@@ -159,6 +161,7 @@ wire! {
         "AllocatedResources" allocated_resources: Option<AllocatedResources>,
         "DesiredStatus" desired_status: AllocDesiredStatus,
         "DesiredDescription" desired_description: String,
+        "DesiredTransition" desired_transition: DesiredTransition,
         "ClientStatus" client_status: AllocClientStatus,
         "ClientDescription" client_description: String,
         "TaskStates" task_states: BTreeMap<String, TaskState>,
@@ -282,6 +285,7 @@ wire! {
         "SerfStatus" serf_status: String,
         "Version" version: String,
         "Leader" leader: bool,
+        #[serde(with = "duration_text")]
         "LastContact" last_contact: Nanos,
         "LastTerm" last_term: u64,
         "LastIndex" last_index: u64,
@@ -490,6 +494,7 @@ impl From<&Allocation> for AllocationListStub {
             allocated_resources: None,
             desired_status: a.desired_status,
             desired_description: a.desired_description.clone(),
+            desired_transition: a.desired_transition.clone(),
             client_status: a.client_status,
             client_description: a.client_description.clone(),
             task_states: a.task_states.clone(),
@@ -560,5 +565,20 @@ impl JobListStub {
             submit_time: job.submit_time,
             meta: None,
         }
+    }
+}
+
+/// Writes a duration as text, such as `"1.5ms"`, and reads text or nanoseconds.
+mod duration_text {
+    use floe_model::Nanos;
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    pub(super) fn serialize<S: Serializer>(duration: &Nanos, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(duration)
+    }
+
+    /// Goes through `Value` so that the OpenAPI document does not declare an integer.
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Nanos, D::Error> {
+        Nanos::deserialize(serde_json::Value::deserialize(from)?).map_err(Error::custom)
     }
 }

@@ -14,6 +14,12 @@ pub(crate) const SHORT: &[(&str, &[&str])] = &[
     ("exec", &["alloc", "exec"]),
     ("alloc-status", &["alloc", "status"]),
     ("node-status", &["node", "status"]),
+    ("action", &["job", "action"]),
+    ("start", &["job", "start"]),
+    ("fs", &["alloc", "fs"]),
+    ("eval-status", &["eval", "status"]),
+    ("node-drain", &["node", "drain"]),
+    ("server-members", &["server", "members"]),
 ];
 
 /// Flags of `alloc exec`, and those of every command, that the next word belongs to.

@@ -31,8 +31,11 @@ pub(crate) enum Change {
     Volume(MadeVolume),
     NoVolume(VolumeId),
     /// What was said of the node while it ran.
-    Said(BTreeMap<String, Option<String>>),
+    Said(Said),
 }
+
+/// Dynamic node metadata. `None` unsets a key.
+pub(crate) type Said = BTreeMap<String, Option<String>>;
 
 /// Why nothing was written, in words.
 #[derive(Clone, Debug, thiserror::Error)]

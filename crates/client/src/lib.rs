@@ -45,6 +45,7 @@ mod keeper;
 mod link;
 mod logs;
 mod metadata;
+mod metrics;
 mod networking;
 mod node;
 mod packages;

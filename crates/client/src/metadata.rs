@@ -1,21 +1,15 @@
 //! What jobs see of the node as `${meta.KEY}`: what the configuration says, and what somebody said while the node ran, which wins and outlives the agent.
 
 use crate::{
-    db::{Change, Db},
+    db::{Change, Db, Said},
     runner::Shared,
 };
 use floe_api::node::{NodeError, NodeMetadata};
 use floe_model::{Node, StringMap};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// How much may be said in all, in bytes: every server keeps it.
 const MOST: usize = 64 * 1024;
-
-/// What was said while the node ran; `None` hides what the configuration says.
-pub(crate) type Said = BTreeMap<String, Option<String>>;
 
 /// Who changes it has it alone until the change is on disk.
 pub(crate) struct Metadata {

@@ -4,13 +4,14 @@ use crate::{
     clock,
     config::{ClientConfig, Description},
     cores::Cores,
-    db::Db,
+    db::{Db, Said},
     devices::{self, Fingerprint, Nvidia},
     disk, drivers, exec, fingerprint, forward, fs, gc, keeper,
     keeper::{Entry, Keeper, Registry, StopAll},
     link::{self, Link},
     logs,
-    metadata::{self, Metadata, Said},
+    metadata::{self, Metadata},
+    metrics,
     packages::Packages,
     paths::{NodePaths, shim_id},
     report::Reporter,
@@ -28,7 +29,7 @@ use floe_api::{
     types::PartHealth,
 };
 use floe_images::Images;
-use floe_model::{AllocClientStatus, AllocId, Allocation, HostVolume, NodeId, Timestamp, VolumeId};
+use floe_model::{AllocId, Allocation, HostVolume, NodeId, Timestamp, VolumeId};
 use floe_network::{Attachment, Network};
 use floe_runtime::{Attached, TaskHandle};
 use floe_store::{DataFolder, LocalError, LocalState, local::NodeIdentity};
@@ -628,36 +629,17 @@ impl NodeApi for Client {
     }
 
     fn samples(&self) -> Vec<Sample> {
-        let mut by_status: BTreeMap<AllocClientStatus, u64> = BTreeMap::new();
-        let mut held = floe_model::resources::Amounts::default();
-        for entry in self.inner.registry.read().values() {
-            let running = !entry.runner.has_ended();
-            *by_status.entry(if running { AllocClientStatus::Running } else { AllocClientStatus::Complete }).or_default() += 1;
-            if running {
-                held = held.plus(entry.alloc.allocated_resources.amounts());
-            }
-        }
-        let free = self.inner.shared.node().capacity().minus(held);
-        let count = |s| by_status.get(&s).copied().unwrap_or(0) as f64;
-        let uptime = clock::now().since(self.inner.started).as_millis() / 1000;
-        let sample = |name, help, value: f64| Sample { name, help, labels: Vec::new(), value };
-        let mut samples = vec![
-            sample("nomad_client_uptime", "Seconds since the client started", uptime as f64),
-            sample("nomad_client_allocations_running", "Allocations that have not finished", count(AllocClientStatus::Running)),
-            sample(
-                "nomad_client_allocations_terminal",
-                "Terminal allocations that are not yet garbage-collected",
-                count(AllocClientStatus::Complete),
-            ),
-            sample("nomad_client_allocated_cpu", "Allocated CPU in MHz", held.cpu_mhz as f64),
-            sample("nomad_client_allocated_memory", "Allocated memory in MiB", held.memory_mb as f64),
-            sample("nomad_client_allocated_disk", "Allocated disk in MiB", held.disk_mb as f64),
-            sample("nomad_client_unallocated_cpu", "Unallocated CPU in MHz", free.cpu_mhz as f64),
-            sample("nomad_client_unallocated_memory", "Unallocated memory in MiB", free.memory_mb as f64),
-            sample("nomad_client_unallocated_disk", "Unallocated disk in MiB", free.disk_mb as f64),
-        ];
-        samples.extend(self.inner.shared.forwarders.status().into_iter().flat_map(forward::samples));
+        let Inner { shared, registry, started, .. } = &*self.inner;
+        let mut samples = metrics::of_client(&shared.node(), registry, &shared.reporter, clock::now().since(*started));
+        samples.extend(shared.forwarders.status().into_iter().flat_map(forward::samples));
         samples
+    }
+
+    fn usage_samples(&self, is_visible: &dyn Fn(&floe_model::Namespace) -> bool) -> BoxFuture<'static, Vec<Sample>> {
+        let is_wanted = |entry: &&Entry| !entry.runner.has_ended() && is_visible(&entry.alloc.namespace);
+        let entries = self.inner.registry.read().values().filter(is_wanted).cloned().collect();
+        let shared = &self.inner.shared;
+        Box::pin(metrics::measure(self.inner.looks.clone(), shared.paths.clone(), shared.node(), entries))
     }
 
     fn act(&self, request: ActRequest) -> BoxFuture<'static, Result<(), ActError>> {

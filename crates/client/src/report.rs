@@ -37,6 +37,11 @@ impl Reporter {
         self.wake.notify_one();
     }
 
+    /// The last reported status of an allocation.
+    pub(crate) fn status(&self, id: &AllocId) -> Option<AllocClientStatus> {
+        lock(&self.said).get(id).map(|report| report.client_status)
+    }
+
     /// Says all again.
     pub(crate) fn say_again(&self) {
         let said: Vec<AllocUpdate> = lock(&self.said).values().cloned().collect();

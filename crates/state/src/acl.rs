@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 /// From this version of commands on there are policies and tokens.
 pub const ACL: u32 = 11;
+/// From this cluster version on, a token may name a policy that does not exist yet.
+pub const POLICIES_MAY_FOLLOW: u32 = 13;
 /// How many policies there are at most.
 pub const MAX_POLICIES: usize = 4_096;
 /// How many tokens there are at most.

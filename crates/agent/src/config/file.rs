@@ -17,6 +17,7 @@ wire! {
         "join_token_file" join_token_file: String,
         "tls" tls: TlsBlock,
         "acl" acl: AclBlock,
+        "telemetry" telemetry: TelemetryBlock,
         "advertise" advertise: AdvertiseBlock,
         "addresses" addresses: AddressesBlock,
         "ports" ports: PortsBlock,
@@ -129,6 +130,12 @@ wire! {
     /// Who may do what.
     pub(crate) struct AclBlock {
         "enabled" enabled: Option<bool>,
+        "open_bootstrap" open_bootstrap: Option<bool>,
+    }
+
+    /// What `/v1/metrics` shows.
+    pub(crate) struct TelemetryBlock {
+        "publish_allocation_metrics" publish_allocation_metrics: Option<bool>,
     }
 
     /// Where others reach this agent.

@@ -81,7 +81,9 @@ async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()>
     match command {
         TokenCommand::Create(TokenCreateArgs { what, ttl, json }) => {
             let wish = AclToken { expiration_ttl: ttl.unwrap_or_default(), ..changed(AclToken::default(), what) };
-            show_new(&client.put::<AclToken>("/v1/acl/token", &[], &wish).await?.value, *json)
+            let token = client.put::<AclToken>("/v1/acl/token", &[], &wish).await?.value;
+            warn_of_missing_policies(client, &token).await;
+            show_new(&token, *json)
         }
         TokenCommand::List { json } => {
             let found: Vec<AclToken> = client.get("/v1/acl/tokens", &[]).await?.value;
@@ -91,7 +93,9 @@ async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()>
         TokenCommand::Own { json } => show(&client.get("/v1/acl/token/self", &[]).await?.value, *json),
         TokenCommand::Update { accessor, what } => {
             let known: AclToken = client.get(&path(accessor), &[]).await?.value;
-            show(&client.put::<AclToken>(&path(accessor), &[], &changed(known, what)).await?.value, false)
+            let token = client.put::<AclToken>(&path(accessor), &[], &changed(known, what)).await?.value;
+            warn_of_missing_policies(client, &token).await;
+            show(&token, false)
         }
         TokenCommand::Delete { accessor } => {
             client.delete(&path(accessor), &[]).await?;
@@ -139,4 +143,12 @@ fn show(token: &AclToken, json: bool) -> anyhow::Result<()> {
     rows.extend([("Create Time", output::moment(token.create_time.0)), ("Expiry Time", end_of(token))]);
     output::line(pairs(&rows));
     Ok(())
+}
+
+async fn warn_of_missing_policies(client: &ApiClient, token: &AclToken) {
+    for name in &token.policies {
+        if client.call(floe_api::route::endpoint::AclPolicy(name.clone()), &[], &()).await.is_err_and(|error| error.is_not_found()) {
+            output::warning(&format!("there is no policy {name:?}; it grants nothing until you create it (floe acl policy apply)"));
+        }
+    }
 }

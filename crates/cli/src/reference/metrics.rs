@@ -5,22 +5,31 @@ use std::collections::BTreeMap;
 
 const INTRO: &str = "# Prometheus metrics
 
-Every agent serves its own metrics at `/v1/metrics?format=prometheus`. The route needs no ACL token. The API listens on loopback unless
+Every agent serves its own metrics at `/v1/metrics?format=prometheus`, and as JSON at `/v1/metrics`. The route needs no ACL token. The API listens on loopback unless
 [`addresses.http`](agent.md#addresses) is set.
 
 ```yaml
 scrape_configs:
   - job_name: floe
     metrics_path: /v1/metrics
+    honor_labels: true
     params:
       format: [prometheus]
     static_configs:
       - targets: [\"127.0.0.1:4646\"]
 ```
 
+[`examples/monitoring`](../../examples/monitoring) has alert rules.
+
 All metrics are exposed as gauges, including the cumulative ones, which restart at zero with the agent.
 
-- Evaluation and heartbeat metrics are meaningful only on the leader.
+- Evaluation and heartbeat metrics are meaningful only on the leader, and only the leader serves `nomad_nomad_job_summary_*`.
+- Job summaries and `nomad_client_allocs_*` contain job names. With ACLs on, they need `telemetry.publish_allocation_metrics = true`, or a token with
+  `read-job`. A client-only agent cannot check tokens, so it needs the setting.
+- Job summaries have the labels `job`, `namespace` and `task_group`, and `parent_id` for child jobs. Task metrics add `alloc_id`, `task` and `host`.
+  Without `honor_labels`, Prometheus renames `job` to `exported_job`.
+- The other `nomad_client_*` metrics have `datacenter`, `host`, `node_class`, `node_id` and `node_pool`, and `cpu` or `disk` where it applies.
+- CPU percentages cover the time since the last scrape. If that is over a minute, the agent measures for 250 ms.
 - `floe_snapshot_*` metrics need a `snapshot` block. Their `target` label names the kind of storage.
 - `floe_log_forwarder_*` metrics need a `client.log_forward` block. Their `forwarder` label is the block's name.
 ";

@@ -86,7 +86,6 @@ fn a_node_that_is_alone_keeps_its_work_until_the_time_is_up() {
             allocs.as_array()?.iter().any(|a| a["ClientStatus"] == "running").then_some(())
         });
         for (path, body, words) in [
-            ("drain", json!({ "DrainSpec": { "Deadline": 1 }, "MarkEligible": true }), "MarkEligible"),
             ("drain", json!({ "NodeID": "another" }), "in the path does not match"),
             ("eligibility", json!({ "Eligibility": "maybe" }), "\"eligible\" or \"ineligible\""),
         ] {

@@ -307,7 +307,14 @@ fn metrics_are_in_prometheus_form() {
         for name in ["nomad_client_uptime", "nomad_client_unallocated_cpu", "nomad_raft_appliedIndex", "nomad_nomad_broker_total_ready"] {
             assert!(values.contains_key(name), "{name} is missing");
         }
-        assert_plain(&agent.api().send(Request::get("/v1/metrics")), 400, "format=prometheus");
+        // The other names that Grafana's Nomad dashboards use.
+        let hosts = "cpu_idle memory_used memory_total memory_free memory_available disk_size disk_available disk_inodes_percent";
+        let tasks = "memory_rss memory_cache cpu_total_ticks cpu_total_percent";
+        for (prefix, names) in [("host", hosts), ("allocs", tasks), ("allocations", "pending migrating blocked terminal")] {
+            names.split(' ').for_each(|name| assert!(values.contains_key(&format!("nomad_client_{prefix}_{name}")), "{name}: {values:?}"));
+        }
+        assert!(values["nomad_client_host_memory_total"] > values["nomad_client_host_memory_free"]);
+        assert_eq!(values["nomad_client_allocs_memory_allocated"], f64::from(32 << 20));
     });
 }
 

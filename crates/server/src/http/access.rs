@@ -44,6 +44,10 @@ const RAW_EXEC: &str = "raw_exec";
 pub struct AccessControl {
     /// The hash of the token by which root on the machine is known.
     operator: Option<String>,
+    /// Whether the first management token may be created without a token.
+    pub open_bootstrap: bool,
+    /// Whether the metrics of jobs and allocations may be read without a token.
+    pub public_workload_metrics: bool,
 }
 
 impl AccessControl {
@@ -54,7 +58,7 @@ impl AccessControl {
 
     /// By tokens. Who has this one is root on the agent's machine.
     pub fn with_operator(token: &str) -> Self {
-        Self { operator: Some(hash(token)) }
+        Self { operator: Some(hash(token)), ..Self::default() }
     }
 
     /// Whether it looks.

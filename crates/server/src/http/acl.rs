@@ -68,7 +68,9 @@ pub(super) async fn put_policy(ctx: &Ctx, name: String) -> Result<Reply, Failure
     }
     let format = if Format::sniff(&wish.rules) == Format::Json { Format::Json } else { Format::Hcl2 };
     let rules = parse_policy(&ParseInput::text(&wish.rules, "policy", format)).map_err(Failure::bad)?;
-    rules.check().map_err(Failure::bad)?;
+    if !wish.rules.trim().is_empty() {
+        rules.check().map_err(Failure::bad)?;
+    }
     let policy = Policy { name, description: wish.description, text: wish.rules, rules, ..Policy::default() };
     let index = change(ctx, AclChange::PutPolicy(policy)).await?;
     Reply::written(&(), index)
@@ -76,7 +78,7 @@ pub(super) async fn put_policy(ctx: &Ctx, name: String) -> Result<Reply, Failure
 
 pub(super) async fn delete_policy(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     refuse_without_control(ctx)?;
-    let index = change(ctx, AclChange::DeletePolicy { name }).await?;
+    let (index, _) = ctx.delete(Command::Acl(Box::new(AclChange::DeletePolicy { name }))).await?;
     Reply::written(&(), index)
 }
 
@@ -117,6 +119,10 @@ pub(super) async fn create_token(ctx: &Ctx) -> Result<Reply, Failure> {
 /// The first token, which may do everything.
 pub(super) async fn bootstrap(ctx: &Ctx) -> Result<Reply, Failure> {
     refuse_without_control(ctx)?;
+    if !ctx.who.is_operator() && (!ctx.agent.access.open_bootstrap || ctx.credentials.is_from_client()) {
+        let advice = "run `floe acl bootstrap` as root on a server, or set acl.open_bootstrap and call a server";
+        return Err(Failure::text(StatusCode::FORBIDDEN, format!("Permission denied: {advice}")));
+    }
     let wish = if ctx.body.is_empty() { AclBootstrapRequest::default() } else { ctx.decode::<AclBootstrapRequest>()?.value };
     let secret = match wish.bootstrap_secret.as_str() {
         "" => Uuid::new_v4(),

@@ -27,6 +27,12 @@ pub(super) fn peers(ctx: &Ctx) -> Result<Reply, Failure> {
     Reply::plain(&status.peers.iter().map(|p| p.server.address.rpc.clone()).collect::<Vec<_>>())
 }
 
+pub(super) fn servers(ctx: &Ctx) -> Result<Reply, Failure> {
+    let mut addresses = ctx.agent.servers.all();
+    addresses.sort();
+    Reply::plain(&addresses)
+}
+
 pub(super) fn regions(ctx: &Ctx) -> Result<Reply, Failure> {
     Reply::plain(&[ctx.server()?.config().region.as_str()])
 }

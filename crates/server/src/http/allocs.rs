@@ -6,7 +6,7 @@ use super::{
     jobs::job_outcome,
     page::Order,
 };
-use floe_api::types::{AllocStopResponse, AllocationListStub};
+use floe_api::types::{AllocStopResponse, AllocationDetails, AllocationListStub};
 use floe_model::{AllocId, Allocation, DeploymentId, EvalId, NodeId};
 use floe_state::{Change, Command, State, Table};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = AllocId::from(id);
-    ctx.read(Change::Alloc(id.clone()), "alloc", |state| state.alloc(&id).map(|a| (a.modify_index, a.clone()))).await
+    ctx.read(Change::Alloc(id.clone()), "alloc", |state| state.alloc(&id).map(|a| (a.modify_index, AllocationDetails::from(&**a)))).await
 }
 
 pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -82,5 +82,5 @@ pub(super) async fn of_deployment(ctx: &Ctx, id: String) -> Result<Reply, Failur
 pub(super) async fn of_node(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = NodeId::from(id);
     let rows = |state: &State| Ok(state.allocs_of_node(&id).filter(|a| ctx.may_see_alloc(a)).cloned().collect());
-    ctx.list(&[Table::Allocs], Order::Id, rows, |_, alloc: &Arc<Allocation>| alloc.clone()).await
+    ctx.list(&[Table::Allocs], Order::Id, rows, |_, alloc: &Arc<Allocation>| AllocationDetails::from(&**alloc)).await
 }

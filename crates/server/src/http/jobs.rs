@@ -181,8 +181,10 @@ pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     if purge {
         ctx.check_capability(&key.namespace, Capability::PurgeJob)?;
     }
-    let (index, outcome) = ctx.write(Command::DeregisterJob { key, purge, no_shutdown_delay }).await?;
-    deregistered(outcome, index)
+    match ctx.delete(Command::DeregisterJob { key, purge, no_shutdown_delay }).await? {
+        (index, Some(outcome)) => deregistered(outcome, index),
+        (index, None) => Reply::written(&JobDeregisterResponse { index, ..JobDeregisterResponse::default() }, index),
+    }
 }
 
 pub(super) async fn evaluate(ctx: &Ctx, id: String) -> Result<Reply, Failure> {

@@ -52,14 +52,10 @@ fn parse(ctx: &Ctx, alloc: AllocId) -> Result<LogRequest, Failure> {
         "end" => true,
         other => return Err(Failure::bad(format!("origin {other:?} must be start or end"))),
     };
-    Ok(LogRequest {
-        alloc,
-        task: task.to_owned(),
-        kind,
-        follow: ctx.query.flag("follow").map_err(Failure::bad)?,
-        offset: ctx.query.number("offset").map_err(Failure::bad)?.unwrap_or(0),
-        from_end,
-    })
+    let offset = ctx.query.number("offset").map_err(Failure::bad)?.unwrap_or(0);
+    // Nomad's CLI follows a whole log with origin=end&offset=0. floe's reads plain text, and means by that "only new output".
+    let from_end = from_end && (offset > 0 || ctx.query.flag("plain").map_err(Failure::bad)?);
+    Ok(LogRequest { alloc, task: task.to_owned(), kind, follow: ctx.query.flag("follow").map_err(Failure::bad)?, offset, from_end })
 }
 
 /// A piece as clients read it: JSON with the bytes in base64.

@@ -1,7 +1,8 @@
-//! Figures for monitoring, in Prometheus' text form, computed when they are asked for.
+//! Figures for monitoring, as JSON or in Prometheus' text form, computed when they are asked for.
 
 use super::{
     Ctx,
+    access::Who,
     answer::{Failure, Reply},
 };
 use crate::backup::SnapshotStatus;
@@ -10,23 +11,29 @@ use axum::{
     response::IntoResponse,
 };
 use floe_api::node::Sample;
-use floe_model::{JobStatus, NodeStatus, Timestamp};
+use floe_model::{JobStatus, Namespace, NodeStatus, Timestamp, acl::Capability};
 use floe_state::State;
 use prometheus_client::{
     encoding::text::encode,
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
 };
+use serde_json::json;
 use std::{collections::BTreeMap, sync::atomic::AtomicU64};
 
 type Gauges = Family<Vec<(String, String)>, Gauge<f64, AtomicU64>>;
 
 pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
-    match ctx.query.get("format") {
-        Some("prometheus") => {}
-        Some(other) => return Err(Failure::bad(format!("not supported yet: metrics format {other:?}; ask for format=prometheus"))),
-        None => return Err(Failure::bad("not supported yet: metrics as JSON; ask for format=prometheus")),
-    }
+    let is_prometheus = match ctx.query.get("format") {
+        Some("prometheus") => true,
+        None | Some("" | "json") => false,
+        Some(other) => return Err(Failure::bad(format!("metrics format {other:?} must be json or prometheus"))),
+    };
+    // The route is public, so a token that cannot be checked only hides the workloads.
+    let who = Who::asks(&ctx.agent, ctx.credentials.clone()).await.unwrap_or(Who::Unknown);
+    let is_visible = |namespace: &Namespace| {
+        ctx.agent.access.public_workload_metrics || who.has(|rights| rights.may(namespace.as_str(), Capability::ReadJob))
+    };
     let mut samples = Vec::new();
     if let Some(server) = &ctx.agent.server {
         samples.extend(of_state(&server.view()));
@@ -47,6 +54,9 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
         samples.push(sample("floe_root_keys", "Root keys in the keyring", server.view().root_keys().count()));
         samples.push(sample("floe_root_keys_closed", "Root keys that this server cannot decrypt", server.root_keys().closed().len()));
         let status = server.consensus().status();
+        if status.leader.as_ref().is_some_and(|leader| leader.id == status.id) {
+            samples.extend(of_summaries(&server.view(), is_visible));
+        }
         samples.push(sample("nomad_raft_appliedIndex", "Index of the last applied Raft log entry", server.view().log_index()));
         samples.push(sample("floe_raft_term", "Current Raft term", status.term));
         samples.push(sample(
@@ -57,6 +67,10 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
     }
     if let Some(node) = ctx.agent.node.get() {
         samples.extend(node.samples());
+        samples.extend(node.usage_samples(&is_visible).await);
+    }
+    if !is_prometheus {
+        return Reply::plain(&summary(samples));
     }
     let text = render(samples).map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("write metrics: {e}")))?;
     Ok(Reply::Raw(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()))
@@ -104,6 +118,44 @@ fn of_state(state: &State) -> Vec<Sample> {
     samples
 }
 
+/// Allocation counts by group. Finished child jobs are left out, because there can be thousands.
+fn of_summaries(state: &State, is_visible: impl Fn(&Namespace) -> bool) -> Vec<Sample> {
+    let mut samples = Vec::new();
+    for job in state.jobs().filter(|job| is_visible(&job.namespace) && (job.parent_id.is_empty() || job.status != JobStatus::Dead)) {
+        for (group, counts) in state.job_summary(&job.key()).unwrap_or_default().summary {
+            let mut labels = vec![("job", job.id.to_string()), ("namespace", job.namespace.to_string()), ("task_group", group)];
+            labels.extend((!job.parent_id.is_empty()).then(|| ("parent_id", job.parent_id.clone())));
+            let of_group = [
+                sample("nomad_nomad_job_summary_queued", "Allocations of a group that wait for placement", counts.queued),
+                sample("nomad_nomad_job_summary_starting", "Starting allocations of a group", counts.starting),
+                sample("nomad_nomad_job_summary_running", "Running allocations of a group", counts.running),
+                sample("nomad_nomad_job_summary_complete", "Complete allocations of a group", counts.complete),
+                sample("nomad_nomad_job_summary_failed", "Failed allocations of a group", counts.failed),
+                sample("nomad_nomad_job_summary_lost", "Lost allocations of a group", counts.lost),
+                sample("nomad_nomad_job_summary_unknown", "Allocations of a group on disconnected nodes", counts.unknown),
+            ];
+            samples.extend(of_group.map(|sample| Sample { labels: labels.clone(), ..sample }));
+        }
+    }
+    samples
+}
+
+/// Words that Nomad's dotted names keep joined to the next one.
+const COMPOUNDS: [&str; 6] = ["job.", "total.", "used.", "inodes.", "throttled.", "nomad.blocked."];
+
+fn dotted(name: &str) -> String {
+    let Some(("nomad", _)) = name.split_once('_') else { return name.replacen('_', ".", 1) };
+    COMPOUNDS.iter().fold(name.replace('_', "."), |name, word| name.replace(word, &format!("{}_", word.trim_end_matches('.'))))
+}
+
+/// The JSON form. Every metric is a gauge.
+fn summary(samples: Vec<Sample>) -> serde_json::Value {
+    let gauge = |s: Sample| json!({ "Name": dotted(s.name), "Value": s.value, "Labels": BTreeMap::from_iter(s.labels) });
+    let now = Timestamp(floe_model::Nanos::from_std(std::time::UNIX_EPOCH.elapsed().unwrap_or_default()).0);
+    let gauges: Vec<_> = samples.into_iter().map(gauge).collect();
+    json!({ "Timestamp": now, "Gauges": gauges, "Points": [], "Counters": [], "Samples": [] })
+}
+
 fn render(samples: Vec<Sample>) -> Result<String, std::fmt::Error> {
     let mut registry = Registry::default();
     let mut families: BTreeMap<&'static str, Gauges> = BTreeMap::new();
@@ -132,6 +184,16 @@ fn without_empty_labels(line: &str) -> std::borrow::Cow<'_, str> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn json_names_are_dotted_as_in_nomad() {
+        for name in
+            ["client.host.memory.total", "client.allocs.cpu.total_ticks", "nomad.blocked_evals.total_blocked", "nomad.job_summary.lost"]
+        {
+            let name = format!("nomad.{name}");
+            assert_eq!(dotted(&name.replace('.', "_")), name);
+        }
+    }
 
     #[test]
     fn figures_are_rendered_with_labels_escaped() {

@@ -44,13 +44,17 @@ mod services;
 mod snapshot;
 mod statuses;
 mod tenancy;
+mod unsupported;
 mod usage;
 mod variables;
 mod viewer;
 mod volumes;
 mod waiting;
 
-use crate::{reload::Reloads, server::Server};
+use crate::{
+    reload::Reloads,
+    server::{Server, ServerError},
+};
 pub use access::AccessControl;
 use access::{Shown, Who, need_of};
 use answer::{Failure, Reply};
@@ -69,6 +73,8 @@ use floe_model::{acl::Capability, host_volume::Wish};
 use floe_rpc::{Security, Servers};
 use floe_state::{
     Command, Digest, Outcome,
+    acl::AclRefusal,
+    command::Refusal,
     requests::{MAX_REQUEST_ID_BYTES, RequestId},
 };
 use std::{
@@ -149,7 +155,7 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
             Failure::text(StatusCode::METHOD_NOT_ALLOWED, format!("method {} not allowed on {}", request.method(), uri.path()))
         }
         RouteError::NotSupportedYet => {
-            Failure::text(StatusCode::NOT_IMPLEMENTED, format!("not supported yet: {} {}", request.method(), uri.path()))
+            Failure::text(StatusCode::NOT_IMPLEMENTED, unsupported::message(request.method().as_str(), uri.path()))
         }
     })?;
     let need = need_of(&route);
@@ -288,6 +294,18 @@ impl Ctx {
     /// Writes a change; once, if the caller gave it an id.
     pub(crate) async fn write(&self, command: Command) -> Result<(u64, Outcome), Failure> {
         Ok(self.server()?.propose(self.once(command)).await?)
+    }
+
+    /// Writes a deletion. A job or policy that does not exist is no error, and gives no outcome.
+    async fn delete(&self, command: Command) -> Result<(u64, Option<Outcome>), Failure> {
+        let server = self.server()?;
+        match server.propose(self.once(command)).await {
+            Ok((index, outcome)) => Ok((index, Some(outcome))),
+            Err(ServerError::Refused(Refusal::JobNotFound(_) | Refusal::Acl(AclRefusal::PolicyNotFound(_)))) => {
+                Ok((server.view().index(), None))
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// The change, to be made once if the caller gave it an id.

@@ -6,9 +6,9 @@ use super::{
     page::Order,
 };
 use floe_api::types::{NodeDrainRequest, NodeEligibilityRequest, NodeListStub, NodeUpdateResponse};
-use floe_model::{Node, NodeId, node::SchedulingEligibility};
-use floe_state::{Change, Command, Outcome, State, Table, drain::DrainChange};
-use std::sync::Arc;
+use floe_model::{JobType, Node, NodeId, NodeStatus, node::SchedulingEligibility};
+use floe_state::{Change, Command, Outcome, State, Table, command::NodeStatusUpdate, drain::DrainChange};
+use std::{collections::BTreeSet, sync::Arc};
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let resources = ctx.query.flag("resources").map_err(Failure::bad)?;
@@ -41,12 +41,7 @@ pub(super) async fn drain(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     change(
         ctx,
         match wish.drain_spec {
-            Some(spec) if wish.mark_eligible => {
-                let deadline = spec.deadline;
-                return Err(Failure::bad(format!(
-                    "MarkEligible ends a drain and cannot be combined with a DrainSpec (this one has a deadline of {deadline})"
-                )));
-            }
+            // MarkEligible applies only when a drain is cancelled, but Nomad's CLI always sends it.
             Some(spec) => {
                 DrainChange::Begin { node, deadline: spec.deadline, ignore_system_jobs: spec.ignore_system_jobs, meta: wish.meta }
             }
@@ -68,6 +63,30 @@ pub(super) async fn eligibility(ctx: &Ctx, id: String) -> Result<Reply, Failure>
     change(ctx, DrainChange::SetEligible { node, eligible }).await
 }
 
+/// Evaluates every system job, and every job that has an allocation on the node.
+pub(super) async fn evaluate(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    let (id, state) = (NodeId::from(id), ctx.present_state().await?);
+    let node = state.node(&id).ok_or_else(|| Failure::not_found("node"))?;
+    let system = state.jobs().filter(|job| job.job_type == JobType::System && !job.stop).map(|job| job.key());
+    let placed = state.allocs_of_node(&id).filter(|alloc| !alloc.is_terminal()).map(|alloc| alloc.job_key());
+    let mut response = NodeUpdateResponse { node_modify_index: node.modify_index, index: node.modify_index, ..Default::default() };
+    for key in placed.filter(|key| state.job(key).is_some()).chain(system).collect::<BTreeSet<_>>() {
+        let (index, outcome) = ctx.write(Command::EvaluateJob { key }).await?;
+        response.eval_ids.push(super::jobs::job_outcome(outcome)?.0);
+        (response.eval_create_index, response.index) = (index, index);
+    }
+    Reply::written(&response, response.index)
+}
+
+/// Marks a node down, so that its allocations are replaced, and deletes it.
+pub(super) async fn purge(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    let id = NodeId::from(id);
+    let update = NodeStatusUpdate { id: id.clone(), status: NodeStatus::Down, message: "Node purged".to_owned() };
+    ctx.write(Command::UpdateNodeStatus { updates: vec![update] }).await?;
+    let (index, outcome) = ctx.write(Command::DeleteNodes { ids: vec![id] }).await?;
+    updated(index, outcome)
+}
+
 /// The node of the path, which the body may name as well.
 fn named(path: String, body: &NodeId) -> Result<NodeId, Failure> {
     if body.is_empty() || *body.as_str() == path {
@@ -78,6 +97,10 @@ fn named(path: String, body: &NodeId) -> Result<NodeId, Failure> {
 
 async fn change(ctx: &Ctx, change: DrainChange) -> Result<Reply, Failure> {
     let (index, outcome) = ctx.write(Command::Drain(Box::new(change))).await?;
+    updated(index, outcome)
+}
+
+fn updated(index: u64, outcome: Outcome) -> Result<Reply, Failure> {
     let eval_ids = if let Outcome::Evals(ids) = outcome { ids } else { Vec::new() };
     let eval_create_index = if eval_ids.is_empty() { 0 } else { index };
     Reply::written(&NodeUpdateResponse { node_modify_index: index, eval_ids, eval_create_index, index }, index)

@@ -194,7 +194,7 @@ async fn wait_for_key(server: &Server, find: impl Fn(&State) -> Option<KeyId>) -
                 (format!("root key {id} is required, but {why}"), is_gone)
             }
             (None, _) if server.keks().is_none() => {
-                (format!("variables are stored encrypted, but encryption is unavailable: {NO_KEK}"), true)
+                return Err(Failure::bad(format!("variables are stored encrypted, but encryption is unavailable: {NO_KEK}")));
             }
             (None, _) => ("the cluster has no root key yet: try again in a few seconds".to_owned(), false),
         };

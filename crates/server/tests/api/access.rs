@@ -252,14 +252,13 @@ async fn tokens_come_and_go_and_their_secrets_are_shown_once() {
     for (body, why) in [
         (json!({ "Type": "client" }), "needs policies"),
         (json!({ "Type": "management", "Policies": ["a"] }), "cannot have policies"),
-        (json!({ "Type": "client", "Policies": ["none"] }), "there is no policy \"none\""),
         (json!({ "Type": "management", "ExpirationTTL": "30s" }), "TTL must be between"),
         (json!({ "Type": "management", "AccessorID": "x" }), "omit them"),
         (json!({ "Type": "client", "Roles": [{ "Name": "a" }] }), "not supported yet: Roles"),
     ] {
         world.send_as("PUT", "/v1/acl/token", secret, &body).await.fails_with(400, why);
     }
-    for (rules, why) in [("", "has no rule"), ("namespace \"a\" { policy = \"all\" }", "unknown value"), ("nodes {}", "nodes")] {
+    for (rules, why) in [("# nothing", "has no rule"), ("namespace \"a\" { policy = \"all\" }", "unknown value"), ("nodes {}", "nodes")] {
         world.send_as("PUT", "/v1/acl/policy/a", secret, &json!({ "Rules": rules })).await.fails_with(400, why);
     }
     world

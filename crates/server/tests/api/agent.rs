@@ -46,8 +46,9 @@ async fn metrics_are_text_that_prometheus_reads() {
     {
         assert!(text.lines().any(|l| l == line), "{line} in\n{text}");
     }
-    world.get("/v1/metrics").await.fails_with(400, "ask for format=prometheus");
-    world.get("/v1/metrics?format=xml").await.fails_with(400, "not supported yet: metrics format \"xml\"");
+    let gauge = serde_json::json!({"Name": "nomad.client.uptime", "Value": 7.0, "Labels": {"node_id": "n1"}});
+    assert!(world.get("/v1/metrics").await.ok()["Gauges"].as_array().unwrap().contains(&gauge));
+    world.get("/v1/metrics?format=xml").await.fails_with(400, "must be json or prometheus");
     world.end().await;
 }
 

@@ -8,6 +8,7 @@ mod client;
 mod events;
 mod keyring;
 mod lists;
+mod nomad_clients;
 mod objects;
 mod plan;
 mod rollouts;

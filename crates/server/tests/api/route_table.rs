@@ -27,7 +27,7 @@ async fn every_route_requires_exactly_its_declared_permission() {
     let (world, mut wrong) = (World::guarded(OPERATOR).await, Vec::new());
     for spec in specs().filter(|spec| spec.permission != Permission::Public) {
         let mut callers = vec![("unknown", "no-such-token".to_owned(), false)];
-        if spec.permission != Permission::Handler {
+        if spec.permission != Permission::Handler || spec.name == "BootstrapAcl" {
             callers.push(("anonymous", String::new(), false));
         }
         for namespace in ["default", "other"] {

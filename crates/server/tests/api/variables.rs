@@ -129,7 +129,7 @@ async fn a_full_rotation_seals_all_anew_and_nobody_sees_it() {
 #[tokio::test]
 async fn without_a_key_it_is_said_what_is_missing() {
     let world = World::new().await;
-    world.put("/v1/var/a", &items(&[("k", "v")])).await.fails_with(500, "no key-encryption key");
+    world.put("/v1/var/a", &items(&[("k", "v")])).await.fails_with(400, "no key-encryption key");
     assert!(world.get("/v1/vars").await.ok().as_array().unwrap().is_empty());
     world.end().await;
 }

@@ -63,7 +63,7 @@ impl World {
         Self::with(Some(Arc::new(Keks::throwaway().unwrap())), AccessControl::with_operator(operator)).await
     }
 
-    async fn with(keks: Option<Arc<Keks>>, access: AccessControl) -> World {
+    pub async fn with(keks: Option<Arc<Keks>>, access: AccessControl) -> World {
         let folder = tempfile::tempdir().unwrap();
         let address = ServerAddress::new("one".to_owned(), "127.0.0.1:4647".to_owned());
         let consensus =

@@ -102,7 +102,6 @@ async fn jobs_that_make_no_sense_are_refused() {
 #[tokio::test]
 async fn writes_to_what_does_not_exist_are_refused() {
     let world = World::new().await;
-    world.delete("/v1/job/nope").await.fails(404, "job not found");
     world.put("/v1/job/nope/evaluate", &json!({})).await.fails(404, "job not found");
     world.put("/v1/allocation/nope/stop", &json!({})).await.fails(404, "alloc not found");
     world.end().await;
@@ -207,9 +206,9 @@ async fn a_write_that_is_sent_again_under_its_id_is_done_once() {
     reused.fails_with(422, "was used for another request");
     assert_eq!(world.get("/v1/job/web").await.ok()["Version"], 0);
     // A refusal is told again as well.
-    let gone = "/v1/job/none?idempotency_token=four";
-    world.delete(gone).await.fails(404, "job not found");
-    world.delete(gone).await.fails(404, "job not found");
+    let gone = "/v1/job/none/evaluate?idempotency_token=four";
+    world.put(gone, &json!({})).await.fails(404, "job not found");
+    world.put(gone, &json!({})).await.fails(404, "job not found");
     world.end().await;
 }
 

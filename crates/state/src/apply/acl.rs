@@ -56,6 +56,9 @@ impl Writer<'_> {
     }
 
     fn check_policies_of(&self, token: &Token) -> Result<(), AclRefusal> {
+        if self.state.cluster_version() >= crate::acl::POLICIES_MAY_FOLLOW {
+            return Ok(());
+        }
         let missing = token.policies.iter().find(|name| self.state.policy(name).is_none());
         missing.map_or(Ok(()), |name| Err(AclRefusal::NoSuchPolicy(name.clone())))
     }

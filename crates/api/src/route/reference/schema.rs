@@ -94,6 +94,14 @@ impl Schemas {
                 self.of::<floe_model::HostVolume>(),
                 {"type": "object", "properties": {"Allocations": self.of::<Vec<crate::types::AllocationListStub>>()}},
             ]}),
+            "AllocationDetails" => json!({"allOf": [
+                self.of::<floe_model::Allocation>(),
+                {"type": "object", "properties": {
+                    "Resources": self.of::<floe_model::resources::Resources>(),
+                    "TaskResources": self.of::<BTreeMap<String, floe_model::resources::Resources>>(),
+                    "SharedResources": self.of::<floe_model::resources::Resources>(),
+                }},
+            ]}),
             _ => panic!("add the schema of {name} here"),
         }
     }

@@ -3,9 +3,9 @@
 routes! {
     acl "ACL policies and tokens";
 
-    /// Create the initial management token. Call it as root on a server, with `floe acl bootstrap`.
-    BootstrapAcl: Put "/v1/acl/bootstrap", Management, Server,
-        types::AclBootstrapRequest => types::AclToken, [], acl::bootstrap().await;
+    /// Create the initial management token. Only root on a server may, unless `acl.open_bootstrap` is set.
+    BootstrapAcl: Put "/v1/acl/bootstrap", Handler, Server,
+        types::AclBootstrapRequest => types::AclToken, [restricted], acl::bootstrap().await;
 
     /// List policies.
     AclPolicies: Get "/v1/acl/policies", Management, Server,

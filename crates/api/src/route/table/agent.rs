@@ -11,6 +11,10 @@ routes! {
     AgentMembers: Get "/v1/agent/members", Area(Area::Node, Level::Read), Server,
         () => types::ServerMembers, [], agent::members().await;
 
+    /// List the RPC addresses of the servers that this agent knows.
+    AgentServers: Get "/v1/agent/servers", Area(Area::Agent, Level::Read), Agent,
+        () => Vec<String>, [], agent::servers();
+
     /// Read the health of the agent's server and client. `type` selects one.
     AgentHealth: Get "/v1/agent/health", Public, Agent,
         () => types::AgentHealth, [query("type")], agent::health_reply();
@@ -19,7 +23,7 @@ routes! {
     ReloadAgent: Put "/v1/agent/reload", Area(Area::Agent, Level::Write), Agent,
         () => types::AgentReloaded, [restricted], agent::reload().await;
 
-    /// Read [metrics](metrics.md). Requires `format=prometheus`.
+    /// Read [metrics](metrics.md) as JSON, or as text with `format=prometheus`.
     Metrics: Get "/v1/metrics", Public, Agent,
         () => Raw, [query("format")], metrics::read().await;
 

@@ -9,7 +9,7 @@ routes! {
 
     /// Read an allocation.
     Allocation(id): Get "/v1/allocation/{id}", Alloc(Cap::ReadJob), Server,
-        () => model::Allocation, [blocking], allocs::read(id).await;
+        () => types::AllocationDetails, [blocking], allocs::read(id).await;
 
     /// List an allocation's service registrations.
     AllocationServices(id): Get "/v1/allocation/{id}/services", Alloc(Cap::ReadJob), Server,

@@ -13,7 +13,7 @@ routes! {
 
     /// List a node's allocations.
     NodeAllocations(id): Get "/v1/node/{id}/allocations", Area(Area::Node, Level::Read), Server,
-        () => Vec<model::Allocation>, [list], allocs::of_node(id).await;
+        () => Vec<types::AllocationDetails>, [list], allocs::of_node(id).await;
 
     /// Start, update or cancel a drain.
     DrainNode(id): Put "/v1/node/{id}/drain", Area(Area::Node, Level::Write), Server,
@@ -22,6 +22,14 @@ routes! {
     /// Set a node's scheduling eligibility.
     NodeEligibility(id): Put "/v1/node/{id}/eligibility", Area(Area::Node, Level::Write), Server,
         types::NodeEligibilityRequest => types::NodeUpdateResponse, [idempotent], nodes::eligibility(id).await;
+
+    /// Evaluate all system jobs, and the jobs that have allocations on a node.
+    EvaluateNode(id): Put "/v1/node/{id}/evaluate", Area(Area::Node, Level::Write), Server,
+        () => types::NodeUpdateResponse, [], nodes::evaluate(id).await;
+
+    /// Delete a node and replace its allocations. An agent that is still running registers again.
+    PurgeNode(id): Put "/v1/node/{id}/purge", Area(Area::Node, Level::Write), Server,
+        () => types::NodeUpdateResponse, [restricted], nodes::purge(id).await;
 
     /// Read the resource usage of this host, or of `node_id`.
     ClientStats: Get "/v1/client/stats", Area(Area::Node, Level::Read), Node,

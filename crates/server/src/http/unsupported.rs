@@ -1,0 +1,22 @@
+//! Nomad routes that have no meaning in floe, each with the reason.
+
+/// By path prefix, below `/v1/`.
+const REASONS: &[(&str, &str)] = &[
+    ("agent/join", "servers join with a token: see floe server token, and server.retry_join"),
+    ("agent/force-leave", "floe has no gossip protocol: use floe operator raft remove-peer"),
+    ("agent/keyring", "floe has no gossip protocol, and so no gossip keys"),
+    ("agent/pprof", "floe is not a Go program: profile it with perf"),
+    ("operator/license", "floe has no licence keys"),
+    ("operator/utilization", "floe makes no usage reports"),
+    ("sentinel", "floe has no Sentinel: restrict jobs with namespaces and ACL policies"),
+    ("system/reconcile/summaries", "job summaries are derived from allocations, and need no reconciliation"),
+];
+
+/// The text of the 501 response.
+pub(super) fn message(method: &str, path: &str) -> String {
+    let route = path.strip_prefix("/v1/").unwrap_or(path);
+    match REASONS.iter().find(|(prefix, _)| route.starts_with(prefix)) {
+        Some((_, reason)) => format!("not supported: {method} {path}: {reason}"),
+        None => format!("not supported yet: {method} {path}"),
+    }
+}

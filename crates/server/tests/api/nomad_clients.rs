@@ -1,0 +1,110 @@
+//! Behaviour that Nomad's CLI and client libraries depend on.
+
+use crate::{
+    access::OPERATOR,
+    world::{World, web},
+};
+use floe_server::http::AccessControl;
+use serde_json::{Value, json};
+
+#[tokio::test]
+async fn allocations_have_the_older_resource_fields() {
+    let world = World::full().await;
+    let alloc = world.server.view().allocs().next().unwrap().clone();
+    let of_node = world.get(&format!("/v1/node/{}/allocations?filter=Resources.CPU==100", alloc.node_id)).await.ok();
+    for shown in [&world.get(&format!("/v1/allocation/{}", alloc.id)).await.ok(), &of_node[0]] {
+        assert_eq!(["CPU", "MemoryMB", "DiskMB"].map(|field| &shown["Resources"][field]), [100, 300, 300]);
+        assert_eq!(["CPU", "DiskMB"].map(|field| &shown["TaskResources"]["task"][field]), [100, 0]);
+        assert_eq!(shown["SharedResources"]["DiskMB"], 300);
+    }
+    world.end().await;
+}
+
+#[tokio::test]
+async fn a_node_is_drained_evaluated_and_purged() {
+    let world = World::full().await;
+    let node = world.server.view().allocs().next().unwrap().node_id.clone();
+    let path = |action: &str| format!("/v1/node/{node}/{action}");
+    assert!(!world.put(&path("evaluate"), &Value::Null).await.ok()["EvalIDs"].as_array().unwrap().is_empty());
+    world.put(&path("drain"), &json!({"DrainSpec": {"Deadline": "1h"}, "MarkEligible": true})).await.ok();
+    assert_eq!(world.get(&path("")).await.ok()["SchedulingEligibility"], "ineligible");
+    world.put(&path("purge"), &Value::Null).await.ok();
+    world.get(&path("")).await.fails(404, "node not found");
+    world.put(&path("purge"), &Value::Null).await.fails(404, "node not found");
+    world.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn absent_objects_can_be_deleted_and_named() {
+    let world = World::guarded(OPERATOR).await;
+    let send = async |method, path, body: Value| world.send_as(method, path, OPERATOR, &body).await.ok();
+    assert_eq!(send("DELETE", "/v1/job/none", Value::Null).await["EvalID"], "");
+    send("DELETE", "/v1/acl/policy/none", Value::Null).await;
+    let token = send("PUT", "/v1/acl/token", json!({"Type": "client", "Policies": ["later"]})).await;
+    for (rules, status) in [("", 403), ("node { policy = \"read\" }", 200)] {
+        send("PUT", "/v1/acl/policy/later", json!({"Rules": rules})).await;
+        assert_eq!(world.send_as("GET", "/v1/nodes", token["SecretID"].as_str().unwrap(), &Value::Null).await.status, status);
+    }
+    world.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn anonymous_bootstrap_and_job_metrics_are_opt_in() {
+    for is_open in [false, true] {
+        let mut access = AccessControl::with_operator(OPERATOR);
+        (access.open_bootstrap, access.public_workload_metrics) = (is_open, is_open);
+        let world = World::with(None, access).await;
+        world.send_as("PUT", "/v1/jobs", OPERATOR, &json!({"Job": web()})).await.ok();
+        let reader = world.token_with("reader", "namespace \"default\" { policy = \"read\" }").await;
+        for (token, is_shown) in [("", is_open), ("unknown", is_open), (&reader, true)] {
+            let text = world.send_as("GET", "/v1/metrics?format=prometheus", token, &Value::Null).await.text();
+            assert_eq!(text.contains("nomad_nomad_job_summary_running{job=\"web\""), is_shown, "{text}");
+        }
+        let first = world.put_bytes("/v1/acl/bootstrap", Vec::new()).await;
+        if is_open {
+            assert_eq!(first.ok()["Type"], "management");
+            world.put_bytes("/v1/acl/bootstrap", Vec::new()).await.fails_with(400, "already done");
+        } else {
+            first.fails_with(403, "acl.open_bootstrap");
+        }
+        world.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_followed_log_starts_with_what_is_there() {
+    let world = World::full().await;
+    let alloc = world.server.view().allocs().find(|alloc| alloc.node_id == "n1").unwrap().id.clone();
+    let path = format!("/v1/client/fs/logs/{alloc}?task=task&origin=end&offset=0");
+    // The fake node responds with the stream, the offset, and whether that counts from the end.
+    assert_eq!(world.get(&path).await.json()["Data"], "c3Rkb3V0IDAgZmFsc2U=", "stdout 0 false");
+    assert_eq!(world.get(&format!("{path}&plain=true")).await.text(), "stdout 0 true");
+    world.end().await;
+}
+
+#[tokio::test]
+async fn integers_in_a_config_may_be_written_as_floats() {
+    let world = World::new().await;
+    let config = json!({"image": "a", "pids_limit": 5.0, "port_map": [{"http": 80.0}]});
+    let task =
+        json!({"Name": "t", "Driver": "docker", "Config": config, "Resources": {"Networks": [{"DynamicPorts": [{"Label": "http"}]}]}});
+    world.put("/v1/jobs", &json!({"Job": {"ID": "a", "TaskGroups": [{"Name": "g", "Tasks": [task]}]}})).await.ok();
+    let group = &world.get("/v1/job/a").await.ok()["TaskGroups"][0];
+    assert_eq!([&group["Networks"][0]["DynamicPorts"][0]["To"], &group["Tasks"][0]["Config"]["pids_limit"]], [80, 5]);
+    world.end().await;
+}
+
+#[test]
+fn last_contact_is_written_as_text_and_read_in_both_forms() {
+    for form in [json!(1_500_000), json!("1.5ms")] {
+        let health: floe_api::types::ServerHealth = serde_json::from_value(json!({"LastContact": form})).unwrap();
+        assert_eq!(serde_json::to_value(health).unwrap()["LastContact"], "1.5ms");
+    }
+}
+
+#[tokio::test]
+async fn a_route_without_meaning_gives_the_reason() {
+    let world = World::new().await;
+    world.get("/v1/agent/keyring/list").await.fails_with(501, "no gossip protocol");
+    world.end().await;
+}
