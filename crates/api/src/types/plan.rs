@@ -37,6 +37,7 @@ wire! {
         /// The next launch, if the job is periodic.
         "NextPeriodicLaunch" next_periodic_launch: Timestamp,
         "Warnings" warnings: String,
+        "Index" index: u64,
     }
 
     /// What the scheduler would do.

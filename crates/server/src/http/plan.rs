@@ -41,6 +41,7 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
         failed_tg_allocs: preview.failed,
         next_periodic_launch: next_launch.unwrap_or(Timestamp::NEVER),
         warnings: warnings.join("\n"),
+        index: meta.index,
     };
     Reply::read(&response, meta)
 }

@@ -17,9 +17,16 @@ pub(super) fn check_id(field: &str, in_body: &str, in_path: &str) -> Result<(), 
     if in_body.is_empty() || in_body == in_path { Ok(()) } else { Err(Failure::bad(format!("{field} does not match the ID in the path"))) }
 }
 
+/// Clients match this message. A retry is left to apply, which knows whether the first attempt ended the deployment.
+fn check_active(ctx: &Ctx, id: &str, action: &str) -> Result<(), Failure> {
+    let has_ended = ctx.server()?.view().deployment(&id.into()).is_some_and(|deployment| !deployment.is_active());
+    if has_ended && ctx.request.is_none() { Err(Failure::bad(format!("can't {action} terminal deployment"))) } else { Ok(()) }
+}
+
 pub(super) async fn promote(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let request = ctx.decode::<DeploymentPromoteRequest>()?.value;
     check_id("DeploymentID", request.deployment_id.as_str(), &id)?;
+    check_active(ctx, &id, "promote")?;
     if !request.all && request.groups.is_empty() {
         return Err(Failure::bad("set All, or name the Groups to promote"));
     }
@@ -29,16 +36,19 @@ pub(super) async fn promote(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 pub(super) async fn pause(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let request = ctx.decode::<DeploymentPauseRequest>()?.value;
     check_id("DeploymentID", request.deployment_id.as_str(), &id)?;
+    check_active(ctx, &id, if request.pause { "pause" } else { "resume" })?;
     act(ctx, id, DeploymentAction::Pause(request.pause)).await
 }
 
 pub(super) async fn fail(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    check_active(ctx, &id, "fail")?;
     act(ctx, id, DeploymentAction::Fail).await
 }
 
 pub(super) async fn set_health(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let request = ctx.decode::<DeploymentAllocHealthRequest>()?.value;
     check_id("DeploymentID", request.deployment_id.as_str(), &id)?;
+    check_active(ctx, &id, "set health of allocations for a")?;
     let mut verdicts: BTreeMap<_, _> = request.healthy.into_iter().map(|alloc| (alloc, true)).collect();
     if request.unhealthy.into_iter().any(|alloc| verdicts.insert(alloc, false) == Some(true)) {
         return Err(Failure::bad("an allocation cannot be both healthy and unhealthy"));

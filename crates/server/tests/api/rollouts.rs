@@ -89,7 +89,7 @@ async fn each_action_needs_its_own_capability() {
         ("set-alloc-health-deployment", "deployment/allocation-health/@", json!({"HealthyAllocationIDs": ["x"]}), "not an active"),
         ("unblock-deployment", "deployment/unblock/@", json!({}), "not blocked"),
         ("fail-deployment", "deployment/fail/@", json!({}), ""),
-        ("pause-deployment", "deployment/pause/@", json!({}), "already failed"),
+        ("pause-deployment", "deployment/pause/@", json!({}), "can't resume terminal deployment"),
         ("revert-job", "job/j/revert", json!({"JobVersion": 5}), "not found"),
         ("stable-job", "job/j/stable", json!({}), ""),
         ("tag-job-version", "job/j/versions/t/tag", json!({}), ""),
