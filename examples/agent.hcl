@@ -73,6 +73,7 @@ server {
   # deployment_gc_threshold = "1h"
 
   # root_key_rotation_threshold = "720h" # how long a root key is active; the next is prepublished at half that time
+  # oidc_issuer = "https://floe.example.com" # the iss claim of workload identities; enables OIDC discovery
   # root_key_gc_threshold       = "1h"   # how long an unused inactive key is kept
 }
 
@@ -156,7 +157,16 @@ server {
 # vault {
 #   enabled       = true
 #   address       = "https://vault:8200"   # Vault or OpenBao
-#   token_file    = "/run/keys/vault-token" # read at every call; mode 0640 or less
+#   jwt_auth_backend_path = "jwt-nomad"    # where tasks with a vault block log in
+#   create_from_role      = ""             # their role, unless they name one
+#   default_identity {
+#     aud          = ["vault.io"] # servers use this block
+#     ttl          = "1h"
+#     env          = false
+#     file         = false
+#     extra_claims = {}
+#   }
+#   token_file    = "/run/keys/vault-token" # for tasks without a vault block; mode 0640 or less
 #   namespace     = ""
 #   ca_file       = ""                      # PEM; default: the system's CAs
 #   cert_file       = "" # client certificate (PEM), for mutual TLS

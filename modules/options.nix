@@ -160,6 +160,9 @@ in
         ];
         description = "Addresses of all servers; set the same list on each. Used to join the cluster and to find servers whose address has changed.";
       };
+      oidcIssuer =
+        maybe types.nonEmptyStr "https://floe.example.com"
+          "URL at which other services reach the API. It is the issuer of workload identities, and enables OIDC discovery.";
       keyringKeyFile =
         maybe runtimeFile "/run/secrets/floe-kek"
           "File containing the key-encryption key that wraps the root keys: 32 random bytes (`floe server keyring-key -out FILE`). Keep it outside the data directory. Configure age or Vault keys in `settings.keyring`.";
@@ -172,6 +175,18 @@ in
         default = [ ];
         example = [ "10.0.0.1" ];
         description = "Addresses of one or more servers. Required on a client-only host.";
+      };
+      vault = {
+        address =
+          maybe types.nonEmptyStr "https://vault.example.com:8200"
+            "URL of the Vault or OpenBao server that tasks with a `vault` block log in to.";
+        caFile =
+          maybe runtimeFile "/etc/ssl/vault-ca.pem"
+            "PEM file of the CAs to trust for Vault, instead of the system's.";
+        authPath =
+          maybe types.nonEmptyStr "jwt-floe"
+            "Mount path of Vault's JWT auth method. The agent's default is `jwt-nomad`.";
+        defaultRole = maybe types.nonEmptyStr "workloads" "Vault role for `vault` blocks that name none.";
       };
       nodeClass = maybe types.nonEmptyStr "big" "Node class, for use in job constraints.";
       nodePool = maybe types.nonEmptyStr "edge" "Node pool. The agent's default is `default`.";

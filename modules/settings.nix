@@ -26,6 +26,7 @@ let
       bootstrap_expect = server.bootstrapExpect;
       bootstrap_secret_file = credential "bootstrap-secret" server.bootstrapSecretFile;
       retry_join = given server.retryJoin;
+      oidc_issuer = server.oidcIssuer;
     };
     autoscaler = {
       # The agent's own default needs no word.
@@ -51,6 +52,12 @@ let
     };
   };
 
+  fromClient.vault = {
+    inherit (client.vault) address;
+    ca_file = client.vault.caFile;
+    jwt_auth_backend_path = client.vault.authPath;
+    create_from_role = client.vault.defaultRole;
+  };
   fromClient.client = {
     enabled = true;
     servers = given client.servers;

@@ -240,6 +240,26 @@ in
         "keyring-key:/run/agenix/floe-keyring-key"
       ];
     };
+    vault-login = {
+      module = both client {
+        client.vault = {
+          address = "https://vault.test:8200";
+          caFile = "/etc/ssl/vault.pem";
+          authPath = "jwt";
+          defaultRole = "web";
+        };
+      };
+      gives.configuration.vault = {
+        address = "https://vault.test:8200";
+        ca_file = "/etc/ssl/vault.pem";
+        jwt_auth_backend_path = "jwt";
+        create_from_role = "web";
+      };
+    };
+    oidc-issuer = {
+      module = both server { server.oidcIssuer = "https://floe.test"; };
+      gives.configuration.server.oidc_issuer = "https://floe.test";
+    };
     a-client = {
       module = both client {
         client = {

@@ -22,6 +22,7 @@ mod snapshot;
 mod sockaddr;
 mod stores;
 mod volumes;
+mod workload_identity;
 
 use super::logging::check_level;
 use crate::args::AgentArgs;
@@ -134,6 +135,10 @@ pub struct AgentConfig {
     pub(crate) host_networks: floe_client::HostNetworks,
     /// Where logs of tasks are sent.
     pub(crate) log_forwarders: BTreeMap<String, floe_client::LogForwarder>,
+    /// The servers' settings for workload identities.
+    pub(crate) issuer: floe_model::identity::Issuer,
+    /// How tasks log in to Vault.
+    pub(crate) vault_login: floe_client::VaultLogin,
     /// Stores outside of the cluster that templates read.
     pub(crate) stores: BTreeMap<floe_client::Store, floe_client::StoreSettings>,
     /// How scaling policies are carried out, if they are.
@@ -216,13 +221,11 @@ impl AgentConfig {
             bail!("acl.enabled needs TLS between agents, or callers could bypass ACLs on the RPC port: remove tls.rpc = false");
         }
         let api = api::configured(&file, machine, (acl, server))?;
-        let advertise_rpc = Some(file.advertise.rpc.clone()).filter(|a| !a.is_empty());
         let retry_join = [&args.retry_join, &file.server.retry_join, &file.server.server_join.retry_join].into_iter().flatten();
         let retry_join: Vec<String> = retry_join.map(|address| with_port(address)).collect();
         let log_level = text(&args.log_level, &file.log_level, "info");
         check_level(&log_level)?;
         let raw_exec = file.client.raw_exec.or_else(|| file.plugin.get("raw_exec").and_then(|p| p.config.enabled)).unwrap_or(args.dev);
-        let mode = if args.dev && data_dir.is_none() { Mode::Everything } else { Mode::Leave };
         check::client(&file.client)?;
         let join_token_file = args.join_token_file.clone().or_else(|| Some(PathBuf::from(&file.join_token_file)));
         let join_token_file = join_token_file.filter(|path| !path.as_os_str().is_empty());
@@ -237,6 +240,8 @@ impl AgentConfig {
             host_networks: host_networks::configured(&file.client)?,
             host_volumes: volumes::configured(&file.client.host_volumes)?,
             log_forwarders: logs::forwarders(&file.client.log_forward)?,
+            issuer: workload_identity::issuer(&file)?,
+            vault_login: workload_identity::vault_login(&file)?,
             stores: stores::configured(file.vault.as_ref(), file.consul.as_ref(), client)?,
             autoscaler: autoscaler::configured(file.autoscaler.as_ref(), server)?,
             host_volumes_dir: volumes::made_in(&file.client.host_volumes_dir, data_dir.as_deref())?,
@@ -245,9 +250,10 @@ impl AgentConfig {
             rpc_port: file.ports.rpc.unwrap_or(floe_api::RPC_PORT),
             log_level,
             log_json: args.log_json || file.log_json,
+            mode: if args.dev && data_dir.is_none() { Mode::Everything } else { Mode::Leave },
             data_dir,
             http_bind: if bind.is_loopback() { bind } else { IpAddr::V4(std::net::Ipv4Addr::LOCALHOST) },
-            advertise_rpc,
+            advertise_rpc: Some(file.advertise.rpc.clone()).filter(|a| !a.is_empty()),
             tls,
             acl,
             open_bootstrap: file.acl.open_bootstrap.unwrap_or(args.dev && api.is_none()),
@@ -265,7 +271,6 @@ impl AgentConfig {
             bind,
             server,
             client,
-            mode,
             raw_exec,
             host_namespaces: file.client.host_namespaces.unwrap_or(false),
             containers: containers::policy(&file.client)?,

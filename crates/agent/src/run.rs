@@ -14,7 +14,7 @@ use super::{
 use crate::VERSION;
 use anyhow::{Context, bail};
 use floe_api::{NodeApi, types::DrainSpec};
-use floe_client::{Client, ClientConfig, Description, Override, Reserve};
+use floe_client::{Client, ClientConfig, Description, Override, Reserve, TaskConnection};
 use floe_consensus::{Config, Consensus, DataFolder, ServerAddress, ServerId, Start, StopReason};
 use floe_model::{Nanos, node::parse_core_list};
 use floe_rpc::{Acceptor, Channels, Security, Servers};
@@ -34,7 +34,7 @@ use std::{
 };
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
-    sync::watch,
+    sync::{mpsc, watch},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -192,7 +192,7 @@ impl Agent {
             server.scale_groups(agent.clone(), autoscaler.clone());
         }
         if config.client {
-            let client = Client::start(client_config(common, servers), common.folder).await?;
+            let client = Client::start(client_config(common, servers, self.serve_tasks(agent.clone())), common.folder).await?;
             self.client = Some(client.clone());
             let _ = agent.node.set(Arc::new(client));
         }
@@ -210,6 +210,18 @@ impl Agent {
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(back));
         }
         Ok(())
+    }
+
+    /// Serves the HTTP API on the connections that the client accepts from tasks, until the agent stops.
+    fn serve_tasks(&self, agent: http::Agent) -> mpsc::Sender<TaskConnection> {
+        let ((sender, mut connections), stop) = (mpsc::channel::<TaskConnection>(1), self.stop.clone());
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            while let Some(connection) = connections.recv().await {
+                let agent = agent.clone();
+                tokio::spawn(stop.clone().run_until_cancelled_owned(connection.serve(|stream| http::serve_task(agent, stream))));
+            }
+        }));
+        sender
     }
 
     /// The node's way out and back, where there is a node.
@@ -457,6 +469,7 @@ fn server_config(config: &AgentConfig) -> ServerConfig {
         autopilot: config.autopilot(),
         snapshots: config.snapshots(),
         keyring: config.root_keys(),
+        issuer: config.issuer.clone(),
         ..default
     }
 }
@@ -472,7 +485,7 @@ fn description(config: &AgentConfig) -> Description {
     }
 }
 
-fn client_config(common: &Common<'_>, servers: Servers) -> ClientConfig {
+fn client_config(common: &Common<'_>, servers: Servers, task_api: mpsc::Sender<TaskConnection>) -> ClientConfig {
     let config = common.config;
     let Description { node_class, meta, host_volumes, log_forwarders } = description(config);
     let client = &config.file.client;
@@ -507,6 +520,8 @@ fn client_config(common: &Common<'_>, servers: Servers) -> ClientConfig {
         host_volumes,
         log_forwarders,
         stores: config.stores.clone(),
+        vault_login: config.vault_login.clone(),
+        task_api,
         host_volumes_dir: config.host_volumes_dir.clone(),
         host_volume_plugin_dir: config.host_volume_plugin_dir.clone(),
         gc_disk_percent: client.gc_disk_usage_threshold.unwrap_or(DEFAULT_GC_DISK_PERCENT),

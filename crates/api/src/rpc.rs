@@ -20,17 +20,23 @@
 //! | [`VOLUME`], by a server | [`AskVolume`] | [`VolumeAnswer`] |
 //! | [`DESIRED`] | [`WatchDesired`] | a stream of frames, each [`Desired`] |
 //! | [`VALUES`] | [`AskValues`] | [`Values`] |
+//! | [`SIGN_IDENTITY`] | [`SignIdentity`] | [`SignedIdentity`]; 409 while this server cannot sign |
+//! | [`AUTHENTICATE`] | a token in the usual header | empty, or 403 |
 //!
 //! A frame is its length as four bytes, most significant first, and that many bytes of MessagePack; an empty frame is a sign of life.
 
+mod identity;
 mod values;
 
 use crate::node::MadeHostVolume;
 use bytes::{Buf, Bytes, BytesMut};
 use floe_model::{AllocId, Allocation, HostVolume, Node, NodeId, alloc::AllocUpdate};
+pub use identity::{AUTHENTICATE, SIGN_IDENTITY, SignIdentity, SignedIdentity};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-pub use values::{AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VALUES, VARIABLE, Value, Values, VariableValue, Want};
+pub use values::{
+    AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VALUES, VARIABLE, VARIABLES, Value, Values, VariableValue, Want,
+};
 
 /// A machine joins the cluster by a token.
 pub const JOIN: &str = "/rpc/v1/join";

@@ -3,6 +3,7 @@
 mod acl;
 mod allocation;
 mod batch;
+mod identity;
 mod plan;
 mod rollout;
 mod scaling;
@@ -11,6 +12,7 @@ mod volumes;
 pub use acl::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken};
 pub use allocation::AllocationDetails;
 pub use batch::{JobDispatchRequest, JobDispatchResponse, SchedulerConfigResponse, SchedulerUpdateResponse};
+pub use identity::{JsonWebKey, JsonWebKeySet, OidcDiscovery};
 pub use plan::{JobPlanRequest, JobPlanResponse, PlanAnnotations};
 pub use rollout::{
     DeploymentAllocHealthRequest, DeploymentPauseRequest, DeploymentPromoteRequest, DeploymentUpdateResponse, EvalCountResponse,

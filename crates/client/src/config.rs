@@ -67,6 +67,10 @@ pub struct ClientConfig {
     pub log_forwarders: BTreeMap<String, LogForwarder>,
     /// Stores outside of the cluster that templates read.
     pub stores: BTreeMap<Store, StoreSettings>,
+    /// How tasks log in to Vault.
+    pub vault_login: crate::VaultLogin,
+    /// Takes the connections to the tasks' API sockets.
+    pub task_api: tokio::sync::mpsc::Sender<crate::TaskConnection>,
     /// Above so much use of the disk, in percent, folders of allocations that have ended go.
     pub gc_disk_percent: u8,
     /// The most time that a task has to end after its kill signal, whatever its job says.

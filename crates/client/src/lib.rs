@@ -19,6 +19,8 @@
 //! | forwarder (`floe-forward`), one for each that is configured | the tasks' log files | their lines, elsewhere |
 //! | probe ([`runner`]), one per check of a service | what the service answers | results, for the runner |
 //! | follower ([`runner`]), one per task that runs | what its templates read | files; restarts and signals, for the runner |
+//! | renewer ([`runner`]), one per task with tokens | time; the Vault requests of its templates | token files, Vault responses |
+//! | task API listener ([`task_api`]), one per task that runs | connections to its socket | the same, for the agent's HTTP API |
 //! | `client-state` thread ([`db`]) | changes of the local database | one transaction for all that wait |
 //!
 //! An agent that ends (well or by kill -9) leaves its tasks running; the next one finds them by what the database and the shims remember.
@@ -60,8 +62,10 @@ mod secrets;
 #[cfg(test)]
 #[path = "../../runtime/tests/it/support/swap.rs"]
 mod swap;
+mod task_api;
 mod usage;
 mod values;
+mod vault;
 mod volumes;
 
 pub use config::{
@@ -77,5 +81,7 @@ pub use floe_images::{Credentials, Keep, RegistrySettings, Settings as PullSetti
 pub use floe_template::Store;
 pub use networking::{HostInterface, HostNetwork, HostNetworks};
 pub use node::{Client, StartError, end_leftovers};
+pub use task_api::TaskConnection;
 pub use values::stores::address as store_address;
+pub use vault::VaultLogin;
 pub use {container_policy::ContainerPolicy, floe_images::DockerAuth, networking::cni::CniSettings};

@@ -133,6 +133,14 @@ impl Link {
         self.call("request a rolling change slot", rpc::TURN, &asked, ANSWER_TIMEOUT).await
     }
 
+    /// Has a server sign a token for an identity of a task.
+    pub(crate) async fn sign_identity(&self, alloc: &AllocId, task: &str, name: &str) -> Result<String, LinkError> {
+        let asked = rpc::SignIdentity { node_id: self.node_id.clone(), alloc: alloc.clone(), task: task.to_owned(), name: name.to_owned() };
+        self.call("sign a workload identity", rpc::SIGN_IDENTITY, &asked, ANSWER_TIMEOUT)
+            .await
+            .map(|signed: rpc::SignedIdentity| signed.token)
+    }
+
     /// What the allocation before this one kept on its node, as it comes.
     pub(crate) async fn disk_of_previous(&self, alloc: &AllocId) -> Result<Incoming, LinkError> {
         let asked = rpc::FetchDisk { node_id: self.node_id.clone(), alloc: alloc.clone() };

@@ -11,6 +11,17 @@ use std::{
 /// How much a task may keep in it where its job does not say, in mebibytes.
 const DEFAULT_SECRETS_MB: u64 = 1;
 
+/// Where the client keeps a task's tokens and leases, below the task's directory. It is in memory, and no task sees it.
+pub(crate) const CREDENTIALS: &str = "private/credentials";
+const CREDENTIALS_BYTES: u64 = 32 << 20;
+
+/// Mounts [`CREDENTIALS`], unless it is mounted. [`make`] comes first.
+pub(crate) fn make_credentials(task_directory: &Path) -> Result<(), String> {
+    let folder = task_directory.join(CREDENTIALS);
+    fs::create_dir_all(&folder).map_err(|e| format!("create {}: {e}", folder.display()))?;
+    floe_runtime::mount_secrets(&folder, CREDENTIALS_BYTES).map(drop).map_err(|e| floe_errors::chain(&e))
+}
+
 /// Makes sure that a task's folder for secrets is in memory, as large as its `resources` say. Tells whether it lacks what earlier starts put there:
 /// from when it is made until it is [`filled`], however many starts and agents that takes.
 ///
@@ -41,9 +52,13 @@ pub(crate) fn forget(paths: &NodePaths, alloc: &AllocId) {
     let root = paths.alloc(alloc).root;
     // An allocation without folders has no secrets.
     for entry in fs::read_dir(&root).into_iter().flatten().flatten() {
-        let folder = entry.path().join("secrets");
-        if let Err(error) = floe_runtime::unmount_secrets(&folder) {
-            tracing::warn!(path = %folder.display(), error = %floe_errors::chain(&error), "failed to remove a task's secrets");
+        for folder in ["secrets", CREDENTIALS].map(|name| entry.path().join(name)) {
+            // Tasks write to the shared directory, so a path in it may be a link to anywhere.
+            if entry.file_name() != "alloc"
+                && let Err(error) = floe_runtime::unmount_secrets(&folder)
+            {
+                tracing::warn!(path = %folder.display(), error = %floe_errors::chain(&error), "failed to remove a task's secrets");
+            }
         }
     }
 }

@@ -8,8 +8,8 @@ pub(crate) mod stores;
 mod table;
 
 use crate::link::Link;
-use floe_model::{AllocId, Allocation, Namespace};
-use floe_template::{Dependency, Found};
+use floe_model::{AllocId, Allocation, acl::Workload};
+use floe_template::{Dependency, Found, VaultRequest};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -41,10 +41,15 @@ pub(crate) struct Values {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Reader {
     pub(crate) alloc: AllocId,
-    pub(crate) task: String,
-    pub(crate) namespace: Namespace,
+    pub(crate) workload: Arc<Workload>,
     /// A server that does not know this index yet does not know the allocation.
     pub(crate) index: u64,
+}
+
+impl Reader {
+    pub(crate) fn of(alloc: &Allocation, task: &str) -> Reader {
+        Reader { alloc: alloc.id.clone(), workload: Arc::new(Workload::of(alloc, task)), index: alloc.alloc_modify_index }
+    }
 }
 
 /// Why something is not known.
@@ -82,10 +87,26 @@ impl Default for Values {
 impl Values {
     /// A way to read for a task.
     pub(crate) fn reading(&self, alloc: &Allocation, task: &str) -> Reading {
-        let reader =
-            Reader { alloc: alloc.id.clone(), task: task.to_owned(), namespace: alloc.namespace.clone(), index: alloc.alloc_modify_index };
+        let reader = Reader::of(alloc, task);
         let id = self.lock().new_id();
         Reading { values: self.clone(), changes: self.found.subscribe(), reader, id, seen: BTreeMap::new(), wants: BTreeSet::new() }
+    }
+
+    /// The requests to make with a task's Vault token, each with whether it has a response.
+    pub(crate) fn vault_requests(&self, reader: &Reader) -> BTreeMap<VaultRequest, bool> {
+        self.lock().vault_requests(reader)
+    }
+
+    /// Changes whenever any task wants something new.
+    pub(crate) fn demand(&self) -> watch::Receiver<u64> {
+        self.wanted.subscribe()
+    }
+
+    /// Hands the result of a task's Vault request to its templates.
+    pub(crate) fn deliver(&self, reader: &Reader, request: &VaultRequest, result: Result<Found, stores::Failure>) {
+        if self.lock().take_read(&reader.key(&Dependency::Vault(request.clone())), result, Instant::now()) {
+            self.found.send_modify(|n| *n += 1);
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
@@ -188,18 +209,18 @@ impl Reading {
     pub(crate) fn found(&mut self) -> BTreeMap<Dependency, Found> {
         self.changes.borrow_and_update();
         let table = self.values.lock();
-        self.seen = table.versions(&self.reader.namespace, &self.wants);
-        table.found(&self.reader.namespace, &self.wants)
+        self.seen = table.versions(&self.reader, &self.wants);
+        table.found(&self.reader, &self.wants)
     }
 
     /// Why this is not known, as far as anybody can say.
     pub(crate) fn why_not(&self, dependency: &Dependency) -> Option<Why> {
-        self.values.lock().why_not(&self.reader.namespace, dependency)
+        self.values.lock().why_not(&self.reader, dependency)
     }
 
     /// What keeps this from being up to date, which is no want of servers; with `needed`, also that it does not exist.
     pub(crate) fn trouble(&self, dependency: &Dependency, needed: bool) -> Option<Why> {
-        self.values.lock().stale(&self.reader.namespace, dependency, needed)
+        self.values.lock().stale(&self.reader, dependency, needed)
     }
 
     /// Why no server can be asked, when that has been so for a while.
@@ -214,7 +235,7 @@ impl Reading {
             // The sender is in `values`, so it cannot be gone.
             let _ = self.changes.changed().await;
             let table = self.values.lock();
-            if table.versions(&self.reader.namespace, &self.wants) != self.seen || table.away() != away {
+            if table.versions(&self.reader, &self.wants) != self.seen || table.away() != away {
                 return;
             }
         }

@@ -8,7 +8,7 @@
 //! | a key that is of use and lacks a wrap of a configured KEK | adds the wrap; it never takes one away |
 //! | an authority that is not sealed, or sealed with a key that is rekeying | seals it with the active key |
 //! | variables that are sealed with a key that is rekeying | seals them with the active key |
-//! | a key that has been inactive for long, with which nothing is sealed | forgets it |
+//! | a key that has been inactive for long, with which nothing is sealed and whose tokens no task may hold | forgets it |
 
 use floe_model::{Nanos, Timestamp, keyring::KeyId};
 use floe_state::{
@@ -84,9 +84,16 @@ pub fn steps(state: &State, has: &Holdings<'_>, now: Timestamp, config: Config) 
         steps.extend(to_reseal(state, has).map(Step::Reseal));
     }
     let is_over = |key: &WrappedKey| key.state == KeyState::Inactive && key.since.plus(config.gc_threshold) <= now;
-    let over = state.root_keys().filter(|key| is_over(key) && state.sealed_with(&key.id) == 0);
+    let over = state.root_keys().filter(|key| is_over(key) && state.sealed_with(&key.id) == 0 && state.token_holder(key).is_none());
     steps.extend(over.map(|key| Step::Forget(key.id.clone())));
     steps
+}
+
+/// The keys that sign workload identities now or later, and have no signing key yet.
+pub fn without_signing_key(state: &State) -> impl Iterator<Item = &KeyId> {
+    let is_supported = state.cluster_version() >= floe_model::identity::SINCE_VERSION;
+    let signs = |state: KeyState| matches!(state, KeyState::Active | KeyState::Prepublished { .. });
+    state.root_keys().filter(move |key| is_supported && signs(key.state) && key.signing.is_none()).map(|key| &key.id)
 }
 
 fn publish_time(key: &WrappedKey) -> Option<Timestamp> {

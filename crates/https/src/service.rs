@@ -114,7 +114,18 @@ impl Service {
     /// # Errors
     /// [`CallError`] when there is no whole answer. One that refuses is an answer.
     pub async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Answer, CallError> {
-        let token = self.token().map_err(CallError::Token)?;
+        self.send(self.token().map_err(CallError::Token)?, method, path, body).await
+    }
+
+    /// Makes one call with this token instead of the file's; with an empty one, none is sent.
+    ///
+    /// # Errors
+    /// As [`Service::call`].
+    pub async fn call_with(&self, token: &str, method: Method, path: &str, body: Bytes) -> Result<Answer, CallError> {
+        self.send(Zeroizing::new(token.to_owned()), method, path, body).await
+    }
+
+    async fn send(&self, token: Zeroizing<String>, method: Method, path: &str, body: Bytes) -> Result<Answer, CallError> {
         let request = self.request(method, path, &token, body).map_err(|e| CallError::Unreachable(e.to_string()))?;
         let deadline = self.terms.deadline;
         tokio::time::timeout(deadline, self.answer(request, token)).await.unwrap_or(Err(CallError::Deadline(deadline)))

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`root`] | [`RootKey`]: seals and opens |
 //! | [`keks`] | [`Keks`]: the key-encryption keys of an agent; wraps and unwraps |
+//! | [`jwt`] | Signs and verifies workload identities |
 //! | [`config`] | [`KekConfig`]: what an agent is told of them |
 //!
 //! What holds everywhere:
@@ -16,6 +17,7 @@ mod age;
 mod cipher;
 pub mod config;
 mod error;
+pub mod jwt;
 pub mod keks;
 mod payload;
 pub mod root;

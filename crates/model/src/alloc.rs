@@ -208,6 +208,8 @@ pub mod event {
     pub const RESTART_SIGNALED: &str = "Restart Signaled";
     pub const SIGNALING: &str = "Signaling";
     pub const TEMPLATE: &str = "Template";
+    /// A token could not be obtained or renewed.
+    pub const TOKEN: &str = "Token";
     pub const HOOK_FAILED: &str = "Task hook failed";
     pub const HOOK_MESSAGE: &str = "Task hook message";
     pub const LEADER_DEAD: &str = "Leader Task Dead";

@@ -30,6 +30,16 @@ pub struct Wrapped {
     pub bytes: Vec<u8>,
 }
 
+/// The key pair that signs workload identities while its root key is active.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SigningKey {
+    /// The P-256 public key, as an uncompressed point.
+    #[serde(with = "bytes")]
+    pub public: Vec<u8>,
+    /// The private key (PKCS#8), encrypted with the root key.
+    pub private: Sealed,
+}
+
 /// Bytes as bytes, where the format has them; a list of numbers is read, too.
 mod bytes {
     use serde::{Deserializer, Serializer, de};

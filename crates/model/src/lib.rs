@@ -51,6 +51,7 @@ pub mod fields;
 pub mod group;
 pub mod host_network;
 pub mod host_volume;
+pub mod identity;
 pub mod ids;
 pub mod job;
 pub mod keyring;

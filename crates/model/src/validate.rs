@@ -7,6 +7,7 @@
 mod artifact;
 mod bounds;
 mod constraint;
+mod credentials;
 mod driver;
 pub(crate) use driver::runs_images;
 pub use driver::{OWN_DRIVERS, port_number};

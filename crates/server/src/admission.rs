@@ -55,7 +55,11 @@ fn template_problems(job: &mut Job) -> Vec<String> {
                     Err(error) => problems.push(problem(&group.name, &task.name, &template.dest_path, &error)),
                 }
             }
-            stores.into_iter().for_each(|store| constrain(task, store));
+            stores.into_iter().for_each(|store| constrain(task, &reads_store(store.block())));
+            // An older client would start the task without them.
+            if task.needs_credentials() {
+                constrain(task, floe_model::identity::NODE_ATTRIBUTE);
+            }
         }
     }
     problems
@@ -65,8 +69,8 @@ fn problem(group: &str, task: &str, template: &str, error: &TemplateError) -> St
     format!("group {group:?} -> task {task:?} -> template {template:?}: {error}")
 }
 
-fn constrain(task: &mut Task, store: Store) {
-    let l_target = format!("${{attr.{}}}", reads_store(store.block()));
+fn constrain(task: &mut Task, attribute: &str) {
+    let l_target = format!("${{attr.{attribute}}}");
     let constraint = Constraint { l_target, r_target: "true".to_owned(), operand: "=".to_owned() };
     // A job that comes back as it was read has it.
     if !task.constraints.contains(&constraint) {
@@ -118,10 +122,10 @@ mod tests {
         let mut j = job(|v| {
             v["Priority"] = json!(1000);
             v["TaskGroups"][0]["Tasks"][0]["Kind"] = json!("x");
-            v["TaskGroups"][0]["Tasks"][0]["Templates"] = json!([{"EmbeddedTmpl": "{{ pkiCert \"x\" }}", "DestPath": "local/x"}]);
+            v["TaskGroups"][0]["Tasks"][0]["Templates"] = json!([{"EmbeddedTmpl": "{{ plugin \"x\" }}", "DestPath": "local/x"}]);
         });
         let text = admit(&mut j, &[]).unwrap_err().to_string();
-        for part in ["priority", "not supported yet: ", "kind", "template function \"pkiCert\""] {
+        for part in ["priority", "not supported yet: ", "kind", "template function \"plugin\""] {
             assert!(text.contains(part), "{part} in {text}");
         }
     }

@@ -39,7 +39,7 @@ pub(crate) const MAX_HEADER_BYTES: usize = 16 * 1024;
 /// end by the hundred, and to close the connection because of that would make it worse. Strangers have the protocol's default (20).
 const MAX_MEMBERS_RESETS: usize = 10_000;
 /// How long a client may take to send the head of a request.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long requests under way may take once the agent stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 

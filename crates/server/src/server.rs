@@ -51,6 +51,8 @@ pub struct ServerConfig {
     pub keyring: keyring::Config,
     /// What wraps and opens root keys at first, if anything is configured; see [`Server::use_keks`].
     pub keks: Option<Arc<Keks>>,
+    /// Settings for workload identities.
+    pub issuer: floe_model::identity::Issuer,
 }
 
 impl Default for ServerConfig {
@@ -67,6 +69,7 @@ impl Default for ServerConfig {
             snapshots: None,
             keyring: keyring::Config::default(),
             keks: None,
+            issuer: Default::default(),
         }
     }
 }

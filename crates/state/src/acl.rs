@@ -21,6 +21,7 @@ pub const MAX_TOKENS: usize = 8_192;
 
 /// See [`crate::Command::Acl`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "the command boxes it")]
 pub enum AclChange {
     /// Writes a policy, new or not.
     PutPolicy(Policy),

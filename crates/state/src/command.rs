@@ -285,6 +285,7 @@ impl Command {
             Command::RegisterJob(r) if r.job.is_template() && r.job.job_type.is_batch() => crate::children::CHILD_JOBS,
             Command::Rollout(_) => crate::rollout::ROLLOUTS,
             Command::RegisterJob(r) if r.job.uses_rollout_features() => crate::rollout::ROLLOUTS,
+            command if crate::identity::is_needed_by(command) => floe_model::identity::SINCE_VERSION,
             Command::Tenancy(_) => crate::tenancy::TENANCY,
             Command::Acl(change) if crate::tenancy::has_pool_capabilities(change) => crate::tenancy::TENANCY,
             Command::RegisterJob(r) if disconnect::is_asked_for(&r.job) => DISCONNECTS,

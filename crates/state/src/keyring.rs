@@ -14,7 +14,7 @@
 use crate::{State, restore::RestoreRefusal, table::Rows};
 use floe_model::{
     Timestamp,
-    keyring::{KeyId, Sealed, Wrapped},
+    keyring::{KeyId, Sealed, SigningKey, Wrapped},
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -77,6 +77,9 @@ pub struct WrappedKey {
     pub modify_index: u64,
     /// The key, as each of several others wrapped it.
     pub wraps: Vec<Wrapped>,
+    /// Signs workload identities while this key is active, and verifies them until it is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signing: Option<SigningKey>,
 }
 
 impl WrappedKey {
@@ -133,6 +136,8 @@ pub enum KeyringChange {
     },
     /// The key of one of the cluster's authorities, sealed with the active root key. Takes the place of an earlier one.
     SealAuthority(SealedAuthority),
+    /// Gives the root key that encrypts it a signing key, unless it has one.
+    AddSigningKey(SigningKey),
 }
 
 /// See [`KeyringChange::Put`].
@@ -168,6 +173,7 @@ impl KeyringChange {
             KeyringChange::Rewrap { .. } => "rewrap-root-key",
             KeyringChange::Delete { .. } => "delete-root-key",
             KeyringChange::SealAuthority(_) => "seal-authority",
+            KeyringChange::AddSigningKey(_) => "add-signing-key",
         }
     }
 }

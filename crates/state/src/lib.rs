@@ -53,6 +53,7 @@ pub mod drain;
 pub mod encode;
 pub mod fit;
 pub mod host_volumes;
+mod identity;
 pub mod ids;
 mod index;
 pub mod keyring;

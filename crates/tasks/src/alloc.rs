@@ -161,6 +161,13 @@ pub enum Input {
         /// Why, for the events.
         reason: String,
     },
+    /// A token of the task could not be obtained or renewed.
+    Token {
+        /// The task.
+        task: String,
+        /// The cause.
+        message: String,
+    },
     /// There is something to tell about the templates of a task.
     Template {
         /// The task.
@@ -426,6 +433,7 @@ impl AllocMachine {
             Input::Restart { .. } | Input::RestartAtOnce { .. } | Input::RestartTasks { .. } | Input::RestartAll(_) => {}
             Input::Checked { check, result } => return self.checked(&check, result, now),
             Input::Signaled { task, signal, reason } => self.note(&task, events::signaling(now, &signal, &reason)),
+            Input::Token { task, message } => self.note(&task, events::token(now, &message)),
             Input::Template { task, message } => self.note(&task, events::template(now, &message)),
             Input::ScriptEnded { task, message } => self.note(&task, events::script_ended(now, &message)),
             Input::ScriptFailed { task, message, fatal: true } => {

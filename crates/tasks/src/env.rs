@@ -21,6 +21,9 @@ pub struct Paths {
     pub secrets: String,
 }
 
+/// The task API's socket, in the secrets directory.
+pub const API_SOCKET: &str = "api.sock";
+
 /// Everything that an environment is made of.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
@@ -45,6 +48,16 @@ pub struct Source<'a> {
 pub struct TaskEnv {
     vars: StringMap,
     node: StringMap,
+    secrets: StringMap,
+}
+
+/// What the client obtained for a task before its start. It has no `Debug`, so that it cannot be logged.
+#[derive(Clone, Default)]
+pub struct Injected {
+    /// Variables with tokens. The task's `env` may use and override them.
+    pub vars: StringMap,
+    /// The values of `${secret.NAME.KEY}`, by that name.
+    pub secrets: StringMap,
 }
 
 /// Characters outside of `[A-Za-z0-9_]` become `_`.
@@ -64,7 +77,12 @@ fn nomad_name(name: &str) -> String {
 impl TaskEnv {
     /// The environment of a task.
     pub fn new(source: Source<'_>, paths: &Paths) -> Self {
-        let mut env = TaskEnv { vars: StringMap::new(), node: node_values(source.node, source.region) };
+        Self::with_injected(source, paths, Injected::default())
+    }
+
+    /// The environment of a task that has tokens or `secret` blocks.
+    pub fn with_injected(source: Source<'_>, paths: &Paths, Injected { vars, secrets }: Injected) -> Self {
+        let mut env = TaskEnv { vars, node: node_values(source.node, source.region), secrets };
         env.identity(source);
         env.folders(paths);
         env.limits(source);
@@ -119,6 +137,9 @@ impl TaskEnv {
         self.set("NOMAD_ALLOC_DIR", paths.alloc.as_str());
         self.set("NOMAD_TASK_DIR", paths.local.as_str());
         self.set("NOMAD_SECRETS_DIR", paths.secrets.as_str());
+        if !paths.secrets.is_empty() {
+            self.set("NOMAD_UNIX_ADDR", format!("unix://{}/{API_SOCKET}", paths.secrets));
+        }
     }
 
     fn limits(&mut self, s: Source<'_>) {
@@ -180,6 +201,7 @@ impl TaskEnv {
         let prefixed = || match name.split_once('.')? {
             ("env", rest) => variable(rest),
             ("node", rest) => self.node.get(rest),
+            ("secret", _) => self.secrets.get(&name),
             _ => None,
         };
         variable(&name).or_else(|| self.node.get(&name)).or_else(prefixed).map(String::as_str)

@@ -121,6 +121,11 @@ pub fn template(now: Timestamp, message: &str) -> TaskEvent {
     base(event::TEMPLATE, now, message.to_owned())
 }
 
+/// A token could not be obtained or renewed.
+pub fn token(now: Timestamp, message: &str) -> TaskEvent {
+    base(event::TOKEN, now, message.to_owned())
+}
+
 /// A script that a changed template asked for ended.
 pub fn script_ended(now: Timestamp, message: &str) -> TaskEvent {
     base(event::HOOK_MESSAGE, now, message.to_owned())

@@ -20,6 +20,8 @@ const OWN: &[(&str, Func)] = &[
     ("nomadServices", lookup::nomad_services),
     ("file", lookup::file),
     ("secret", outside::secret),
+    ("secrets", crate::vault::secrets),
+    ("pkiCert", crate::vault::pki_cert),
     ("key", outside::key),
     ("keyExists", outside::key_exists),
     ("keyOrDefault", outside::key_or_default),
@@ -87,7 +89,7 @@ const OWN: &[(&str, Func)] = &[
 /// The functions that read a store.
 pub(crate) fn of(store: Store) -> &'static [&'static str] {
     match store {
-        Store::Vault => &["secret"],
+        Store::Vault => &["secret", "secrets", "pkiCert"],
         Store::Consul => &["key", "keyExists", "keyOrDefault", "ls", "safeLs", "tree", "safeTree"],
     }
 }
@@ -106,8 +108,6 @@ const NOT_YET: &[&str] = &[
     "nodes",
     "node",
     "datacenters",
-    "secrets",
-    "pkiCert",
     "byMeta",
     "timestamp",
     "scratch",

@@ -36,7 +36,7 @@ pub(crate) fn of_variable(path: &str, variable: &VariableItems) -> Value {
 
 fn common_fields(path: &str, variable: &VariableItems) -> [(&'static str, Value); 4] {
     [
-        ("Path", path.into()),
+        ("Path", path.split('@').next().unwrap_or_default().into()),
         ("Namespace", variable.namespace.as_str().into()),
         ("CreateIndex", variable.create_index.into()),
         ("ModifyIndex", variable.modify_index.into()),

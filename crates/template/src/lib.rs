@@ -21,12 +21,14 @@ mod sprig;
 mod text;
 mod tokens;
 mod values;
+mod vault;
 
 use gtmpl_ng::{Context, Limits, Template, Value, error::ExecError};
 pub use outside::{MAX_STORE_PATH_BYTES, is_kv2_api_path};
 use rewrite::Rewritten;
 use std::collections::BTreeSet;
 pub use values::{Dependency, Found, Rendered, ServiceName, Store, Values, VariableItems};
+pub use vault::{VaultOperation, VaultRequest};
 
 /// Largest template in bytes.
 pub const MAX_SOURCE_BYTES: usize = 1 << 20;
@@ -120,7 +122,7 @@ pub fn check(source: &str, delimiters: &Delimiters) -> Result<BTreeSet<Store>, T
 /// Renders a template. While something is missing there is no text, and what was missing tells what to fetch; it may miss more then.
 ///
 /// # Errors
-/// As [`check`], when a function fails or a bound is reached, and when it reads a variable that the task may not read.
+/// As [`check`], when a function fails or a bound is reached, and when it reads a path of a store that the task may not read.
 pub fn render(source: &str, style: &Style, values: &Values) -> Result<Rendered, TemplateError> {
     let (template, rewritten) = parse(source, &style.delimiters)?;
     let work = || template.render(&Context::from(Value::NoValue)).map(|text| bytes::from_text(&text));

@@ -159,20 +159,36 @@ pub(crate) fn stores() -> BTreeMap<Store, Vec<String>> {
     SESSION.with(|s| s.borrow().values.stores.clone())
 }
 
-/// A path that the task may read, or the words that name those.
-fn readable(name: &str, args: &[Value], index: usize) -> Result<String, FuncError> {
-    let path = text(name, args, index)?;
-    if path.contains('@') {
-        return refused(format!("{name}: not supported yet: another namespace or region, in {path:?}; remove the @ and what follows"));
-    }
-    let path = path.trim_matches('/').to_owned();
-    let own = SESSION.with(|s| s.borrow().values.paths.clone());
-    if own.contains(&path) { Ok(path) } else { refused(format!("{name}: {}", refusal(&path, &own))) }
+/// Whether the rendering has gone on with a placeholder for a missing value.
+pub(crate) fn misses_anything() -> bool {
+    SESSION.with(|s| !s.borrow().missing.is_empty())
 }
 
-/// Why a task cannot have a variable, and which it can.
-pub(crate) fn refusal(path: &str, own: &[String]) -> String {
-    format!("a task may not read the variable {path:?}; it may read {}: put it there", own.join(", "))
+/// Whether a dependency is known. This does not count as reading it.
+pub(crate) fn knows(dependency: &Dependency) -> bool {
+    SESSION.with(|s| s.borrow().values.found.contains_key(dependency))
+}
+
+pub(crate) fn has_vault_token() -> bool {
+    SESSION.with(|s| s.borrow().values.has_vault_token)
+}
+
+/// `PATH` or `PATH@NAMESPACE`. The servers decide whether the task may read it.
+fn variable_name(name: &str, args: &[Value]) -> Result<String, FuncError> {
+    let text = if args.is_empty() { String::new() } else { text(name, args, 0)? };
+    if text.len() > crate::MAX_STORE_PATH_BYTES {
+        return refused(format!("{name}: the path has {} bytes, and at most {} are allowed", text.len(), crate::MAX_STORE_PATH_BYTES));
+    }
+    if text.split_once('@').is_some_and(|(_, namespace)| namespace.contains('.') || namespace == "*") {
+        return refused(format!("{name}: not supported yet: regions and wildcard namespaces; write PATH or PATH@NAMESPACE"));
+    }
+    Ok(text.trim_start_matches('/').trim_end_matches('@').to_owned())
+}
+
+/// The name of one variable.
+fn readable(name: &str, args: &[Value]) -> Result<String, FuncError> {
+    let path = variable_name(name, args)?.trim_end_matches('/').replace("/@", "@");
+    if path.is_empty() { failed(format!("{name}: the path is empty")) } else { Ok(path) }
 }
 
 fn items(path: &str) -> Option<Arc<VariableItems>> {
@@ -182,15 +198,15 @@ fn items(path: &str) -> Option<Arc<VariableItems>> {
     }
 }
 
-/// A variable, if the task may read it. A template can forge the path in an item.
+/// A variable that the template has read. A template can forge the path in an item.
 pub(crate) fn own_variable(path: &str) -> Option<Arc<VariableItems>> {
-    if SESSION.with(|s| s.borrow().values.paths.iter().any(|own| own == path)) { items(path) } else { None }
+    if SESSION.with(|s| s.borrow().reads.contains(&Dependency::Variable(path.to_owned()))) { items(path) } else { None }
 }
 
 /// `nomadVar PATH`: what it holds. The rendering waits for a variable that is not there.
 pub(crate) fn nomad_var(args: &[Value]) -> Answer {
     exactly("nomadVar", args, 1)?;
-    let path = readable("nomadVar", args, 0)?;
+    let path = readable("nomadVar", args)?;
     match items(&path) {
         Some(variable) => Ok(crate::items::of_variable(&path, &variable)),
         None => {
@@ -203,34 +219,34 @@ pub(crate) fn nomad_var(args: &[Value]) -> Answer {
 /// `nomadVarExists PATH`.
 pub(crate) fn nomad_var_exists(args: &[Value]) -> Answer {
     exactly("nomadVarExists", args, 1)?;
-    Ok(Value::from(items(&readable("nomadVarExists", args, 0)?).is_some()))
+    Ok(Value::from(items(&readable("nomadVarExists", args)?).is_some()))
 }
 
-/// `nomadVarList [PREFIX]`: those that there are of the ones that the task may read.
+/// `nomadVarList [PREFIX]`: those that there are of the ones that the task may list.
 pub(crate) fn nomad_var_list(args: &[Value]) -> Answer {
     Ok(Value::Array(list("nomadVarList", args)?.1))
 }
 
 /// The same; the rendering waits while there is none.
 pub(crate) fn nomad_var_list_safe(args: &[Value]) -> Answer {
-    let (paths, found) = list("nomadVarListSafe", args)?;
+    let (dependency, found) = list("nomadVarListSafe", args)?;
     if found.is_empty() {
-        paths.into_iter().for_each(|path| needs(Dependency::Variable(path)));
+        needs(dependency);
     }
     Ok(Value::Array(found))
 }
 
-fn list(name: &str, args: &[Value]) -> Result<(Vec<String>, Vec<Value>), FuncError> {
+fn list(name: &str, args: &[Value]) -> Result<(Dependency, Vec<Value>), FuncError> {
     between(name, args, 0, 1)?;
-    let prefix = if args.is_empty() { String::new() } else { text(name, args, 0)? };
-    let own = SESSION.with(|s| s.borrow().values.paths.clone());
-    let paths: Vec<String> = own.iter().filter(|p| p.starts_with(prefix.as_str())).cloned().collect();
-    if paths.is_empty() {
-        return refused(format!("{name}: {}", refusal(&prefix, &own)));
-    }
-    let entry = |path: &String| items(path).map(|variable| crate::items::metadata(path, &variable));
-    let found = paths.iter().filter_map(entry).collect();
-    Ok((paths, found))
+    let dependency = Dependency::Variables(variable_name(name, args)?);
+    let found = match look(dependency.clone()) {
+        Some(Found::Variables(listed)) => listed.iter().map(|(path, variable)| crate::items::metadata(path, variable)).collect(),
+        Some(Found::VariablePaths(paths)) => {
+            paths.iter().filter_map(|path| items(path).map(|variable| crate::items::metadata(path, &variable))).collect()
+        }
+        _ => Vec::new(),
+    };
+    Ok((dependency, found))
 }
 
 /// `nomadService NAME`, or `nomadService COUNT KEY NAME`: that many of the instances, which stay the same ones for a key as far as they can.

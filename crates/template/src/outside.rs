@@ -75,8 +75,8 @@ fn refusal(path: &str, store: Store, folders: &[String]) -> String {
 
 /// `secret PATH`: what Vault has there, below `.Data`. The rendering waits for a secret that is not there.
 pub(crate) fn secret(args: &[Value]) -> Answer {
-    if args.len() > 1 {
-        return refused("secret: not supported yet: arguments after the path (writing secrets)".to_owned());
+    if crate::lookup::has_vault_token() || args.len() > 1 {
+        return crate::vault::secret(args);
     }
     exactly("secret", args, 1)?;
     let dependency = Dependency::Secret(readable("secret", args, Store::Vault)?);

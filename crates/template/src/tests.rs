@@ -10,13 +10,20 @@ const OWN: [&str; 4] = ["nomad/jobs", "nomad/jobs/web", "nomad/jobs/web/front", 
 
 fn values() -> Values {
     let env = [("NAME".to_owned(), "floe".to_owned()), ("LIST".to_owned(), "a,b".to_owned())].into();
-    Values { env, paths: OWN.map(str::to_owned).to_vec(), ..Values::default() }
+    Values { env, ..Values::default() }
 }
 
 fn variable(path: &str, items: &[(&str, &str)]) -> (Dependency, Found) {
     let items = items.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
     let found = VariableItems { namespace: "default".into(), create_index: 5, modify_index: 7, items };
     (Dependency::Variable(path.to_owned()), Found::Variable(Arc::new(found)))
+}
+
+/// The response to a list request for `prefix`.
+fn listing(prefix: &str, paths: &[&str]) -> (Dependency, Found) {
+    let metadata = VariableItems { namespace: "default".into(), create_index: 5, modify_index: 7, items: Default::default() };
+    let listed = paths.iter().map(|path| ((*path).to_owned(), metadata.clone())).collect();
+    (Dependency::Variables(prefix.to_owned()), Found::Variables(Arc::new(listed)))
 }
 
 fn instances(ids: &[&str]) -> (Dependency, Found) {
@@ -154,10 +161,16 @@ fn variables_are_read() {
     assert_eq!(text("{{ if nomadVarExists \"nomad/jobs/web\" }}yes{{ end }}", found()), "yes");
     let absent = |path: &str| (Dependency::Variable(path.to_owned()), Found::Absent);
     let all = || vec![absent(OWN[0]), found().remove(0), absent(OWN[2]), absent(OWN[3])];
-    assert_eq!(text("{{ range nomadVarList }}{{ .Path }} {{ .ModifyIndex }}{{ end }}", all()), "nomad/jobs/web 7");
-    assert_eq!(text("{{ range nomadVarList \"nomad/jobs/web/front\" }}x{{ end }}", all()), "");
+    assert_eq!(
+        text("{{ range nomadVarList }}{{ .Path }} {{ .ModifyIndex }}{{ end }}", vec![listing("", &["nomad/jobs/web"])]),
+        "nomad/jobs/web 7"
+    );
+    assert_eq!(text("{{ range nomadVarList \"nomad/jobs/web/front\" }}x{{ end }}", vec![listing("nomad/jobs/web/front", &[])]), "");
     assert_eq!(text("{{ if nomadVarExists \"nomad/jobs\" }}yes{{ else }}no{{ end }}", all()), "no");
-    assert_eq!(over("{{ nomadVarListSafe \"nomad/jobs/web/front/\" }}", all()).unwrap().missing.len(), 1);
+    assert_eq!(
+        over("{{ nomadVarListSafe \"nomad/jobs/web/front/\" }}", vec![listing("nomad/jobs/web/front/", &[])]).unwrap().missing.len(),
+        1
+    );
 }
 
 #[test]
@@ -177,18 +190,14 @@ fn what_is_missing_is_told_and_all_of_it_at_once() {
 }
 
 #[test]
-fn paths_of_others_are_refused_with_the_own_ones() {
-    for source in [
-        "{{ nomadVar \"app/db\" }}",
-        "{{ nomadVar \"nomad/jobs/other\" }}{{ nomadVar \"nomad/jobs\" }}",
-        "{{ nomadVarExists \"nomad/jobs/web/front/app/x\" }}",
-        "{{ nomadVarList \"app\" }}",
-        "{{ nomadVar \"nomad/jobs\" }}{{ nomadVar \"app/db\" }}",
-    ] {
-        let said = failure(source, vec![]);
-        assert!(said.contains("may not read") && OWN.iter().all(|p| said.contains(p)), "{source}: {said}");
-    }
-    assert!(failure("{{ nomadVar \"nomad/jobs@other\" }}", vec![]).contains("not supported yet"));
+fn any_variable_is_requested_also_in_another_namespace() {
+    let missing = over("{{ nomadVar \"/app/db/\" }}{{ nomadVarExists \"app/db@prod\" }}", vec![]).unwrap().missing;
+    assert_eq!(missing, ["app/db", "app/db@prod"].map(|name| Dependency::Variable(name.to_owned())).into());
+    let source = "{{ with nomadVar \"app/db@prod\" }}{{ .k }} {{ .Metadata.Path }}{{ end }}";
+    assert_eq!(text(source, vec![variable("app/db@prod", &[("k", "v")])]), "v app/db");
+    let paths = (Dependency::Variables(String::new()), Found::VariablePaths(vec!["a".to_owned(), "b".to_owned()]));
+    assert_eq!(text("{{ nomadVarList }}", vec![paths, variable("a", &[]), (Dependency::Variable("b".to_owned()), Found::Absent)]), "[a]");
+    assert!(failure("{{ nomadVar \"nomad/jobs@default.eu\" }}", vec![]).contains("not supported yet"));
 }
 
 #[test]
@@ -360,7 +369,7 @@ fn what_floe_does_not_have_is_named() {
     assert!(matches!(run("{{ nonsense }}"), Err(TemplateError::Parse(m)) if m.contains("nonsense")));
     assert!(matches!(run("{{ if }}"), Err(TemplateError::Parse(_))));
     assert!(matches!(run("{{ mustEnv \"NONE\" }}"), Err(TemplateError::Render(m)) if m.contains("NONE")));
-    assert!(check("{{ pkiCert \"a\" \"b\" }}", &Delimiters::default()).is_err());
+    assert!(check("{{ plugin \"a\" \"b\" }}", &Delimiters::default()).is_err());
     assert!(check("{{ timestamp }}", &Delimiters::default()).is_err());
 }
 
@@ -456,7 +465,7 @@ fn secrets_of_vault_have_the_shape_of_their_engine() {
     }
     let mistyped = from_stores("{{ (secret \"kv/data/web/db\").data }}", found()).unwrap_err().to_string();
     assert!(mistyped.contains("there is no \"data\"") && !mistyped.contains("bo"), "{mistyped}");
-    assert!(from_stores("{{ secret \"kv/data/web/db\" \"user=al\" }}", found()).unwrap_err().to_string().contains("not supported yet"));
+    assert!(from_stores("{{ secret \"kv/data/web/db\" \"user=al\" }}", found()).unwrap_err().to_string().contains("add vault {}"));
 }
 
 #[test]

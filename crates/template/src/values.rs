@@ -40,8 +40,12 @@ impl fmt::Display for Store {
 /// Something outside of the template that it reads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Dependency {
-    /// The variable of this path, in the namespace of the job.
+    /// The variable of this path, in the namespace of the job unless it ends with `@NAMESPACE`.
     Variable(String),
+    /// The variables with this prefix that the task may list; the namespace is as for one variable.
+    Variables(String),
+    /// A request to Vault with the task's own token.
+    Vault(crate::VaultRequest),
     /// The instances of the service of this name, in the namespace of the job.
     Service(String),
     /// The names of all services of the job's namespace.
@@ -60,9 +64,11 @@ impl Dependency {
     /// The store outside of the cluster that has it; `None` for what the cluster or the node has.
     pub fn store(&self) -> Option<Store> {
         match self {
-            Dependency::Secret(_) => Some(Store::Vault),
+            Dependency::Secret(_) | Dependency::Vault(_) => Some(Store::Vault),
             Dependency::Key(_) | Dependency::Tree(_) => Some(Store::Consul),
-            Dependency::Variable(_) | Dependency::Service(_) | Dependency::Services | Dependency::File(_) => None,
+            Dependency::Variable(_) | Dependency::Variables(_) | Dependency::Service(_) | Dependency::Services | Dependency::File(_) => {
+                None
+            }
         }
     }
 }
@@ -71,6 +77,8 @@ impl fmt::Display for Dependency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Dependency::Variable(path) => write!(f, "variable {path}"),
+            Dependency::Variables(prefix) => write!(f, "the variables with prefix {prefix:?}"),
+            Dependency::Vault(request) => write!(f, "secret {}", request.path),
             Dependency::Service(name) => write!(f, "service {name}"),
             Dependency::Services => f.write_str("the list of services"),
             Dependency::File(path) => write!(f, "file {path}"),
@@ -116,6 +124,12 @@ pub enum Found {
     Absent,
     /// A variable.
     Variable(Arc<VariableItems>),
+    /// Variables by path, without their items.
+    Variables(Arc<BTreeMap<String, VariableItems>>),
+    /// In place of a list, which servers of an older version cannot make: the paths to read one by one.
+    VariablePaths(Vec<String>),
+    /// Vault's whole response.
+    Vault(Arc<serde_json::Value>),
     /// The instances of a service.
     Service(Arc<Vec<ServiceRegistration>>),
     /// Names of services.
@@ -135,6 +149,9 @@ impl fmt::Debug for Found {
         f.write_str(match self {
             Found::Absent => "Absent",
             Found::Variable(_) => "Variable(..)",
+            Found::Variables(_) => "Variables(..)",
+            Found::VariablePaths(_) => "VariablePaths(..)",
+            Found::Vault(_) => "Vault(..)",
             Found::Service(_) => "Service(..)",
             Found::Services(_) => "Services(..)",
             Found::File(_) => "File(..)",
@@ -150,8 +167,8 @@ impl fmt::Debug for Found {
 pub struct Values {
     /// The task's environment.
     pub env: StringMap,
-    /// The paths of the variables that the task may read, from the most general one on.
-    pub paths: Vec<String>,
+    /// Whether the task has a Vault token, whose policies then replace the node's path rules.
+    pub has_vault_token: bool,
     /// The stores that the node reads, each with the folders of it that the task's job may read.
     pub stores: BTreeMap<Store, Vec<String>>,
     /// What is known so far. What is not here was not looked for yet.

@@ -50,11 +50,23 @@ wire! {
         "password_file" password_file: String,
     }
 
-    /// The Vault that templates read.
+    /// The identity with which tasks log in to Vault, unless they declare their own.
+    pub(crate) struct VaultIdentityBlock {
+        "aud" aud: Vec<String>,
+        "ttl" ttl: Option<Nanos>,
+        "env" env: bool,
+        "file" file: bool,
+        "extra_claims" extra_claims: StringMap,
+    }
+
+    /// The Vault that tasks log in to and templates read.
     pub(crate) struct VaultBlock {
         "enabled" enabled: Option<bool>,
         "address" address: String,
         "namespace" namespace: String,
+        "jwt_auth_backend_path" jwt_auth_backend_path: String,
+        "create_from_role" create_from_role: String,
+        "default_identity" default_identity: Option<VaultIdentityBlock>,
         "token_file" token_file: String,
         "ca_file" ca_file: String,
         "cert_file" cert_file: String,
@@ -168,6 +180,7 @@ wire! {
         "deployment_gc_threshold" deployment_gc_threshold: Option<Nanos>,
         "root_key_rotation_threshold" root_key_rotation_threshold: Option<Nanos>,
         "root_key_gc_threshold" root_key_gc_threshold: Option<Nanos>,
+        "oidc_issuer" oidc_issuer: String,
     }
 
     /// Another place for the same list.

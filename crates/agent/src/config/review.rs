@@ -7,6 +7,7 @@ pub(super) fn block_problems(file: &ConfigFile) -> impl Iterator<Item = anyhow::
     let client = &file.client;
     [
         bootstrap::check(&file.server).err(),
+        super::workload_identity::issuer(file).err(),
         check::server(&file.server).err(),
         check::client(client).err(),
         images::settings(&client.images).err(),
@@ -36,7 +37,10 @@ pub(super) fn warnings(config: &AgentConfig) -> impl Iterator<Item = String> {
     let joins = || config.retry_join.iter().chain(&file.client.servers);
     let is_remote = |address: &String| !["127.", "localhost", "::1", "[::1]"].iter().any(|local| address.starts_with(local));
     [
-        (!config.client && (file.vault.is_some() || file.consul.is_some()), "ignoring vault and consul: only clients use them"),
+        (
+            !config.client && (file.vault.as_ref().is_some_and(|vault| vault.default_identity.is_none()) || file.consul.is_some()),
+            "ignoring vault and consul: only clients use them",
+        ),
         (
             config.rpc_port != 4648 && joins().any(|address| address.ends_with(":4648")),
             "port 4648 is Nomad's gossip port; join servers on their RPC port, by default 4647",

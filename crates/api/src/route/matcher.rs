@@ -82,6 +82,8 @@ static PATTERNS: LazyLock<BTreeMap<&str, Vec<Pattern>>> = LazyLock::new(|| {
 });
 
 pub(super) fn find(method: Method, path: &str) -> Result<Route, RouteError> {
+    // A policy may be named "self", and only GET has a route of that name.
+    let path = if method != Method::Get && path == "/v1/acl/policy/self" { "/v1/acl/policy/%73elf" } else { path };
     let segments = split(path);
     let head = *segments.first().filter(|_| path.starts_with('/')).ok_or(RouteError::NotFound)?;
     let candidates = PATTERNS.get(head).into_iter().flatten();

@@ -14,8 +14,10 @@ pub const MAX_WANTS: usize = 4_096;
 /// The longest time that a server waits for a change, in milliseconds.
 pub const MAX_WAIT_MS: u64 = 30_000;
 
-/// The [`Want::kind`] of a variable, by its path.
+/// The [`Want::kind`] of a variable, by `PATH` or `PATH@NAMESPACE`.
 pub const VARIABLE: &str = "variable";
+/// The [`Want::kind`] of the variables that the task may list, by `PREFIX` or `PREFIX@NAMESPACE`.
+pub const VARIABLES: &str = "variables";
 /// The [`Want::kind`] of the instances of a service, by its name.
 pub const SERVICE: &str = "service";
 /// The [`Want::kind`] of the names of all services; it has no name.
@@ -71,6 +73,11 @@ pub struct Value {
     pub version: u64,
     /// Why the server cannot say; empty when it can.
     pub trouble: String,
+    /// The trouble is that the task lacks the permission.
+    pub denied: bool,
+    /// Listed variables by path, without their items.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub variables: Option<std::collections::BTreeMap<String, VariableValue>>,
     /// The variable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub variable: Option<VariableValue>,

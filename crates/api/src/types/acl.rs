@@ -2,7 +2,7 @@
 
 use floe_model::{
     Nanos, Timestamp,
-    acl::{Policy, Token, TokenKind},
+    acl::{JobAcl, Policy, Token, TokenKind},
     wire,
 };
 
@@ -13,7 +13,7 @@ wire! {
         "Description" description: String,
         /// In HCL or JSON.
         "Rules" rules: String,
-        // For which tasks it is; that is not supported yet.
+        /// The tasks that it is attached to: `Namespace`, and optionally `JobID`, `Group` and `Task`.
         #[serde(skip_serializing_if = "Option::is_none")]
         "JobACL" job_acl: Option<floe_model::Value>,
         "CreateIndex" create_index: u64,
@@ -24,6 +24,8 @@ wire! {
     pub struct AclPolicyListStub {
         "Name" name: String,
         "Description" description: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "JobACL" job_acl: Option<JobAcl>,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
     }
@@ -60,15 +62,16 @@ fn is_none(ttl: &Nanos) -> bool {
 
 impl From<&Policy> for AclPolicy {
     fn from(p: &Policy) -> Self {
-        let Policy { name, description, text, create_index, modify_index, .. } = p.clone();
-        AclPolicy { name, description, rules: text, job_acl: None, create_index, modify_index }
+        let Policy { name, description, text, job_acl, create_index, modify_index, .. } = p.clone();
+        let job_acl = job_acl.and_then(|acl| serde_json::to_value(acl).ok());
+        AclPolicy { name, description, rules: text, job_acl, create_index, modify_index }
     }
 }
 
 impl From<&Policy> for AclPolicyListStub {
     fn from(p: &Policy) -> Self {
-        let Policy { name, description, create_index, modify_index, .. } = p.clone();
-        AclPolicyListStub { name, description, create_index, modify_index }
+        let Policy { name, description, job_acl, create_index, modify_index, .. } = p.clone();
+        AclPolicyListStub { name, description, job_acl, create_index, modify_index }
     }
 }
 

@@ -35,6 +35,25 @@ pub(crate) enum PolicyCommand {
         /// Policy description
         #[arg(long, default_value = "")]
         description: String,
+        /// Attach the policy to the tasks of this job in -namespace
+        #[arg(long, value_name = "ID")]
+        job: Option<String>,
+        /// Attach the policy to all tasks in -namespace
+        #[arg(long, conflicts_with = "job")]
+        all_jobs: bool,
+        /// Attach it only to this group of the job
+        #[arg(long, value_name = "NAME", requires = "job")]
+        group: Option<String>,
+        /// Attach it only to this task of the group
+        #[arg(long, value_name = "NAME", requires = "group")]
+        task: Option<String>,
+    },
+    /// List the policies of the current token or workload identity
+    #[command(name = "self")]
+    Own {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
     },
     /// List policies
     List {

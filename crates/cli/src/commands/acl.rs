@@ -11,32 +11,45 @@ use floe_api::{
     client::escape,
     types::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken},
 };
-use floe_model::acl::{MAX_RULES_BYTES, TokenKind};
+use floe_model::acl::{JobAcl, MAX_RULES_BYTES, TokenKind};
 use std::{io::Read, path::Path, process::ExitCode};
 
-pub(super) async fn command(client: &ApiClient, command: &AclCommand) -> anyhow::Result<ExitCode> {
+/// `namespace` is the flag alone: a variable in the environment must not attach a policy to jobs.
+pub(super) async fn command(client: &ApiClient, command: &AclCommand, namespace: Option<&str>) -> anyhow::Result<ExitCode> {
     match command {
         AclCommand::Bootstrap { json } => {
             let token: AclToken = client.put("/v1/acl/bootstrap", &[], &AclBootstrapRequest::default()).await?.value;
             show_new(&token, *json)?;
         }
-        AclCommand::Policy { command } => policy(client, command).await?,
+        AclCommand::Policy { command } => policy(client, command, namespace).await?,
         AclCommand::Token { command } => token(client, command).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn policy(client: &ApiClient, command: &PolicyCommand) -> anyhow::Result<()> {
+async fn policy(client: &ApiClient, command: &PolicyCommand, namespace: Option<&str>) -> anyhow::Result<()> {
     let path = |name: &str| format!("/v1/acl/policy/{}", escape(name));
     match command {
-        PolicyCommand::Apply { name, file, description } => {
+        PolicyCommand::Apply { name, file, description, job, all_jobs, group, task } => {
+            // -namespace is a global flag, so by itself it must not grant anything.
+            let attaches = job.is_some() || *all_jobs;
+            if attaches && namespace.is_none() {
+                bail!("-job and -all-jobs also need -namespace, such as -namespace default");
+            }
+            let [job_id, group, task] = [job, group, task].map(|name| name.clone().unwrap_or_default());
+            let job_acl = namespace.filter(|_| attaches).map(|namespace| JobAcl { namespace: namespace.to_owned(), job_id, group, task });
+            let attached = job_acl.as_ref().map(|acl| format!("It is attached to the tasks of {}.", selection(acl)));
+            let job_acl = job_acl.map(serde_json::to_value).transpose()?;
             let rules = read(file)?;
-            let policy = AclPolicy { name: name.clone(), description: description.clone(), rules, ..AclPolicy::default() };
+            let policy = AclPolicy { name: name.clone(), description: description.clone(), rules, job_acl, ..AclPolicy::default() };
             client.put::<()>(&path(name), &[], &policy).await?;
             output::line(format!("Successfully wrote {name:?} ACL policy!"));
+            let hint = namespace.map(|_| "It is attached to no task: -namespace needs -job or -all-jobs.".to_owned());
+            attached.or(hint).into_iter().for_each(output::line);
         }
-        PolicyCommand::List { json } => {
-            let found: Vec<AclPolicyListStub> = client.get("/v1/acl/policies", &[]).await?.value;
+        PolicyCommand::List { json } | PolicyCommand::Own { json } => {
+            let list = if matches!(command, PolicyCommand::Own { .. }) { "/v1/acl/policy/self" } else { "/v1/acl/policies" };
+            let found: Vec<AclPolicyListStub> = client.get(list, &[]).await?.value;
             if *json {
                 return output::json(&found);
             }
@@ -51,6 +64,10 @@ async fn policy(client: &ApiClient, command: &PolicyCommand) -> anyhow::Result<(
                 ("Description", found.description),
                 ("Modify Index", found.modify_index.to_string()),
             ]));
+            if let Some(acl) = found.job_acl {
+                output::title("Attached to");
+                output::line(selection(&serde_json::from_value(acl)?));
+            }
             output::title("Rules");
             output::line(found.rules.trim_end());
         }
@@ -60,6 +77,12 @@ async fn policy(client: &ApiClient, command: &PolicyCommand) -> anyhow::Result<(
         }
     }
     Ok(())
+}
+
+fn selection(acl: &JobAcl) -> String {
+    let levels = [("namespace", &acl.namespace), ("job", &acl.job_id), ("group", &acl.group), ("task", &acl.task)];
+    let named = levels.iter().filter(|(_, name)| !name.is_empty()).map(|(level, name)| format!("{level} {name:?}"));
+    named.collect::<Vec<_>>().join(", ")
 }
 
 fn read(file: &Path) -> anyhow::Result<String> {

@@ -5,3 +5,4 @@ mod programs;
 mod proxies;
 mod slow;
 mod templates;
+mod vault;

@@ -101,3 +101,4 @@ mod usage;
 mod variables;
 mod volumes;
 mod wire;
+mod workload_identity;

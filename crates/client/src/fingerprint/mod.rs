@@ -74,6 +74,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, found: &Found<'_>) -> Nod
         set(&floe_model::node::allows_privileged(driver), config.images.privileged.to_string());
         set(&floe_model::node::allows_host_paths(driver), config.images.host_paths.to_string());
     }
+    set(floe_model::identity::NODE_ATTRIBUTE, "true".to_owned());
     for store in config.stores.keys() {
         set(&floe_model::node::reads_store(store.block()), "true".to_owned());
     }

@@ -49,6 +49,10 @@ pub(super) async fn fetch(shared: &Arc<Shared>, alloc: &Allocation, events: &mps
 }
 
 async fn fetch_for(shared: &Arc<Shared>, alloc: &Allocation, task: &Task, events: &mpsc::Sender<Event>) -> Result<(), Failed> {
+    // Its image and artifacts may refer to secrets and tokens, which it gets only when it starts.
+    if !task.secrets.is_empty() || (task.needs_credentials() && !task.artifacts.is_empty()) {
+        return Ok(());
+    }
     // What is wrong with it is told when the task is to start.
     let Ok(outline) = spec::outline(shared, alloc, &task.name) else { return Ok(()) };
     match task.is_fetched() {

@@ -2,6 +2,7 @@
 
 use super::{
     Event, Runner,
+    credentials::Credentials,
     launch::{LaunchError, blocking},
     render::Record,
     script::{self, Ended},
@@ -10,6 +11,7 @@ use super::{
 };
 use floe_model::task::ChangeScript;
 use floe_tasks::Input;
+use futures::future::OptionFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
@@ -21,6 +23,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub(crate) enum News {
     /// There is something to tell.
     Told(String),
+    /// A token could not be obtained or renewed.
+    Token(String),
     /// What they say is remembered.
     Rendered(Record),
     /// They say something else, while the task runs.
@@ -38,6 +42,23 @@ pub(crate) enum News {
     First(Vec<ChangeScript>, DropGuard),
     /// A script that they asked for has ended.
     Script(Ended),
+}
+
+/// What serves one process of a task while it runs.
+pub(super) struct Attendants {
+    pub(super) templates: Templates,
+    pub(super) credentials: Option<Credentials>,
+    pub(super) api_socket: Option<DropGuard>,
+}
+
+impl Attendants {
+    /// Never returns: it is cancelled when the process ends.
+    pub(super) async fn follow(self) {
+        let Attendants { templates, mut credentials, api_socket: _listening } = self;
+        // Most tasks have nothing to follow, and keep only the socket.
+        Box::pin(async { tokio::join!(templates.follow(), OptionFuture::from(credentials.as_mut().map(Credentials::follow))) }).await;
+        std::future::pending().await
+    }
 }
 
 /// See the module.
@@ -81,8 +102,18 @@ impl Runner {
         tokio::spawn(turn.given_up.clone().run_until_cancelled_owned(async move {
             let owner = alloc.clone();
             let fatal = |words| LaunchError { words, fatal: true };
-            match blocking(move |shared, task| spec::draft(shared, &owner, task, None).map_err(fatal), &shared, &task).await {
-                Ok(draft) => Templates::new(&shared, &alloc, &task, (draft.stencil, record), (turn, events)).follow().await,
+            let resumed = async {
+                let (credentials, injected) = Credentials::resume(&shared, &alloc, &task, (&turn, &events)).await?.unzip();
+                let injected = injected.unwrap_or_default();
+                let draft = blocking(move |shared, task| spec::draft(shared, &owner, task, None, injected).map_err(fatal), &shared, &task);
+                Ok::<_, LaunchError>((draft.await?, credentials))
+            };
+            match resumed.await {
+                Ok((spec::Draft { stencil, api_socket, .. }, credentials)) => {
+                    let stop = turn.given_up.clone();
+                    let templates = Templates::new(&shared, &alloc, &task, (stencil, record), (turn, events));
+                    tokio::spawn(stop.run_until_cancelled_owned(Attendants { templates, credentials, api_socket }.follow()));
+                }
                 Err(error) => tracing::error!(alloc = %alloc.id, %task, error = %error.words, "cannot watch the task's templates"),
             }
         }));
@@ -94,6 +125,7 @@ impl Runner {
         let acts = matches!(&news, News::Changed { restart, scripts, .. } if *restart || scripts.iter().any(may_fail));
         match news {
             News::Told(message) => self.tell(Input::Template { task, message }),
+            News::Token(message) => self.tell(Input::Token { task, message }),
             News::Rendered(record) => _ = self.followers.rendered.insert(task, record),
             News::Changed { restart: true, reads_services: true, reason, .. } => self.tell(Input::RestartAtOnce { task, reason }),
             News::Changed { restart: true, reason, .. } => self.tell(Input::Restart { task, reason }),

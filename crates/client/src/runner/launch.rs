@@ -1,7 +1,11 @@
 //! Starting a task and waiting for its end.
 
 use super::{
-    Event, Runner, Shared, artifacts, exit_of, image, packages,
+    Event, Runner, Shared, artifacts,
+    credentials::Credentials,
+    exit_of,
+    followers::Attendants,
+    image, packages,
     render::{Files, Record},
     send, spec,
     templates::{Templates, Turn},
@@ -86,13 +90,13 @@ impl Runner {
             if records == Records::AreWritten {
                 crash::point("stop: ends are written before the task that runs after all");
             }
-            let mut templates = None;
+            let mut attendants = None;
             let result =
                 match given_up.run_until_cancelled(bring(&shared, &alloc, &task, netns, (files, record, turn.clone()), &events)).await {
                     // From here on it starts; who wants it to stop sends it a signal.
                     Some(Ok((spec, read))) => {
                         let owner = alloc.clone();
-                        templates = Some(read);
+                        attendants = Some(read);
                         blocking(move |shared, task| launch(shared, task, &owner, spec), &shared, &task).await.map_err(Failed::Start)
                     }
                     Some(Err(error)) => Err(error),
@@ -105,8 +109,9 @@ impl Runner {
                     crash::point("start: the process is on its way to the disk");
                     let at = process.started().and_then(|s| i64::try_from(s.started_at_ns).ok()).map_or_else(clock::now, Timestamp);
                     send(&events, Event::Started(task, process, at)).await;
-                    if let Some(templates) = templates {
-                        turn.given_up.run_until_cancelled(templates.follow()).await;
+                    if let Some(attendants) = attendants {
+                        // In a task of its own, so that the memory of the launch is freed.
+                        tokio::spawn(turn.given_up.run_until_cancelled_owned(attendants.follow()));
                     }
                 }
                 Ok(Launched::Ended(at, exit)) => send(&events, Event::Ran(task, at, exit)).await,
@@ -127,14 +132,16 @@ async fn bring(
     netns: Option<PathBuf>,
     (files, record, turn): (Files, Record, Turn),
     events: &mpsc::Sender<Event>,
-) -> Result<(TaskSpec, Templates), Failed> {
+) -> Result<(TaskSpec, Attendants), Failed> {
     if netns.is_none() && super::prepare::has_own_network(alloc) {
         // Never in the host's instead.
         return Err(LaunchError { words: "the allocation lost its network".to_owned(), fatal: true }.into());
     }
     let fatal = |words| LaunchError { words, fatal: true };
-    let owner = alloc.clone();
-    let mut draft = blocking(move |shared, task| spec::draft(shared, &owner, task, netns).map_err(fatal), shared, task).await?;
+    let (credentials, injected) = Credentials::obtain(shared, alloc, task, (&turn, events)).await?.unzip();
+    let (owner, injected) = (alloc.clone(), injected.unwrap_or_default());
+    let mut draft = blocking(move |shared, task| spec::draft(shared, &owner, task, netns, injected).map_err(fatal), shared, task).await?;
+    let api_socket = draft.api_socket.take();
     crash::point("start: the task is drafted");
     // Before the templates, which may read them.
     artifacts::bring(shared, alloc, &draft, events).await.map_err(Failed::Download)?;
@@ -168,7 +175,7 @@ async fn bring(
     };
     let spec = blocking(give, shared, task).await?;
     packages::keep_host_view(shared, &spec).await;
-    Ok((spec, templates))
+    Ok((spec, Attendants { templates, credentials, api_socket }))
 }
 
 /// Waits for what a task needs, and tells the task's events how far it is: `begun` when there is something to wait for, and then from time to time

@@ -9,6 +9,7 @@ mod artifacts;
 mod checks;
 mod confine;
 mod container;
+mod credentials;
 mod engine_mounts;
 mod folders;
 mod followers;
@@ -568,7 +569,7 @@ pub(crate) fn exit_of(status: &floe_runtime::ExitStatus) -> Exit {
 }
 
 /// A number from 0 to 1000 that differs from call to call; it only has to keep many tasks from starting in step.
-fn jitter() -> u16 {
+pub(crate) fn jitter() -> u16 {
     let (_, low) = uuid::Uuid::new_v4().as_u64_pair();
     u16::try_from(low % 1001).unwrap_or(0)
 }

@@ -68,8 +68,8 @@ pub(super) struct Stencil {
     pub(super) folders: Folders,
     /// The folder for secrets was made anew and not filled since: what an earlier start wrote there is gone.
     pub(super) secrets_are_new: bool,
-    /// The variables that the task may read.
-    pub(super) variables: Vec<String>,
+    /// Whether the task logs in to Vault.
+    pub(super) has_vault_token: bool,
     /// The folders that it may read of each store outside of the cluster.
     pub(super) stores: BTreeMap<Store, Vec<String>>,
 }
@@ -221,7 +221,8 @@ impl Stencil {
         };
         let delimiters = Delimiters { left: template.left_delim.clone(), right: template.right_delim.clone() };
         let style = Style { delimiters, error_on_missing_key: template.err_missing_key == Some(true) };
-        let mut values = Values { env: env.with_node(), paths: self.variables.clone(), stores: self.stores.clone(), found: found.clone() };
+        let mut values =
+            Values { env: env.with_node(), has_vault_token: self.has_vault_token, stores: self.stores.clone(), found: found.clone() };
         let mut files = 0;
         loop {
             let rendered = floe_template::render(&source, &style, &values).map_err(|e| e.to_string())?;
@@ -257,7 +258,7 @@ fn digest(text: impl AsRef<[u8]>) -> String {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use floe_model::{StringMap, variable::paths_of_task};
+    use floe_model::StringMap;
     use floe_template::VariableItems;
     use std::{os::unix::fs::MetadataExt, sync::Arc};
 
@@ -269,8 +270,7 @@ mod tests {
         let own = root.join("t");
         std::fs::create_dir_all(own.join("local")).unwrap();
         let folders = Folders { root: root.to_owned(), own, seen: floe_tasks::env::Paths::default() };
-        let (variables, stores) = (paths_of_task("j", "g", "t"), BTreeMap::new());
-        Stencil { env: TaskEnv::default(), templates, folders, secrets_are_new: false, variables, stores }
+        Stencil { env: TaskEnv::default(), templates, folders, secrets_are_new: false, has_vault_token: false, stores: BTreeMap::new() }
     }
 
     fn known(value: Option<&str>) -> BTreeMap<Dependency, Found> {

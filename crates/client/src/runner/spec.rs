@@ -17,10 +17,9 @@ use floe_model::{
     Allocation, Task, TaskGroup, Value,
     network::DnsConfig,
     task::{DEFAULT_LOG_FILE_MB, DEFAULT_LOG_FILES},
-    variable::paths_of_task,
 };
 use floe_runtime::{Driver, ExternalDriver, ExternalTask, LogSpec, Resources, Signal, TaskDirs, TaskSpec, ViewEntry};
-use floe_tasks::env::{Paths, Source, TaskEnv};
+use floe_tasks::env::{Injected, Paths, Source, TaskEnv};
 use std::{collections::BTreeMap, path::PathBuf};
 
 /// The search path inside of containers.
@@ -50,6 +49,8 @@ pub(super) struct Draft {
     pub(super) env: TaskEnv,
     pub(super) task: Task,
     pub(super) stencil: Stencil,
+    /// The task API listens until this is dropped.
+    pub(super) api_socket: Option<tokio_util::sync::DropGuard>,
     /// What the task says of name servers, in place of its group.
     pub(super) dns: Option<DnsConfig>,
     /// What its own host name stands for.
@@ -69,6 +70,10 @@ pub(super) struct Outline<'a> {
 
 /// See [`Outline`].
 pub(super) fn outline<'a>(shared: &Shared, alloc: &'a Allocation, name: &str) -> Result<Outline<'a>, String> {
+    outline_with(shared, alloc, name, Injected::default())
+}
+
+fn outline_with<'a>(shared: &Shared, alloc: &'a Allocation, name: &str, injected: Injected) -> Result<Outline<'a>, String> {
     let job = alloc.job.as_deref().ok_or("the allocation came without its job")?;
     let group = job.group(&alloc.task_group).ok_or("the job has no such group any more")?;
     let task = group.task(name).ok_or("the group has no such task any more")?;
@@ -99,12 +104,12 @@ pub(super) fn outline<'a>(shared: &Shared, alloc: &'a Allocation, name: &str) ->
     };
     let node = shared.node();
     let source = Source { node: &node, alloc, job, group, task, region: &shared.config.region, path: &search };
-    Ok(Outline { env: TaskEnv::new(source, &seen), spec, task, group, seen })
+    Ok(Outline { env: TaskEnv::with_injected(source, &seen, injected), spec, task, group, seen })
 }
 
 /// What is known of a task before its image is.
-pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Option<PathBuf>) -> Result<Draft, String> {
-    let Outline { mut spec, env, task, group, seen } = outline(shared, alloc, name)?;
+pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Option<PathBuf>, injected: Injected) -> Result<Draft, String> {
+    let Outline { mut spec, env, task, group, seen } = outline_with(shared, alloc, name, injected)?;
     let paths = shared.paths.alloc(&alloc.id);
     let own = paths.task(name);
     // After a restart of the machine nothing is left of it.
@@ -127,7 +132,11 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
     spec.cgroup_parent.clone_from(&shared.config.cgroup_parent);
     spec.user = Some(task.user.clone()).filter(|u| !u.is_empty());
     spec.kill_signal = named_signal(task).unwrap_or_else(default_kill_signal);
-    let variables = paths_of_task(alloc.submitted_job_id().as_str(), &alloc.task_group, name);
+    // Most tasks never use the socket, so they start without it if they have to.
+    let api_socket = crate::task_api::listen(&own.join("secrets"), shared.config.task_api.clone())
+        .inspect_err(|error| tracing::warn!(alloc = %alloc.id, task = name, %error, "failed to create the task API socket"))
+        .ok();
+    let has_vault_token = task.vault_login().is_some();
     let stores = shared
         .config
         .stores
@@ -135,7 +144,7 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
         .map(|(store, settings)| (*store, settings.readable_prefixes(*store, &alloc.namespace, &alloc.submitted_job_id())))
         .collect();
     let folders = Folders { root: paths.root, own, seen };
-    let stencil = Stencil { env: env.clone(), templates: task.templates.clone(), folders, secrets_are_new, variables, stores };
+    let stencil = Stencil { env: env.clone(), templates: task.templates.clone(), folders, secrets_are_new, has_vault_token, stores };
     let address = if netns.is_some() { alloc.network_status.as_ref().map(|n| n.address.clone()) } else { Some(node_address(shared)) };
     let address = address.filter(|address| !address.is_empty()).unwrap_or_else(|| "127.0.0.1".to_owned());
     let mut group = group.clone();
@@ -143,7 +152,7 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
         group.networks.resize_with(1, Default::default);
         group.networks.iter_mut().for_each(|network| network.dns = network.dns.take().or_else(|| Some(dns.clone())));
     }
-    Ok(Draft { spec, env, task: task.clone(), stencil, dns: None, address, group, netns })
+    Ok(Draft { spec, env, task: task.clone(), stencil, api_socket, dns: None, address, group, netns })
 }
 
 impl Draft {

@@ -61,7 +61,7 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    fn take<T>(&self, pass: impl FnOnce() -> Result<T, LaunchError>) -> Result<T, LaunchError> {
+    pub(super) fn take<T>(&self, pass: impl FnOnce() -> Result<T, LaunchError>) -> Result<T, LaunchError> {
         // Whoever panicked left at most a temporary file.
         let _turn = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         if self.given_up.is_cancelled() { Err("the templates are no longer being watched".to_owned().into()) } else { pass() }

@@ -41,7 +41,7 @@ pub fn address(text: &str) -> Result<String, String> {
 
 /// Why a value was not read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// The store cannot be asked, for this or anything else.
     Away(String),
     /// It does not say this.
@@ -51,7 +51,7 @@ pub(super) enum Failure {
 }
 
 impl Failure {
-    pub(super) fn why(&self) -> Why {
+    pub(crate) fn why(&self) -> Why {
         match self {
             Failure::Away(why) | Failure::Trouble(why) => Why::Trouble(why.clone()),
             Failure::Refused(why) => Why::Refused(why.clone()),
@@ -59,7 +59,7 @@ impl Failure {
     }
 
     /// The same, beginning with who says it.
-    fn of(self, who: &str) -> Failure {
+    pub(crate) fn of(self, who: &str) -> Failure {
         let named = |why: String| format!("{who}: {why}");
         match self {
             Failure::Away(why) => Failure::Away(named(why)),
@@ -203,20 +203,7 @@ impl Looker {
         if let Some(service) = &self.service {
             return Ok(service.clone());
         }
-        let (store, settings) = (self.store, self.settings.clone());
-        let opened = tokio::task::spawn_blocking(move || {
-            let terms = match store {
-                Store::Vault => vault::terms(&settings),
-                Store::Consul => consul::terms(&settings),
-            };
-            Service::new(settings.address, settings.ca_file.as_deref(), &settings.tls, terms)
-        });
-        let service = opened.await.map_err(|e| Failure::Away(e.to_string()))?.map_err(|error| {
-            Failure::Away(match error {
-                TrustError::Named { path, why } => format!("{}.ca_file {path}: {why}", store.block()),
-                other => other.to_string(),
-            })
-        })?;
+        let service = connect(self.store, self.settings.clone()).await?;
         Ok(self.service.insert(Arc::new(service)).clone())
     }
 
@@ -225,10 +212,32 @@ impl Looker {
             Dependency::Secret(path) => vault::secret(service, &self.mounts, path, is_known).await,
             Dependency::Key(path) => consul::key(service, path).await,
             Dependency::Tree(folder) => consul::tree(service, folder).await,
-            Dependency::Variable(_) | Dependency::Service(_) | Dependency::Services | Dependency::File(_) => Ok(Found::Absent),
+            Dependency::Variable(_)
+            | Dependency::Variables(_)
+            | Dependency::Vault(_)
+            | Dependency::Service(_)
+            | Dependency::Services
+            | Dependency::File(_) => Ok(Found::Absent),
         };
         read.map_err(|failure| failure.of(&format!("{} at {}", self.store, service.origin())))
     }
+}
+
+/// Loads the CA certificates for a store. No connection is made yet.
+pub(crate) async fn connect(store: Store, settings: StoreSettings) -> Result<Service, Failure> {
+    let opened = tokio::task::spawn_blocking(move || {
+        let terms = match store {
+            Store::Vault => vault::terms(&settings),
+            Store::Consul => consul::terms(&settings),
+        };
+        Service::new(settings.address, settings.ca_file.as_deref(), &settings.tls, terms)
+    });
+    opened.await.map_err(|e| Failure::Away(e.to_string()))?.map_err(|error| {
+        Failure::Away(match error {
+            TrustError::Named { path, why } => format!("{}.ca_file {path}: {why}", store.block()),
+            other => other.to_string(),
+        })
+    })
 }
 
 /// How a store is called that wants its token in this header.
@@ -246,14 +255,19 @@ fn terms(settings: &StoreSettings, token_header: &'static str, headers: Vec<(&'s
 
 /// The answer to a question, or `None` when there is no such thing. `words` finds what the store says of a refusal, and `right` is what its token needs.
 async fn get(service: &Service, path: &str, words: fn(&Answer) -> String, right: &str) -> Result<Option<Answer>, Failure> {
-    let answer = match service.call(Method::GET, path, Bytes::new()).await {
+    judge(service.call(Method::GET, path, Bytes::new()).await, words, right)
+}
+
+/// Sorts a response by its status, as [`get`] does.
+pub(crate) fn judge(result: Result<Answer, CallError>, words: fn(&Answer) -> String, right: &str) -> Result<Option<Answer>, Failure> {
+    let answer = match result {
         Ok(answer) => answer,
         Err(error @ CallError::TooLarge(_)) => return Err(Failure::Trouble(error.to_string())),
         Err(error) => return Err(Failure::Away(error.to_string())),
     };
     let said = || Some(words(&answer)).filter(|words| !words.is_empty()).map(|words| format!(": {words}")).unwrap_or_default();
     match answer.status {
-        200 => Ok(Some(answer)),
+        200 | 204 => Ok(Some(answer)),
         404 => Ok(None),
         300..=399 => {
             let place = answer.location.as_deref().map(|place| answer.clean(place)).unwrap_or_default();
@@ -266,7 +280,7 @@ async fn get(service: &Service, path: &str, words: fn(&Answer) -> String, right:
 }
 
 /// A path as it stands in an address.
-fn encoded(path: &str) -> String {
+pub(crate) fn encoded(path: &str) -> String {
     const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
     utf8_percent_encode(path, ENCODED).to_string()
 }

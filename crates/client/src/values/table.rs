@@ -5,8 +5,8 @@ use super::{
     stores::{Failure, Round},
 };
 use floe_api::rpc::{self, MAX_WANTS, Want};
-use floe_model::Namespace;
-use floe_template::{Dependency, Found, ServiceName, Store, VariableItems};
+use floe_model::{AllocId, Namespace, acl::Workload};
+use floe_template::{Dependency, Found, ServiceName, Store, VariableItems, VaultRequest};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -18,7 +18,28 @@ use tokio::time::Instant;
 const WAIT: Duration = Duration::from_secs(10);
 const SHORT_WAIT: Duration = Duration::from_secs(2);
 
-pub(super) type Key = (Namespace, Dependency);
+/// The readers that share a value. A value is shared only where all of them have the same permissions.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Scope {
+    Namespace(Namespace),
+    /// Variables, which ACL policies grant by job, group and task.
+    Workload(Arc<Workload>),
+    /// What a task reads with its own Vault token.
+    Task(AllocId, String),
+}
+
+pub(super) type Key = (Scope, Dependency);
+
+impl Reader {
+    pub(super) fn key(&self, dependency: &Dependency) -> Key {
+        let scope = match dependency {
+            Dependency::Variable(_) | Dependency::Variables(_) => Scope::Workload(self.workload.clone()),
+            Dependency::Vault(_) => Scope::Task(self.alloc.clone(), self.workload.task.clone()),
+            _ => Scope::Namespace(self.workload.namespace.clone()),
+        };
+        (scope, dependency.clone())
+    }
+}
 
 #[derive(Default)]
 struct Entry {
@@ -80,13 +101,13 @@ impl Table {
 
     /// This one wants exactly these from now on. True when one of them was not wanted before.
     pub(super) fn want(&mut self, id: u64, reader: &Reader, wants: &BTreeSet<Dependency>) -> Result<bool, String> {
-        let key = |d: &Dependency| (reader.namespace.clone(), d.clone());
+        let key = |d: &Dependency| reader.key(d);
         let fresh = wants.iter().filter(|d| !self.entries.contains_key(&key(d))).count();
         if self.entries.len() + fresh > MAX_WANTS {
             return Err(format!("the templates of this node read more than {MAX_WANTS} values together"));
         }
-        self.entries.retain(|(namespace, dependency), entry| {
-            if *namespace != reader.namespace || !wants.contains(dependency) {
+        self.entries.retain(|(_, dependency), entry| {
+            if !wants.contains(dependency) {
                 entry.readers.remove(&id);
             }
             !entry.readers.is_empty()
@@ -112,13 +133,14 @@ impl Table {
             let Some(reader) = entry.readers.values().next_back() else { continue };
             let (kind, name) = match &key.1 {
                 Dependency::Variable(path) => (rpc::VARIABLE, path.as_str()),
+                Dependency::Variables(prefix) => (rpc::VARIABLES, prefix.as_str()),
                 Dependency::Service(name) => (rpc::SERVICE, name.as_str()),
                 Dependency::Services => (rpc::SERVICES, ""),
-                Dependency::File(_) | Dependency::Secret(_) | Dependency::Key(_) | Dependency::Tree(_) => continue,
+                Dependency::File(_) | Dependency::Secret(_) | Dependency::Key(_) | Dependency::Tree(_) | Dependency::Vault(_) => continue,
             };
             question.wants.push(Want {
                 alloc: reader.alloc.clone(),
-                task: reader.task.clone(),
+                task: reader.workload.task.clone(),
                 kind: kind.to_owned(),
                 name: name.to_owned(),
                 known: entry.version,
@@ -138,7 +160,15 @@ impl Table {
         for value in answer.values {
             let key = usize::try_from(value.want).ok().and_then(|place| question.keys.get(place));
             let Some((key, entry)) = key.and_then(|key| Some((key, self.entries.get_mut(key)?))) else { continue };
-            if !value.trouble.is_empty() {
+            if value.denied {
+                // Rendered files stay, but no task that starts later gets the value.
+                (entry.found, entry.trouble, entry.version) = (None, Some(Why::Refused(value.trouble)), value.version);
+                entry.changes += 1;
+                taken.is_news = true;
+                continue;
+            }
+            let fallback = own_paths(key).filter(|_| value.trouble.starts_with(floe_model::support::PREFIX));
+            if fallback.is_none() && !value.trouble.is_empty() {
                 taken.has_trouble = true;
                 let trouble = Some(Why::Trouble(value.trouble));
                 if entry.trouble != trouble {
@@ -150,7 +180,7 @@ impl Table {
                 continue;
             }
             entry.version = value.version;
-            let found = found(&key.1, value);
+            let found = fallback.unwrap_or_else(|| found(&key.1, value));
             if entry.found.as_ref() != Some(&found) || entry.trouble.is_some() {
                 taken.is_news = true;
                 entry.changes += 1;
@@ -167,13 +197,23 @@ impl Table {
             Round::NotWell => !entry.is_well(),
             Round::All => true,
         };
-        let of_store = self.entries.iter().filter(|((_, dependency), entry)| dependency.store() == Some(store) && is_due(entry));
+        let of_store = self.entries.iter().filter(|(key, entry)| node_store(key) == Some(store) && is_due(entry));
         of_store.map(|(key, entry)| (key.clone(), entry.found.as_ref().is_some_and(|found| *found != Found::Absent))).collect()
+    }
+
+    /// The Vault requests of one task, each with whether it has a response.
+    pub(super) fn vault_requests(&self, reader: &Reader) -> BTreeMap<VaultRequest, bool> {
+        let first = reader.key(&Dependency::Vault(VaultRequest::default()));
+        let own = self.entries.range(&first..).map_while(|((scope, dependency), entry)| match dependency {
+            Dependency::Vault(request) if *scope == first.0 => Some((request.clone(), entry.found.is_some())),
+            _ => None,
+        });
+        own.collect()
     }
 
     /// Whether everything that is wanted of a store is there.
     pub(super) fn is_well(&self, store: Store) -> bool {
-        self.entries.iter().all(|((_, dependency), entry)| dependency.store() != Some(store) || entry.is_well())
+        self.entries.iter().all(|(key, entry)| node_store(key) != Some(store) || entry.is_well())
     }
 
     /// What a look into a store came to just now. True when that is news. A failure is none as long as it is short and something is known.
@@ -197,25 +237,25 @@ impl Table {
         self.failed = Some((why, for_a_while));
     }
 
-    pub(super) fn found(&self, namespace: &Namespace, wants: &BTreeSet<Dependency>) -> BTreeMap<Dependency, Found> {
-        let known = |d: &Dependency| Some((d.clone(), self.entries.get(&(namespace.clone(), d.clone()))?.found.clone()?));
+    pub(super) fn found(&self, reader: &Reader, wants: &BTreeSet<Dependency>) -> BTreeMap<Dependency, Found> {
+        let known = |d: &Dependency| Some((d.clone(), self.entries.get(&reader.key(d))?.found.clone()?));
         wants.iter().filter_map(known).collect()
     }
 
-    pub(super) fn versions(&self, namespace: &Namespace, wants: &BTreeSet<Dependency>) -> BTreeMap<Dependency, u64> {
-        let known = |d: &Dependency| Some((d.clone(), self.entries.get(&(namespace.clone(), d.clone()))?.changes));
+    pub(super) fn versions(&self, reader: &Reader, wants: &BTreeSet<Dependency>) -> BTreeMap<Dependency, u64> {
+        let known = |d: &Dependency| Some((d.clone(), self.entries.get(&reader.key(d))?.changes));
         wants.iter().filter_map(known).collect()
     }
 
-    pub(super) fn why_not(&self, namespace: &Namespace, dependency: &Dependency) -> Option<Why> {
+    pub(super) fn why_not(&self, reader: &Reader, dependency: &Dependency) -> Option<Why> {
         // Whether servers can be asked says nothing about stores.
         let failed = || self.failed.as_ref().filter(|_| dependency.store().is_none()).map(|(why, _)| Why::Trouble(why.clone()));
-        self.stale(namespace, dependency, true).or_else(failed)
+        self.stale(reader, dependency, true).or_else(failed)
     }
 
     /// Why what is known of it may be of the past; with `needed`, also that it is not there.
-    pub(super) fn stale(&self, namespace: &Namespace, dependency: &Dependency, needed: bool) -> Option<Why> {
-        let entry = self.entries.get(&(namespace.clone(), dependency.clone()))?;
+    pub(super) fn stale(&self, reader: &Reader, dependency: &Dependency, needed: bool) -> Option<Why> {
+        let entry = self.entries.get(&reader.key(dependency))?;
         let gone = || (needed && entry.found == Some(Found::Absent)).then_some(Why::Absent);
         entry.trouble.clone().or_else(gone)
     }
@@ -225,12 +265,27 @@ impl Table {
     }
 }
 
+/// What stands in for a list of variables while the servers are of a version that cannot make one.
+fn own_paths(key: &Key) -> Option<Found> {
+    let (Scope::Workload(workload), Dependency::Variables(prefix)) = key else { return None };
+    Some(Found::VariablePaths(workload.own_variables().into_iter().filter(|path| path.starts_with(prefix)).collect()))
+}
+
+/// The store that the node reads this from, with its own token.
+fn node_store((scope, dependency): &Key) -> Option<Store> {
+    dependency.store().filter(|_| matches!(scope, Scope::Namespace(_)))
+}
+
+fn variable_items(rpc::VariableValue { namespace, create_index, modify_index, items }: rpc::VariableValue) -> VariableItems {
+    VariableItems { namespace, create_index, modify_index, items }
+}
+
 fn found(dependency: &Dependency, value: rpc::Value) -> Found {
     match dependency {
-        Dependency::Variable(_) => value.variable.map_or(Found::Absent, |v| {
-            let (namespace, create_index, modify_index) = (v.namespace, v.create_index, v.modify_index);
-            Found::Variable(Arc::new(VariableItems { namespace, create_index, modify_index, items: v.items }))
-        }),
+        Dependency::Variable(_) => value.variable.map_or(Found::Absent, |v| Found::Variable(Arc::new(variable_items(v)))),
+        Dependency::Variables(_) => {
+            Found::Variables(Arc::new(value.variables.into_iter().flatten().map(|(path, v)| (path, variable_items(v))).collect()))
+        }
         Dependency::Service(_) => {
             let mut instances = value.service.unwrap_or_default();
             instances.sort_by(|a, b| a.id.cmp(&b.id));
@@ -241,7 +296,7 @@ fn found(dependency: &Dependency, value: rpc::Value) -> Found {
             Found::Services(Arc::new(names.collect()))
         }
         // Nobody asks a server for one.
-        Dependency::File(_) | Dependency::Secret(_) | Dependency::Key(_) | Dependency::Tree(_) => Found::Absent,
+        Dependency::File(_) | Dependency::Secret(_) | Dependency::Key(_) | Dependency::Tree(_) | Dependency::Vault(_) => Found::Absent,
     }
 }
 
@@ -251,7 +306,8 @@ mod tests {
     use super::*;
 
     fn reader(alloc: &str, index: u64) -> Reader {
-        Reader { alloc: alloc.into(), task: "t".to_owned(), namespace: "default".into(), index }
+        let workload = Workload { namespace: "default".into(), job: "j".into(), group: "g".to_owned(), task: "t".to_owned() };
+        Reader { alloc: alloc.into(), workload: Arc::new(workload), index }
     }
 
     fn wants(paths: &[&str]) -> BTreeSet<Dependency> {
@@ -291,7 +347,7 @@ mod tests {
     fn only_what_differs_is_news_and_an_answer_to_an_old_question_does_no_harm() {
         let mut table = Table::default();
         let id = table.new_id();
-        let (ns, all) = (Namespace::from("default"), wants(&["x", "y"]));
+        let (task, all) = (reader("a", 1), wants(&["x", "y"]));
         table.want(id, &reader("a", 1), &all).unwrap();
         let old = table.question().unwrap();
         assert!(
@@ -302,15 +358,15 @@ mod tests {
                 )
                 .is_news
         );
-        assert_eq!(table.found(&ns, &all).len(), 2);
-        assert_eq!(table.why_not(&ns, &Dependency::Variable("y".to_owned())), Some(Why::Absent));
+        assert_eq!(table.found(&task, &all).len(), 2);
+        assert_eq!(table.why_not(&task, &Dependency::Variable("y".to_owned())), Some(Why::Absent));
         let question = table.question().unwrap();
         assert!(!question.is_urgent() && question.index == 5 && question.wants[0].known == 3);
-        let before = table.versions(&ns, &all);
+        let before = table.versions(&task, &all);
         assert!(!table.take(question, answer(6, vec![variable(0, 4, "one")])).is_news, "another version of the same");
-        assert_eq!(table.versions(&ns, &all), before);
+        assert_eq!(table.versions(&task, &all), before);
         assert!(table.take(table.question().unwrap(), answer(7, vec![variable(0, 8, "two"), variable(9, 1, "nobody's")])).is_news);
-        assert_ne!(table.versions(&ns, &all), before);
+        assert_ne!(table.versions(&task, &all), before);
         table.give_up(id);
         assert!(!table.take(old, answer(4, vec![variable(0, 3, "late")])).is_news);
         assert!(table.entries.is_empty() && table.index == 7);
@@ -320,20 +376,52 @@ mod tests {
     fn the_last_good_value_stays_in_any_trouble() {
         let mut table = Table::default();
         let id = table.new_id();
-        let (ns, all) = (Namespace::from("default"), wants(&["x"]));
+        let (task, all) = (reader("a", 1), wants(&["x"]));
         table.want(id, &reader("a", 1), &all).unwrap();
         table.take(table.question().unwrap(), answer(5, vec![variable(0, 3, "one")]));
-        let good = table.found(&ns, &all);
+        let good = table.found(&task, &all);
         let trouble = rpc::Value { trouble: "no key".to_owned(), version: 3, ..rpc::Value::default() };
         let taken = table.take(table.question().unwrap(), answer(6, vec![trouble]));
         assert!(taken.is_news && taken.has_trouble);
-        assert_eq!((table.found(&ns, &all), table.question().unwrap().wants[0].known), (good.clone(), 0), "it is asked for again");
+        assert_eq!((table.found(&task, &all), table.question().unwrap().wants[0].known), (good.clone(), 0), "it is asked for again");
         table.failed("nobody there".to_owned(), false);
         assert_eq!(table.away(), None, "not for long");
         table.failed("nobody there".to_owned(), true);
-        assert_eq!((table.away().as_deref(), table.found(&ns, &all)), (Some("nobody there"), good));
+        assert_eq!((table.away().as_deref(), table.found(&task, &all)), (Some("nobody there"), good));
         assert!(table.take(table.question().unwrap(), answer(6, vec![])).is_news, "the servers are back");
         assert_eq!(table.away(), None);
+    }
+
+    #[test]
+    fn tasks_with_other_permissions_share_no_value() {
+        let mut table = Table::default();
+        let (allowed, mut other) = (reader("a", 1), reader("b", 1));
+        Arc::make_mut(&mut other.workload).job = "other".into();
+        let all = wants(&["shared/db"]);
+        table.want(1, &allowed, &all).unwrap();
+        table.take(table.question().unwrap(), answer(5, vec![variable(0, 3, "one")]));
+        assert!(table.want(2, &other, &all).unwrap() && table.found(&other, &all).is_empty());
+        table.give_up(2);
+        let denied = rpc::Value { trouble: "no".to_owned(), denied: true, version: 4, ..rpc::Value::default() };
+        assert!(!table.take(table.question().unwrap(), answer(6, vec![denied])).has_trouble);
+        assert!(table.found(&allowed, &all).is_empty(), "a revoked permission takes the value away");
+        table.want(3, &allowed, &[Dependency::Vault(VaultRequest::read("db/creds/a").unwrap())].into()).unwrap();
+        assert_eq!((table.vault_requests(&allowed).len(), table.vault_requests(&reader("b", 1)).len()), (1, 0));
+        assert!(table.of_store(Store::Vault, Round::All).is_empty(), "the node's token is not used for it");
+    }
+
+    #[test]
+    fn with_older_servers_a_list_falls_back_to_the_tasks_own_paths() {
+        let (mut table, task, list) = (Table::default(), reader("a", 1), Dependency::Variables("nomad/jobs/j/".to_owned()));
+        let all = BTreeSet::from([list.clone()]);
+        table.want(1, &task, &all).unwrap();
+        let trouble = "not supported yet: \"variables\" for templates; upgrade the servers".to_owned();
+        assert!(
+            !table
+                .take(table.question().unwrap(), answer(5, vec![rpc::Value { trouble, version: 2, ..rpc::Value::default() }]))
+                .has_trouble
+        );
+        assert!(table.found(&task, &all)[&list] == Found::VariablePaths(vec!["nomad/jobs/j/g".to_owned(), "nomad/jobs/j/g/t".to_owned()]));
     }
 
     #[test]

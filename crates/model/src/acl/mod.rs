@@ -6,12 +6,14 @@
 pub(crate) mod pattern;
 mod rights;
 mod rules;
+mod workload;
 
 pub use rights::{Area, Rights};
 pub use rules::PoolCapability;
 pub use rules::{
     AreaRule, Capability, Level, MountCapability, NamespaceRule, PathRule, Rules, RulesError, VariableCapability, VariableRules, VolumeRule,
 };
+pub use workload::{JobAcl, Workload};
 
 use crate::{Nanos, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -48,6 +50,9 @@ pub struct Policy {
     pub text: String,
     /// What that says.
     pub rules: Rules,
+    /// The tasks whose workload identities have this policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job_acl: Option<JobAcl>,
     /// When it was made.
     pub create_index: u64,
     /// When it changed last.

@@ -29,6 +29,8 @@ pub struct Rights {
     host_volumes: BTreeMap<String, BTreeSet<MountCapability>>,
     node_pools: BTreeMap<String, BTreeSet<PoolCapability>>,
     areas: BTreeMap<Area, Level>,
+    /// The namespace and path of each variable that a task may read without a rule. These are not patterns.
+    own_variables: Vec<(String, String)>,
 }
 
 impl Rights {
@@ -75,6 +77,13 @@ impl Rights {
         rights
     }
 
+    /// Adds `read` and `list` on a task's own variables, except where a rule names exactly that path.
+    pub(super) fn with_own_variables(mut self, namespace: &str, paths: Vec<String>) -> Self {
+        let own = paths.into_iter().map(|path| (namespace.to_owned(), path));
+        self.own_variables = own.filter(|key| !self.variables.contains_key(key)).collect();
+        self
+    }
+
     /// Whether this may be done in a namespace.
     pub fn may(&self, namespace: &str, wanted: Capability) -> bool {
         closest(&self.namespaces, namespace).is_some_and(|known| allows(known, Capability::Deny, wanted))
@@ -102,6 +111,10 @@ impl Rights {
 
     /// Whether this may be done with a variable.
     pub fn may_variable(&self, namespace: &str, path: &str, wanted: VariableCapability) -> bool {
+        let is_read = matches!(wanted, VariableCapability::Read | VariableCapability::List);
+        if is_read && self.own_variables.iter().any(|(n, p)| n == namespace && p == path) {
+            return true;
+        }
         let fitting = self.variables.iter().filter(|((n, p), _)| fits(n, namespace) && fits(p, path));
         let closest = fitting.max_by_key(|((n, p), _)| (closeness(n), closeness(p)));
         closest.is_some_and(|(_, known)| allows(known, VariableCapability::Deny, wanted))

@@ -6,7 +6,7 @@ use crate::{
     artifact::{self, BadSource},
     report::{Report, labelled, quoted},
     resources::Resources,
-    task::{LogConfig, TaskArtifact, Template, Vault},
+    task::{LogConfig, TaskArtifact, Template, Vault, WorkloadIdentity},
     validate::{OWN_DRIVERS, runs_images},
 };
 
@@ -68,8 +68,13 @@ pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
     r.refuse_if(csi_plugin_config.is_some(), "csi_plugin", "");
     r.refuse_if(!kind.is_empty(), "kind", "");
     r.refuse_if(!scaling_policies.is_empty(), "scaling", "set cpu and memory");
-    r.refuse_if(!secrets.is_empty(), "secret", "");
-    r.refuse_if(identity.is_some() || !identities.is_empty(), "identity", "");
+    for (i, s) in secrets.iter().enumerate() {
+        let is_plugin = !["nomad", "vault"].contains(&s.provider.as_str());
+        r.within(labelled("secret", &s.name, i), |r| r.refuse_if(is_plugin, "provider plugins", "use \"nomad\" or \"vault\""));
+    }
+    for (i, w) in identity.iter().chain(identities).enumerate() {
+        r.within(labelled("identity", &w.name, i), |r| workload_identity(r, w));
+    }
     r.refuse_if(schedule.is_some(), "schedule", "");
 }
 
@@ -161,31 +166,41 @@ fn artifact(r: &mut Report, a: &TaskArtifact) {
     r.refuse_if(*getter_insecure == Some(true), "insecure", "the server's certificate is always verified; set a checksum and use http");
 }
 
-/// Templates read Vault with the token of their node, and that is all there is.
 fn access_to_vault(r: &mut Report, vault: &Vault) {
     let Vault {
-        policies,
-        role,
-        namespace,
-        cluster,
-        env,
-        disable_file,
-        // What becomes of a task whose token changes: it has none.
+        // Acted on.
+        role: _,
+        namespace: _,
+        env: _,
+        disable_file: _,
         change_mode: _,
         change_signal: _,
         allow_token_expiration: _,
+        // Validation warns that it has no effect.
+        policies: _,
+        // Looked at.
+        cluster,
     } = vault;
-    let has_token = *env != Some(false) || *disable_file != Some(true);
-    r.refuse_if(
-        has_token,
-        "a token for the task",
-        "templates read Vault without one; set env = false and disable_file = true, or remove the block",
-    );
-    let of_node = "it is set in the agent configuration; remove it";
-    r.refuse_if(!policies.is_empty(), "policies", of_node);
-    r.refuse_if(!role.is_empty(), "role", of_node);
-    r.refuse_if(!namespace.is_empty(), "namespace", of_node);
-    r.refuse_if(!matches!(cluster.as_str(), "" | "default"), "cluster", of_node);
+    r.refuse_if(!matches!(cluster.as_str(), "" | "default"), "cluster", "agents have one Vault; remove it");
+}
+
+fn workload_identity(r: &mut Report, identity: &WorkloadIdentity) {
+    let WorkloadIdentity {
+        // Acted on.
+        name: _,
+        audience: _,
+        change_mode: _,
+        change_signal: _,
+        env: _,
+        file: _,
+        filepath: _,
+        ttl: _,
+        // Looked at.
+        service_name,
+        extra_claims,
+    } = identity;
+    r.refuse_if(!service_name.is_empty(), "service_name", "identities belong to tasks; remove it");
+    r.refuse_if(!extra_claims.is_empty(), "extra_claims", "namespaces define no claims; remove it");
 }
 
 fn template(r: &mut Report, t: &Template) {

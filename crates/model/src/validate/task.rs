@@ -1,6 +1,6 @@
 //! Rules of a task.
 
-use super::{artifact, constraint, driver, names, policy, resources, service, template, volume};
+use super::{artifact, constraint, credentials, driver, names, policy, resources, service, template, volume};
 use crate::{
     Nanos, Task, TaskGroup,
     report::{Report, labelled, quoted},
@@ -39,16 +39,17 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
         // Judged with the other tasks of the group.
         after: _,
         artifacts,
-        // Refused by `support`; the rules come with them.
+        // Checked by `credentials`.
         vault: _,
+        secrets: _,
+        identity: _,
+        identities: _,
+        // Refused by `support`; the rules come with them.
         consul: _,
         volume_mounts: _,
         csi_plugin_config: _,
         kind: _,
         scaling_policies: _,
-        secrets: _,
-        identity: _,
-        identities: _,
         actions,
         schedule: _,
     } = task;
@@ -76,6 +77,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
     names::signal(report, "kill_signal", kill_signal);
     timeout(report, group, kill_timeout.unwrap_or_default());
     log_config.iter().for_each(|l| report.within("logs", |r| logs(r, group, l)));
+    credentials::credentials(report, task);
     template::templates(report, templates);
     artifact::artifacts(report, artifacts, driver);
     service::services(report, group, Some(task), services);

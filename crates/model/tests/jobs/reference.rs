@@ -12,7 +12,7 @@ const SOURCE: &str = include_str!("reference.txt");
 
 /// Objects with keys of the user's choice.
 const MAPS: &[&str] =
-    &["GetterOptions", "GetterHeaders", "Config", "Header", "Meta", "Env", "CanaryMeta", "TaggedAddresses", "Target", "Policy"];
+    &["GetterOptions", "GetterHeaders", "Config", "Header", "Meta", "Env", "CanaryMeta", "TaggedAddresses", "Target", "Policy", "Args"];
 
 /// Values that show whether a field is supported better than the full job's, or than an empty block. `null` stands for the default.
 const PROBES: &[(&str, &str)] = &[
@@ -34,16 +34,16 @@ const PROBES: &[(&str, &str)] = &[
     ("volume_mount.propagation_mode", r#""host-to-task""#),
     ("task.config", r#"{"command": "/bin/true"}"#),
     ("task.consul", r#"{"Cluster": "second"}"#),
-    ("task.vault", r#"{"Env": false, "DisableFile": true}"#),
+    ("secret.provider", r#""nomad""#),
 ];
-
-/// The one block whose fields have no section.
-const DESCRIBED_IN_PLACE: &str = "task.vault";
 
 /// The job in which fields are tried: ordinary, of the type that allows the most.
 fn tried(pointer: &str, value: Value) -> Result<Job, String> {
     let mut json = generate::ordinary(JobType::Service);
     set(&mut json, pointer, value);
+    if let Some((network, _)) = pointer.split_once("/CNI/") {
+        set(&mut json, &format!("{network}/Mode"), json!("cni/test"));
+    }
     let mut job = wire::from_value::<Job>(json).map_err(|e| e.to_string())?.value;
     canonicalize(&mut job);
     Ok(job)
@@ -150,7 +150,7 @@ fn section(source: &str, server: &[String], faults: &mut Vec<String>) -> String 
         let kind = kind(&pointer, &sample);
         let label = if row[0].starts_with('(') { row[0].to_owned() } else { format!("`{name}`") };
         match (row.get(2), probe(&name, &pointer, &kind, &sample)) {
-            (Some(meaning), None) if kind.starts_with("block") && name != DESCRIBED_IN_PLACE && !links_to_section(meaning) => {
+            (Some(meaning), None) if kind.starts_with("block") && !links_to_section(meaning) => {
                 faults.push(format!("{name} does not link to a section"));
             }
             (Some(meaning), None) => {

@@ -67,20 +67,14 @@ fn each_field_that_is_not_acted_on_is_refused_by_name() {
             t,
             "artifact \"https://x/a\" -> insecure: ",
         ),
-        ("/TaskGroups/0/Tasks/0/Vault", json!({}), t, "vault -> a token for the task: "),
-        ("/TaskGroups/0/Tasks/0/Vault", json!({"Env": false}), t, "vault -> a token for the task: "),
-        ("/TaskGroups/0/Tasks/0/Vault", json!({"DisableFile": true}), t, "vault -> a token for the task: "),
-        ("/TaskGroups/0/Tasks/0/Vault", json!({"Env": false, "DisableFile": true, "Role": "x"}), t, "vault -> role: "),
-        ("/TaskGroups/0/Tasks/0/Vault", json!({"Env": false, "DisableFile": true, "Policies": ["x"]}), t, "vault -> policies: "),
-        ("/TaskGroups/0/Tasks/0/Vault", json!({"Env": false, "DisableFile": true, "Namespace": "x"}), t, "vault -> namespace: "),
         ("/TaskGroups/0/Tasks/0/Vault", json!({"Env": false, "DisableFile": true, "Cluster": "x"}), t, "vault -> cluster: "),
         ("/TaskGroups/0/Tasks/0/Consul", json!({"Namespace": "x"}), t, "consul: "),
         ("/TaskGroups/0/Tasks/0/CSIPluginConfig", json!({}), t, "csi_plugin"),
         ("/TaskGroups/0/Tasks/0/Kind", json!("x"), t, "kind"),
         ("/TaskGroups/0/Tasks/0/ScalingPolicies", json!([{}]), t, "scaling: "),
-        ("/TaskGroups/0/Tasks/0/Secrets", json!([{}]), t, "secret"),
-        ("/TaskGroups/0/Tasks/0/Identity", json!({}), t, "identity"),
-        ("/TaskGroups/0/Tasks/0/Identities", json!([{}]), t, "identity"),
+        ("/TaskGroups/0/Tasks/0/Secrets", json!([{"Name": "s", "Provider": "aws"}]), t, "secret \"s\" -> provider plugins: "),
+        ("/TaskGroups/0/Tasks/0/Identity", json!({"ServiceName": "x"}), t, "identity \"default\" -> service_name: "),
+        ("/TaskGroups/0/Tasks/0/Identities", json!([{"Name": "i", "ExtraClaims": ["x"]}]), t, "identity \"i\" -> extra_claims: "),
         ("/TaskGroups/0/Tasks/0/Schedule", json!({}), t, "schedule"),
         ("/TaskGroups/0/Tasks/0/Resources/DiskMB", json!(1), t, "resources -> disk: "),
         ("/TaskGroups/0/Tasks/0/Resources/Networks", json!([{}]), t, "resources -> network: "),
@@ -93,8 +87,8 @@ fn each_field_that_is_not_acted_on_is_refused_by_name() {
 }
 
 #[test]
-fn access_to_vault_is_for_templates_alone() {
-    let vault = json!({"Env": false, "DisableFile": true, "ChangeMode": "noop"});
+fn a_vault_block_is_supported() {
+    let vault = json!({"Role": "web", "Namespace": "team", "ChangeMode": "noop"});
     assert_eq!(refusals(&[("/TaskGroups/0/Tasks/0/Vault", vault)]), Vec::<String>::new());
 }
 

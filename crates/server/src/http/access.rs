@@ -5,12 +5,19 @@
 //! | root on this machine | the token in [`floe_api::operator_token_file`], which only root can read | everything on a server; on a client what its node is asked |
 //! | another server | its certificate, on the RPC port | everything: it has looked who asks |
 //! | a client's agent | its certificate, on the RPC port, and its word that it asks for itself | what it needs for its own node |
+//! | a task | its workload identity | read its own variables and all services, and what the policies attached to it allow |
 //! | everybody else | a token, or none | what its policies allow, or those of the policy `anonymous` |
 //!
 //! What an action needs is said once for each route ([`need_of`]), so that there is none that nobody thought of. What a list shows is narrowed to what its
 //! reader may see ([`Ctx::wants_namespace`]); where the body of a request names a namespace, its handler asks again ([`Ctx::check_namespace`]).
 
-use super::{Agent, Ctx, answer::Failure, blocking::linearizable, proxy::PASSED_ON};
+use super::{
+    Agent, Ctx,
+    answer::Failure,
+    blocking::linearizable,
+    identity::{self, Verified},
+    proxy::PASSED_ON,
+};
 use crate::{Server, serve::Peer};
 use axum::{
     extract::Request,
@@ -22,7 +29,8 @@ use floe_api::{
 };
 use floe_model::{
     AllocId, Allocation, DeploymentId, EvalId, Job, Namespace, NodeId,
-    acl::{ANONYMOUS, Area, Capability, Level, Rights, Token, TokenKind, VariableCapability},
+    acl::{ANONYMOUS, Area, Capability, Level, Rights, Token, TokenKind, VariableCapability, Workload},
+    identity::is_jwt,
     ids::DEFAULT_NAMESPACE,
     volume::HOST_VOLUME,
 };
@@ -62,7 +70,7 @@ impl AccessControl {
     }
 
     /// Whether it looks.
-    pub(super) fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.operator.is_some()
     }
 }
@@ -106,6 +114,8 @@ pub(super) enum Who {
     Node(NodeId),
     /// Has these rights, by a token or without one.
     Holder(Arc<Rights>, Option<Arc<Token>>),
+    /// A task, by its workload identity.
+    Workload(Arc<Rights>, Arc<Workload>),
     /// Has a token or none, and this agent knows no policies.
     Unknown,
 }
@@ -134,6 +144,10 @@ impl Who {
             return Ok(Who::Operator(None));
         }
         let Some(server) = &agent.server else { return Ok(Who::Unknown) };
+        if let Some(token) = token.filter(|token| is_jwt(token)) {
+            let Verified { state, workload, .. } = identity::verify(server, token).await?;
+            return Ok(Who::Workload(Arc::new(state.workload_rights(&workload)), Arc::new(workload)));
+        }
         let Some(hash) = hash else { return Ok(Self::with_policies(&server.view(), &[ANONYMOUS.to_owned()], None)) };
         let (state, token) = find(server, &hash).await?;
         if token.is_expired(server.now()) {
@@ -172,7 +186,7 @@ impl Who {
     pub(super) fn has(&self, right: impl FnOnce(&Rights) -> bool) -> bool {
         match self {
             Who::Operator(_) => true,
-            Who::Holder(rights, _) => right(rights),
+            Who::Holder(rights, _) | Who::Workload(rights, _) => right(rights),
             Who::Node(_) | Who::Unknown => false,
         }
     }
@@ -186,6 +200,7 @@ impl Who {
         let hint = match self {
             Who::Holder(_, None) | Who::Unknown => "; no token was given (-token, FLOE_TOKEN); only root on a server can omit it",
             Who::Node(_) => "; this machine is a client: run this on a server, or use a token (-token, FLOE_TOKEN)",
+            Who::Workload(..) => "; attach a policy to the job (floe acl policy apply -namespace NAME -job ID)",
             Who::Operator(_) | Who::Holder(_, Some(_)) => "",
         };
         forbidden(&format!("Permission denied: this needs {what}{hint}"))
@@ -240,7 +255,8 @@ pub(super) fn strip(agent: &Agent, request: &mut Request) {
 /// # Errors
 /// When it does not.
 pub(super) fn check_passing(who: &Who, route: &Route, request: &Request) -> Result<(), Failure> {
-    if who.is_operator() {
+    // The server checks that the identity belongs to a task on this node.
+    if who.is_operator() || identity::for_variables(route, request.headers()).is_some() {
         return Ok(());
     }
     let spec = route.spec();

@@ -11,7 +11,11 @@ use floe_api::types::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToke
 use floe_jobspec::{Format, ParseInput, parse_policy};
 use floe_model::{
     Timestamp,
-    acl::{MAX_POLICIES_OF_TOKEN, MAX_RULES_BYTES, MAX_TOKEN_TTL, MIN_TOKEN_TTL, Policy, Token, TokenKind, check_policy_name, check_words},
+    acl::{
+        JobAcl, MAX_POLICIES_OF_TOKEN, MAX_RULES_BYTES, MAX_TOKEN_TTL, MIN_TOKEN_TTL, Policy, Token, TokenKind, check_policy_name,
+        check_words,
+    },
+    wire,
 };
 use floe_state::{Change, Command, State, Table, acl::AclChange};
 use std::sync::Arc;
@@ -52,15 +56,41 @@ pub(super) async fn policy(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     ctx.read(Change::Policy(name.clone()), POLICY, |state| state.policy(&name).map(|p| (p.modify_index, AclPolicy::from(&**p)))).await
 }
 
+/// The policies of the caller; all for a management token.
+pub(super) async fn own_policies(ctx: &Ctx) -> Result<Reply, Failure> {
+    refuse_without_control(ctx)?;
+    if ctx.who.is_operator() && ctx.credentials.is_from_client() {
+        return Err(Failure::text(
+            StatusCode::FORBIDDEN,
+            "Permission denied: clients do not forward operator requests; use a server agent",
+        ));
+    }
+    let state = ctx.present_state().await?;
+    let own: Vec<_> = match &ctx.who {
+        // This path read the policy named "self" before it listed policies.
+        Who::Operator(_) if state.policy("self").is_some() => return policy(ctx, "self".to_owned()).await,
+        Who::Operator(_) => state.policies().collect(),
+        Who::Holder(_, Some(token)) => state.policies().filter(|policy| token.policies.contains(&policy.name)).collect(),
+        Who::Workload(_, workload) => state.policies().filter(|policy| workload.has(policy)).collect(),
+        Who::Holder(_, None) | Who::Node(_) | Who::Unknown => return Err(Failure::text(StatusCode::FORBIDDEN, "ACL token not found")),
+    };
+    let stubs: Vec<_> = own.into_iter().map(|policy| AclPolicyListStub::from(&**policy)).collect();
+    Reply::read(&stubs, ctx.meta(state.table_index(Table::AclPolicies))?)
+}
+
 pub(super) async fn put_policy(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     refuse_without_control(ctx)?;
     let wish = ctx.decode::<AclPolicy>()?.value;
     if !wish.name.is_empty() && wish.name != name {
         return Err(Failure::bad(format!("policy {name:?} in the path does not match {:?} in the body", wish.name)));
     }
-    if wish.job_acl.as_ref().is_some_and(|job| !job.is_null()) {
-        return Err(Failure::bad("not supported yet: JobACL: tasks read their own variables, and nothing else"));
+    let job_acl = wish.job_acl.map(wire::from_value::<JobAcl>).transpose().map_err(|e| Failure::bad(format!("JobACL: {e}")))?;
+    // A mistyped field would attach the policy to more tasks than intended.
+    if let Some(field) = job_acl.as_ref().and_then(|decoded| decoded.unknown.first()) {
+        return Err(Failure::bad(format!("JobACL: unknown field {field}; use Namespace, JobID, Group and Task")));
     }
+    let job_acl = job_acl.map(|decoded| decoded.value).filter(|acl| *acl != JobAcl::default());
+    job_acl.iter().try_for_each(JobAcl::check).map_err(Failure::bad)?;
     check_policy_name(&name).map_err(Failure::bad)?;
     check_words("description", &wish.description).map_err(Failure::bad)?;
     if wish.rules.len() > MAX_RULES_BYTES {
@@ -71,7 +101,7 @@ pub(super) async fn put_policy(ctx: &Ctx, name: String) -> Result<Reply, Failure
     if !wish.rules.trim().is_empty() {
         rules.check().map_err(Failure::bad)?;
     }
-    let policy = Policy { name, description: wish.description, text: wish.rules, rules, ..Policy::default() };
+    let policy = Policy { name, description: wish.description, text: wish.rules, rules, job_acl, ..Policy::default() };
     let index = change(ctx, AclChange::PutPolicy(policy)).await?;
     Reply::written(&(), index)
 }
@@ -100,7 +130,9 @@ pub(super) fn own_token(ctx: &Ctx) -> Result<Reply, Failure> {
         Who::Holder(_, Some(token)) => AclToken::from(&**token),
         Who::Operator(Some(token)) => AclToken::from(&**token),
         Who::Operator(None) => AclToken { name: "root on this machine".to_owned(), kind: TokenKind::Management, ..AclToken::default() },
-        Who::Holder(_, None) | Who::Node(_) | Who::Unknown => return Err(Failure::text(StatusCode::FORBIDDEN, "ACL token not found")),
+        Who::Holder(_, None) | Who::Workload(..) | Who::Node(_) | Who::Unknown => {
+            return Err(Failure::text(StatusCode::FORBIDDEN, "ACL token not found"));
+        }
     };
     Reply::read(&token, ctx.meta(token.modify_index)?)
 }

@@ -78,7 +78,9 @@ pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Resul
     crate::job_scope::fill_defaults(job, &state, &ctx.server()?.config().region).map_err(Failure::bad)?;
     floe_model::service_name::keep_legacy(job, stored.as_deref(), state.cluster_version());
     let mut warnings = job_network::decide(job, stored.as_deref(), state.cluster_version()).map_err(Failure::bad)?;
+    ctx.server()?.config().issuer.add_vault_identities(job);
     warnings.extend(admission::admit_with_networks(job, unknown).map_err(Failure::bad)?);
+    super::identity::check_job(ctx.server()?, &state, job)?;
     warnings.extend(job_network::warnings(job, &state));
     warnings.extend(super::dependencies::check(ctx, job).await?);
     warnings.extend(crate::job_scope::check(job, &state, ctx.server()?.now()).map_err(Failure::bad)?);

@@ -90,7 +90,15 @@ fn activation(ctx: &Ctx) -> Result<Activation, Failure> {
 /// Forgets a root key.
 pub(super) async fn remove(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
-    let change = KeyringChange::Delete { id: KeyId::new(id), force };
+    let (id, state) = (KeyId::new(id), ctx.server()?.view());
+    let retired = state.root_key(&id).filter(|key| !force && key.state != KeyState::Active && state.sealed_with(&id) == 0);
+    if let Some(alloc) = retired.and_then(|key| state.token_holder(key)) {
+        return Err(Failure::bad(format!(
+            "root key {id} may have signed the workload identity of allocation {}: stop it first, or revoke such tokens with -force",
+            alloc.id
+        )));
+    }
+    let change = KeyringChange::Delete { id, force };
     let (index, _) = ctx.server()?.propose(Command::Keyring(Box::new(change))).await?;
     Reply::written(&serde_json::Value::Null, index)
 }

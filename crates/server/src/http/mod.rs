@@ -23,6 +23,7 @@ mod events;
 mod exec;
 mod files;
 mod gc;
+pub(crate) mod identity;
 mod job_versions;
 mod jobs;
 mod keyring;
@@ -43,6 +44,7 @@ mod search;
 mod services;
 mod snapshot;
 mod statuses;
+pub(crate) mod task_api;
 mod tenancy;
 mod unsupported;
 mod usage;
@@ -87,6 +89,7 @@ use tower_http::compression::{
 };
 
 pub(crate) use plan::MAX_PLANS;
+pub use task_api::serve_task;
 pub(crate) use variables::items_of;
 pub use waiting::waiting_router;
 
@@ -162,7 +165,7 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
     // Who is well is told to everybody, also when nobody can say whose a token is.
     let who = if need.permission == Permission::Public { Who::Unknown } else { Who::asks(&agent, Shown::by(&request)).await? };
     let connection = request.extensions().get::<Arc<crate::serve::Activity>>().cloned();
-    if let (Some(connection), Who::Operator(_) | Who::Holder(_, Some(_))) = (&connection, &who) {
+    if let (Some(connection), Who::Operator(_) | Who::Holder(_, Some(_)) | Who::Workload(..)) = (&connection, &who) {
         connection.authenticate();
     }
     if agent.server.is_none() && !(answers_alone(&agent, &route) && need.is_met_anywhere(&who, &request)) {
@@ -184,7 +187,9 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
         return exec::answer(agent, request, id, who).await;
     }
     let query = Query::parse(uri.query().unwrap_or("")).map_err(Failure::bad)?;
-    if let Some(server) = &agent.server {
+    // Every workload identity may discover services.
+    let is_implicit = matches!((&who, &route), (Who::Workload(..), Route::Services | Route::Service(_)));
+    if let Some(server) = agent.server.as_ref().filter(|_| !is_implicit) {
         let view = server.view();
         // A lagging follower must not check a new object against the default namespace.
         let view = if !who.is_operator() && need.lacks_object(&view) { blocking::linearizable(server).await? } else { view };
@@ -195,7 +200,7 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
     if let Route::RunAction(id) = route {
         return actions::run(agent, request, id, who).await;
     }
-    let capability = need.capability();
+    let capability = need.capability().filter(|_| !is_implicit);
     if query.get("filter").is_some_and(|f| !f.is_empty()) && !route.is_list() {
         return Err(Failure::bad(format!("query parameter filter: {} {} does not return a filterable list", request.method(), uri.path())));
     }

@@ -43,13 +43,21 @@ pub(super) async fn to_server(agent: &Agent, request: Request, who: &Who, max_bo
     let mut headers = parts.headers;
     HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(name)));
     headers.remove(AS_NODE);
-    if who.is_operator() {
+    if who.is_operator() && !super::access::shown_token(&headers).is_some_and(floe_model::identity::is_jwt) {
         // Root's token is this machine's own.
         headers.remove(floe_api::TOKEN_HEADER);
         headers.remove(header::AUTHORIZATION);
         headers.extend(as_node());
     }
     ask_servers(agent, &Forward { method: parts.method, path_and_query, headers, body }).await
+}
+
+/// Has a server check a token.
+pub(super) async fn authenticate(agent: &Agent, token: &str) -> Result<Response, Failure> {
+    let mut value = header::HeaderValue::from_str(&format!("Bearer {token}")).map_err(Failure::bad)?;
+    value.set_sensitive(true);
+    let (headers, path_and_query) = (HeaderMap::from_iter([(header::AUTHORIZATION, value)]), floe_api::rpc::AUTHENTICATE.to_owned());
+    ask_servers(agent, &Forward { method: Method::POST, path_and_query, headers, body: Bytes::new() }).await
 }
 
 /// Asks a server for `path`, with the query and body of the present request.

@@ -2,7 +2,7 @@
 
 use super::{NO_KEK, TRY_AGAIN};
 use crate::{Server, server::ServerError};
-use floe_control::keyring::{Holdings, Step, steps};
+use floe_control::keyring::{Holdings, Step, steps, without_signing_key};
 use floe_keyring::{KekError, Keks, OpenError, RootKey, SealError};
 use floe_model::keyring::KeyId;
 use floe_state::{
@@ -36,6 +36,9 @@ pub(crate) enum KeyringError {
     /// It did not get into the log.
     #[error(transparent)]
     Propose(#[from] ServerError),
+    /// No signing key was generated.
+    #[error(transparent)]
+    Sign(#[from] floe_keyring::jwt::SignError),
     /// What is needed is not here any more; it is looked at again.
     #[error("root keys changed concurrently")]
     Changed,
@@ -56,7 +59,19 @@ pub(crate) async fn make(server: &Server, activation: Activation) -> Result<(Key
     let index = propose(server, put).await?;
     tracing::info!(key = %id, ?activation, "created a root key");
     server.root_keys().add(key);
+    if let Err(error) = add_signing_keys(server).await {
+        tracing::warn!(key = %id, %error, "failed to add a signing key; the leader will retry");
+    }
     Ok((id, index))
+}
+
+/// Adds a signing key to each root key that needs one and that this server has decrypted.
+async fn add_signing_keys(server: &Server) -> Result<(), KeyringError> {
+    let roots: Vec<_> = without_signing_key(&server.view()).filter_map(|id| server.root_keys().get(id)).collect();
+    for root in roots {
+        propose(server, KeyringChange::AddSigningKey(root.generate_signing_key()?)).await?;
+    }
+    Ok(())
 }
 
 async fn propose(server: &Server, change: KeyringChange) -> Result<u64, KeyringError> {
@@ -90,6 +105,10 @@ impl Leader {
                 failed = error.to_string();
                 self.note_failure(&failed);
             }
+        }
+        if let Err(error) = add_signing_keys(server).await {
+            failed = error.to_string();
+            self.note_failure(&failed);
         }
         self.said = failed;
     }

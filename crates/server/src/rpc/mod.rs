@@ -6,10 +6,12 @@
 mod authorities;
 mod bootstrap;
 mod disks;
+mod identity;
 mod join;
 mod nodes;
 mod raft;
 mod values;
+mod variables;
 pub(crate) mod volumes;
 
 use crate::{
@@ -81,14 +83,16 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
         .route(rpc::RESTARTING, post(nodes::restarting))
         .route(rpc::REPORT, post(nodes::report))
         .route(rpc::DESIRED, post(nodes::desired))
-        .route(rpc::VALUES, post(values::ask))
+        .route(rpc::VALUES, post(values::ask).layer(Extension(agent.access.clone())))
+        .route(rpc::SIGN_IDENTITY, post(identity::sign))
+        .route(rpc::AUTHENTICATE, post(http::task_api::authenticate).layer(Extension(agent.clone())))
         .route(rpc::TURN, post(nodes::turn))
         .route(rpc::DISK, post(disks::of_previous).layer(Extension(agent.clone())))
         .route(rpc::RENEW, post(join::renew))
         .route(rpc::AUTHORITIES, post(authorities::ask))
         .merge(of_servers)
         .fallback_service(http::router(agent))
-        .layer(from_fn(clients_do_not_operate))
+        .layer(from_fn_with_state(members.clone(), clients_do_not_operate))
         .layer(from_fn_with_state(members.clone(), no_removed_ones))
         .layer(from_fn(members_only));
     Router::new()
@@ -157,9 +161,22 @@ pub(super) async fn is_refused_now(members: &Members, id: &str) -> Result<bool, 
 
 /// A client passes on what is asked of it; a machine that runs other people's tasks is not where a cluster is operated from, nor where everybody's
 /// secrets are read, nor a way into the tasks of other machines.
-async fn clients_do_not_operate(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
+async fn clients_do_not_operate(
+    State(members): State<Members>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+    next: Next,
+) -> Response {
     match caller {
         Caller::Member(peer) if peer.role == floe_pki::Role::Client && is_for_servers(&request) => {
+            if let Some(token) =
+                route_of(&request).and_then(|route| http::identity::for_variables(&route, request.headers()).map(str::to_owned))
+            {
+                return match http::identity::check_node(&members.server, &token, &peer.id.to_string()).await {
+                    Ok(()) => next.run(request).await,
+                    Err(message) => (StatusCode::FORBIDDEN, message).into_response(),
+                };
+            }
             let words = "operator requests, variable reads and exec on other nodes must go through a server: use a server agent";
             (StatusCode::FORBIDDEN, words).into_response()
         }
@@ -167,10 +184,12 @@ async fn clients_do_not_operate(Extension(caller): Extension<Caller>, request: R
     }
 }
 
+fn route_of(request: &Request) -> Option<Route> {
+    Route::parse(Method::parse(request.method().as_str())?, request.uri().path()).ok()
+}
+
 fn is_for_servers(request: &Request) -> bool {
-    let path = request.uri().path();
-    let route = Method::parse(request.method().as_str()).and_then(|method| Route::parse(method, path).ok());
-    route.is_some_and(|route| route.spec().is_restricted())
+    route_of(request).is_some_and(|route| route.spec().is_restricted())
 }
 
 async fn servers_only(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {

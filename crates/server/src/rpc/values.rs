@@ -1,10 +1,18 @@
 //! What templates of tasks read, for the node that the tasks run on.
 //!
-//! A node is answered for its own allocations only: of variables those that belong to the job of the allocation, of services all in its namespace.
+//! A node is answered for its own allocations only: of variables those that the task may read, of services all in its namespace.
 //! A task that is over is answered nothing any more. A call waits until there is something that the node does not know, as blocking queries do.
 
-use super::{Failure, Members, REMOVED, decode, encode, nodes::speaks_for, unavailable};
-use crate::{Server, http};
+use super::{
+    Failure, Members, REMOVED, decode, encode,
+    nodes::speaks_for,
+    unavailable,
+    variables::{TaskView, key_of},
+};
+use crate::{
+    Server,
+    http::{self, AccessControl},
+};
 use axum::{
     Extension,
     body::Bytes,
@@ -12,8 +20,10 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use floe_api::rpc::{AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VARIABLE, Value, Values, VariableValue, Want};
-use floe_model::{Allocation, NodeId, ServiceRegistration, VariableKey, variable};
+use floe_api::rpc::{
+    AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VARIABLE, VARIABLES, Value, Values, VariableValue, Want,
+};
+use floe_model::{Allocation, NodeId, ServiceRegistration, acl::Workload};
 use floe_rpc::Caller;
 use floe_state::{Change, State, Table, Topic};
 use std::{
@@ -28,17 +38,22 @@ const ANSWER_BYTES: usize = 3 << 20;
 /// The version of what is not there.
 const ABSENT: u64 = 1;
 
-pub(super) async fn ask(Shared(members): Shared<Members>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
+pub(super) async fn ask(
+    Shared(members): Shared<Members>,
+    Extension(caller): Extension<Caller>,
+    Extension(access): Extension<AccessControl>,
+    body: Bytes,
+) -> Result<Response, Failure> {
     let asked: AskValues = decode(&body)?;
     speaks_for(&caller, &asked.node_id)?;
     if asked.wants.len() > MAX_WANTS {
         let words = format!("a node requested {} values at once; the limit is {MAX_WANTS}", asked.wants.len());
         return Err((StatusCode::BAD_REQUEST, words));
     }
-    Ok(encode(&wait(&members.server, &asked).await?)?.into_response())
+    Ok(encode(&wait(&members.server, &access, &asked).await?)?.into_response())
 }
 
-async fn wait(server: &Server, asked: &AskValues) -> Result<Values, Failure> {
+async fn wait(server: &Server, access: &AccessControl, asked: &AskValues) -> Result<Values, Failure> {
     let deadline = Instant::now() + Duration::from_millis(asked.wait_ms.min(MAX_WAIT_MS));
     let mut changes = server.consensus().subscribe(vec![Topic::Index]);
     let mut looked_at = None;
@@ -55,7 +70,8 @@ async fn wait(server: &Server, asked: &AskValues) -> Result<Values, Failure> {
         } else {
             changes.follow(topics(&view, asked));
             let standing = (view.table_index(Table::Variables), view.table_index(Table::Services), view.restored().index);
-            let values = if looked_at == Some(standing) { Vec::new() } else { news(server, &view, asked).await };
+            let standing = (standing, view.table_index(Table::AclPolicies));
+            let values = if looked_at == Some(standing) { Vec::new() } else { news(server, access, &view, asked).await };
             looked_at = Some(standing);
             if is_over || !values.is_empty() {
                 return Ok(Values { index: view.index(), values });
@@ -76,7 +92,8 @@ fn topics(view: &State, asked: &AskValues) -> Vec<Topic> {
         let Some(alloc) = view.alloc(&want.alloc) else { continue };
         let (namespace, name) = (alloc.namespace.clone(), want.name.clone());
         match want.kind.as_str() {
-            VARIABLE => topics.extend([Topic::Row(Change::Variable(VariableKey { namespace, path: name }))]),
+            VARIABLE => topics.extend([Topic::Row(Change::Variable(key_of(alloc, &name))), Topic::Table(Table::AclPolicies)]),
+            VARIABLES => topics.extend([Topic::Table(Table::Variables), Topic::Table(Table::AclPolicies)]),
             SERVICE => topics.extend(
                 floe_model::service_name::aliases(&want.name)
                     .chain([name])
@@ -90,10 +107,10 @@ fn topics(view: &State, asked: &AskValues) -> Vec<Topic> {
 }
 
 /// What the node does not know, up to the bound of an answer.
-async fn news(server: &Server, view: &State, asked: &AskValues) -> Vec<Value> {
+async fn news(server: &Server, access: &AccessControl, view: &State, asked: &AskValues) -> Vec<Value> {
     let (mut values, mut bytes) = (Vec::new(), 0);
     for (place, want) in (0..).zip(&asked.wants) {
-        let found = Finding::of(view, &asked.node_id, want);
+        let found = Finding::of(view, access, &asked.node_id, want);
         if found.version() == want.known {
             continue;
         }
@@ -110,7 +127,9 @@ async fn news(server: &Server, view: &State, asked: &AskValues) -> Vec<Value> {
 /// What there is for a want.
 enum Finding<'a> {
     Trouble(String),
+    Denied(String),
     Absent,
+    Variables(BTreeMap<String, VariableValue>),
     /// The variable, and the index of the last restore, which may have brought back an older one.
     Variable(&'a floe_model::Variable, u64),
     Service(Vec<ServiceRegistration>),
@@ -118,21 +137,18 @@ enum Finding<'a> {
 }
 
 impl<'a> Finding<'a> {
-    fn of(view: &'a State, node: &NodeId, want: &Want) -> Finding<'a> {
+    fn of(view: &'a State, access: &AccessControl, node: &NodeId, want: &Want) -> Finding<'a> {
         let alloc = match placed(view, node, want) {
             Ok(alloc) => alloc,
             Err(why) => return Finding::Trouble(why),
         };
+        let variables = || TaskView::new(view, access, Workload::of(alloc, &want.task));
         match want.kind.as_str() {
-            VARIABLE => {
-                let paths = variable::paths_of_task(alloc.submitted_job_id().as_str(), &alloc.task_group, &want.task);
-                if !paths.contains(&want.name) {
-                    let own = paths.join(", ");
-                    return Finding::Trouble(format!("a task may not read the variable {:?}; it may read {own}: put it there", want.name));
-                }
-                let key = VariableKey { namespace: alloc.namespace.clone(), path: want.name.clone() };
-                view.variable(&key).map_or(Finding::Absent, |row| Finding::Variable(row, view.restored().index))
-            }
+            VARIABLE => match variables().read(&key_of(alloc, &want.name)) {
+                Ok(row) => row.map_or(Finding::Absent, |row| Finding::Variable(row, view.restored().index)),
+                Err(why) => Finding::Denied(why),
+            },
+            VARIABLES => Finding::Variables(variables().list(&key_of(alloc, &want.name))),
             SERVICE => Finding::Service(view.resolve_service(&alloc.namespace, &want.name).iter().map(|s| (**s).clone()).collect()),
             SERVICES => {
                 let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
@@ -154,7 +170,9 @@ impl<'a> Finding<'a> {
         match self {
             // To be asked for again: why may change without a change of the state.
             Finding::Trouble(why) => digest(&("trouble", why)),
+            Finding::Denied(why) => digest(&("denied", why)),
             Finding::Absent => ABSENT,
+            Finding::Variables(listed) => digest(&rmp_serde::to_vec(listed).unwrap_or_default()),
             Finding::Variable(row, restored) => digest(&("variable", row.create_index, row.modify_index, restored)),
             Finding::Service(instances) => digest(&rmp_serde::to_vec(instances).unwrap_or_default()),
             Finding::Services(names) => digest(&rmp_serde::to_vec(names).unwrap_or_default()),
@@ -165,7 +183,9 @@ impl<'a> Finding<'a> {
         let value = Value { version: self.version(), ..Value::default() };
         match self {
             Finding::Trouble(trouble) => Value { trouble, ..value },
+            Finding::Denied(trouble) => Value { trouble, denied: true, ..value },
             Finding::Absent => value,
+            Finding::Variables(listed) => fits(Value { variables: Some(listed), ..value }),
             Finding::Service(instances) => fits(Value { service: Some(instances), ..value }),
             Finding::Services(names) => fits(Value { services: Some(names), ..value }),
             Finding::Variable(row, _) => match http::items_of(server, row).await {
@@ -185,7 +205,7 @@ fn fits(value: Value) -> Value {
     if bytes <= ANSWER_BYTES {
         return value;
     }
-    let trouble = format!("the services that the template reads total {bytes} bytes; the limit is {ANSWER_BYTES}");
+    let trouble = format!("the list that the template reads has {bytes} bytes; the limit is {ANSWER_BYTES}");
     Value { trouble, version: value.version, ..Value::default() }
 }
 

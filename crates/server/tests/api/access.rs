@@ -25,7 +25,7 @@ impl World {
         self.send(request.body(Body::from(if body.is_null() { String::new() } else { body.to_string() })).unwrap()).await
     }
 
-    async fn as_operator(&self, method: &str, path: &str, body: &Value) -> Value {
+    pub async fn as_operator(&self, method: &str, path: &str, body: &Value) -> Value {
         self.send_as(method, path, OPERATOR, body).await.ok()
     }
 

@@ -6,6 +6,7 @@ mod agent;
 mod blocking;
 mod client;
 mod events;
+mod identity;
 mod keyring;
 mod lists;
 mod nomad_clients;

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use tower::ServiceExt;
 
 /// Who calls: the client that has this key.
-fn client(id: &AgentId) -> Caller {
+pub fn client(id: &AgentId) -> Caller {
     let cluster = ClusterId::draw();
     let not_after = floe_model::Timestamp(0);
     Caller::Member(Arc::new(Peer { id: *id, role: Role::Client, cluster, name: "x".parse().unwrap(), not_after }))
@@ -30,6 +30,11 @@ fn client(id: &AgentId) -> Caller {
 
 impl World {
     async fn ask(&self, caller: Caller, asked: &AskValues) -> (StatusCode, Vec<u8>) {
+        self.rpc(caller, Request::post(rpc::VALUES).body(Body::from(rmp_serde::to_vec_named(asked).unwrap())).unwrap()).await
+    }
+
+    /// Calls the RPC port of a server with ACLs.
+    pub async fn rpc(&self, caller: Caller, request: Request<Body>) -> (StatusCode, Vec<u8>) {
         let channels = Channels::new(Security::Plain);
         let servers = Servers::new(channels.clone(), Vec::new());
         let server = Some(self.server.clone());
@@ -40,29 +45,28 @@ impl World {
             security: Security::Plain,
             config: Arc::default(),
             reloads: Reloads::default(),
-            access: AccessControl::off(),
+            access: AccessControl::with_operator(crate::access::OPERATOR),
             version: "0",
         };
         let port = router(self.server.clone(), Peers::new(channels, "one.test:4647"), agent);
-        let request = Request::post(rpc::VALUES).body(Body::from(rmp_serde::to_vec_named(asked).unwrap())).unwrap();
         let answer = port.layer(Extension(caller)).oneshot(request).await.unwrap();
         (answer.status(), axum::body::to_bytes(answer.into_body(), usize::MAX).await.unwrap().to_vec())
     }
 
-    async fn values(&self, caller: Caller, asked: &AskValues) -> Values {
+    pub async fn values(&self, caller: Caller, asked: &AskValues) -> Values {
         let (status, body) = self.ask(caller, asked).await;
         assert_eq!(status, StatusCode::OK, "{}", String::from_utf8_lossy(&body));
         rmp_serde::from_slice(&body).unwrap()
     }
 
-    fn alloc_of(&self, job: &str) -> (AllocId, NodeId) {
+    pub fn alloc_of(&self, job: &str) -> (AllocId, NodeId) {
         let view = self.server.view();
         let alloc = view.allocs().find(|a| a.job_id.as_str() == job).unwrap();
         (alloc.id.clone(), alloc.node_id.clone())
     }
 }
 
-fn want(alloc: &AllocId, kind: &str, name: &str) -> Want {
+pub fn want(alloc: &AllocId, kind: &str, name: &str) -> Want {
     Want { alloc: alloc.clone(), task: "task".to_owned(), kind: kind.to_owned(), name: name.to_owned(), known: 0 }
 }
 
@@ -80,7 +84,7 @@ async fn cluster() -> (World, AgentId, AllocId) {
     (world, node, alloc)
 }
 
-fn asked(node: &AgentId, wants: Vec<Want>) -> AskValues {
+pub fn asked(node: &AgentId, wants: Vec<Want>) -> AskValues {
     AskValues { node_id: node.to_string().into(), wants, ..AskValues::default() }
 }
 

@@ -104,6 +104,7 @@ impl World {
         for (key, value) in [("unique.network.ip-address", "10.0.0.1"), ("kernel.name", "linux"), ("os.name", "nixos")] {
             node.attributes.insert(key.to_owned(), value.to_owned());
         }
+        node.attributes.insert(floe_model::identity::NODE_ATTRIBUTE.to_owned(), "true".to_owned());
         node.drivers.insert("exec".to_owned(), DriverInfo { detected: true, healthy: true, ..DriverInfo::default() });
         self.server.propose(Command::RegisterNode { node: Box::new(node) }).await.unwrap();
     }

@@ -9,7 +9,7 @@ use crate::{
         SealedAuthority, WrappedKey, fingerprint, fit,
     },
 };
-use floe_model::keyring::{KeyId, Wrapped};
+use floe_model::keyring::{KeyId, SigningKey, Wrapped};
 use std::sync::Arc;
 
 impl Writer<'_> {
@@ -20,6 +20,7 @@ impl Writer<'_> {
             KeyringChange::Rewrap { id, modify_index, wraps } => self.rewrap_root_key(id, *modify_index, wraps),
             KeyringChange::Delete { id, force } => self.delete_root_key(id, *force),
             KeyringChange::SealAuthority(sealed) => self.seal_authority(sealed),
+            KeyringChange::AddSigningKey(signing) => self.add_signing_key(signing),
         }?;
         Ok(Outcome::Done)
     }
@@ -56,6 +57,7 @@ impl Writer<'_> {
             create_index: self.index,
             modify_index: self.index,
             wraps: new.wraps.clone(),
+            signing: None,
         };
         self.state.root_keys.insert(new.id.clone(), Arc::new(key));
         self.end_rekeying();
@@ -117,6 +119,15 @@ impl Writer<'_> {
         }
         let key = WrappedKey { wraps: all, modify_index: self.index, ..(*key).clone() };
         self.state.root_keys.insert(id.clone(), Arc::new(key));
+        Ok(())
+    }
+
+    fn add_signing_key(&mut self, signing: &SigningKey) -> Result<(), KeyringRefusal> {
+        let key = self.root_key(&signing.private.key)?;
+        if key.signing.is_none() {
+            let key = WrappedKey { signing: Some(signing.clone()), modify_index: self.index, ..(*key).clone() };
+            self.state.root_keys.insert(key.id.clone(), Arc::new(key));
+        }
         Ok(())
     }
 

@@ -32,6 +32,9 @@ fn cluster() -> Values {
         (Dependency::Service("none".into()), Found::Service(Arc::default())),
         (Dependency::Services, Found::Services(Arc::new(vec![ServiceName { name: "db".into(), tags }]))),
         (Dependency::File("local/input.txt".into()), Found::File("two\nlines\n".into())),
+        listing("", &["nomad/jobs"]),
+        listing("nomad", &["nomad/jobs"]),
+        listing("nomad/jobs", &["nomad/jobs"]),
         key("app/size", "7"),
         key("app/blank", ""),
         (Dependency::Key("app/none".into()), Found::Absent),
@@ -41,7 +44,7 @@ fn cluster() -> Values {
     ];
     Values {
         env: [("NAME".into(), "floe".into()), ("EMPTY".into(), String::new())].into(),
-        paths: vec!["nomad/jobs".into(), "nomad/jobs/web".into()],
+        has_vault_token: false,
         stores: [(Store::Consul, vec![String::new()])].into(),
         found: found.into(),
     }
@@ -72,8 +75,8 @@ fn every_function_has_a_case() {
     let agreed = cases.iter().filter(|case| !case["nomad"].is_null() && case["why"].is_null());
     let words: BTreeSet<&str> = agreed.flat_map(|case| case["template"].as_str().unwrap().split([' ', '(', ')'])).collect();
     let uncovered: Vec<&str> = functions::all().map(|(name, _)| *name).filter(|name| !words.contains(name)).collect();
-    // An end-to-end test compares this one with `vault agent`.
-    assert_eq!(uncovered, ["secret"]);
+    // End-to-end tests run these against Vault.
+    assert_eq!(uncovered, ["secret", "secrets", "pkiCert"]);
 }
 
 #[test]

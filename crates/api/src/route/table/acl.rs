@@ -11,6 +11,10 @@ routes! {
     AclPolicies: Get "/v1/acl/policies", Management, Server,
         () => Vec<types::AclPolicyListStub>, [list], acl::policies().await;
 
+    /// List the policies of the request's own token or workload identity.
+    OwnAclPolicies: Get "/v1/acl/policy/self", Handler, Server,
+        () => Vec<types::AclPolicyListStub>, [], acl::own_policies().await;
+
     /// Read a policy.
     AclPolicy(name): Get "/v1/acl/policy/{name}", Management, Server,
         () => types::AclPolicy, [blocking], acl::policy(name).await;

@@ -42,6 +42,8 @@ mod tenancy;
 #[macro_use]
 mod acl;
 #[macro_use]
+mod identity;
+#[macro_use]
 mod agent;
 #[macro_use]
 mod raft;
@@ -65,6 +67,7 @@ collect! {[
     children
     tenancy
     acl
+    identity
     agent
     raft
     operator

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 use super::*;
-use crate::values::Reader;
+use crate::values::{Reader, table::Scope};
 use proptest::prelude::*;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -73,7 +73,7 @@ fn settings(address: &str, token_file: Option<&Path>) -> StoreSettings {
 
 /// What one look into a store comes to.
 async fn look(looker: &mut Looker, dependency: Dependency) -> Result<Found, Failure> {
-    looker.read_all(vec![(("default".into(), dependency), false)]).await.remove(0).1
+    looker.read_all(vec![((Scope::Namespace("default".into()), dependency), false)]).await.remove(0).1
 }
 
 fn secret(path: &str) -> Dependency {
@@ -114,7 +114,7 @@ async fn secrets_are_those_of_the_engines_for_keys_and_values() {
     for (path, read) in [("secret/b", "/v1/secret/data/b"), ("secret/metadata/b", "/v1/secret/metadata/b")] {
         fake.mounts(path, "kv", "2");
         look(&mut vault, secret(path)).await.unwrap();
-        vault.read_all(vec![(("default".into(), secret(path)), true)]).await;
+        vault.read_all(vec![((Scope::Namespace("default".into()), secret(path)), true)]).await;
         assert_eq!(fake.paths()[1..], [read, read]);
     }
     fake.says("/v1/secret/a", 200, r#"{"lease_id":"x/y","data":{"password":"hunter2"}}"#);
@@ -158,7 +158,7 @@ async fn a_store_that_is_away_is_not_asked_for_each_value() {
     let mut consul = Looker::new(Store::Consul, settings(&fake.clone().start().await, None));
     let keys: Vec<String> = (0..3 * MAX_CALLS).map(|n| format!("k{n}")).collect();
     keys.iter().for_each(|key| fake.says(&format!("/v1/kv/{key}?raw"), 500, "No cluster leader"));
-    let due = keys.into_iter().map(|key| (("default".into(), Dependency::Key(key)), false)).collect();
+    let due = keys.into_iter().map(|key| ((Scope::Namespace("default".into()), Dependency::Key(key)), false)).collect();
     let read = consul.read_all(due).await;
     assert!(
         read.len() == 3 * MAX_CALLS
@@ -191,10 +191,10 @@ fn what_is_not_well_is_looked_for_sooner_and_sooner_or_later_all() {
 
 #[test]
 fn what_is_known_outlives_trouble_which_is_told_when_it_lasts() {
-    let (values, key) = (Values::default(), |name: &str| (floe_model::Namespace::from("default"), Dependency::Key(name.to_owned())));
+    let (values, key) = (Values::default(), |name: &str| (Scope::Namespace("default".into()), Dependency::Key(name.to_owned())));
     let mut table = values.lock();
     let id = table.new_id();
-    let reader = Reader { alloc: "a".into(), task: "t".to_owned(), namespace: "default".into(), index: 1 };
+    let reader = Reader::of(&floe_model::Allocation { namespace: "default".into(), ..Default::default() }, "t");
     let wants: BTreeSet<Dependency> = ["x", "y"].map(|name| key(name).1).into();
     table.want(id, &reader, &wants).unwrap();
     assert!(table.question().is_none(), "servers know nothing of it");
@@ -212,12 +212,8 @@ fn what_is_known_outlives_trouble_which_is_told_when_it_lasts() {
     assert!(!table.take_read(&key("x"), away(), start) && !table.take_read(&key("x"), away(), at(14)), "it may be back in a moment");
     assert!(!table.is_well(Store::Consul) && due(&table, Round::NotWell).len() == 2);
     assert!(table.take_read(&key("x"), away(), at(15)));
-    assert_eq!(table.stale(&"default".into(), &key("x").1, false), Some(Why::Trouble("away".to_owned())));
-    assert_eq!(
-        table.found(&"default".into(), &wants),
-        [(key("x").1, Found::Key("1".as_bytes().into()))].into(),
-        "the last good value stays"
-    );
+    assert_eq!(table.stale(&reader, &key("x").1, false), Some(Why::Trouble("away".to_owned())));
+    assert_eq!(table.found(&reader, &wants), [(key("x").1, Found::Key("1".as_bytes().into()))].into(), "the last good value stays");
     assert!(table.take_read(&key("x"), value("1"), at(16)), "it is well again");
     assert!(!table.take_read(&key("x"), away(), at(17)), "and what fails now began now");
     assert!(!table.take_read(&key("x"), value("1"), at(18)));

@@ -92,7 +92,7 @@ fn check(mount: &Mount, path: &str) -> Result<(), Failure> {
 }
 
 fn not_yet(path: &str, what: &str) -> String {
-    format!("not supported yet: {path} is a secret {what}, which would have to be renewed; templates read keys and values (kv)")
+    format!("not supported yet with the node's token: {path} is a secret {what}; add vault {{}} to the task, so that it renews the lease")
 }
 
 fn read<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<Data<T>, Failure> {

@@ -1,0 +1,170 @@
+//! Tasks that log in to a real Vault, which must be on PATH.
+
+mod slow {
+    use crate::{
+        agent::Agent,
+        api::{events, id},
+        command::Running,
+        following::following,
+        integrations::programs::{isolated, retry, serve, shell},
+        job::{Job, service},
+        workload_identity::{file, signing},
+        world::{World, eventually},
+    };
+    use serde_json::{Value, json};
+    use std::sync::Arc;
+
+    const POLICY: &str = r#"path "secret/*" { capabilities = ["read", "list"] }
+    path "pki/issue/web" { capabilities = ["update"] }
+    path "nomad/creds/app" { capabilities = ["read"] }"#;
+    /// Prints the token and the rendered file at each start.
+    const SCRIPT: &str = "echo start $VAULT_TOKEN $PASSWORD; exec sleep 10000";
+
+    fn vault(world: &World, line: &str) -> String {
+        shell(world, &format!("VAULT_ADDR=http://127.0.0.1:8200 vault {line}"))
+    }
+
+    /// Vault with JWT auth against an agent's keys. Role `web` has tokens of this period, and `short` tokens that end after 5 seconds.
+    fn start(world: &World, period: &str) -> (Running, Arc<Agent>) {
+        let server = serve(world, 8200, "vault server -dev -dev-root-token-id=test-token");
+        server.wait_for("Root Token");
+        let block = json!({ "address": "http://127.0.0.1:8200", "create_from_role": "web", "poll_interval": "1s" });
+        let agent = signing(world, "n1").set(|c| c["vault"] = block).start();
+        world.file("policy.hcl", POLICY);
+        retry(world, "VAULT_ADDR=http://127.0.0.1:8200 vault kv put secret/db password=one");
+        vault(world, "policy write tasks policy.hcl");
+        vault(world, "auth enable -path=jwt-nomad jwt");
+        vault(
+            world,
+            &format!("write auth/jwt-nomad/config jwks_url=http://{}/.well-known/jwks.json jwt_supported_algs=ES256", agent.http()),
+        );
+        for (role, lifetime) in [("web", format!("token_period={period}")), ("short", "token_ttl=3s token_max_ttl=5s".to_owned())] {
+            let common = "role_type=jwt bound_audiences=vault.io user_claim=nomad_job_id token_policies=tasks";
+            vault(world, &format!("write auth/jwt-nomad/role/{role} {common} {lifetime}"));
+        }
+        (server, agent)
+    }
+
+    fn job(name: &str, block: Value) -> Job {
+        service(name, SCRIPT).task(|t| t["Vault"] = block)
+    }
+
+    fn rendering(job: Job, source: &str, path: &str) -> Job {
+        following(job, source, path, |t| t["ChangeMode"] = json!("noop"))
+    }
+
+    /// Waits until Vault has seen a renewal after the last one that was noted.
+    fn wait_renewed(world: &World, lookup: &str) {
+        let expiry = || serde_json::from_str::<Value>(&vault(world, lookup)).unwrap()["data"]["expire_time"].clone();
+        let before = expiry();
+        eventually("it is renewed", || (expiry() != before).then_some(()));
+    }
+
+    #[test]
+    fn a_token_is_renewed_and_survives_an_agent_restart_and_an_outage() {
+        isolated(|world| {
+            let (server, agent) = start(world, "12s");
+            let api = agent.api();
+            let source = "{{ (secret `secret/db`).Data.data.password }} {{ (secret `secret/data/db?version=1`).Data.data.password }} {{ secrets `secret` }}";
+            let secret = json!([{ "Name": "db", "Provider": "vault", "Path": "secret/data/db", "Config": { "engine": "kv_v2" } }]);
+            let web = rendering(job("web", json!({})), source, "local/out")
+                .task(|t| t["Secrets"] = secret)
+                .task(|t| t["Env"] = json!({ "PASSWORD": "${secret.db.password}" }));
+            let alloc = api.run_one(&web);
+            let token = file(&agent, &alloc, "secrets/vault_token");
+            assert_eq!(api.wait_output(&alloc, "t", "\n"), format!("start {token} one\n"));
+            assert_eq!(file(&agent, &alloc, "local/out"), "one one [db]");
+
+            agent.kill();
+            agent.start();
+            vault(world, "kv put secret/db password=two");
+            eventually("the template follows", || (file(&agent, &alloc, "local/out") == "two one [db]").then_some(()));
+            wait_renewed(world, &format!("token lookup -format=json {token}"));
+            assert_eq!(file(&agent, &alloc, "secrets/vault_token"), token);
+
+            vault(world, "operator seal");
+            api.wait_alloc(&alloc, "the outage is reported", |a| a.to_string().contains("the task keeps running"));
+            assert!(!events(&api.alloc(&alloc), "t").contains(&"Restarting".to_owned()));
+            assert_eq!(file(&agent, &alloc, "local/out"), "two one [db]");
+            let output = server.stdout();
+            let key = output.lines().find_map(|line| line.strip_prefix("Unseal Key: ")).unwrap();
+            vault(world, &format!("operator unseal {key}"));
+
+            // A revoked token is replaced, also with a new signing key, and the default change_mode restarts the task.
+            api.put("/v1/operator/keyring/rotate", &Value::Null);
+            retry(world, &format!("VAULT_ADDR=http://127.0.0.1:8200 vault token revoke {token}"));
+            let output = api.wait_output(&alloc, "t", " two\n");
+            let new = file(&agent, &alloc, "secrets/vault_token");
+            assert!(new != token && output.ends_with(&format!("start {new} two\n")), "{output}");
+            assert!(!(agent.log() + &api.alloc(&alloc).to_string()).contains("hvs."));
+        });
+    }
+
+    #[test]
+    fn leases_are_renewed_and_certificates_reissued() {
+        isolated(|world| {
+            let (_server, agent) = start(world, "1h");
+            let api = agent.api();
+            // Vault's Nomad engine issues floe ACL tokens with leases.
+            let management = api.put("/v1/acl/token", &json!({ "Name": "vault", "Type": "management" }));
+            for line in [
+                "secrets enable nomad",
+                &format!("write nomad/config/access address=http://{} token={}", agent.http(), management["SecretID"]),
+                "write nomad/config/lease ttl=6s max_ttl=1h",
+                "write nomad/role/app type=management",
+                "secrets enable pki",
+                "write pki/root/generate/internal common_name=ca key_type=ec ttl=24h",
+                "write pki/roles/web allow_any_name=true key_type=ec",
+            ] {
+                vault(world, line);
+            }
+            let hidden = job("web", json!({ "Role": "web", "Env": false, "DisableFile": true }));
+            let web = rendering(hidden, "{{ (secret `nomad/creds/app`).LeaseID }}", "local/lease");
+            let web = rendering(
+                web,
+                "{{ with pkiCert `pki/issue/web` `common_name=a.test` `ttl=6s` }}{{ .Cert }}{{ .Key }}{{ end }}",
+                "local/pem",
+            );
+            let alloc = api.run_one(&web);
+            assert_eq!(
+                (api.wait_output(&alloc, "t", "\n").as_str(), file(&agent, &alloc, "secrets/vault_token").as_str()),
+                ("start\n", "")
+            );
+            let (lease, pem) = (file(&agent, &alloc, "local/lease"), file(&agent, &alloc, "local/pem"));
+            assert!(pem.contains("-----END CERTIFICATE-----\n-----BEGIN EC PRIVATE KEY-----"));
+
+            // Neither a task restart nor an agent restart creates other credentials.
+            api.put(&format!("/v1/client/allocation/{alloc}/restart"), &json!({}));
+            api.wait_output(&alloc, "t", "start\nstart\n");
+            agent.kill();
+            agent.start();
+            wait_renewed(world, &format!("lease lookup -format=json {lease}"));
+            eventually("the certificate is reissued", || (file(&agent, &alloc, "local/pem") != pem).then_some(()));
+            assert_eq!(file(&agent, &alloc, "local/lease"), lease);
+            vault(world, &format!("lease revoke -sync {lease}"));
+            eventually("the secret is replaced", || (file(&agent, &alloc, "local/lease") != lease).then_some(()));
+        });
+    }
+
+    #[test]
+    fn a_token_is_replaced_at_its_maximum_ttl_and_an_unknown_role_fails_the_task() {
+        isolated(|world| {
+            let (_server, agent) = start(world, "1h");
+            let api = agent.api();
+            let expiring = api.run_one(&job("expiring", json!({ "Role": "short", "AllowTokenExpiration": true })));
+            let first = file(&agent, &expiring, "secrets/vault_token");
+            let alloc = api.run_one(&job("noop", json!({ "Role": "short", "ChangeMode": "noop" })));
+            let token = file(&agent, &alloc, "secrets/vault_token");
+            let new = eventually("it is replaced", || Some(file(&agent, &alloc, "secrets/vault_token")).filter(|new| *new != token));
+            vault(world, &format!("token lookup {new}"));
+            assert_eq!(api.logs(&alloc, "t", "stdout").lines().count(), 1);
+            assert_eq!(file(&agent, &expiring, "secrets/vault_token"), first);
+
+            let wrong = job("wrong", json!({ "Role": "none" }));
+            api.submit(&wrong);
+            let failed = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id);
+            let failed = api.alloc(&api.wait("it fails", &wrong.path("/allocations"), failed)).to_string();
+            assert!(failed.contains("log in at auth/jwt-nomad/login") && failed.contains("could not be found"), "{failed}");
+        });
+    }
+}

@@ -1,0 +1,141 @@
+//! A task's tokens and secrets: obtained before it starts, kept valid while it runs, and applied by their `change_mode`.
+//!
+//! They are saved in memory-backed storage, so a restarted task or agent continues with the same tokens and leases.
+
+mod renewer;
+mod secret_blocks;
+mod storage;
+
+use super::{
+    Event, Shared,
+    followers::News,
+    launch::{LaunchError, blocking},
+    send, spec,
+    templates::Turn,
+};
+use crate::values::Reading;
+use floe_model::{Allocation, Task, task::ChangeMode};
+use floe_tasks::env::{Injected, TaskEnv};
+use renewer::{Renewer, Tokens};
+use std::{collections::BTreeSet, sync::Arc};
+use storage::Storage;
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// The credentials of one process of a task. Dropping it stops their renewal.
+pub(super) struct Credentials {
+    task: Task,
+    events: mpsc::Sender<Event>,
+    /// The tokens that the process knows of.
+    applied: Tokens,
+    current: watch::Receiver<Tokens>,
+    /// Keeps the leases of `secret` blocks renewed.
+    secrets: Reading,
+    _renewing: DropGuard,
+}
+
+/// The right to write the task's files, and the runner's inbox.
+type Context<'a> = (&'a Turn, &'a mpsc::Sender<Event>);
+
+impl Credentials {
+    /// Waits for all that a task needs before it starts. Returns `None` at once for a task that needs nothing.
+    pub(super) async fn obtain(
+        shared: &Arc<Shared>,
+        alloc: &Allocation,
+        task: &str,
+        context: Context<'_>,
+    ) -> Result<Option<(Credentials, Injected)>, LaunchError> {
+        let Some((mut renewer, storage, env)) = open(shared, alloc, task, context).await? else { return Ok(None) };
+        renewer.obtain().await?;
+        let vars = renewer.variables();
+        let mut credentials = Credentials::start(shared, alloc, renewer, context.1);
+        let secrets = secret_blocks::resolve(&credentials.task, &env, &mut credentials.secrets, context.1).await?;
+        let injected = Injected { vars, secrets };
+        storage.save_injected(injected.clone()).await?;
+        Ok(Some((credentials, injected)))
+    }
+
+    /// Takes over from an earlier agent, without contacting a server or Vault. Returns the values that the process was started with.
+    pub(super) async fn resume(
+        shared: &Arc<Shared>,
+        alloc: &Allocation,
+        task: &str,
+        context: Context<'_>,
+    ) -> Result<Option<(Credentials, Injected)>, LaunchError> {
+        let Some((renewer, storage, env)) = open(shared, alloc, task, context).await? else { return Ok(None) };
+        let mut credentials = Credentials::start(shared, alloc, renewer, context.1);
+        secret_blocks::keep_leases(&credentials.task, &env, &mut credentials.secrets)?;
+        Ok(Some((credentials, storage.load_injected().await?)))
+    }
+
+    fn start(shared: &Shared, alloc: &Allocation, renewer: Renewer, events: &mpsc::Sender<Event>) -> Credentials {
+        let (task, applied, stop) = (renewer.task.clone(), renewer.tokens(), CancellationToken::new());
+        let (sender, current) = watch::channel(applied.clone());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(renewer.run(sender)));
+        let secrets = shared.values.reading(alloc, &task.name);
+        Credentials { task, events: events.clone(), applied, current, secrets, _renewing: stop.drop_guard() }
+    }
+
+    /// Restarts or signals the running task when a token is replaced.
+    pub(super) async fn follow(&mut self) {
+        while self.current.changed().await.is_ok() {
+            let current = self.current.borrow_and_update().clone();
+            let Reaction { restart, signals, replaced } = Reaction::to(&self.task, &self.applied, &current);
+            self.applied = current;
+            if restart || !signals.is_empty() {
+                let (reason, done) = (format!("new token: {}", replaced.join(", ")), CancellationToken::new().drop_guard());
+                let news = News::Changed { restart, reads_services: false, signals, scripts: Vec::new(), reason, done };
+                send(&self.events, Event::Templates(self.task.name.clone(), news)).await;
+            }
+        }
+    }
+}
+
+/// Mounts the task's storage and loads what is in it.
+async fn open(
+    shared: &Arc<Shared>,
+    alloc: &Allocation,
+    task: &str,
+    (turn, events): Context<'_>,
+) -> Result<Option<(Renewer, Storage, TaskEnv)>, LaunchError> {
+    let declared = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)?.task(task));
+    let Some(declared) = declared.filter(|task| task.needs_credentials()) else { return Ok(None) };
+    let (owner, turn) = (alloc.clone(), turn.clone());
+    let mount = move |shared: &Shared, task: &str| {
+        let outline = spec::outline(shared, &owner, task)?;
+        Ok((Storage::mount(shared, &owner, &outline, turn)?, outline.env))
+    };
+    let (storage, env) = blocking(mount, shared, task).await?;
+    Ok(Some((Renewer::load(shared, alloc, declared, storage.clone(), events).await?, storage, env)))
+}
+
+/// What a change of tokens does to the task.
+#[derive(Debug, Default, PartialEq)]
+struct Reaction {
+    restart: bool,
+    signals: BTreeSet<String>,
+    /// What was replaced, for the task's events.
+    replaced: Vec<String>,
+}
+
+impl Reaction {
+    fn to(task: &Task, before: &Tokens, now: &Tokens) -> Reaction {
+        let mut reaction = Reaction::default();
+        for identity in task.exposed_identities().filter(|i| before.identities.get(&i.name) != now.identities.get(&i.name)) {
+            reaction.add(format!("identity {:?}", identity.name), &identity.change_mode, &identity.change_signal);
+        }
+        if let Some(vault) = task.vault_login().filter(|_| before.vault != now.vault) {
+            reaction.add("Vault".to_owned(), vault.change_mode.unwrap_or(ChangeMode::Restart).as_str(), &vault.change_signal);
+        }
+        reaction
+    }
+
+    fn add(&mut self, what: String, mode: &str, signal: &str) {
+        match mode {
+            "restart" => self.restart = true,
+            "signal" => _ = self.signals.insert(signal.to_owned()),
+            _ => return,
+        }
+        self.replaced.push(what);
+    }
+}

@@ -1,0 +1,117 @@
+//! The permissions of a task: the policies attached to it, and its own variables.
+
+use super::{Policy, Rights, check_words};
+use crate::{Allocation, JobId, Namespace, variable::paths_of_task};
+
+wire! {
+    /// Selects the tasks that a policy is attached to. An empty job, group or task selects all.
+    pub struct JobAcl {
+        "Namespace" namespace: String,
+        "JobID" job_id: String,
+        "Group" group: String,
+        "Task" task: String,
+    }
+}
+
+impl JobAcl {
+    /// Checks that each level names the one above it.
+    ///
+    /// # Errors
+    /// With the missing or overlong field.
+    pub fn check(&self) -> Result<(), String> {
+        let levels = [("namespace", &self.namespace), ("job", &self.job_id), ("group", &self.group), ("task", &self.task)];
+        for ((outer, above), (inner, below)) in levels.iter().zip(levels.iter().skip(1)) {
+            if above.is_empty() && !below.is_empty() {
+                return Err(format!("JobACL: a policy for a {inner} also needs the {outer}"));
+            }
+        }
+        if self.namespace == "*" {
+            return Err("JobACL: name one namespace, not *".to_owned());
+        }
+        levels.iter().try_for_each(|(level, name)| check_words(level, name))
+    }
+
+    fn selects(&self, workload: &Workload) -> bool {
+        let names = [(&self.job_id, workload.job.as_str()), (&self.group, workload.group.as_str()), (&self.task, workload.task.as_str())];
+        self.namespace == workload.namespace.as_str() && names.iter().all(|(wanted, name)| wanted.is_empty() || wanted.as_str() == *name)
+    }
+}
+
+/// A task as ACLs see it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Workload {
+    /// The job's namespace.
+    pub namespace: Namespace,
+    /// The job, or the parent of a periodic or dispatched job.
+    pub job: JobId,
+    /// The group.
+    pub group: String,
+    /// The task.
+    pub task: String,
+}
+
+impl Workload {
+    /// A task of an allocation.
+    pub fn of(alloc: &Allocation, task: &str) -> Self {
+        Self { namespace: alloc.namespace.clone(), job: alloc.submitted_job_id(), group: alloc.task_group.clone(), task: task.to_owned() }
+    }
+
+    /// The variables that it may read without a policy.
+    pub fn own_variables(&self) -> Vec<String> {
+        paths_of_task(self.job.as_str(), &self.group, &self.task)
+    }
+
+    /// Whether a policy is attached to it.
+    pub fn has(&self, policy: &Policy) -> bool {
+        policy.job_acl.as_ref().is_some_and(|acl| acl.selects(self))
+    }
+
+    /// Its permissions, given all policies of the cluster.
+    pub fn rights<'p>(&self, policies: impl Iterator<Item = &'p Policy>) -> Rights {
+        let attached = policies.filter(|policy| self.has(policy)).map(|policy| &policy.rules);
+        Rights::of(attached).with_own_variables(self.namespace.as_str(), self.own_variables())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::acl::VariableCapability::{List, Read, Write};
+    use serde_json::json;
+
+    fn acl([namespace, job_id, group, task]: [&str; 4]) -> JobAcl {
+        JobAcl { namespace: namespace.into(), job_id: job_id.into(), group: group.into(), task: task.into() }
+    }
+
+    fn web() -> Workload {
+        Workload { namespace: "prod".into(), job: "web".into(), group: "g".into(), task: "t".into() }
+    }
+
+    #[test]
+    fn a_policy_selects_a_namespace_job_group_or_task() {
+        for names in [["prod", "", "", ""], ["prod", "web", "", ""], ["prod", "web", "g", ""], ["prod", "web", "g", "t"]] {
+            assert!(acl(names).check().is_ok() && acl(names).selects(&web()), "{names:?}");
+        }
+        for names in [["dev", "web", "", ""], ["prod", "we", "", ""], ["prod", "web", "h", ""], ["prod", "web", "g", "u"]] {
+            assert!(!acl(names).selects(&web()), "{names:?}");
+        }
+        for names in [["", "web", "", ""], ["prod", "", "g", ""], ["prod", "web", "", "t"], ["*", "", "", ""]] {
+            assert!(acl(names).check().is_err(), "{names:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_rule_for_the_exact_path_overrides_a_tasks_own_variables() {
+        let paths = json!({ "*": { "Capabilities": ["deny"] }, "nomad/jobs": { "Capabilities": ["deny"] }, "shared/*": { "Capabilities": ["read"] } });
+        let rules = crate::wire::from_value(json!({ "Namespaces": { "prod": { "Variables": { "Paths": paths } } } })).unwrap().value;
+        let attached = Policy { rules, job_acl: Some(acl(["prod", "web", "", ""])), ..Policy::default() };
+        let rights = web().rights([&attached].into_iter());
+        let may = |path, wanted| rights.may_variable("prod", path, wanted);
+        assert!(may("nomad/jobs/web", Read) && may("nomad/jobs/web/g/t", List) && may("shared/db", Read));
+        assert!(!may("nomad/jobs", Read) && !may("nomad/jobs/web", Write) && !may("nomad/jobs/api", Read));
+        assert!(!rights.may_variable("dev", "nomad/jobs/web", Read));
+        let rights = web().rights([&Policy { job_acl: None, ..attached }].into_iter());
+        assert!(rights.may_variable("prod", "nomad/jobs", Read) && !rights.may_variable("prod", "shared/db", Read));
+    }
+}

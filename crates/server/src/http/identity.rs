@@ -1,0 +1,103 @@
+//! Verifies workload identities, and publishes the keys with which other services do.
+
+use super::{
+    Ctx,
+    access::shown_token,
+    answer::{Failure, Reply},
+    blocking::linearizable,
+};
+use crate::Server;
+use axum::http::{HeaderMap, StatusCode};
+use floe_api::{
+    Route,
+    route::Permission,
+    types::{JsonWebKey, JsonWebKeySet, OidcDiscovery},
+};
+use floe_keyring::jwt;
+use floe_model::{
+    Job, NodeId, Task,
+    acl::Workload,
+    identity::{Claims, is_jwt},
+};
+use floe_state::State;
+
+/// The task that a valid token belongs to.
+pub(super) struct Verified {
+    /// A state that has its allocation.
+    pub(super) state: State,
+    pub(super) workload: Workload,
+    node: NodeId,
+}
+
+/// Checks a token's signature, expiry and audience, and that its allocation is not terminal.
+pub(super) async fn verify(server: &Server, token: &str) -> Result<Verified, Failure> {
+    let forbidden = |message: String| Failure::text(StatusCode::FORBIDDEN, message);
+    let invalid = || forbidden("ACL token not found: it is not a workload identity signed by this cluster".to_owned());
+    let key_id = jwt::key_id(token).ok_or_else(invalid)?;
+    let claims_in = |state: &State| {
+        let payload = jwt::verify(token, state.root_key(&key_id)?.signing.as_ref()?)?;
+        serde_json::from_slice::<Claims>(&payload).ok()
+    };
+    let mut state = server.view();
+    let mut claims = claims_in(&state);
+    // A follower may not have the key or the allocation yet.
+    if claims.as_ref().is_none_or(|claims| state.alloc(&claims.nomad_allocation_id).is_none()) {
+        state = linearizable(server).await?;
+        claims = claims_in(&state);
+    }
+    let claims = claims.ok_or_else(invalid)?;
+    claims.check_for_api(server.now()).map_err(forbidden)?;
+    let id = &claims.nomad_allocation_id;
+    let alloc = state.alloc(id).filter(|alloc| !alloc.client_status.is_terminal());
+    let alloc = alloc.ok_or_else(|| forbidden(format!("Permission denied: allocation {id} of this workload identity is terminal")))?;
+    let (workload, node) = (Workload::of(alloc, &claims.nomad_task), alloc.node_id.clone());
+    Ok(Verified { state, workload, node })
+}
+
+/// The workload identity of a request for variables, which a client forwards for its own tasks.
+pub(crate) fn for_variables<'h>(route: &Route, headers: &'h HeaderMap) -> Option<&'h str> {
+    let is_for_variables = matches!(route, Route::Variables) || matches!(route.spec().permission, Permission::Variable(_));
+    shown_token(headers).filter(|token| is_for_variables && is_jwt(token))
+}
+
+/// Refuses a token unless it is valid and belongs to a task on `node`.
+pub(crate) async fn check_node(server: &Server, token: &str, node: &str) -> Result<(), String> {
+    match verify(server, token).await.map_err(Failure::into_message)? {
+        verified if verified.node.as_str() == node => Ok(()),
+        _ => Err("Permission denied: a client forwards variable requests only for its own tasks; use a server agent".to_owned()),
+    }
+}
+
+/// Refuses a job whose tasks would wait for tokens that this cluster cannot sign.
+pub(super) fn check_job(server: &Server, state: &State, job: &Job) -> Result<(), Failure> {
+    if job.has_task(Task::needs_signed_tokens) && state.active_root_key().is_none() && server.keks().is_none() {
+        return Err(Failure::bad(format!("identity and vault blocks need a root key for signing: {}", crate::keyring::NO_KEK)));
+    }
+    Ok(())
+}
+
+pub(super) async fn jwks(ctx: &Ctx) -> Result<Reply, Failure> {
+    let server = ctx.server()?;
+    // A verifier fetches this when it sees a new key. Without a leader no key is new, so the local state will do.
+    let state = linearizable(server).await.unwrap_or_else(|_| server.view());
+    let keys = state.root_keys().filter_map(|root| {
+        let (x, y) = jwt::coordinates(root.signing.as_ref()?)?;
+        let [key_type, usage, algorithm, curve] = ["EC", "sig", jwt::ALGORITHM, "P-256"].map(str::to_owned);
+        Some(JsonWebKey { key_id: root.id.to_string(), key_type, usage, algorithm, curve, x, y })
+    });
+    Reply::plain(&JsonWebKeySet { keys: keys.collect() })
+}
+
+pub(super) fn discovery(ctx: &Ctx) -> Result<Reply, Failure> {
+    let issuer = ctx.server()?.config().issuer.url.clone();
+    if issuer.is_empty() {
+        return Err(Failure::text(StatusCode::NOT_FOUND, "OIDC discovery is disabled: set server.oidc_issuer"));
+    }
+    Reply::plain(&OidcDiscovery {
+        jwks_uri: format!("{}/.well-known/jwks.json", issuer.trim_end_matches('/')),
+        issuer,
+        algorithms: vec![jwt::ALGORITHM.to_owned()],
+        response_types: vec!["code".to_owned()],
+        subject_types: vec!["public".to_owned()],
+    })
+}

@@ -1,0 +1,60 @@
+//! The variables that a task's templates and `secret` blocks may read: the same as its workload identity, and all with ACLs off.
+
+use crate::http::AccessControl;
+use floe_api::rpc::VariableValue;
+use floe_model::{
+    Allocation, Namespace, Variable, VariableKey,
+    acl::{Rights, VariableCapability, Workload},
+};
+use floe_state::State;
+use std::collections::BTreeMap;
+
+/// Splits `PATH` or `PATH@NAMESPACE`.
+pub(super) fn key_of(alloc: &Allocation, name: &str) -> VariableKey {
+    match name.split_once('@') {
+        Some((path, namespace)) => VariableKey { namespace: Namespace::new(namespace), path: path.to_owned() },
+        None => VariableKey { namespace: alloc.namespace.clone(), path: name.to_owned() },
+    }
+}
+
+/// A task's view of the variables.
+pub(super) struct TaskView<'a> {
+    state: &'a State,
+    workload: Workload,
+    /// `None` with ACLs off.
+    rights: Option<Rights>,
+}
+
+impl<'a> TaskView<'a> {
+    pub(super) fn new(state: &'a State, access: &AccessControl, workload: Workload) -> Self {
+        Self { state, rights: access.is_on().then(|| state.workload_rights(&workload)), workload }
+    }
+
+    fn may(&self, key: &VariableKey, wanted: VariableCapability) -> bool {
+        self.rights.as_ref().is_none_or(|rights| rights.may_variable(key.namespace.as_str(), &key.path, wanted))
+    }
+
+    /// The variable, or why the task may not read it.
+    pub(super) fn read(&self, key: &VariableKey) -> Result<Option<&'a Variable>, String> {
+        if self.may(key, VariableCapability::Read) {
+            return Ok(self.state.variable(key).map(|row| &**row));
+        }
+        Err(format!(
+            "the task may not read the variable {:?} in namespace {:?}; by default it may read {}: put it there, or attach a policy to the job \
+             (floe acl policy apply -namespace NAME -job ID)",
+            key.path,
+            key.namespace.as_str(),
+            self.workload.own_variables().join(", ")
+        ))
+    }
+
+    /// The variables whose paths start with `prefix`, without their items.
+    pub(super) fn list(&self, prefix: &VariableKey) -> BTreeMap<String, VariableValue> {
+        let matching = self.state.variables().filter(|row| row.key.namespace == prefix.namespace && row.key.path.starts_with(&prefix.path));
+        let listed = matching.filter(|row| self.may(&row.key, VariableCapability::List)).map(|row| {
+            let (namespace, create_index, modify_index) = (row.key.namespace.clone(), row.create_index, row.modify_index);
+            (row.key.path.clone(), VariableValue { namespace, create_index, modify_index, ..VariableValue::default() })
+        });
+        listed.collect()
+    }
+}

@@ -1,0 +1,69 @@
+//! Queries for workload identity.
+
+use crate::{
+    Command, State,
+    acl::AclChange,
+    keyring::{KeyState, KeyringChange, WrappedKey},
+};
+use floe_model::{
+    Allocation, Task,
+    acl::{Rights, Workload},
+};
+
+/// Whether a command stores something that only servers with workload identity act on.
+pub(crate) fn is_needed_by(command: &Command) -> bool {
+    match command {
+        Command::RegisterJob(registration) => registration.job.has_task(Task::needs_credentials),
+        Command::Keyring(change) => matches!(**change, KeyringChange::AddSigningKey(_)),
+        Command::Acl(change) => matches!(&**change, AclChange::PutPolicy(policy) if policy.job_acl.is_some()),
+        _ => false,
+    }
+}
+
+impl State {
+    /// The permissions of a task.
+    pub fn workload_rights(&self, workload: &Workload) -> Rights {
+        workload.rights(self.policies().map(|policy| &**policy))
+    }
+
+    /// An allocation that may hold a token signed by this retired key. Tokens are not recorded, so it is any that ran while the key could sign.
+    pub fn token_holder(&self, key: &WrappedKey) -> Option<&Allocation> {
+        if key.signing.is_none() || matches!(key.state, KeyState::Prepublished { .. }) {
+            return None;
+        }
+        let has_tokens = |alloc: &Allocation| {
+            let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
+            group.is_some_and(|group| group.tasks.iter().any(|task| task.exposed_identities().next().is_some()))
+        };
+        let mut live = self.allocs().map(|alloc| &**alloc).filter(|alloc| !alloc.client_status.is_terminal());
+        // Retiring a key is its last change, apart from new wraps.
+        live.find(|alloc| alloc.create_index <= key.modify_index && has_tokens(alloc))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::command::RegisterJob;
+    use floe_model::{
+        acl::{JobAcl, Policy},
+        keyring::{Sealed, SigningKey},
+        wire,
+    };
+    use serde_json::json;
+
+    #[test]
+    fn workload_identity_needs_cluster_version_13() {
+        let policy = |job_acl| Command::Acl(Box::new(AclChange::PutPolicy(Policy { job_acl, ..Policy::default() })));
+        assert_eq!((policy(None).since(), policy(Some(JobAcl::default())).since()), (11, 13));
+        assert!(!serde_json::to_string(&Policy::default()).unwrap().contains("job_acl"), "old rows keep their digests");
+        let signing = SigningKey { public: Vec::new(), private: Sealed { key: "k".into(), nonce: Vec::new(), bytes: Vec::new() } };
+        assert_eq!(Command::Keyring(Box::new(KeyringChange::AddSigningKey(signing))).since(), 13);
+        let job = |vault| {
+            let job = Box::new(wire::from_value(json!({ "TaskGroups": [{ "Tasks": [{ "Vault": vault }] }] })).unwrap().value);
+            Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None }).since()
+        };
+        assert_eq!((job(json!({ "Env": false, "DisableFile": true })), job(json!({}))), (1, 13));
+    }
+}
