@@ -516,7 +516,7 @@ async fn open_network(config: &ClientConfig, memory: &Memory) -> (Option<Network
     let known = crate::networking::restrict_wildcards(known, config);
     match Network::open(config.network.clone(), &known).await {
         Ok((network, report)) => {
-            if let Err(error) = network.set_zones(memory.allocs.iter().map(|alloc| crate::networking::zone(alloc)).collect()).await {
+            if let Err(error) = network.set_zones(memory.allocs.iter().map(crate::networking::zone).collect()).await {
                 tracing::error!(error = %floe_errors::chain(&error), "failed to isolate namespaces on the bridge");
             }
             let broken = report.broken.iter().map(|b| b.id.clone()).collect();

@@ -190,6 +190,5 @@ fn periodic_jobs_launch_once_across_leader_changes() {
         report.counts.iter().for_each(|(event, count)| *seen.entry(event).or_default() += count);
     }
     seen.retain(|event, _| event.starts_with("periodic"));
-    println!("{seen:?}");
     assert!(seen.contains_key("periodic launch after an election"), "{seen:?}");
 }

@@ -115,29 +115,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             ServerCommand::Token(args) => wait(server::token(&client(global)?, &args)),
         },
         Command::Cluster { command } => cluster::command(global, &command),
-        Command::Operator { command } => match command {
-            OperatorCommand::Raft { command: RaftCommand::ListPeers { json } } => wait(operator::list_peers(&client(global)?, json)),
-            OperatorCommand::Raft { command: RaftCommand::RemovePeer(args) } => wait(operator::remove_peer(&client(global)?, &args)),
-            OperatorCommand::Raft { command: RaftCommand::AddPeer(args) } => wait(operator::add_peer(&client(global)?, &args)),
-            OperatorCommand::Raft { command: RaftCommand::TransferLeadership(args) } => wait(operator::transfer(&client(global)?, &args)),
-            OperatorCommand::Scheduler(command) => wait(scheduler_config::command(&client(global)?, &command)),
-            OperatorCommand::Reset(args) => operator::reset::command(&args),
-            OperatorCommand::Recover(args) => wait(operator::recover::command(&args)),
-            OperatorCommand::Ca { command: CaCommand::Status { json } } => wait(ca::status(&client(global)?, json)),
-            OperatorCommand::Ca { command: CaCommand::Cert } => wait(ca::certificates(&client(global)?)),
-            OperatorCommand::Ca { command: CaCommand::Rotate { force, cancel } } => wait(ca::rotate(&client(global)?, force, cancel)),
-            OperatorCommand::Root { command: RootCommand::Keyring { command } } => {
-                wait(operator::keyring::command(&client(global)?, &command))
-            }
-            OperatorCommand::Autopilot { command: AutopilotCommand::Health { json } } => wait(operator::health(&client(global)?, json)),
-            OperatorCommand::Snapshot { command } => match command {
-                SnapshotCommand::Save(args) => wait(operator::snapshot::save(&client(global)?, &args)),
-                SnapshotCommand::Restore { file, force } => wait(operator::snapshot::restore(&client(global)?, &file, force)),
-                SnapshotCommand::Inspect { file, json } => operator::snapshot::inspect(&file, json),
-                SnapshotCommand::Redact { file, copy, overwrite } => operator::snapshot::redact(&file, &copy, overwrite),
-                SnapshotCommand::Verify { file } => operator::snapshot::verify(&file),
-            },
-        },
+        Command::Operator { command } => operate(global, command),
         Command::System { command: SystemCommand::Gc } => wait(collect_garbage(&client(global)?)),
         Command::Config { command: ConfigCommand::Validate { paths } } => {
             crate::agent::validate(paths)?;
@@ -157,6 +135,31 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             crate::output::line(format!("floe v{}", crate::VERSION));
             Ok(ExitCode::SUCCESS)
         }
+    }
+}
+
+/// `floe operator`.
+fn operate(global: &Global, command: OperatorCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        OperatorCommand::Raft { command: RaftCommand::ListPeers { json } } => wait(operator::list_peers(&client(global)?, json)),
+        OperatorCommand::Raft { command: RaftCommand::RemovePeer(args) } => wait(operator::remove_peer(&client(global)?, &args)),
+        OperatorCommand::Raft { command: RaftCommand::AddPeer(args) } => wait(operator::add_peer(&client(global)?, &args)),
+        OperatorCommand::Raft { command: RaftCommand::TransferLeadership(args) } => wait(operator::transfer(&client(global)?, &args)),
+        OperatorCommand::Scheduler(command) => wait(scheduler_config::command(&client(global)?, &command)),
+        OperatorCommand::Reset(args) => operator::reset::command(&args),
+        OperatorCommand::Recover(args) => wait(operator::recover::command(&args)),
+        OperatorCommand::Ca { command: CaCommand::Status { json } } => wait(ca::status(&client(global)?, json)),
+        OperatorCommand::Ca { command: CaCommand::Cert } => wait(ca::certificates(&client(global)?)),
+        OperatorCommand::Ca { command: CaCommand::Rotate { force, cancel } } => wait(ca::rotate(&client(global)?, force, cancel)),
+        OperatorCommand::Root { command: RootCommand::Keyring { command } } => wait(operator::keyring::command(&client(global)?, &command)),
+        OperatorCommand::Autopilot { command: AutopilotCommand::Health { json } } => wait(operator::health(&client(global)?, json)),
+        OperatorCommand::Snapshot { command } => match command {
+            SnapshotCommand::Save(args) => wait(operator::snapshot::save(&client(global)?, &args)),
+            SnapshotCommand::Restore { file, force } => wait(operator::snapshot::restore(&client(global)?, &file, force)),
+            SnapshotCommand::Inspect { file, json } => operator::snapshot::inspect(&file, json),
+            SnapshotCommand::Redact { file, copy, overwrite } => operator::snapshot::redact(&file, &copy, overwrite),
+            SnapshotCommand::Verify { file } => operator::snapshot::verify(&file),
+        },
     }
 }
 

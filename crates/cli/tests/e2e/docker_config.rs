@@ -122,7 +122,7 @@ fn cni_networks_join_the_bridge_and_are_released() {
 fn credential_helpers_archives_and_visible_gpus() {
     world(|world| {
         let (registry, dir) = (Registry::start(), world.dir().display().to_string());
-        let helper = world.file("helper", "#!/bin/sh\ngrep -q 127.0.0.1 && echo '{\"Username\": \"u\", \"Secret\": \"p\"}'\n".to_owned());
+        let helper = world.file("helper", "#!/bin/sh\ngrep -q 127.0.0.1 && echo '{\"Username\": \"u\", \"Secret\": \"p\"}'\n");
         crate::images::image(world, "saved").write_layout(&world.dir().join("layout"), "v1");
         let gpu = json!({ "name": "0", "containerEdits": { "deviceNodes": [{ "path": "/dev/nvidia0", "hostPath": "/dev/zero" }] } });
         let cdi = json!({ "cdiVersion": "0.6.0", "kind": "nvidia.com/gpu", "devices": [gpu] });

@@ -72,7 +72,7 @@ fn examples_and_inspected_jobs_are_valid_and_fmt_restores_the_layout() {
             json!({ "MaxParallel": 0, "Stagger": 0, "HealthCheck": "", "HealthyDeadline": 0, "MinHealthyTime": 0, "ProgressDeadline": 0 });
         let group = json!({ "Name": "g", "Tasks": [{ "Name": "t", "Driver": "exec", "Config": { "command": "/bin/true" } }] });
         let inspected =
-            world.file("a.json", &json!({ "Job": { "ID": "j", "Type": "batch", "Update": zeros, "TaskGroups": [group] } }).to_string());
+            world.file("a.json", json!({ "Job": { "ID": "j", "Type": "batch", "Update": zeros, "TaskGroups": [group] } }).to_string());
         let path = |extension: &str| inspected.with_extension(extension).to_str().unwrap().to_owned();
         let run = |words: &[&str], extension: &str| floe(world, &agent, &[words, &[path(extension).as_str()]].concat());
         run(&["job", "validate"], "json").ok();

@@ -319,7 +319,7 @@ fn disturb(w: &mut World, kind: u8, n: usize) -> bool {
         }
         (6, _) => _ = promote(w),
         (7, _) => _ = act(w, if n.is_multiple_of(3) { DeploymentAction::Fail } else { DeploymentAction::Pause(n % 3 == 1) }),
-        (8, _) => set_drain(w, &node, n % 4 > 0),
+        (8, _) => set_drain(w, &node, !n.is_multiple_of(4)),
         (9, _) => {
             w.node_status(&node, NodeStatus::Down);
             tick(w);
