@@ -1,6 +1,7 @@
 //! What an agent's HTTP layer asks of the node that runs in the same process. The client part implements it; the server part never knows
 //! how tasks are run.
 
+mod checks;
 mod error;
 mod exec;
 mod files;
@@ -8,6 +9,7 @@ mod metadata;
 mod usage;
 mod volumes;
 
+pub use checks::{AllocCheck, AllocChecks};
 pub use error::NodeError;
 pub use exec::{ExecData, ExecInput, ExecOutput, ExecRequest, ExecResult, MAX_EXEC_FRAME_BYTES, TerminalSize};
 pub use files::{AllocFileInfo, FileEvent, FilePath, FilePiece, FileRead, MAX_FOLDER_ENTRIES, MAX_PATH_BYTES};
@@ -232,6 +234,11 @@ pub trait NodeApi: Send + Sync + 'static {
 
     /// What the tasks of an allocation use that run.
     fn alloc_usage(&self, alloc: AllocId) -> BoxFuture<'static, Result<AllocResourceUsage, NodeError>>;
+
+    /// The latest results of an allocation's checks.
+    fn alloc_checks(&self, alloc: AllocId) -> BoxFuture<'static, Result<AllocChecks, NodeError>> {
+        Box::pin(std::future::ready(Err(NodeError::UnknownAlloc(alloc))))
+    }
 
     /// What the machine uses.
     fn host_usage(&self) -> BoxFuture<'static, Result<HostStats, NodeError>>;

@@ -167,6 +167,8 @@ wire! {
         "ClientStatus" client_status: AllocClientStatus,
         "ClientDescription" client_description: String,
         "TaskStates" task_states: BTreeMap<String, TaskState>,
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        "Checks" checks: floe_model::service::CheckStates,
         "DeploymentID" deployment_id: DeploymentId,
         "DeploymentStatus" deployment_status: Option<AllocDeploymentStatus>,
         "FollowupEvalID" followup_eval_id: EvalId,
@@ -500,6 +502,7 @@ impl From<&Allocation> for AllocationListStub {
             client_status: a.client_status,
             client_description: a.client_description.clone(),
             task_states: a.task_states.clone(),
+            checks: a.checks.clone(),
             deployment_id: a.deployment_id.clone(),
             deployment_status: a.deployment_status.clone(),
             followup_eval_id: a.followup_eval_id.clone(),

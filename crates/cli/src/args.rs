@@ -235,6 +235,8 @@ pub(crate) enum AllocCommand {
     Status(AllocStatusArgs),
     /// Print a task's logs
     Logs(AllocLogsArgs),
+    /// Show the latest results of an allocation's health checks
+    Checks(AllocChecksArgs),
     /// Run a command inside a running task
     Exec(AllocExecArgs),
     /// List directories and print files of an allocation
@@ -267,6 +269,18 @@ pub(crate) struct AllocStatusArgs {
     #[arg(long, requires = "alloc", conflicts_with = "json")]
     pub(crate) stats: bool,
     /// Show full IDs and placement scores
+    #[arg(long)]
+    pub(crate) verbose: bool,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct AllocChecksArgs {
+    /// Allocation ID or prefix
+    pub(crate) alloc: String,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Show check IDs and the complete output
     #[arg(long)]
     pub(crate) verbose: bool,
 }

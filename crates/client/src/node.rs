@@ -198,6 +198,7 @@ impl Client {
         };
         let mut node = fingerprint::node(&config, &memory.identity.node_id, &found);
         crate::networking::fingerprint(&config, network.as_ref(), no_bridge.as_deref(), &mut node).await;
+        node.attributes.insert(floe_model::service::needs::SERVICE_HEALTH.to_owned(), "1".to_owned());
         let metadata = Metadata::new(config.meta.clone(), std::mem::take(&mut memory.said));
         node.meta = metadata.now().meta;
         let drivers = drivers::first_look(&mut node).await;
@@ -712,6 +713,11 @@ impl NodeApi for Client {
             let usage = looks.of_alloc(alloc, entry.runner.processes().await, shared.node()).await?;
             Ok(usage::devices::of_tasks(shared.nvidia.clone(), entry.alloc, usage).await)
         })
+    }
+
+    fn alloc_checks(&self, alloc: AllocId) -> BoxFuture<'static, Result<floe_api::node::AllocChecks, NodeError>> {
+        let entry = self.inner.registry.get(&alloc);
+        Box::pin(async move { Ok(entry.ok_or(NodeError::UnknownAlloc(alloc))?.runner.checks().await) })
     }
 
     fn exec(

@@ -4,12 +4,14 @@
 //! | module | holds |
 //! |---|---|
 //! | [`service`] | a service that is shown a token, and one answer at a time |
+//! | [`probe`] | TLS for health checks |
 //! | [`secret_file`] | files of secrets, such as that token |
 #![forbid(unsafe_code)]
 
 mod client;
 mod connect;
 mod identity;
+pub mod probe;
 mod proxy;
 pub mod secret_file;
 pub mod service;

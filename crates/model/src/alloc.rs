@@ -61,6 +61,9 @@ wire! {
         /// The interpolated fields of its services, as its client reported them.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         "ServiceValues" service_values: crate::service::ServiceValues,
+        /// The statuses of its checks, as its client reported them.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        "Checks" checks: crate::service::CheckStates,
         "PreemptedAllocations" preempted_allocations: Vec<AllocId>,
         "PreemptedByAllocation" preempted_by_allocation: AllocId,
         "CreateIndex" create_index: u64,
@@ -326,6 +329,9 @@ pub struct AllocUpdate {
     /// The interpolated fields of its services.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub service_values: crate::service::ServiceValues,
+    /// The statuses of its checks.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub checks: crate::service::CheckStates,
 }
 
 /// The delay before the replacement number `attempts` (from zero) under a policy's function.

@@ -8,17 +8,24 @@ use crate::{
 };
 
 /// Where a service is reached: by its port's label (host side, or the allocation's own address), by a literal port, or by none.
+/// The address is empty if the mode is `alloc_ipv6` and the allocation has no such address.
 pub fn endpoint(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Service) -> (String, i64) {
     let ports = &alloc.allocated_resources.shared.ports;
     let mapping: Option<&PortMapping> = ports.iter().find(|p| p.label == service.port_label);
-    let in_alloc = service.address_mode == "alloc";
-    let alloc_address = alloc.network_status.as_ref().map(|n| n.address.clone()).unwrap_or_default();
+    let network = alloc.network_status.clone().unwrap_or_default();
     let inside = |p: &PortMapping| if p.to > 0 { p.to } else { p.value };
-    let bridged = group.network().is_some_and(|n| !matches!(n.network_mode(), NetworkMode::Host));
+    let literal = service.port_label.parse().unwrap_or(0);
+    let in_alloc = match service.address_mode.as_str() {
+        "alloc_ipv6" => return (network.address_ipv6, mapping.map_or(literal, inside)),
+        "alloc" => group.network().is_some_and(|n| !matches!(n.network_mode(), NetworkMode::Host)),
+        // A container has an address of its own also where its group is in the node's network.
+        "driver" => !network.address.is_empty(),
+        _ => false,
+    };
     let (address, port) = match mapping {
-        Some(p) if in_alloc && bridged => (alloc_address, inside(p)),
+        _ if in_alloc => (network.address, mapping.map_or(literal, inside)),
         Some(p) => (p.host_ip.clone(), p.value),
-        None => (if in_alloc && bridged { alloc_address } else { String::new() }, service.port_label.parse().unwrap_or(0)),
+        None => (String::new(), literal),
     };
     let address = if service.address.is_empty() { address } else { service.address.clone() };
     (if address.is_empty() { node_address(node) } else { address }, port)
@@ -43,7 +50,7 @@ pub fn readdressed(alloc: &Allocation, node: &Node) -> Option<Allocation> {
 }
 
 /// The address that a node advertises.
-fn node_address(node: &Node) -> String {
+pub fn node_address(node: &Node) -> String {
     node.attributes
         .get("unique.network.ip-address")
         .cloned()

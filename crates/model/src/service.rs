@@ -1,7 +1,10 @@
 //! Services: what a job announces, and the registrations that others find.
 
+mod health;
 mod interpolation;
+pub mod needs;
 
+pub use health::{CheckState, CheckStates, CheckStatus};
 pub use interpolation::ServiceValues;
 
 use crate::{AllocId, JobId, Namespace, NodeId, StringMap, consul::ConsulConnect, task::WorkloadIdentity, time::Nanos};
@@ -89,6 +92,21 @@ wire! {
         "Tags" tags: Vec<String>,
         "Address" address: String,
         "Port" port: i64,
+        /// The worst status of its checks.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        "Status" status: Option<CheckStatus>,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        "Meta" meta: StringMap,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        "TaggedAddresses" tagged_addresses: StringMap,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        "Weights" weights: Option<ServiceWeights>,
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        "Provider" provider: String,
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        "NodeName" node_name: String,
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        "NodeAddress" node_address: String,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
     }
@@ -96,3 +114,5 @@ wire! {
 
 /// The provider that floe serves by itself.
 pub const PROVIDER_NATIVE: &str = "nomad";
+/// The provider of jobs written for Consul. floe serves these too, and registers them in a node's Consul if it has one.
+pub const PROVIDER_CONSUL: &str = "consul";

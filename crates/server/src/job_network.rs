@@ -28,7 +28,8 @@ pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, cluster_version: u32) 
             return Err(format!("group {:?} -> port {:?}: host_network {needs}", group.name, port.label));
         }
         let cni = container_network::cni_networks(group).first().map(|_| "a CNI network");
-        if let Some(feature) = cni.or_else(|| floe_model::container::needs::version_13_feature(group)) {
+        let of_service = floe_model::service::needs::version_13_feature(group);
+        if let Some(feature) = cni.or(of_service).or_else(|| floe_model::container::needs::version_13_feature(group)) {
             return Err(format!("group {:?}: {feature} {needs}", group.name));
         }
         if container_network::has_bridged_tasks(group) {
@@ -88,6 +89,8 @@ mod tests {
             json!({"Networks": [{"DynamicPorts": [{"Label": "a", "HostNetwork": "public"}]}]}),
             json!({"Networks": [{"Mode": "bridge", "DynamicPorts": [{"Label": "a", "Protocol": "udp"}]}]}),
             json!({"Networks": [{"Mode": "cni/lan"}]}),
+            json!({"Services": [{"Provider": "consul"}]}),
+            json!({"Services": [{"OnUpdate": "ignore", "Checks": [{"Type": "tcp"}]}]}),
             json!({"Tasks": [{"Driver": "oci", "Config": {"tty": true}}]}),
         ] {
             assert!(decided(&group, 12).unwrap_err().contains("upgrade all servers"));

@@ -63,6 +63,7 @@ impl Row for Allocation {
             reschedule_tracker,
             network_status,
             service_values,
+            checks,
             preempted_allocations,
             preempted_by_allocation,
             create_index,
@@ -78,8 +79,8 @@ impl Row for Allocation {
         let rollout = (deployment_id, deployment_status, followup_eval_id, previous_allocation, next_allocation, reschedule_tracker);
         let changed = (create_index, modify_index, alloc_modify_index, create_time, modify_time);
         let row = (key, who, allocated_resources, metrics, wanted, found, rollout, changed);
-        // Without values the digest is the one that older servers compute.
-        if service_values.is_empty() { Digest::of(&row) } else { Digest::of(&(row, service_values)) }
+        // Without values and checks the digest is the one that older servers compute.
+        if service_values.is_empty() && checks.is_empty() { Digest::of(&row) } else { Digest::of(&(row, service_values, checks)) }
     }
 }
 

@@ -52,6 +52,7 @@ use end::{Cause, End};
 use floe_model::{
     AllocClientStatus, Allocation, Nanos, TaskEvent, TaskState, Timestamp,
     alloc::{AllocDeploymentStatus, TaskPhase, event},
+    service::CheckStates,
 };
 use health::{Sight, Watch};
 use order::{Gate, Order, Tasks};
@@ -326,6 +327,14 @@ impl AllocMachine {
     pub fn set_checks(&mut self, group: &floe_model::TaskGroup) {
         self.checks = self.checks.retuned(group);
     }
+    /// Continues from the check statuses that an earlier agent reported.
+    pub fn restore_checks(&mut self, saved: &CheckStates) {
+        self.checks.restore(saved);
+    }
+    /// The statuses of the checks, after thresholds.
+    pub fn check_states(&self) -> CheckStates {
+        self.checks.states()
+    }
     /// The checks that are to be made at present, again and again.
     pub fn checks_to_make(&self) -> Vec<Arc<Check>> {
         self.checks.results().map(|(check, _)| check).filter(|check| is_made(check, &self.order, &self.tasks)).cloned().collect()
@@ -373,10 +382,10 @@ impl AllocMachine {
 
     /// Something happened. `jitter` is drawn by the caller, from 0 to 1000.
     pub fn handle(&mut self, input: Input, now: Timestamp, jitter: u16) -> Vec<Step> {
-        let before = (self.status(), self.task_states(), self.health());
+        let before = (self.status(), self.task_states(), self.health(), self.check_states());
         let mut steps = self.take(input, now, jitter);
         steps.extend(self.settle(now));
-        if (self.status(), self.task_states(), self.health()) != before {
+        if (self.status(), self.task_states(), self.health(), self.check_states()) != before {
             steps.push(Step::Report);
         }
         steps

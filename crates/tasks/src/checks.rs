@@ -5,13 +5,18 @@
 //! | of a task's service, or of a group's that names a task | that task runs | that task, and the allocation |
 //! | of another service of the group | every main task runs | all main tasks, and the allocation |
 //!
-//! One that is not made at present has no result: whatever it said was said of a process that is gone.
+//! One that is not made at present has no result: whatever it said was said of a process that is gone. Its status is critical.
+//!
+//! Results change the status only once a threshold is reached. Deployments, `check_restart` and the service catalog all go by the status.
 
 use floe_model::{
     Nanos, TaskGroup, Timestamp,
-    service::{CheckRestart, Service, ServiceCheck},
+    service::{CheckRestart, CheckState, CheckStates, CheckStatus, Service, ServiceCheck},
 };
 use std::sync::Arc;
+
+/// How many characters of a result are reported to the servers.
+pub const REPORTED_OUTPUT_CHARS: usize = 200;
 
 /// A check, as a driver makes it.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,8 +34,8 @@ pub struct Check {
 /// What a check came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckResult {
-    /// Whether the service is well.
-    pub is_passing: bool,
+    /// What this one result says, before thresholds.
+    pub status: CheckStatus,
     /// What was answered, or why nothing was.
     pub output: String,
     /// The HTTP status; zero where there is none.
@@ -43,10 +48,53 @@ pub struct CheckResult {
 struct Watched {
     check: Arc<Check>,
     last: Option<CheckResult>,
+    /// `None` for a check that was added to a running task, until it has enough results.
+    status: Option<CheckStatus>,
+    /// The start of the result that led to the status.
+    reason: String,
+    /// It is not made at present.
+    is_idle: bool,
+    /// How many results in a row were critical, or were not, like the last one.
+    streak: i64,
     /// Since when it passes without a break.
     passing_since: Option<Timestamp>,
     /// How often it failed in a row, as far as that counts for a restart.
     failures: i64,
+}
+
+impl Watched {
+    fn new(check: Arc<Check>) -> Self {
+        Self { check, last: None, status: None, reason: String::new(), is_idle: false, streak: 0, passing_since: None, failures: 0 }
+    }
+
+    /// Applies the thresholds to a result.
+    fn count(&mut self, result: &CheckResult) {
+        let is_failure = result.status == CheckStatus::Critical;
+        let continues = self.last.as_ref().is_some_and(|last| (last.status == CheckStatus::Critical) == is_failure);
+        self.streak = if continues { self.streak.saturating_add(1) } else { 1 };
+        let check = &self.check.check;
+        let threshold = if is_failure { check.failures_before_critical } else { check.success_before_passing };
+        let warns = is_failure && (1..=self.streak).contains(&check.failures_before_warning);
+        let status = match self.status {
+            _ if self.streak >= threshold => Some(result.status),
+            Some(CheckStatus::Passing) if warns => Some(CheckStatus::Warning),
+            unchanged => unchanged,
+        };
+        if status == Some(CheckStatus::Passing) {
+            self.reason.clear();
+        } else if result.status != CheckStatus::Passing && (status != self.status || self.reason.is_empty()) {
+            self.reason = summary(result);
+        }
+        self.status = status;
+    }
+}
+
+/// One short line, which is never empty.
+fn summary(result: &CheckResult) -> String {
+    let code = (result.status_code > 0).then(|| format!("HTTP {}", result.status_code));
+    let line = code.as_deref().into_iter().chain(result.output.split_whitespace()).collect::<Vec<_>>().join(" ");
+    let line: String = line.chars().filter(|c| !c.is_control()).take(REPORTED_OUTPUT_CHARS).collect();
+    if line.is_empty() { "no output".to_owned() } else { line }
 }
 
 /// All checks of an allocation.
@@ -59,11 +107,13 @@ impl Checks {
         let mut all = Vec::new();
         let mut add = |owner: &str, task: Option<&str>, service: &Service| {
             for (n, check) in service.checks.iter().enumerate() {
-                let id = format!("{owner}/{}/{}/{n}", service.name, service.port_label);
+                let id = service.check_id(owner, n);
                 let named = [&check.task_name, &service.task_name].into_iter().find(|t| !t.is_empty()).map(String::as_str);
-                let task = task.or(named).map(str::to_owned);
+                // Validation requires a name where the group has several tasks.
+                let only = group.tasks.first().filter(|_| check.check_type == "script").map(|task| task.name.as_str());
+                let task = task.or(named).or(only).map(str::to_owned);
                 let check = Arc::new(Check { id, task, service: Service { checks: vec![], ..service.clone() }, check: check.clone() });
-                all.push(Watched { check, last: None, passing_since: None, failures: 0 });
+                all.push(Watched::new(check));
             }
         };
         group.services.iter().for_each(|s| add(&format!("group-{}", group.name), None, s));
@@ -71,32 +121,61 @@ impl Checks {
         Checks(all)
     }
 
-    /// Those of a newer version of the job. What did not change keeps its results.
+    /// Those of a newer version of the job. What did not change keeps its results. What changed keeps its status until it has new ones, so
+    /// that an update in place takes no instance out of service.
     pub(crate) fn retuned(&self, group: &TaskGroup) -> Checks {
         let mut new = Checks::of(Some(group));
         for watched in &mut new.0 {
-            if let Some(old) = self.0.iter().find(|old| old.check == watched.check) {
-                *watched = old.clone();
+            match self.0.iter().find(|old| old.check.id == watched.check.id) {
+                Some(old) if old.check == watched.check => *watched = old.clone(),
+                Some(old) => (watched.status, watched.reason, watched.is_idle) = (old.status, old.reason.clone(), old.is_idle),
+                None => {}
             }
         }
         new
     }
 
-    /// Forgets the results of those that are not made at present.
-    pub(crate) fn look(&mut self, is_made: impl Fn(&Check) -> bool) {
-        for watched in self.0.iter_mut().filter(|w| !is_made(&w.check)) {
-            *watched = Watched { check: watched.check.clone(), last: None, passing_since: None, failures: 0 };
+    /// Continues from the statuses that an earlier agent reported.
+    pub(crate) fn restore(&mut self, saved: &CheckStates) {
+        for watched in self.0.iter_mut().filter(|w| w.status.is_none()) {
+            if let Some(state) = saved.get(&watched.check.id) {
+                (watched.status, watched.reason) = (Some(state.status), state.output.clone());
+            }
         }
+    }
+
+    /// Forgets the results of those that are not made at present. One that is made again starts from its initial status.
+    pub(crate) fn look(&mut self, is_made: impl Fn(&Check) -> bool) {
+        for watched in &mut self.0 {
+            if !is_made(&watched.check) {
+                *watched = Watched { status: Some(CheckStatus::Critical), is_idle: true, ..Watched::new(watched.check.clone()) };
+            } else if std::mem::take(&mut watched.is_idle) {
+                watched.status = Some(watched.check.check.initial());
+            }
+        }
+    }
+
+    /// What is reported to the servers.
+    pub(crate) fn states(&self) -> CheckStates {
+        let state = |w: &Watched| {
+            let (name, service) = (w.check.check.name.clone(), w.check.service.name.clone());
+            Some((w.check.id.clone(), CheckState { name, service, status: w.status?, output: w.reason.clone() }))
+        };
+        self.0.iter().filter_map(state).collect()
     }
 
     /// Takes a result. `runs_since` is since when what is checked runs. Returns why that has to start anew, if so.
     pub(crate) fn take(&mut self, id: &str, result: CheckResult, runs_since: Option<Timestamp>) -> Option<String> {
         let watched = self.0.iter_mut().find(|w| w.check.id == id)?;
         let at = result.at;
-        watched.passing_since = if result.is_passing { watched.passing_since.or(Some(at)) } else { None };
+        watched.count(&result);
+        let least = |ignores_warnings| if ignores_warnings { CheckStatus::Warning } else { CheckStatus::Passing };
+        let passes = watched.status >= Some(least(watched.check.check.on_update == "ignore_warnings"));
+        watched.passing_since = if passes { watched.passing_since.or(Some(at)) } else { None };
         let is_counted = |r: &CheckRestart| r.limit > 0 && runs_since.is_some_and(|s| s.plus(r.grace.unwrap_or(Nanos::ZERO)) <= at);
         let rule = watched.check.check.check_restart.as_ref().filter(|r| is_counted(r));
-        watched.failures = if result.is_passing || rule.is_none() { 0 } else { watched.failures + 1 };
+        let fails = rule.is_some_and(|rule| watched.status.unwrap_or_default().max(result.status) < least(rule.ignore_warnings));
+        watched.failures = if fails { watched.failures + 1 } else { 0 };
         let output = watched.last.insert(result).output.clone();
         if watched.failures < rule?.limit {
             return None;
@@ -112,7 +191,7 @@ impl Checks {
 
     /// The first that does not pass, in words.
     pub(crate) fn failing(&self) -> Option<String> {
-        let watched = self.0.iter().find(|w| w.passing_since.is_none())?;
+        let watched = self.awaited().find(|w| w.passing_since.is_none())?;
         let name = format!("check {:?} of service {:?}", watched.check.check.name, watched.check.service.name);
         Some(match &watched.last {
             Some(last) => format!("{name} fails: {}", last.output),
@@ -121,7 +200,12 @@ impl Checks {
     }
 
     pub(crate) fn all_pass(&self) -> bool {
-        self.0.iter().all(|w| w.passing_since.is_some())
+        self.awaited().all(|w| w.passing_since.is_some())
+    }
+
+    /// The checks that deployments wait for.
+    fn awaited(&self) -> impl Iterator<Item = &Watched> {
+        self.0.iter().filter(|w| w.check.check.on_update != "ignore")
     }
 
     /// Since when all checks of a task pass, at least `since`; `None` when one does not.

@@ -1,8 +1,10 @@
 //! `floe alloc ...`.
 
+mod checks;
 mod exec;
 mod fs;
 
+pub(super) use checks::checks;
 pub(super) use exec::{action, exec};
 pub(super) use fs::fs;
 
@@ -32,6 +34,7 @@ pub(super) async fn status(client: &ApiClient, args: &AllocStatusArgs) -> anyhow
     }
     head(&alloc, args.verbose);
     ports(client, &alloc).await;
+    checks::summary(&alloc);
     if args.network {
         super::network_status::paths(&alloc, client.node(alloc.node_id.as_str()).await.ok().as_ref());
     }

@@ -83,6 +83,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Alloc { command } => match command {
             AllocCommand::Status(args) => wait(alloc::status(&client(global)?, &args)),
             AllocCommand::Logs(args) => wait(alloc::logs(&client(global)?, &args)),
+            AllocCommand::Checks(args) => wait(alloc::checks(&client(global)?, &args)),
             AllocCommand::Exec(args) => wait(alloc::exec(&client(global)?, &args)),
             AllocCommand::Fs(args) => wait(alloc::fs(&client(global)?, &args)),
             AllocCommand::Stop(args) => wait(alloc::stop(&client(global)?, &args)),

@@ -7,6 +7,7 @@ use floe_model::{
     alloc::{TaskPhase, event},
     deployment::DeploymentStatus,
     ids,
+    service::CheckStatus,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -221,6 +222,14 @@ impl<'a> Monitor<'a> {
         // Its events so far belong to an earlier submission.
         if is_first_look && alloc.create_index < since {
             news = vec![(true, format!("updated in place: allocation {id} ({}) on node {}", alloc.name, alloc.node_name))];
+        }
+        for (key, check) in &alloc.checks {
+            let passes = check.status == CheckStatus::Passing;
+            // A check without a result yet is critical, and has no output.
+            if (passes || !check.output.is_empty()) && said.insert(format!("check {key} {}", check.status)) {
+                let reason = if passes { String::new() } else { format!(": {}", check.output) };
+                news.push((passes, format!("{}: check {:?} of service {:?} in {id}{reason}", check.status, check.name, check.service)));
+            }
         }
         for (well, words) in news {
             if well { self.progress.done(&words) } else { self.progress.failed(&words) }

@@ -36,11 +36,12 @@ pub(super) async fn info(client: &ApiClient, args: &ServiceInfoArgs) -> anyhow::
     if instances.is_empty() {
         bail!("no service {name:?} found; floe service list shows all services");
     }
-    let mut rows = vec![["Job ID", "Address", "Tags", "Node ID", "Alloc ID"].map(output::bold).to_vec()];
+    let mut rows = vec![["Job ID", "Address", "Tags", "Node ID", "Alloc ID", "Status"].map(output::bold).to_vec()];
     for i in &instances {
         let address = if i.port > 0 { format!("{}:{}", i.address, i.port) } else { i.address.clone() };
         let ids = [output::id(i.node_id.as_str(), verbose), output::id(i.alloc_id.as_str(), verbose)];
-        rows.push([vec![i.job_id.to_string(), address, format!("[{}]", i.tags.join(","))], ids.to_vec()].concat());
+        let status = vec![output::status(i.health().as_str())];
+        rows.push([vec![i.job_id.to_string(), address, format!("[{}]", i.tags.join(","))], ids.to_vec(), status].concat());
     }
     output::line(columns(&rows));
     Ok(ExitCode::SUCCESS)

@@ -86,9 +86,9 @@ pub(crate) fn title(text: &str) {
 /// A status word in the colour of what it means.
 pub(crate) fn status(word: &str) -> String {
     let style = match word {
-        "running" | "ready" | "complete" | "successful" | "healthy" | "eligible" => GREEN,
-        "pending" | "blocked" | "initializing" | "starting" | "unknown" | "disconnected" => YELLOW,
-        "failed" | "lost" | "down" | "dead" | "unhealthy" | "cancelled" | "canceled" | "ineligible" => RED,
+        "running" | "ready" | "complete" | "successful" | "healthy" | "eligible" | "passing" => GREEN,
+        "pending" | "blocked" | "initializing" | "starting" | "unknown" | "disconnected" | "warning" => YELLOW,
+        "failed" | "lost" | "down" | "dead" | "unhealthy" | "cancelled" | "canceled" | "ineligible" | "critical" => RED,
         _ => return word.to_owned(),
     };
     format!("{style}{word}{style:#}")

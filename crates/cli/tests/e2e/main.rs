@@ -91,6 +91,7 @@ mod rollouts;
 mod rotation;
 mod scaling;
 mod secrets;
+mod services;
 mod stack;
 mod supervised;
 mod tasks;

@@ -158,6 +158,8 @@ pub(crate) enum Event {
     Ended(String, Exit),
     /// A check of this id was made.
     Checked(String, CheckResult),
+    /// The API wants the latest results of the checks.
+    AskChecks(oneshot::Sender<floe_api::node::AllocChecks>),
     /// Somebody wants something of tasks that run.
     Act(ActRequest, oneshot::Sender<Result<(), ActError>>),
     /// Somebody wants to know what runs.
@@ -267,7 +269,7 @@ impl Runner {
 
     /// Takes over an allocation that an earlier agent ran.
     pub(crate) fn resume(shared: Arc<Shared>, alloc: Arc<Allocation>, found: Found) -> RunnerHandle {
-        let saved = found.saved.map(|s| s.task_states).unwrap_or_default();
+        let AllocUpdate { task_states: saved, checks, .. } = found.saved.unwrap_or_default();
         let allowed = limits::within(&alloc, shared.config.max_kill_timeout);
         let (machine, steps) = AllocMachine::recover(&allowed, &saved, found.recovered, clock::now(), jitter());
         let (mut runner, handle) = Self::build(shared, alloc.clone(), machine);
@@ -280,6 +282,8 @@ impl Runner {
             runner.watch(task.clone(), process);
             runner.follow(task);
         }
+        runner.interpolate_services();
+        runner.machine.restore_checks(&checks);
         // What it acted on may have ended it, and the servers may still call it healthy.
         if runner.running.is_empty() {
             runner.keep_turn();
@@ -396,6 +400,7 @@ impl Runner {
                 crash::point("stop: the end is told");
             }
             Event::Checked(check, result) => self.checked(check, result),
+            Event::AskChecks(reply) => drop(reply.send(self.check_results())),
             Event::Act(request, reply) => self.act_on(request, reply),
             // Who asked may have left.
             Event::Ask(reply) => drop(reply.send(self.running.clone())),
@@ -506,6 +511,7 @@ impl Runner {
             deployment_status: self.machine.health(),
             network_status: self.network_status(),
             service_values: self.services.values.clone(),
+            checks: self.machine.check_states(),
         };
         self.shared.db.write_soon(vec![Change::Status(report.clone())]);
         self.shared.reporter.report(report);

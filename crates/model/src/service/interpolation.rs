@@ -22,6 +22,12 @@ impl Service {
     pub fn interpolate(&mut self, mut expand: impl FnMut(&str) -> String) {
         replace([&mut self.name, &mut self.port_label, &mut self.address].into_iter().chain(&mut self.tags), &mut expand);
         replace(&mut self.canary_tags, &mut expand);
+        for map in [&mut self.meta, &mut self.canary_meta, &mut self.tagged_addresses] {
+            for (mut key, mut value) in std::mem::take(map) {
+                replace([&mut key, &mut value], &mut expand);
+                map.insert(key, value);
+            }
+        }
     }
 
     /// Whether the service or one of its checks refers to a variable.
@@ -37,6 +43,7 @@ impl ServiceCheck {
     /// Expands the fields that refer to variables. As in Nomad, `body` is sent as written.
     pub fn interpolate(&mut self, mut expand: impl FnMut(&str) -> String) {
         replace([&mut self.name, &mut self.path, &mut self.port_label, &mut self.method, &mut self.notes], &mut expand);
+        replace([&mut self.command, &mut self.grpc_service, &mut self.tls_server_name].into_iter().chain(&mut self.args), &mut expand);
         for (mut name, mut values) in std::mem::take(&mut self.header) {
             replace(values.iter_mut().chain([&mut name]), &mut expand);
             self.header.entry(name).or_default().extend(values);

@@ -4,16 +4,16 @@ use super::names::{self, is_dns_label, is_interpolated, without_placeholders};
 use crate::{
     Nanos, Task, TaskGroup,
     report::{Report, labelled, quoted},
-    service::{PROVIDER_NATIVE, Service, ServiceCheck},
+    service::{PROVIDER_CONSUL, PROVIDER_NATIVE, Service, ServiceCheck},
 };
 use std::collections::BTreeSet;
 
-/// The provider that is Consul.
-pub(super) const PROVIDER_CONSUL: &str = "consul";
 /// The shortest interval and the shortest timeout of a check.
 pub(super) const MIN_CHECK_TIME: Nanos = Nanos::from_secs(1);
 
 const ON_UPDATE: &[&str] = &["require_healthy", "ignore_warnings", "ignore"];
+/// The largest weight: SRV records have 16 bits for it.
+const MAX_WEIGHT: i64 = 65_535;
 
 /// The services of a group, or of one of its tasks.
 pub(super) fn services(report: &mut Report, group: &TaskGroup, task: Option<&Task>, services: &[Service]) {
@@ -44,12 +44,12 @@ fn service(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Serv
         check_restart: _,
         connect,
         meta,
-        canary_meta: _,
-        tagged_addresses: _,
+        canary_meta,
+        tagged_addresses,
         task_name,
         on_update,
         identity: _,
-        weights: _,
+        weights,
         provider,
         cluster: _,
         kind: _,
@@ -75,12 +75,23 @@ fn service(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Serv
     }
     if report.list("tags", tags.len().saturating_add(canary_tags.len())) {
         names::environment(report, "meta", meta);
+        names::environment(report, "canary_meta", canary_meta);
+        names::environment(report, "tagged_addresses", tagged_addresses);
     }
+    if let Some(weights) = weights {
+        report.between("weights passing", weights.passing, 1, MAX_WEIGHT, "");
+        report.between("weights warning", weights.warning, 1, MAX_WEIGHT, "");
+    }
+    has_address(report, group, address_mode);
     port_exists(report, group, port_label);
     service_task(report, group, task, task_name);
     if report.list("checks", checks.len()) {
         for (i, c) in checks.iter().enumerate() {
-            report.within(labelled("check", &c.name, i), |r| check(r, group, s, c));
+            report.within(labelled("check", &c.name, i), |r| {
+                check(r, group, s, c);
+                check_task(r, group, task, s, c);
+                check_combinations(r, c);
+            });
         }
     }
 }
@@ -145,9 +156,8 @@ fn check(report: &mut Report, group: &TaskGroup, s: &Service, c: &ServiceCheck) 
         body: _,
         on_update,
     } = c;
-    let types: &[&str] = if s.provider == PROVIDER_NATIVE { &["http", "tcp"] } else { &["http", "tcp", "grpc", "script"] };
-    report.required("type", check_type, "set it to \"http\" or \"tcp\"");
-    report.word("type", check_type, types);
+    report.required("type", check_type, "set it to \"http\", \"tcp\", \"grpc\" or \"script\"");
+    report.word("type", check_type, &["http", "tcp", "grpc", "script"]);
     match check_type.as_str() {
         "http" => report.required("path", path, "write for example \"/health\""),
         "script" => report.required("command", command, "set the command to run"),
@@ -171,4 +181,50 @@ fn check(report: &mut Report, group: &TaskGroup, s: &Service, c: &ServiceCheck) 
         report.say("port is missing; set it here or in the service");
     }
     port_exists(report, group, port_label);
+    has_address(report, group, address_mode);
+}
+
+fn has_address(report: &mut Report, group: &TaskGroup, address_mode: &str) {
+    if address_mode == "alloc_ipv6" && crate::container_network::namespace_mode(group) == crate::network::NetworkMode::Host {
+        report.say("address_mode \"alloc_ipv6\" needs the allocation's own network; set the network's mode to \"bridge\"");
+    }
+}
+
+/// A script runs in a task.
+fn check_task(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Service, c: &ServiceCheck) {
+    if c.check_type != "script" {
+        return;
+    }
+    service_task(report, group, task, &c.task_name);
+    if task.is_none() && group.tasks.len() > 1 && c.task_name.is_empty() && s.task_name.is_empty() {
+        report.say("task is missing; name the task in which the script runs");
+    }
+}
+
+/// Settings that contradict each other, or do not apply to the check's type.
+fn check_combinations(report: &mut Report, c: &ServiceCheck) {
+    if c.failures_before_warning > c.failures_before_critical.max(1) {
+        report.say("failures_before_warning must not be greater than failures_before_critical");
+    }
+    match (c.on_update.as_str(), c.check_restart.as_ref().filter(|restart| restart.limit > 0)) {
+        ("ignore", Some(_)) => report.say("on_update \"ignore\" cannot be combined with check_restart; remove one"),
+        ("ignore_warnings", Some(restart)) if !restart.ignore_warnings => {
+            report.say("on_update \"ignore_warnings\" needs ignore_warnings in check_restart too");
+        }
+        _ => {}
+    }
+    let kind = c.check_type.as_str();
+    if kind != "http" && c.protocol == "https" {
+        report.say("protocol \"https\" is only for type \"http\"; for gRPC, set grpc_use_tls");
+    }
+    let uses_tls = c.protocol == "https" || (kind == "grpc" && c.grpc_use_tls);
+    for (is_unused, fields) in [
+        (kind != "script" && !(c.command.is_empty() && c.args.is_empty()), "command and args"),
+        (kind != "grpc" && (c.grpc_use_tls || !c.grpc_service.is_empty()), "grpc_service and grpc_use_tls"),
+        (!uses_tls && (c.tls_skip_verify || !c.tls_server_name.is_empty()), "tls_server_name and tls_skip_verify"),
+    ] {
+        if is_unused {
+            report.warn(format_args!("{fields} have no effect on this check; remove them"));
+        }
+    }
 }

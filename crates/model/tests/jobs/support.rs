@@ -42,18 +42,11 @@ fn each_field_that_is_not_acted_on_is_refused_by_name() {
         ("/TaskGroups/0/Networks/0/CIDR", json!("x"), g, "network -> cidr: "),
         ("/TaskGroups/0/Networks/0/IP", json!("x"), g, "network -> ip: "),
         ("/TaskGroups/0/Networks/0/DynamicPorts/0/IgnoreCollision", json!(true), g, "network -> port \"http\" -> ignore_collision: "),
-        ("/TaskGroups/0/Services/0/Provider", json!("consul"), s, "provider \"consul\": "),
-        ("/TaskGroups/0/Services/0/AddressMode", json!("driver"), s, "address_mode \"driver\": "),
         ("/TaskGroups/0/Services/0/Connect", json!({}), s, "connect: "),
-        ("/TaskGroups/0/Services/0/CanaryMeta", json!({"a": "b"}), s, "canary_meta: "),
-        ("/TaskGroups/0/Services/0/Meta", json!({"a": "b"}), s, "meta: "),
         ("/TaskGroups/0/Services/0/EnableTagOverride", json!(true), s, "enable_tag_override: "),
-        ("/TaskGroups/0/Services/0/TaggedAddresses", json!({"a": "b"}), s, "tagged_addresses: "),
-        ("/TaskGroups/0/Services/0/Weights", json!({}), s, "weights: "),
         ("/TaskGroups/0/Services/0/Identity", json!({}), s, "identity: "),
         ("/TaskGroups/0/Services/0/Kind", json!("x"), s, "kind: "),
         ("/TaskGroups/0/Services/0/Cluster", json!("x"), s, "cluster: "),
-        ("/TaskGroups/0/Services/0/OnUpdate", json!("ignore"), s, "on_update \"ignore\": "),
         ("/TaskGroups/0/Tasks/0/Services", json!([{"Name": "x", "Kind": "y"}]), t, "service \"x\" -> kind: "),
         (
             "/TaskGroups/0/Tasks/0/Artifacts",
@@ -93,7 +86,7 @@ fn a_vault_block_is_supported() {
 }
 
 #[test]
-fn checks_ask_by_http_and_tcp_and_restart_tasks() {
+fn checks_are_accepted_except_for_proxy_settings() {
     let refused = |edit: serde_json::Value| {
         let mut check = json!({"Name": "c", "Type": "http", "Path": "/", "Interval": "5s", "Timeout": "1s", "Method": "HEAD", "Body": "x"});
         check.as_object_mut().unwrap().extend(edit.as_object().unwrap().clone());
@@ -106,27 +99,14 @@ fn checks_ask_by_http_and_tcp_and_restart_tasks() {
         json!({"Header": {"Host": ["x"]}, "Protocol": "http", "OnUpdate": "require_healthy"}),
         json!({"CheckRestart": limit, "TaskName": "server"}),
         json!({"CheckRestart": {"Limit": 1, "IgnoreWarnings": true}}),
+        json!({"Type": "script", "Command": "x", "Args": ["x"]}),
+        json!({"Type": "grpc", "GRPCService": "x", "GRPCUseTLS": true, "AddressMode": "driver"}),
+        json!({"Protocol": "https", "TLSServerName": "x", "TLSSkipVerify": true, "OnUpdate": "ignore"}),
+        json!({"InitialStatus": "passing", "SuccessBeforePassing": 2, "FailuresBeforeCritical": 2, "FailuresBeforeWarning": 2}),
     ] {
         assert_eq!(refused(accepted), Vec::<String>::new());
     }
-    for (edit, want) in [
-        (json!({"Type": "script"}), "type \"script\": "),
-        (json!({"Command": "x"}), "command: "),
-        (json!({"Args": ["x"]}), "command: "),
-        (json!({"GRPCService": "x"}), "grpc: "),
-        (json!({"GRPCUseTLS": true}), "grpc: "),
-        (json!({"Protocol": "https"}), "protocol \"https\": "),
-        (json!({"AddressMode": "driver"}), "address_mode \"driver\": "),
-        (json!({"Expose": true}), "expose: "),
-        (json!({"Advertise": "x"}), "advertise: "),
-        (json!({"InitialStatus": "passing"}), "initial_status: "),
-        (json!({"TLSServerName": "x"}), "tls: "),
-        (json!({"TLSSkipVerify": true}), "tls: "),
-        (json!({"SuccessBeforePassing": 2}), "success_before_passing: "),
-        (json!({"FailuresBeforeCritical": 2}), "failures_before_critical: "),
-        (json!({"FailuresBeforeWarning": 2}), "failures_before_warning: "),
-        (json!({"OnUpdate": "ignore"}), "on_update \"ignore\": "),
-    ] {
+    for (edit, want) in [(json!({"Expose": true}), "expose: "), (json!({"Advertise": "x"}), "advertise: ")] {
         let lines = refused(edit);
         let [line] = lines.as_slice() else { panic!("{want}: {lines:#?}") };
         assert!(line.contains(&format!("check \"c\" -> {want}")), "{line}");

@@ -1,9 +1,11 @@
-//! What a group's container settings and CNI networks require of a node.
+//! What a group's container settings, CNI networks and services require of a node.
 
 use floe_model::{
     Node, TaskGroup,
     container::{self, capabilities::Request, needs},
-    container_network::{CNI_PROBLEM, cni_networks},
+    container_network::{BRIDGE_IPV6, CNI_PROBLEM, cni_networks, namespace_mode},
+    network::NetworkMode,
+    service,
 };
 
 /// One requirement.
@@ -16,12 +18,16 @@ pub(super) enum Need<'a> {
     Cores(Vec<u16>),
     Architecture(&'a str),
     NvidiaGpu,
+    ServiceFeature(&'static str),
+    BridgeIpv6,
 }
 
 /// The requirements of a group; most groups have none.
 pub(super) fn of(group: &TaskGroup) -> Vec<Need<'_>> {
     let mut all: Vec<_> = needs::version_13_feature(group).map(Need::Feature).into_iter().collect();
     all.extend(cni_networks(group).into_iter().map(Need::Cni));
+    all.extend(service::needs::version_13_feature(group).map(Need::ServiceFeature));
+    all.extend((service::needs::uses_ipv6(group) && namespace_mode(group) == NetworkMode::Bridge).then_some(Need::BridgeIpv6));
     for task in &group.tasks {
         all.extend(needs::attributes(task).into_iter().map(|(attribute, what)| Need::Attribute(attribute, what)));
         all.extend(needs::added_capabilities(task).map(|request| Need::Capabilities(&task.driver, request)));
@@ -41,6 +47,10 @@ impl Need<'_> {
             Self::Feature(name) => {
                 attribute(needs::EXTENDED_CONFIG).is_none().then(|| format!("missing support for {name} (needs a newer floe)"))
             }
+            Self::ServiceFeature(name) => {
+                attribute(service::needs::SERVICE_HEALTH).is_none().then(|| format!("missing support for {name} (needs a newer floe)"))
+            }
+            Self::BridgeIpv6 => attribute(BRIDGE_IPV6).is_none().then(|| "missing IPv6 bridge (client.bridge_network_subnet_ipv6)".to_owned()),
             Self::Attribute(name, what) => (attribute(name) != Some("true")).then(|| format!("missing {what}")),
             Self::Capabilities(driver, request) => {
                 let (list, key) = needs::allow_caps(driver);

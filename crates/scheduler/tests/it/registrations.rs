@@ -4,7 +4,7 @@ use crate::support::{World, node, service, static_port};
 use floe_model::{
     AllocClientStatus, Job, TaskEvent, TaskState,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase, event},
-    service::Service,
+    service::{CheckState, CheckStatus, Service, ServiceCheck, needs::SERVICE_HEALTH},
 };
 use floe_state::{Command, command::AllocUpdate};
 
@@ -90,4 +90,48 @@ fn a_restart_deregisters_until_the_next_start_from_version_13() {
         report(&mut w, &[], events);
         assert_eq!(names(&w), listed);
     }
+}
+
+#[test]
+fn check_statuses_are_dropped_before_version_13() {
+    use CheckStatus::{Critical, Passing, Warning};
+    // The cluster version, whether the client reports checks, and the status before and after a report.
+    for (version, is_new, expected) in [(12, true, [None; 2]), (13, true, [Some(Critical), Some(Warning)]), (13, false, [Some(Passing); 2])] {
+        let mut w = World::with_nodes(1);
+        w.run(Command::SetClusterVersion { version });
+        let mut n = (**w.state.nodes().next().unwrap()).clone();
+        n.attributes.extend(is_new.then(|| (SERVICE_HEALTH.to_owned(), "1".to_owned())));
+        w.add_node(n);
+        let mut job = web("a");
+        job.task_groups[0].services[0].checks = vec![ServiceCheck { check_type: "tcp".to_owned(), ..ServiceCheck::default() }];
+        w.register(&job);
+        w.settle();
+        w.all_run("web", Some(true));
+        let status = |w: &World| w.state.services().next().unwrap().status;
+        let (before, alloc) = (status(&w), w.live("web")[0].clone());
+        let id = job.task_groups[0].services[0].check_id(&format!("group-{}", alloc.task_group), 0);
+        let update = AllocUpdate {
+            id: alloc.id.clone(),
+            node_id: alloc.node_id.clone(),
+            client_status: AllocClientStatus::Running,
+            task_states: alloc.task_states.clone(),
+            checks: [(id, CheckState { status: Warning, ..CheckState::default() })].into(),
+            ..AllocUpdate::default()
+        };
+        w.run(Command::UpdateAllocs { updates: vec![update.clone()] });
+        assert_eq!(([before, status(&w)], w.live("web")[0].checks.len()), (expected, usize::from(version == 13)));
+        // A check that is not reported, as during an update in place, changes nothing.
+        w.run(Command::UpdateAllocs { updates: vec![AllocUpdate { checks: Default::default(), ..update }] });
+        assert_eq!(status(&w), expected[1]);
+    }
+}
+
+#[test]
+fn new_service_settings_are_not_placed_on_older_clients() {
+    let mut w = World::with_nodes(1);
+    let mut job = web("a");
+    job.task_groups[0].services[0].provider = "consul".to_owned();
+    w.register(&job);
+    w.settle();
+    assert!(w.live("web").is_empty());
 }

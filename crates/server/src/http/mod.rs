@@ -14,6 +14,7 @@ mod answer;
 mod authority;
 mod blocking;
 mod builds;
+mod checks;
 mod children;
 mod dependencies;
 mod deployments;

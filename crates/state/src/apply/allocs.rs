@@ -75,6 +75,7 @@ impl Writer<'_> {
         alloc.task_states.clone_from(&update.task_states);
         if self.state.cluster_version() >= super::services::DYNAMIC_SERVICES {
             alloc.service_values.clone_from(&update.service_values);
+            alloc.checks = if update.client_status.is_terminal() { BTreeMap::new() } else { update.checks.clone() };
         }
         if update.network_status.is_some() {
             alloc.network_status.clone_from(&update.network_status);

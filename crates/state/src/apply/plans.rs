@@ -172,6 +172,7 @@ impl Writer<'_> {
             alloc.task_states.clone_from(&old.task_states);
             alloc.network_status.clone_from(&old.network_status);
             alloc.service_values.clone_from(&old.service_values);
+            alloc.checks.clone_from(&old.checks);
             if alloc.job.is_none() {
                 alloc.job.clone_from(&old.job);
             }

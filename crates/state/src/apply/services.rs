@@ -8,12 +8,12 @@ use crate::{command::TASKS_IN_ORDER, succession::MAX_SUCCESSORS};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, Node, NodeId, NodeStatus, ServiceRegistration, TaskGroup, TaskState,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase},
-    endpoint::{endpoint, readdressed},
-    service::{PROVIDER_NATIVE, Service},
+    endpoint::{endpoint, node_address, readdressed},
+    service::{CheckStatus, PROVIDER_NATIVE, Service, needs::SERVICE_HEALTH},
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-/// From this cluster version on, registrations are interpolated, follow their node's address, and are removed during a requested restart.
+/// From this cluster version on, registrations have a status and metadata, are interpolated, follow their node's address, and are removed during a requested restart.
 pub(super) const DYNAMIC_SERVICES: u32 = 13;
 
 impl Writer<'_> {
@@ -42,12 +42,12 @@ impl Writer<'_> {
         let version = self.state.cluster_version();
         let is_wanted = alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc);
         let node = self.state.node(&alloc.node_id).filter(|_| is_wanted);
-        let Wanted { by_id: wanted, lacks_values } = node.map(|node| wanted(alloc, node, version)).unwrap_or_default();
+        let present: Vec<_> = self.state.services_of_alloc(&alloc.id).cloned().collect();
+        let Wanted { by_id: wanted, lacks_values } = node.map(|node| wanted(alloc, node, version, &present)).unwrap_or_default();
         // After an in-place update the old registrations stay until the client reports the new values. An older client never reports any.
         if lacks_values && version >= DYNAMIC_SERVICES && (alloc.alloc_modify_index == self.index || !alloc.service_values.is_empty()) {
             return;
         }
-        let present: Vec<_> = self.state.services_of_alloc(&alloc.id).cloned().collect();
         for old in &present {
             if !wanted.contains_key(&old.id) {
                 self.remove_service(&service_key(old));
@@ -106,7 +106,7 @@ struct Wanted {
 }
 
 /// The registrations that an allocation that is wanted should have.
-fn wanted(alloc: &Allocation, node: &Node, version: u32) -> Wanted {
+fn wanted(alloc: &Allocation, node: &Node, version: u32, present: &[Arc<ServiceRegistration>]) -> Wanted {
     let mut wanted = Wanted::default();
     let runs = alloc.client_status == AllocClientStatus::Running;
     let Some(job) = alloc.job.as_deref().filter(|_| runs && !matches!(node.status, NodeStatus::Down | NodeStatus::Disconnected)) else {
@@ -120,9 +120,17 @@ fn wanted(alloc: &Allocation, node: &Node, version: u32) -> Wanted {
             wanted.lacks_values |= value.is_none();
             value.map_or(field, String::as_str).to_owned()
         });
-        if let Some(registration) = registration(alloc, node, job, group, owner, &service) {
-            wanted.by_id.insert(registration.id.clone(), registration);
+        let Some(mut registration) = registration(alloc, node, job, group, owner, &service) else { return };
+        if version >= DYNAMIC_SERVICES {
+            let previous = present.iter().find(|old| old.id == registration.id).map(|old| old.health());
+            // An older client reports no checks.
+            let is_reported = node.attributes.contains_key(SERVICE_HEALTH);
+            let status = if is_reported { service.status(owner, &alloc.checks, previous) } else { CheckStatus::Passing };
+            registration = with_details(registration, node, service, status);
+        } else if service.provider != PROVIDER_NATIVE {
+            return;
         }
+        wanted.by_id.insert(registration.id.clone(), registration);
     };
     let is_restarting = |state: &TaskState| {
         version >= DYNAMIC_SERVICES && state.pending_restart().is_some_and(|event| event.details.contains_key(DEREGISTERS_DETAIL))
@@ -159,10 +167,10 @@ fn registration(
     owner: &str,
     service: &Service,
 ) -> Option<ServiceRegistration> {
-    if service.provider != PROVIDER_NATIVE {
+    let (address, port) = endpoint(alloc, node, group, service);
+    if address.is_empty() && service.address_mode == "alloc_ipv6" {
         return None;
     }
-    let (address, port) = endpoint(alloc, node, group, service);
     Some(ServiceRegistration {
         id: format!("_nomad-task-{}-{owner}-{}-{}", alloc.id, service.name, service.port_label),
         service_name: service.name.clone(),
@@ -176,4 +184,11 @@ fn registration(
         port,
         ..ServiceRegistration::default()
     })
+}
+
+/// Adds the fields of [`DYNAMIC_SERVICES`].
+fn with_details(registration: ServiceRegistration, node: &Node, service: Service, status: CheckStatus) -> ServiceRegistration {
+    let Service { meta, tagged_addresses, weights, provider, .. } = service;
+    let (node_name, node_address) = (node.name.clone(), node_address(node));
+    ServiceRegistration { status: Some(status), meta, tagged_addresses, weights, provider, node_name, node_address, ..registration }
 }

@@ -61,6 +61,7 @@ impl State {
         for (key, row) in self.allocs.iter() {
             let mut alloc = (**row).clone();
             alloc.job = row.job.as_ref().map(|job| jobs.redact(job)).transpose()?;
+            alloc.checks.values_mut().for_each(|check| hide(&mut check.output));
             state.allocs.insert(key.clone(), Arc::new(alloc));
         }
         for (key, row) in self.submissions.iter() {
@@ -73,7 +74,7 @@ impl State {
         }
         for (key, row) in self.services.iter() {
             let mut service = (**row).clone();
-            service.tags.iter_mut().for_each(hide);
+            service.tags.iter_mut().chain(service.meta.values_mut()).for_each(hide);
             state.services.insert(key.clone(), Arc::new(service));
         }
         Ok(state)

@@ -4,7 +4,7 @@ use floe_model::{
     AllocClientStatus, Allocation, Job, Nanos, Task, TaskGroup, Timestamp,
     alloc::event,
     group::{HealthCheck, RestartMode, RestartPolicy, UpdateStrategy},
-    service::{CheckRestart, Service, ServiceCheck},
+    service::{CheckRestart, CheckStatus, Service, ServiceCheck},
     task::{AfterState, TaskAfter},
 };
 use floe_tasks::{AllocMachine, CheckResult, Exit, Input, Step};
@@ -67,8 +67,15 @@ impl Life {
     }
     /// Every check that is to be made comes to this.
     fn all(&mut self, second: i64, is_passing: bool) -> Vec<Step> {
+        self.results(second, if is_passing { CheckStatus::Passing } else { CheckStatus::Critical })
+    }
+    /// The status of the only check.
+    fn status(&self) -> Option<CheckStatus> {
+        self.0.check_states().into_values().next().map(|state| state.status)
+    }
+    fn results(&mut self, second: i64, status: CheckStatus) -> Vec<Step> {
         let ids: Vec<String> = self.0.checks_to_make().iter().map(|c| c.id.clone()).collect();
-        let result = CheckResult { is_passing, output: "said so".to_owned(), status_code: 0, at: at(second) };
+        let result = CheckResult { status, output: "said so".to_owned(), status_code: 0, at: at(second) };
         ids.into_iter().flat_map(|check| self.tell(second, Input::Checked { check, result: result.clone() })).collect()
     }
     fn healthy(&self) -> Option<bool> {
@@ -126,7 +133,7 @@ fn what_a_check_said_of_a_process_that_is_gone_does_not_count() {
     assert!(life.0.checks_to_make().is_empty());
     assert!(life.0.check_results().all(|(_, result)| result.is_none()));
     // One that was under way when it ended.
-    let late = CheckResult { is_passing: true, output: String::new(), status_code: 0, at: at(3) };
+    let late = CheckResult { status: CheckStatus::Passing, output: String::new(), status_code: 0, at: at(3) };
     let id = life.0.check_results().next().unwrap().0.id.clone();
     life.tell(3, Input::Checked { check: id, result: late });
     assert!(life.0.check_results().all(|(_, result)| result.is_none()));
@@ -180,4 +187,64 @@ fn a_service_of_the_whole_group_restarts_all_its_main_tasks() {
     life.all(1, false);
     let steps = life.all(2, false);
     assert!(["a", "b"].iter().all(|name| steps.contains(&Step::Signal((*name).to_owned()))), "{steps:?}");
+}
+
+fn with_check(check: ServiceCheck) -> TaskGroup {
+    group(vec![task("web", vec![service("web", check)])], vec![])
+}
+
+#[test]
+fn thresholds_delay_the_status_and_only_its_changes_are_reported() {
+    use CheckStatus::{Critical, Passing, Warning};
+    let slow = ServiceCheck { success_before_passing: 2, failures_before_warning: 2, failures_before_critical: 3, ..check(None) };
+    let mut life = Life::of(with_check(slow));
+    assert_eq!(life.status(), Some(Critical));
+    let results = [true, true, false, true, false, false, false, false, true, true];
+    let expected = [Critical, Passing, Passing, Passing, Passing, Warning, Critical, Critical, Critical, Passing];
+    for (result, status) in results.into_iter().zip(expected) {
+        let before = life.status();
+        let is_reported = life.all(1, result).contains(&Step::Report);
+        assert_eq!((life.status(), is_reported), (Some(status), before != Some(status)));
+    }
+}
+
+#[test]
+fn the_initial_status_holds_from_the_start_until_a_result() {
+    let mut life = Life::of(with_check(ServiceCheck { initial_status: "passing".to_owned(), ..check(None) }));
+    life.tell(20, Input::Tick);
+    assert_eq!((life.status(), life.healthy()), (Some(CheckStatus::Passing), None), "a deployment waits for a result");
+    life.tell(21, exited("web", 21));
+    assert_eq!(life.status(), Some(CheckStatus::Critical));
+}
+
+#[test]
+fn on_update_decides_what_a_deployment_tolerates() {
+    for (on_update, expected) in [("require_healthy", [false, false]), ("ignore_warnings", [true, false]), ("ignore", [true, true])] {
+        let is_healthy = |status| {
+            let mut life = Life::of(with_check(ServiceCheck { on_update: on_update.to_owned(), ..check(None) }));
+            life.results(1, status);
+            life.tell(11, Input::Tick);
+            assert_eq!(life.status(), Some(status));
+            life.healthy() == Some(true)
+        };
+        assert_eq!([CheckStatus::Warning, CheckStatus::Critical].map(is_healthy), expected, "{on_update}");
+    }
+}
+
+#[test]
+fn warnings_restart_a_task_unless_they_are_ignored() {
+    for ignore_warnings in [false, true] {
+        let mut life = Life::of(with_check(check(Some(CheckRestart { limit: 1, grace: None, ignore_warnings }))));
+        assert_eq!(life.results(1, CheckStatus::Warning).contains(&Step::Signal("web".to_owned())), !ignore_warnings);
+    }
+}
+
+#[test]
+fn an_update_in_place_keeps_the_status() {
+    let mut life = Life::of(with_check(check(None)));
+    life.all(1, true);
+    let mut tagged = with_check(check(None));
+    tagged.tasks[0].services[0].tags.push("new".to_owned());
+    life.tell(2, Input::Updated(Box::new(alloc(tagged))));
+    assert_eq!(life.status(), Some(CheckStatus::Passing));
 }

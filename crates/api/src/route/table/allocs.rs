@@ -31,6 +31,10 @@ routes! {
     AllocationStats(id): Get "/v1/client/allocation/{id}/stats", Alloc(Cap::ReadJob), Owner,
         () => node::AllocResourceUsage, [], usage::of_alloc(id).await;
 
+    /// Read the latest results of an allocation's checks.
+    AllocationChecks(id): Get "/v1/client/allocation/{id}/checks", Alloc(Cap::ReadJob), Owner,
+        () => node::AllocChecks, [], checks::of_alloc(id).await;
+
     /// Run `command`, a JSON list, in `task` over a WebSocket. Parameters: `tty`, `ws_handshake`. Jobs with `raw_exec` tasks also need
     /// `alloc-node-exec`.
     ExecAllocation(id): Get "/v1/client/allocation/{id}/exec", Alloc(Cap::AllocExec), Owner,

@@ -106,8 +106,8 @@ fn rules_of_services() {
     );
     row(
         "/TaskGroups/0/Services/0/Checks",
-        json!([{"Name": "c", "Type": "grpc", "Interval": "10s", "Timeout": "1s"}]),
-        format!("{s} -> check \"c\": type \"grpc\" is unknown; use one of: http, tcp"),
+        json!([{"Name": "c", "Type": "ttl", "Interval": "10s", "Timeout": "1s"}]),
+        format!("{s} -> check \"c\": type \"ttl\" is unknown; use one of: http, tcp, grpc, script"),
     );
     row(
         "/TaskGroups/0/Services/0/Checks",
@@ -129,7 +129,7 @@ fn rules_of_services() {
 }
 
 #[test]
-fn rules_of_checks_depend_on_the_provider() {
+fn rules_of_checks() {
     let at = "group \"front\" -> service \"front\" -> check \"c\"";
     let check = |provider: &str, port: &str, mut check: Value| {
         for (key, value) in [("Name", json!("c")), ("Interval", json!("10s")), ("Timeout", json!("1s"))] {
@@ -147,7 +147,19 @@ fn rules_of_checks_depend_on_the_provider() {
     assert_eq!(check("consul", "http", json!({"Type": "script"})), [format!("{at}: command is missing; set the command to run")]);
     assert_eq!(check("nomad", "", json!({"Type": "tcp"})), [format!("{at}: port is missing; set it here or in the service")]);
     assert_eq!(check("nomad", "", json!({"Type": "tcp", "PortLabel": "http"})), none);
-    assert_eq!(check("nomad", "http", json!({})), [format!("{at}: type is missing; set it to \"http\" or \"tcp\"")]);
+    assert_eq!(check("nomad", "http", json!({})), [format!("{at}: type is missing; set it to \"http\", \"tcp\", \"grpc\" or \"script\"")]);
+    for (fields, message) in [
+        (json!({"Type": "tcp", "FailuresBeforeWarning": 3, "FailuresBeforeCritical": 2}), "must not be greater than"),
+        (json!({"Type": "tcp", "OnUpdate": "ignore", "CheckRestart": {"Limit": 1}}), "cannot be combined with check_restart"),
+        (json!({"Type": "tcp", "OnUpdate": "ignore_warnings", "CheckRestart": {"Limit": 1}}), "needs ignore_warnings"),
+        (json!({"Type": "grpc", "Protocol": "https"}), "set grpc_use_tls"),
+        (json!({"Type": "script", "Command": "x", "TaskName": "ghost"}), "is not in the group"),
+    ] {
+        let problems = check("nomad", "http", fields);
+        assert!(problems.len() == 1 && problems[0].contains(message), "{problems:?}");
+    }
+    let weight = |passing: u32| changed(&[("/TaskGroups/0/Services/0/Weights", json!({"Passing": passing}))]).len();
+    assert_eq!((weight(65_535), weight(65_536)), (0, 1));
     let limit = json!({"Type": "tcp", "CheckRestart": {"Limit": -1}});
     assert_eq!(check("nomad", "http", limit), [format!("{at}: check_restart limit must be at least 0 (it is -1)")]);
 }

@@ -1,0 +1,29 @@
+//! The latest results of an allocation's checks.
+
+use floe_model::{service::CheckStatus, wire};
+use std::collections::BTreeMap;
+
+/// By check ID.
+pub type AllocChecks = BTreeMap<String, AllocCheck>;
+
+wire! {
+    /// One check.
+    pub struct AllocCheck {
+        "ID" id: String,
+        /// `readiness` if deployments ignore the check, otherwise `healthiness`.
+        "Mode" mode: String,
+        /// The latest result: `success`, `failure` or `pending`.
+        "Status" status: String,
+        /// floe's own: the status after thresholds, as the service catalog has it.
+        "Health" health: Option<CheckStatus>,
+        /// The HTTP status; zero for other checks.
+        "StatusCode" status_code: u16,
+        "Output" output: String,
+        /// Seconds since 1970; zero without a result.
+        "Timestamp" timestamp: i64,
+        "Group" group: String,
+        "Task" task: String,
+        "Service" service: String,
+        "Check" check: String,
+    }
+}

@@ -1,0 +1,37 @@
+//! The service catalog: health, Consul compatibility and DNS.
+
+mod health;
+
+use crate::{
+    agent::Agent,
+    job::{Job, seconds, web},
+};
+use serde_json::{Value, json};
+use std::path::PathBuf;
+
+/// A check that runs every second.
+fn check(name: &str, mut fields: Value) -> Value {
+    fields["Name"] = json!(name);
+    fields["Interval"] = json!(seconds(1));
+    fields["Timeout"] = fields.get("Timeout").cloned().unwrap_or(json!(seconds(5)));
+    fields
+}
+
+/// A web server whose service has the job's name, and passes while [`page`] exists.
+fn checked(name: &str) -> Job {
+    web(name).announced(name, &["blue"]).group(|g| {
+        g["Services"][0]["Checks"] = json!([check("page", json!({ "Type": "http", "Path": "/index.html" }))]);
+        g["Services"][0]["Meta"] = json!({ "job": "${NOMAD_JOB_NAME}" });
+        g["Services"][0]["Weights"] = json!({ "Passing": 7 });
+    })
+}
+
+fn page(agent: &Agent, alloc: &str) -> PathBuf {
+    agent.data().join(format!("alloc/{alloc}/t/local/www/index.html"))
+}
+
+/// Waits until the only instance of a service has this status.
+fn wait_health(agent: &Agent, service: &str, status: &str) -> Value {
+    let what = format!("{service} is {status}");
+    agent.api().wait(&what, &format!("/v1/service/{service}"), |all| (all[0]["Status"] == status).then(|| all[0].clone()))
+}

@@ -1,0 +1,114 @@
+//! One attempt of a check, within its timeout.
+
+use super::{grpc, http};
+use crate::{clock, exec};
+use floe_https::probe::ProbeTls;
+use floe_model::service::{CheckStatus, ServiceCheck};
+use floe_runtime::TaskProcess;
+use floe_tasks::{Check, CheckResult, env::host_and_port};
+use std::{path::PathBuf, sync::Arc, time::Duration};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
+
+/// What a check examines.
+#[derive(Clone)]
+pub(super) enum Target {
+    Address { host: String, port: u16 },
+    Task { process: Arc<TaskProcess>, exe: PathBuf },
+}
+
+/// A result without its time.
+pub(super) struct Outcome {
+    pub(super) status: CheckStatus,
+    pub(super) status_code: u16,
+    pub(super) output: String,
+}
+
+impl Outcome {
+    pub(super) fn new(status: CheckStatus, output: String) -> Self {
+        Self { status, status_code: 0, output }
+    }
+}
+
+/// A plain or encrypted connection.
+pub(super) trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Connection for T {}
+
+pub(super) struct Probe {
+    check: Arc<Check>,
+    target: Result<Target, String>,
+    timeout: Duration,
+    tls: Option<ProbeTls>,
+}
+
+impl Probe {
+    pub(super) fn new(check: Arc<Check>, target: Result<Target, String>, timeout: Duration) -> Self {
+        Self { check, target, timeout, tls: None }
+    }
+
+    pub(super) async fn run(&mut self) -> CheckResult {
+        let timeout = self.timeout;
+        let outcome = match self.target.clone() {
+            Ok(Target::Address { host, port }) => {
+                let attempt = tokio::time::timeout(timeout, self.call(&host, port)).await;
+                attempt.unwrap_or_else(|_| Err(format!("no response in {timeout:?}")))
+            }
+            Ok(Target::Task { process, exe }) => script(&self.check.check, process, exe, timeout).await,
+            Err(why) => Err(why),
+        };
+        let Outcome { status, status_code, output } = outcome.unwrap_or_else(|why| Outcome::new(CheckStatus::Critical, why));
+        CheckResult { status, output, status_code, at: clock::now() }
+    }
+
+    async fn call(&mut self, host: &str, port: u16) -> Result<Outcome, String> {
+        let (check, to) = (self.check.clone(), host_and_port(host, port.into()));
+        let check = &check.check;
+        let outcome = async {
+            let stream = TcpStream::connect(&to).await.map_err(|e| e.to_string())?;
+            match check.check_type.as_str() {
+                "http" if check.protocol == "https" => http::call(self.encrypt(stream, host, "http/1.1").await?, check, &to).await,
+                "http" => http::call(Box::new(stream), check, &to).await,
+                "grpc" if check.grpc_use_tls => grpc::call(self.encrypt(stream, host, "h2").await?, check, &to).await,
+                "grpc" => grpc::call(Box::new(stream), check, &to).await,
+                _ => Ok(Outcome::new(CheckStatus::Passing, format!("{to} accepts connections"))),
+            }
+        };
+        outcome.await.map_err(|why| format!("{to}: {why}"))
+    }
+
+    async fn encrypt(&mut self, stream: TcpStream, host: &str, protocol: &'static str) -> Result<Box<dyn Connection>, String> {
+        let (check, skip_verify) = (&self.check.check, self.check.check.tls_skip_verify);
+        let tls = match self.tls.clone() {
+            Some(tls) => tls,
+            None => {
+                let loaded = tokio::task::spawn_blocking(move || ProbeTls::new(protocol, skip_verify)).await.map_err(|e| e.to_string())?;
+                self.tls.insert(loaded.map_err(|e| e.to_string())?).clone()
+            }
+        };
+        let name = if check.tls_server_name.is_empty() { host } else { &check.tls_server_name };
+        match tls.connect(name, stream).await {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(error) if error.to_string().contains("invalid peer certificate") => {
+                Err(format!("{error}; set tls_server_name, or tls_skip_verify to accept any certificate"))
+            }
+            Err(error) => Err(format!("TLS handshake: {error}")),
+        }
+    }
+}
+
+/// Exit code 0 passes, 1 is a warning, and anything else is critical.
+async fn script(check: &ServiceCheck, process: Arc<TaskProcess>, exe: PathBuf, timeout: Duration) -> Result<Outcome, String> {
+    let command = [std::slice::from_ref(&check.command), &check.args].concat();
+    // In its own task, so that the helper process is reaped even if the check is cancelled.
+    let ended = tokio::spawn(exec::alone(process, command, exe, timeout)).await.map_err(|e| e.to_string())?;
+    let (code, output) = ended?;
+    let code = code.ok_or_else(|| format!("killed after the timeout of {timeout:?}{output}"))?;
+    let status = match code {
+        0 => CheckStatus::Passing,
+        1 => CheckStatus::Warning,
+        _ => CheckStatus::Critical,
+    };
+    Ok(Outcome::new(status, format!("exit code {code}{output}")))
+}

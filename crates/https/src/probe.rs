@@ -1,0 +1,81 @@
+//! TLS for health checks, which use no proxy and may accept any certificate.
+
+use crate::TrustError;
+use rustls::{
+    ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
+    pki_types::{CertificateDer, ServerName, UnixTime},
+};
+use std::{io, sync::Arc};
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsConnector, client::TlsStream};
+
+/// Makes the TLS connections of one check.
+#[derive(Clone)]
+pub struct ProbeTls(TlsConnector);
+
+impl ProbeTls {
+    /// Offers `protocol` by ALPN. Unless `skip_verify` is set, it reads the system's CAs, which blocks.
+    ///
+    /// # Errors
+    /// When the system has no CAs.
+    pub fn new(protocol: &str, skip_verify: bool) -> Result<Self, TrustError> {
+        let mut tls = if skip_verify {
+            let verifier = Arc::new(AnyCertificate(crate::provider().signature_verification_algorithms));
+            let builder = ClientConfig::builder_with_provider(crate::provider()).with_safe_default_protocol_versions()?;
+            builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
+        } else {
+            crate::trust(None)?
+        };
+        tls.alpn_protocols = vec![protocol.into()];
+        Ok(Self(Arc::new(tls).into()))
+    }
+
+    /// Performs the handshake with the server of this name or address.
+    ///
+    /// # Errors
+    /// When the name is invalid, or the handshake fails.
+    pub async fn connect(&self, name: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let name = ServerName::try_from(name.to_owned()).map_err(|_| io::Error::other(format!("{name:?} is not a TLS server name")))?;
+        self.0.connect(name, stream).await
+    }
+}
+
+#[derive(Debug)]
+struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signed, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signed, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}

@@ -1,0 +1,52 @@
+//! The health of checks, and of the service instances that they belong to.
+
+use super::{Service, ServiceCheck, ServiceRegistration};
+use std::collections::BTreeMap;
+
+words! {
+    /// The status of a check or of a service instance, from worst to best.
+    pub enum CheckStatus { Critical = "critical", Warning = "warning", Passing = "passing" }
+}
+
+wire! {
+    /// A check's status as its client reported it. It changes with the status, not with every result.
+    pub struct CheckState {
+        "Name" name: String,
+        "Service" service: String,
+        "Status" status: CheckStatus,
+        /// The start of the result that led to a status other than `passing`. Empty before the first result.
+        "Output" output: String,
+    }
+}
+
+/// An allocation's checks, by [`Service::check_id`].
+pub type CheckStates = BTreeMap<String, CheckState>;
+
+impl Service {
+    /// Identifies a check within its allocation. `owner` is the task's name, or `group-` and the group's name.
+    pub fn check_id(&self, owner: &str, position: usize) -> String {
+        format!("{owner}/{}/{}/{position}", self.name, self.port_label)
+    }
+
+    /// The worst status of its checks. One that is not reported yet leaves an existing instance at its `previous` status.
+    pub fn status(&self, owner: &str, reported: &CheckStates, previous: Option<CheckStatus>) -> CheckStatus {
+        let of = |(position, check): (usize, &ServiceCheck)| {
+            reported.get(&self.check_id(owner, position)).map(|state| state.status).or(previous).unwrap_or_else(|| check.initial())
+        };
+        self.checks.iter().enumerate().map(of).min().unwrap_or(CheckStatus::Passing)
+    }
+}
+
+impl ServiceCheck {
+    /// Its status before the first result.
+    pub fn initial(&self) -> CheckStatus {
+        self.initial_status.parse().unwrap_or_default()
+    }
+}
+
+impl ServiceRegistration {
+    /// Its status. Registrations from before cluster version 13 have none, and count as passing.
+    pub fn health(&self) -> CheckStatus {
+        self.status.unwrap_or(CheckStatus::Passing)
+    }
+}
