@@ -3,6 +3,7 @@
 mod acl;
 mod allocation;
 mod batch;
+pub mod consul;
 mod identity;
 mod plan;
 mod rollout;

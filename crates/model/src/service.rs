@@ -112,6 +112,22 @@ wire! {
     }
 }
 
+impl ServiceRegistration {
+    /// Its weights, which are 1 unless the job sets them.
+    pub fn effective_weights(&self) -> ServiceWeights {
+        self.weights.clone().unwrap_or(ServiceWeights { passing: 1, warning: 1 })
+    }
+
+    /// Its tagged addresses as name, host and port. One without a port has the service's.
+    pub fn tagged_endpoints(&self) -> impl Iterator<Item = (&str, &str, i64)> {
+        self.tagged_addresses.iter().map(|(name, address)| {
+            let split = address.rsplit_once(':').filter(|(host, _)| host.ends_with(']') || !host.contains(':'));
+            let (host, port) = split.and_then(|(host, port)| Some((host, port.parse().ok()?))).unwrap_or((address, self.port));
+            (name.as_str(), host.trim_matches(['[', ']']), port)
+        })
+    }
+}
+
 /// The provider that floe serves by itself.
 pub const PROVIDER_NATIVE: &str = "nomad";
 /// The provider of jobs written for Consul. floe serves these too, and registers them in a node's Consul if it has one.

@@ -1,6 +1,6 @@
 //! The functions that templates may call, beside Go's own, by their names.
 
-use crate::{data, lookup, numbers, outside, sprig, text, values::Store};
+use crate::{catalog, data, lookup, numbers, outside, sprig, text, values::Store};
 use gtmpl_ng::Func;
 
 /// Name and function of all.
@@ -18,6 +18,8 @@ const OWN: &[(&str, Func)] = &[
     ("nomadVarListSafe", lookup::nomad_var_list_safe),
     ("nomadService", lookup::nomad_service),
     ("nomadServices", lookup::nomad_services),
+    ("service", catalog::service),
+    ("services", catalog::services),
     ("file", lookup::file),
     ("secret", outside::secret),
     ("secrets", crate::vault::secrets),
@@ -96,8 +98,6 @@ pub(crate) fn of(store: Store) -> &'static [&'static str] {
 
 /// Functions that other renderers of the same templates have, so that the error can say that they are to come.
 const NOT_YET: &[&str] = &[
-    "services",
-    "service",
     "connect",
     "partitions",
     "peerings",

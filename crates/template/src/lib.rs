@@ -7,6 +7,7 @@
 
 mod builtins;
 mod bytes;
+mod catalog;
 mod data;
 mod delimiters;
 mod functions;

@@ -102,7 +102,7 @@ pub(crate) fn between(name: &str, args: &[Value], least: usize, most: usize) -> 
     }
 }
 
-fn variable(key: &str) -> Option<String> {
+pub(crate) fn variable(key: &str) -> Option<String> {
     SESSION.with(|s| s.borrow().values.env.get(key).cloned())
 }
 
@@ -277,7 +277,7 @@ fn choose<'a>(instances: &'a [ServiceRegistration], count: usize, key: &str) -> 
     chosen.into_iter().take(count).map(|(_, instance)| instance).collect()
 }
 
-fn tags(tags: &[String]) -> Value {
+pub(crate) fn tags(tags: &[String]) -> Value {
     let mut sorted = tags.to_vec();
     sorted.sort();
     Value::Array(sorted.into_iter().map(Value::from).collect())

@@ -1,5 +1,6 @@
 //! What templates come to, function by function, and what they never tell.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+mod catalog;
 mod nomad;
 
 use super::*;
@@ -364,7 +365,7 @@ fn functions_of_sprig_do_what_they_do_there() {
 
 #[test]
 fn what_floe_does_not_have_is_named() {
-    assert_eq!(run("{{ service \"db\" }}"), Err(TemplateError::NotSupportedYet("service".to_owned())));
+    assert_eq!(run("{{ connect \"db\" }}"), Err(TemplateError::NotSupportedYet("connect".to_owned())));
     assert_eq!(run("{{ sprig_now }}"), Err(TemplateError::NotSupportedYet("sprig_now".to_owned())));
     assert!(matches!(run("{{ nonsense }}"), Err(TemplateError::Parse(m)) if m.contains("nonsense")));
     assert!(matches!(run("{{ if }}"), Err(TemplateError::Parse(_))));

@@ -58,6 +58,10 @@ pub enum Dependency {
     Key(String),
     /// All keys below this folder in Consul.
     Tree(String),
+    /// The instances of a service in the node's Consul, as `NAME` or `NAME@DATACENTER`.
+    ConsulService(String),
+    /// The names of all services in the node's Consul.
+    ConsulServices,
 }
 
 impl Dependency {
@@ -65,7 +69,7 @@ impl Dependency {
     pub fn store(&self) -> Option<Store> {
         match self {
             Dependency::Secret(_) | Dependency::Vault(_) => Some(Store::Vault),
-            Dependency::Key(_) | Dependency::Tree(_) => Some(Store::Consul),
+            Dependency::Key(_) | Dependency::Tree(_) | Dependency::ConsulService(_) | Dependency::ConsulServices => Some(Store::Consul),
             Dependency::Variable(_) | Dependency::Variables(_) | Dependency::Service(_) | Dependency::Services | Dependency::File(_) => {
                 None
             }
@@ -85,6 +89,8 @@ impl fmt::Display for Dependency {
             Dependency::Secret(path) => write!(f, "secret {path}"),
             Dependency::Key(path) => write!(f, "key {path}"),
             Dependency::Tree(folder) => write!(f, "the keys below {folder}"),
+            Dependency::ConsulService(name) => write!(f, "service {name} in Consul"),
+            Dependency::ConsulServices => f.write_str("the list of services in Consul"),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The service catalog: health, Consul compatibility and DNS.
 
+mod consul;
 mod health;
 
 use crate::{

@@ -2,7 +2,7 @@
 //!
 //! What was found stays while a store is away. What is missing or in trouble is looked for sooner than the rest.
 
-mod consul;
+pub(crate) mod consul;
 mod vault;
 
 use super::{Values, Why, table::Key};
@@ -212,6 +212,8 @@ impl Looker {
             Dependency::Secret(path) => vault::secret(service, &self.mounts, path, is_known).await,
             Dependency::Key(path) => consul::key(service, path).await,
             Dependency::Tree(folder) => consul::tree(service, folder).await,
+            Dependency::ConsulService(name) => consul::instances(service, name).await,
+            Dependency::ConsulServices => consul::names(service).await,
             Dependency::Variable(_)
             | Dependency::Variables(_)
             | Dependency::Vault(_)

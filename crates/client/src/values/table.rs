@@ -137,6 +137,7 @@ impl Table {
                 Dependency::Service(name) => (rpc::SERVICE, name.as_str()),
                 Dependency::Services => (rpc::SERVICES, ""),
                 Dependency::File(_) | Dependency::Secret(_) | Dependency::Key(_) | Dependency::Tree(_) | Dependency::Vault(_) => continue,
+                Dependency::ConsulService(_) | Dependency::ConsulServices => continue,
             };
             question.wants.push(Want {
                 alloc: reader.alloc.clone(),
@@ -297,6 +298,7 @@ fn found(dependency: &Dependency, value: rpc::Value) -> Found {
         }
         // Nobody asks a server for one.
         Dependency::File(_) | Dependency::Secret(_) | Dependency::Key(_) | Dependency::Tree(_) | Dependency::Vault(_) => Found::Absent,
+        Dependency::ConsulService(_) | Dependency::ConsulServices => Found::Absent,
     }
 }
 

@@ -101,7 +101,7 @@ fn check_statuses_are_dropped_before_version_13() {
         w.run(Command::SetClusterVersion { version });
         let mut n = (**w.state.nodes().next().unwrap()).clone();
         n.attributes.extend(is_new.then(|| (SERVICE_HEALTH.to_owned(), "1".to_owned())));
-        w.add_node(n);
+        w.add(n);
         let mut job = web("a");
         job.task_groups[0].services[0].checks = vec![ServiceCheck { check_type: "tcp".to_owned(), ..ServiceCheck::default() }];
         w.register(&job);

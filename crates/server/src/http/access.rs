@@ -215,7 +215,7 @@ fn forbidden(words: &str) -> Failure {
 pub(super) fn shown_token(headers: &HeaderMap) -> Option<&str> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let bearer = || text(header::AUTHORIZATION.as_str())?.strip_prefix("Bearer ");
-    text(TOKEN_HEADER).or_else(bearer).map(str::trim).filter(|token| !token.is_empty())
+    text(TOKEN_HEADER).or_else(|| text(super::consul::TOKEN_HEADER)).or_else(bearer).map(str::trim).filter(|token| !token.is_empty())
 }
 
 /// A token by the hash of its secret. One that this server does not know may have been made a moment ago, by way of another.

@@ -16,6 +16,7 @@ mod blocking;
 mod builds;
 mod checks;
 mod children;
+mod consul;
 mod dependencies;
 mod deployments;
 mod eval_admin;
@@ -187,7 +188,7 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
         // Its body, if it has one, goes on for as long as the program does.
         return exec::answer(agent, request, id, who).await;
     }
-    let query = Query::parse(uri.query().unwrap_or("")).map_err(Failure::bad)?;
+    let query = Query::parse(&consul::query(&uri)).map_err(Failure::bad)?;
     // Every workload identity may discover services.
     let is_implicit = matches!((&who, &route), (Who::Workload(..), Route::Services | Route::Service(_)));
     if let Some(server) = agent.server.as_ref().filter(|_| !is_implicit) {

@@ -46,6 +46,7 @@ pub(super) async fn to_server(agent: &Agent, request: Request, who: &Who, max_bo
     if who.is_operator() && !super::access::shown_token(&headers).is_some_and(floe_model::identity::is_jwt) {
         // Root's token is this machine's own.
         headers.remove(floe_api::TOKEN_HEADER);
+        headers.remove(super::consul::TOKEN_HEADER);
         headers.remove(header::AUTHORIZATION);
         headers.extend(as_node());
     }

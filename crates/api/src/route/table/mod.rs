@@ -32,6 +32,8 @@ mod nodes;
 #[macro_use]
 mod services;
 #[macro_use]
+mod consul;
+#[macro_use]
 mod variables;
 #[macro_use]
 mod volumes;
@@ -61,6 +63,7 @@ collect! {[
     deployments
     nodes
     services
+    consul
     events
     variables
     volumes

@@ -1,10 +1,11 @@
-//! Keys and values of Consul.
+//! Keys and services of Consul.
 
 use super::{Failure, encoded, get};
 use crate::config::StoreSettings;
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
+use floe_api::types::consul::{ConsulHealthEntry, ConsulServices};
 use floe_https::service::{Answer, Service, Terms};
-use floe_template::Found;
+use floe_template::{Found, ServiceName};
 use serde::Deserialize;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,7 +16,7 @@ struct Pair {
     value: Option<String>,
 }
 
-pub(super) fn terms(settings: &StoreSettings) -> Terms {
+pub(crate) fn terms(settings: &StoreSettings) -> Terms {
     super::terms(settings, "x-consul-token", Vec::new())
 }
 
@@ -41,6 +42,26 @@ pub(super) async fn tree(service: &Service, folder: &str) -> Result<Found, Failu
         below.insert(name.to_owned(), value);
     }
     Ok(Found::Tree(Arc::new(below)))
+}
+
+/// The instances of `NAME` or `NAME@DATACENTER`, whatever their status.
+pub(super) async fn instances(service: &Service, wanted: &str) -> Result<Found, Failure> {
+    let (name, datacenter) = wanted.split_once('@').unwrap_or((wanted, ""));
+    let path = format!("/v1/health/service/{}?dc={}", encoded(name), encoded(datacenter));
+    let entries: Vec<ConsulHealthEntry> = json(service, &path).await?;
+    Ok(Found::Service(Arc::new(entries.into_iter().map(Into::into).collect())))
+}
+
+/// The names of all services.
+pub(super) async fn names(service: &Service) -> Result<Found, Failure> {
+    let services: ConsulServices = json(service, "/v1/catalog/services").await?;
+    Ok(Found::Services(Arc::new(services.into_iter().map(|(name, tags)| ServiceName { name, tags }).collect())))
+}
+
+async fn json<T: serde::de::DeserializeOwned>(service: &Service, path: &str) -> Result<T, Failure> {
+    let response = get(service, path, words, "\"read\" on services and nodes").await?;
+    let parsed = response.and_then(|response| serde_json::from_slice(&response.body).ok());
+    parsed.ok_or_else(|| Failure::Trouble("not a Consul response: check the address".to_owned()))
 }
 
 fn right(path: &str) -> String {

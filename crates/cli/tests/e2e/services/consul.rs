@@ -1,0 +1,40 @@
+//! Jobs written for Consul, on a cluster without one.
+
+use super::{checked, page, wait_health};
+use crate::{
+    following::following,
+    http::Request,
+    job::service,
+    world::{HOST, eventually, world},
+};
+use serde_json::json;
+use std::fs;
+
+#[test]
+fn templates_and_consuls_routes_follow_the_health_of_an_instance() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let api = agent.api();
+        let alloc = api.run_one(&checked("web").group(|g| g["Services"][0]["Provider"] = json!("consul")));
+        let port = wait_health(&agent, "web", "passing")["Port"].clone();
+        let source = "{{ range services }}{{ .Name }}{{ end }}:{{ range service `blue.web` }} {{ .Node }} {{ .Address }}:{{ .Port }}{{ end }}";
+        let reader = api.run_one(&following(service("reader", "exec sleep 10000"), source, "local/out", |t| t["ChangeMode"] = json!("noop")));
+        let rendered = || fs::read_to_string(agent.data().join(format!("alloc/{reader}/t/local/out"))).unwrap();
+        assert_eq!(rendered(), format!("web: n1 {HOST}:{port}"));
+
+        assert_eq!(api.get("/v1/catalog/services"), json!({ "web": ["blue"] }));
+        assert_eq!(api.get("/v1/catalog/service/web?tag=blue&dc=dc1&stale=")[0]["ServicePort"], port);
+        for query in ["tag=blue&tag=green", "dc=dc2", "ns=other"] {
+            assert_eq!(api.get(&format!("/v1/catalog/service/web?{query}")), json!([]), "{query}");
+        }
+        assert_eq!(api.send(Request::get("/v1/catalog/services?node-meta=a:b")).status(), 400);
+        let passing = api.send(Request::get("/v1/health/service/web?passing"));
+        assert_eq!(passing.json()[0]["Service"]["Meta"], json!({ "job": "web" }));
+
+        fs::remove_file(page(&agent, &alloc)).unwrap();
+        let index = passing.header("x-consul-index").unwrap();
+        assert_eq!(api.get(&format!("/v1/health/service/web?passing=1&index={index}&wait=60000ms")), json!([]));
+        assert_eq!(api.get("/v1/health/state/any")[0]["Status"], "critical");
+        eventually("the template drops the instance", || (rendered() == "web:").then_some(()));
+    });
+}

@@ -1,0 +1,100 @@
+//! The built-in catalog in the format of Consul's API, for Traefik, Prometheus and other readers.
+
+use super::{
+    Ctx,
+    answer::{Failure, Meta, Reply},
+};
+use axum::http::Uri;
+use floe_api::{
+    INDEX_HEADER, KNOWN_LEADER_HEADER, LAST_CONTACT_HEADER,
+    types::consul::{ConsulCatalogEntry, ConsulCheck, ConsulHealthEntry, ConsulServices},
+};
+use floe_model::{ServiceRegistration, service::CheckStatus, service_name};
+use floe_state::{Change, State, Table, Topic};
+use serde::Serialize;
+use std::{borrow::Cow, sync::Arc};
+
+/// Where Consul's clients send their token.
+pub(super) const TOKEN_HEADER: &str = "x-consul-token";
+
+/// Parameters of Consul that would change the result, or carry a token.
+const UNSUPPORTED: [&str; 6] = ["node-meta", "near", "peer", "partition", "sameness-group", "token"];
+
+/// A request's query. On these routes `ns` is renamed, so that access control sees the namespace.
+pub(super) fn query(uri: &Uri) -> Cow<'_, str> {
+    let query = uri.query().unwrap_or_default();
+    if !["/v1/catalog/", "/v1/health/"].iter().any(|prefix| uri.path().starts_with(prefix)) {
+        return query.into();
+    }
+    let rename = |pair: &str| pair.strip_prefix("ns=").map_or_else(|| pair.to_owned(), |value| format!("namespace={value}"));
+    query.split('&').map(rename).collect::<Vec<_>>().join("&").into()
+}
+
+pub(super) async fn services(ctx: &Ctx) -> Result<Reply, Failure> {
+    let (instances, meta) = instances(ctx, None).await?;
+    let mut services = ConsulServices::new();
+    for instance in instances {
+        services.entry(instance.service_name.clone()).or_default().extend(instance.tags.iter().cloned());
+    }
+    for tags in services.values_mut() {
+        tags.sort();
+        tags.dedup();
+    }
+    reply(ctx, &services, meta)
+}
+
+pub(super) async fn catalog(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
+    let (instances, meta) = instances(ctx, Some(&name)).await?;
+    reply(ctx, &instances.iter().map(|instance| ConsulCatalogEntry::from(&**instance)).collect::<Vec<_>>(), meta)
+}
+
+pub(super) async fn health(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
+    let only_passing = ctx.query.flag("passing").map_err(Failure::bad)?;
+    let (instances, meta) = instances(ctx, Some(&name)).await?;
+    let wanted = instances.iter().filter(|instance| !only_passing || instance.health() == CheckStatus::Passing);
+    reply(ctx, &wanted.map(|instance| ConsulHealthEntry::from(&**instance)).collect::<Vec<_>>(), meta)
+}
+
+pub(super) async fn checks(ctx: &Ctx) -> Result<Reply, Failure> {
+    let (instances, meta) = instances(ctx, None).await?;
+    reply(ctx, &instances.iter().map(|instance| ConsulCheck::from(&**instance)).collect::<Vec<_>>(), meta)
+}
+
+/// The instances of one service or of all, as far as the query selects them and the caller may read them.
+async fn instances(ctx: &Ctx, name: Option<&str>) -> Result<(Vec<Arc<ServiceRegistration>>, Meta), Failure> {
+    if let Some(parameter) = UNSUPPORTED.iter().find(|parameter| ctx.query.get(parameter).is_some_and(|value| !value.is_empty())) {
+        return Err(Failure::bad(format!("not supported yet: query parameter {parameter}")));
+    }
+    let namespace = ctx.query.namespace();
+    let one = name.filter(|_| namespace != "*");
+    let row = |name| Topic::Row(Change::Service { namespace: namespace.clone(), name });
+    let topics = match one {
+        Some(name) => service_name::aliases(name).chain([name.to_owned()]).map(row).collect(),
+        None => vec![Topic::Table(Table::Services)],
+    };
+    let (state, meta) = ctx.state_after(topics, |state: &State| state.table_index(Table::Services)).await?;
+    let mut found = match one {
+        Some(name) => state.resolve_service(&namespace, name),
+        None => state.services().filter(|instance| name.is_none_or(|name| instance.service_name == name)).cloned().collect(),
+    };
+    let datacenter = ctx.query.get("dc").filter(|name| !name.is_empty());
+    found.retain(|instance| {
+        let has_tags = ctx.query.all("tag").all(|tag| tag.is_empty() || instance.tags.iter().any(|own| own == tag));
+        has_tags && ctx.wants_namespace(&instance.namespace) && datacenter.is_none_or(|name| instance.datacenter == name)
+    });
+    Ok((found, meta))
+}
+
+/// Consul's clients fail without its names for the headers.
+fn reply(ctx: &Ctx, value: &impl Serialize, meta: Meta) -> Result<Reply, Failure> {
+    let mut response = Reply::read(value, meta)?.into_response(ctx.query.flag("pretty").map_err(Failure::bad)?);
+    let headers = response.headers_mut();
+    for (own, of_consul) in
+        [(INDEX_HEADER, "x-consul-index"), (KNOWN_LEADER_HEADER, "x-consul-knownleader"), (LAST_CONTACT_HEADER, "x-consul-lastcontact")]
+    {
+        if let Some(value) = headers.get(own).cloned() {
+            headers.insert(of_consul, value);
+        }
+    }
+    Ok(Reply::Raw(response))
+}
