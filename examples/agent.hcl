@@ -308,6 +308,14 @@ client {
   #   trust_nodes = false # accept packages from other nodes without a trusted signature
   # }
 
+  # Service names for tasks: docs/guide/services.md.
+  # dns {
+  #   enabled        = true
+  #   upstreams      = [] # by default those in /etc/resolv.conf
+  #   host_address   = "" # a loopback address for the host's resolver, such as 127.0.0.153
+  #   consul_address = "" # where unknown .consul names go; 127.0.0.1:8600 with a consul block
+  # }
+
   # Container images: docs/guide/images.md.
   # images {
   #   gc_delay   = "1h"           # how long unused images are kept

@@ -8,6 +8,7 @@ mod check;
 mod containers;
 mod decode;
 mod dev_key;
+mod dns;
 mod document;
 mod drivers;
 mod file;
@@ -124,6 +125,7 @@ pub struct AgentConfig {
     pub(crate) host_namespaces: bool,
     pub(crate) containers: floe_client::ContainerPolicy,
     pub(crate) cni: floe_client::CniSettings,
+    pub(crate) dns: Option<floe_client::DnsSettings>,
     /// Images of containers.
     pub(crate) images: floe_client::ImageSettings,
     /// What tasks have downloaded for them.
@@ -275,6 +277,7 @@ impl AgentConfig {
             host_namespaces: file.client.host_namespaces.unwrap_or(false),
             containers: containers::policy(&file.client)?,
             cni: containers::cni(&file.client)?,
+            dns: dns::configured(&file.client.dns, file.consul.is_some())?,
             file,
         })
     }

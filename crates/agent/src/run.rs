@@ -509,6 +509,7 @@ fn client_config(common: &Common<'_>, servers: Servers, task_api: mpsc::Sender<T
         host_namespaces: config.host_namespaces,
         containers: config.containers.clone(),
         cni: config.cni.clone(),
+        dns: config.dns.clone().map(|dns| floe_client::DnsSettings { standby: config.mode == Mode::Leave, ..dns }),
         external_drivers: config.external_drivers.clone(),
         cdi_folders: match &client.cdi_spec_dirs {
             Some(folders) => folders.iter().map(PathBuf::from).collect(),

@@ -20,16 +20,19 @@
 //! | [`VOLUME`], by a server | [`AskVolume`] | [`VolumeAnswer`] |
 //! | [`DESIRED`] | [`WatchDesired`] | a stream of frames, each [`Desired`] |
 //! | [`VALUES`] | [`AskValues`] | [`Values`] |
+//! | [`CATALOG`] | [`WatchCatalog`] | a stream of frames, each [`CatalogFrame`](floe_model::service::feed::CatalogFrame) |
 //! | [`SIGN_IDENTITY`] | [`SignIdentity`] | [`SignedIdentity`]; 409 while this server cannot sign |
 //! | [`AUTHENTICATE`] | a token in the usual header | empty, or 403 |
 //!
 //! A frame is its length as four bytes, most significant first, and that many bytes of MessagePack; an empty frame is a sign of life.
 
+mod catalog;
 mod identity;
 mod values;
 
 use crate::node::MadeHostVolume;
 use bytes::{Buf, Bytes, BytesMut};
+pub use catalog::{CATALOG, WatchCatalog};
 use floe_model::{AllocId, Allocation, HostVolume, Node, NodeId, alloc::AllocUpdate};
 pub use identity::{AUTHENTICATE, SIGN_IDENTITY, SignIdentity, SignedIdentity};
 use serde::{Deserialize, Serialize};

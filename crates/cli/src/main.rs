@@ -34,6 +34,11 @@ fn main() -> ExitCode {
     if raw.len() == 2 && raw.get(1).is_some_and(|a| a == "fetch-artifacts") {
         return floe_artifacts::main();
     }
+    if let [_, command, dir] = raw.as_slice()
+        && command == floe_client::DNS_STANDBY_COMMAND
+    {
+        return floe_client::dns_standby_main(std::path::Path::new(dir));
+    }
     raw = argv::normalise(raw);
     let misused = if argv::is_plan(&raw) { ExitCode::from(commands::PLAN_UNKNOWN) } else { ExitCode::FAILURE };
     let matches = match args::Cli::command().try_get_matches_from(raw) {

@@ -47,6 +47,8 @@ pub struct ClientConfig {
     pub containers: crate::ContainerPolicy,
     /// CNI plugins and networks.
     pub cni: crate::CniSettings,
+    /// The DNS server; `None` if it is disabled.
+    pub dns: Option<crate::DnsSettings>,
     /// Drivers of the operator's: services that run tasks.
     pub external_drivers: Vec<ExternalDriver>,
     /// Folders with files about devices; what is in a later one counts.

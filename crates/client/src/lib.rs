@@ -17,6 +17,9 @@
 //! | asker ([`values`]) | what templates want to read | one call for all of it, which waits; what came of it |
 //! | looker ([`values`]), one for each store that is configured | what templates want of it, and time | what Vault or Consul has |
 //! | forwarder (`floe-forward`), one for each that is configured | the tasks' log files | their lines, elsewhere |
+//! | catalog follower ([`catalog`]) | the servers' feed of service instances | the node's catalog, and its journal |
+//! | Consul registrar ([`catalog`]), if Consul is configured | this node's instances in the catalog | registrations in Consul |
+//! | DNS server ([`dns`]) | queries, the catalog | responses; a standby process that responds while no agent runs |
 //! | probe ([`runner`]), one per check of a service | what the service answers | results, for the runner |
 //! | follower ([`runner`]), one per task that runs | what its templates read | files; restarts and signals, for the runner |
 //! | renewer ([`runner`]), one per task with tokens | time; the Vault requests of its templates | token files, Vault responses |
@@ -27,6 +30,7 @@
 //! Nothing here knows Raft or the scheduler.
 #![forbid(unsafe_code)]
 
+mod catalog;
 mod clock;
 mod config;
 mod container_policy;
@@ -36,6 +40,7 @@ mod db;
 mod devices;
 mod disk;
 mod disk_monitor;
+mod dns;
 mod drivers;
 mod exec;
 mod files;
@@ -72,6 +77,7 @@ pub use config::{
     ArtifactSettings, ClientConfig, Description, HostVolume, ImageSettings, JOB_PART, NAMESPACE_PART, Override, Reserve, StoreSettings,
 };
 pub use devices::DEFAULT_FOLDERS as DEFAULT_CDI_FOLDERS;
+pub use dns::{DnsSettings, STANDBY_COMMAND as DNS_STANDBY_COMMAND, standby_main as dns_standby_main};
 pub use fingerprint::network::default_interface;
 pub use floe_artifacts::Limits as ArtifactLimits;
 pub use floe_forward::{

@@ -95,7 +95,7 @@ impl Link {
         // It is there but cannot help, for instance because it knows no leader, or was itself removed and the leader refuses what it passes on:
         // another one may. What is refused because of this node the next one refuses as well.
         self.servers.failed(&server);
-        if response.status() == StatusCode::NOT_FOUND && [rpc::VALUES, rpc::TURN].contains(&path) {
+        if response.status() == StatusCode::NOT_FOUND && [rpc::VALUES, rpc::TURN, rpc::CATALOG].contains(&path) {
             return Err(LinkError::NotSupportedYet { what, server });
         }
         let status = response.status();
@@ -275,32 +275,53 @@ impl Link {
 
     /// Reads one stream to its end.
     async fn stream(&self, watch: &WatchDesired, frames: &mpsc::Sender<Desired>, index: &mut u64) -> Result<(), LinkError> {
-        let what = "watch desired allocations";
-        let (server, response) = self.post(what, rpc::DESIRED, watch).await?;
+        let mut stream = self.subscribe("watch desired allocations", rpc::DESIRED, watch).await?;
+        while let Some(desired) = stream.next::<Desired>().await? {
+            *index = desired.index.max(*index);
+            if frames.send(desired).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens a stream of frames.
+    pub(crate) async fn subscribe(&self, what: &'static str, path: &str, body: &impl Serialize) -> Result<Subscription, LinkError> {
+        let (server, response) = self.post(what, path, body).await?;
+        let chunks = response.into_body().into_data_stream();
+        Ok(Subscription { what, server, servers: self.servers.clone(), chunks, deframer: Deframer::default() })
+    }
+}
+
+/// A stream of frames from a server.
+pub(crate) struct Subscription {
+    what: &'static str,
+    server: String,
+    servers: Servers,
+    chunks: http_body_util::BodyDataStream<Incoming>,
+    deframer: Deframer,
+}
+
+impl Subscription {
+    /// The next message; `None` when the server ends the stream.
+    pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, LinkError> {
+        let (what, server) = (self.what, &self.server);
         let nonsense = |cause: String| LinkError::Nonsense { what, server: server.clone(), cause };
         let unreachable = |cause: String| {
-            self.servers.failed(&server);
+            self.servers.failed(server);
             LinkError::Unreachable { what, server: server.clone(), cause }
         };
-        let mut pieces = response.into_body().into_data_stream();
-        let mut deframer = Deframer::default();
         loop {
-            let piece: Bytes = match tokio::time::timeout(SILENCE, pieces.next()).await {
+            while let Some(message) = self.deframer.next_frame().map_err(|e| nonsense(e.to_string()))? {
+                if !message.is_empty() {
+                    return floe_model::msgpack::from_slice(&message).map(Some).map_err(|e| nonsense(e.to_string()));
+                }
+            }
+            match tokio::time::timeout(SILENCE, self.chunks.next()).await {
                 Err(_) => return Err(unreachable("no keepalive received".to_owned())),
-                Ok(None) => return Ok(()),
+                Ok(None) => return Ok(None),
                 Ok(Some(Err(e))) => return Err(unreachable(floe_errors::chain(&e))),
-                Ok(Some(Ok(piece))) => piece,
-            };
-            deframer.push(&piece);
-            while let Some(message) = deframer.next_frame().map_err(|e| nonsense(e.to_string()))? {
-                if message.is_empty() {
-                    continue;
-                }
-                let desired: Desired = floe_model::msgpack::from_slice(&message).map_err(|e| nonsense(e.to_string()))?;
-                *index = desired.index.max(*index);
-                if frames.send(desired).await.is_err() {
-                    return Ok(());
-                }
+                Ok(Some(Ok(chunk))) => self.deframer.push(&chunk),
             }
         }
     }

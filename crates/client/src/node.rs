@@ -199,6 +199,8 @@ impl Client {
         let mut node = fingerprint::node(&config, &memory.identity.node_id, &found);
         crate::networking::fingerprint(&config, network.as_ref(), no_bridge.as_deref(), &mut node).await;
         node.attributes.insert(floe_model::service::needs::SERVICE_HEALTH.to_owned(), "1".to_owned());
+        let (dns, dns_server) = crate::dns::prepare(&config, &paths, network.is_some()).await;
+        node.attributes.extend(dns.address.map(|address| (crate::dns::ADDRESS_ATTRIBUTE.to_owned(), address.to_string())));
         let metadata = Metadata::new(config.meta.clone(), std::mem::take(&mut memory.said));
         node.meta = metadata.now().meta;
         let drivers = drivers::first_look(&mut node).await;
@@ -240,12 +242,33 @@ impl Client {
             cores,
             zygote,
             metadata,
+            dns,
         });
         resume_all(&shared, &registry, memory, &broken).await;
         let found = shared.clone();
         // Some may have ended since the agent before this one.
         tokio::task::spawn_blocking(move || found.cores.spread());
-        Ok(Self::spawn(shared, registry, link, known))
+        let client = Self::spawn(shared, registry, link, known);
+        client.serve_catalog(dns_server).await;
+        Ok(client)
+    }
+
+    /// Starts the catalog's follower and its readers.
+    async fn serve_catalog(&self, dns_server: crate::dns::Prepared) {
+        use crate::catalog::{Follower, consul::Registrar, journal};
+        let Inner { shared, registry, registered, stop, tasks, .. } = &*self.inner;
+        let (dir, node) = (shared.paths.catalog(), shared.node().id.clone());
+        let (catalog, reader) = watch::channel(tokio::task::spawn_blocking(move || journal::load(&dir)).await.unwrap_or_default());
+        tasks.spawn(dns_server.run(reader.clone(), stop.clone()));
+        let consul = shared.config.stores.get(&floe_template::Store::Consul);
+        if let Some(settings) = consul {
+            let registrar = Registrar::new(settings.clone(), node.clone(), registry.clone());
+            tasks.spawn(stop.clone().run_until_cancelled_owned(registrar.run(reader)));
+        }
+        if consul.is_some() || shared.config.dns.is_some() {
+            let follower = Follower::new(shared.link.clone(), node, catalog, journal::Journal::new(shared.paths.catalog()));
+            tasks.spawn(stop.clone().run_until_cancelled_owned(follower.run(registered.clone())));
+        }
     }
 
     fn spawn(shared: Arc<Shared>, registry: Registry, link: Link, (devices, volumes, drivers): Known) -> Client {

@@ -49,6 +49,11 @@ impl NodePaths {
         self.shims.with_file_name("cni")
     }
 
+    /// The catalog's journal, and the files of the DNS standby.
+    pub(crate) fn catalog(&self) -> PathBuf {
+        self.shims.with_file_name("catalog")
+    }
+
     /// Copies of image archives that are being loaded.
     pub(crate) fn staged_archives(&self) -> PathBuf {
         self.shims.with_file_name("archives")

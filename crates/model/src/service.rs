@@ -1,5 +1,6 @@
 //! Services: what a job announces, and the registrations that others find.
 
+pub mod feed;
 mod health;
 mod interpolation;
 pub mod needs;

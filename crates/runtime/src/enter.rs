@@ -202,7 +202,10 @@ impl Drop for Entering {
 }
 
 /// Sends bytes with a descriptor.
-pub(crate) fn send_descriptor(socket: &UnixStream, bytes: &[u8], descriptor: BorrowedFd<'_>) -> io::Result<()> {
+///
+/// # Errors
+/// When the socket fails.
+pub fn send_descriptor(socket: &UnixStream, bytes: &[u8], descriptor: BorrowedFd<'_>) -> io::Result<()> {
     use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
     let descriptors = [descriptor.as_raw_fd()];
     let sent = sendmsg::<()>(
@@ -216,7 +219,10 @@ pub(crate) fn send_descriptor(socket: &UnixStream, bytes: &[u8], descriptor: Bor
 }
 
 /// Receives bytes, and the descriptor that came with them.
-pub(crate) fn receive_descriptor(socket: &UnixStream, bytes: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
+///
+/// # Errors
+/// When the socket fails.
+pub fn receive_descriptor(socket: &UnixStream, bytes: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
     let mut part = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
     // Room for one descriptor, aligned as the kernel wants it.
     let mut space = [0u64; 8];

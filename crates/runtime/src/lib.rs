@@ -50,7 +50,10 @@ mod zygote;
 
 pub use cgroup::{Cgroup, Layout, NEEDED_CONTROLLERS, TaskStats, Tree};
 pub use devices::{DeviceEdits, DeviceMount, DeviceNode, Hook, NodeType};
-pub use enter::{EXIT_BYTES, EnterError, EnterRequest, Entered, MAX_ENTER_COMMAND_BYTES, Streams, exit_status, resize};
+pub use enter::{
+    EXIT_BYTES, EnterError, EnterRequest, Entered, MAX_ENTER_COMMAND_BYTES, Streams, exit_status, receive_descriptor, resize,
+    send_descriptor,
+};
 pub use error::{SystemError, chain};
 pub use external::{DriverError, DriverState, ExternalDriver, ExternalTask, clear_leftovers};
 pub use namespaces::HostNamespaces;

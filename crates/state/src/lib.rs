@@ -64,6 +64,7 @@ pub mod restore;
 pub mod rollout;
 mod rows;
 pub mod scaling;
+pub mod service_feed;
 mod service_lookup;
 pub mod state;
 pub mod succession;

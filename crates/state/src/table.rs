@@ -2,7 +2,7 @@
 
 use crate::{digest::Digest, requests::Request};
 use floe_model::{Allocation, Deployment, Evaluation, Job, Node, ServiceRegistration, Variable, job::JobSubmission};
-use imbl::OrdMap;
+use imbl::{OrdMap, ordmap::DiffItem};
 use serde::Serialize;
 use std::{borrow::Borrow, ops::RangeBounds, sync::Arc};
 
@@ -98,6 +98,13 @@ struct Hashed<V> {
     digest: (u64, u64),
 }
 
+/// Rows are compared by their digests.
+impl<V> PartialEq for Hashed<V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.digest == other.digest
+    }
+}
+
 impl<K: Ord, V> Default for Rows<K, V> {
     fn default() -> Self {
         Self { rows: OrdMap::default(), sum: Digest::default() }
@@ -163,6 +170,14 @@ impl<K: Ord, V> Rows<K, V> {
 
     pub(crate) fn range<R: RangeBounds<K>>(&self, range: R) -> impl Iterator<Item = (&K, &V)> {
         self.rows.range(range).map(|(k, r)| (k, &r.row))
+    }
+
+    /// The rows that differ from those of an earlier clone, each with whether it still exists. Shared subtrees are skipped.
+    pub(crate) fn changes_since<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = (&'a V, bool)> {
+        old.rows.diff(&self.rows).map(|item| match item {
+            DiffItem::Add(_, new) | DiffItem::Update { new: (_, new), .. } => (&new.row, true),
+            DiffItem::Remove(_, old) => (&old.row, false),
+        })
     }
 
     /// The sum of the rows' hashes.

@@ -67,6 +67,8 @@ pub enum Input {
     PrepareFailed(String),
     /// Something that is worth knowing happened while they were made.
     Noted(String),
+    /// A service could not be registered in Consul. It is retried.
+    RegistrationFailed(String),
     /// What the tasks run is on the node, and the allocation that this one replaces may stop.
     Fetched,
     /// What a task runs could not be fetched yet.
@@ -402,6 +404,10 @@ impl AllocMachine {
             }
             Input::Prepared => {}
             Input::Noted(words) => self.tasks.values_mut().for_each(|task| task.note(events::setup(now, &words))),
+            Input::RegistrationFailed(message) => {
+                let running = self.tasks.values_mut().filter(|task| task.is_running());
+                running.for_each(|task| task.note(events::script_failed(now, &message, false)));
+            }
             Input::Fetched => self.tasks.values_mut().for_each(|task| task.note(events::fetched(now))),
             Input::NotFetched { task, error, downloads: true } => self.note(&task, events::download_failed(now, &error)),
             Input::NotFetched { task, error, downloads: false } => self.note(&task, events::driver_failed(now, &error)),

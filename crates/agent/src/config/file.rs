@@ -218,6 +218,7 @@ wire! {
         "images" images: ImagesBlock,
         "artifact" artifact: ArtifactBlock,
         "nix" nix: NixBlock,
+        "dns" dns: DnsBlock,
         "host_network" host_networks: BTreeMap<String, HostNetworkBlock>,
         "bind_wildcard_default_host_network" bind_wildcard_default_host_network: Option<bool>,
         "host_volume" host_volumes: BTreeMap<String, HostVolumeBlock>,
@@ -229,6 +230,14 @@ wire! {
         "chroot_env" chroot_env: BTreeMap<String, String>,
         "host_volumes_dir" host_volumes_dir: String,
         "host_volume_plugin_dir" host_volume_plugin_dir: String,
+    }
+
+    /// The node's DNS server.
+    pub(crate) struct DnsBlock {
+        "enabled" enabled: Option<bool>,
+        "upstreams" upstreams: Vec<String>,
+        "host_address" host_address: String,
+        "consul_address" consul_address: String,
     }
 
     /// What becomes of a node's work when its machine goes down.

@@ -1,5 +1,6 @@
 //! Templates, proxies and external services.
 
+mod catalog;
 mod events;
 mod programs;
 mod proxies;

@@ -1,6 +1,7 @@
 //! The service catalog: health, Consul compatibility and DNS.
 
 mod consul;
+mod dns;
 mod health;
 
 use crate::{
@@ -19,7 +20,7 @@ fn check(name: &str, mut fields: Value) -> Value {
 }
 
 /// A web server whose service has the job's name, and passes while [`page`] exists.
-fn checked(name: &str) -> Job {
+pub(crate) fn checked(name: &str) -> Job {
     web(name).announced(name, &["blue"]).group(|g| {
         g["Services"][0]["Checks"] = json!([check("page", json!({ "Type": "http", "Path": "/index.html" }))]);
         g["Services"][0]["Meta"] = json!({ "job": "${NOMAD_JOB_NAME}" });
@@ -27,7 +28,7 @@ fn checked(name: &str) -> Job {
     })
 }
 
-fn page(agent: &Agent, alloc: &str) -> PathBuf {
+pub(crate) fn page(agent: &Agent, alloc: &str) -> PathBuf {
     agent.data().join(format!("alloc/{alloc}/t/local/www/index.html"))
 }
 

@@ -102,6 +102,8 @@ pub(crate) struct Shared {
     pub(crate) zygote: floe_runtime::Zygote,
     /// What jobs see of the node as its meta.
     pub(crate) metadata: crate::metadata::Metadata,
+    /// The node's DNS server.
+    pub(crate) dns: crate::dns::Dns,
 }
 
 impl Shared {
@@ -136,6 +138,8 @@ pub(crate) enum Event {
     /// With what there is to tell about it.
     Prepared(Option<Attachment>, Option<String>),
     PrepareFailed(String),
+    /// A service could not be registered in Consul.
+    RegistrationFailed(String),
     /// A driver tells how far it is with the start of a task.
     Told(String, String),
     /// The templates of a task have something to tell.
@@ -183,6 +187,7 @@ pub(crate) struct Runner {
     machine: AllocMachine,
     attachment: Option<Attachment>,
     running: BTreeMap<String, Arc<TaskProcess>>,
+    dns_client: Option<crate::dns::DnsClient>,
     /// The tasks that were started last: each can be given up as long as it does not run.
     starting: BTreeMap<String, CancellationToken>,
     /// The checks that are being made.
@@ -231,6 +236,7 @@ impl Runner {
             alloc,
             machine,
             attachment: None,
+            dns_client: None,
             running: BTreeMap::new(),
             starting: BTreeMap::new(),
             probes: Probes::default(),
@@ -273,7 +279,7 @@ impl Runner {
         let allowed = limits::within(&alloc, shared.config.max_kill_timeout);
         let (machine, steps) = AllocMachine::recover(&allowed, &saved, found.recovered, clock::now(), jitter());
         let (mut runner, handle) = Self::build(shared, alloc.clone(), machine);
-        runner.attachment = found.attachment;
+        runner.attach(found.attachment);
         runner.followers = Followers::of(found.rendered);
         for (task, process) in found.running {
             let own = alloc.allocated_resources.tasks.get(&task).map(|held| held.cpu.reserved_cores.clone());
@@ -362,10 +368,11 @@ impl Runner {
             Event::NotFetched { task, error, downloads } => self.tell(Input::NotFetched { task, error, downloads }),
             Event::Prepared(attachment, told) => {
                 told.into_iter().for_each(|words| self.tell(Input::Noted(words)));
-                self.attachment = attachment;
+                self.attach(attachment);
                 crash::point("start: prepared");
                 self.prepared(Input::Prepared);
             }
+            Event::RegistrationFailed(message) => self.tell(Input::RegistrationFailed(message)),
             Event::Told(task, message) => self.tell(Input::Told { task, message }),
             Event::Templates(task, news) => self.hear_of_templates(task, news),
             Event::PrepareFailed(error) => {
@@ -494,6 +501,14 @@ impl Runner {
         }
     }
 
+    /// Keeps the allocation's network, and tells the DNS server whose address it has.
+    fn attach(&mut self, attachment: Option<Attachment>) {
+        let address = attachment.as_ref().and_then(|attachment| attachment.link.as_ref()).map(|link| link.address.into());
+        self.dns_client = None;
+        self.dns_client = Some(self.shared.dns.add_client(address, &self.alloc.namespace));
+        self.attachment = attachment;
+    }
+
     /// The allocation's network as tasks and servers see it.
     fn network_status(&self) -> Option<AllocNetworkStatus> {
         crate::networking::status(&self.shared.config.network, self.attachment.as_ref()?)
@@ -521,7 +536,7 @@ impl Runner {
     fn clean_up(&mut self) {
         let (shared, id, events) = (self.shared.clone(), self.alloc.id.clone(), self.events.clone());
         let tasks = task_names(&self.alloc);
-        self.attachment = None;
+        (self.attachment, self.dns_client) = (None, None);
         self.tidies.send_replace(true);
         tokio::spawn(async move {
             crash::point("stop: before it is tidied up");
@@ -631,6 +646,7 @@ pub(crate) fn attachment_id(id: &AllocId) -> &str {
 pub(crate) use artifacts::Fetched;
 pub(crate) use image::labels;
 pub(crate) use image::remove_scratch;
+pub(crate) use names::node_resolvers;
 pub(crate) use prepare::reconnect;
 pub(crate) use render::Record;
 pub(crate) use spec::{default_kill_signal, max_log_file_bytes};

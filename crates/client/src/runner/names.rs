@@ -22,6 +22,15 @@ pub(super) fn resolv_conf(wanted: &DnsConfig, network: Network) -> String {
     merge(wanted, network, &RESOLVERS.map(|path| fs::read_to_string(path).unwrap_or_default()))
 }
 
+/// The name servers that the node uses, except `own`.
+pub(crate) fn node_resolvers(own: &[IpAddr]) -> Vec<IpAddr> {
+    let of = |path: &&str| {
+        let listed = values(&fs::read_to_string(path).unwrap_or_default(), "nameserver");
+        listed.iter().filter_map(|server| server.parse().ok()).filter(|server| !own.contains(server)).collect::<Vec<_>>()
+    };
+    RESOLVERS.iter().map(of).find(|servers| !servers.is_empty()).unwrap_or_default()
+}
+
 /// With the container's own name at `address`, and `further` lines. `None` where the node's own file is to be shown, for it is too large to copy.
 pub(super) fn hosts(network: Network, (address, name): (&str, &str), further: &str) -> Option<String> {
     let of_node = (network == Network::OfNode).then(|| fs::read_to_string("/etc/hosts").ok()).flatten();

@@ -53,6 +53,8 @@ pub(super) struct Draft {
     pub(super) api_socket: Option<tokio_util::sync::DropGuard>,
     /// What the task says of name servers, in place of its group.
     pub(super) dns: Option<DnsConfig>,
+    /// The node's DNS server, if the task can reach it.
+    resolver: Option<std::net::Ipv4Addr>,
     /// What its own host name stands for.
     address: String,
     group: TaskGroup,
@@ -147,12 +149,14 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
     let stencil = Stencil { env: env.clone(), templates: task.templates.clone(), folders, secrets_are_new, has_vault_token, stores };
     let address = if netns.is_some() { alloc.network_status.as_ref().map(|n| n.address.clone()) } else { Some(node_address(shared)) };
     let address = address.filter(|address| !address.is_empty()).unwrap_or_else(|| "127.0.0.1".to_owned());
+    let is_bridged = floe_model::container_network::namespace_mode(group) == floe_model::network::NetworkMode::Bridge;
+    let resolver = shared.dns.address.filter(|_| netns.is_none() || is_bridged);
     let mut group = group.clone();
     if let Some(dns) = alloc.network_status.as_ref().and_then(|status| status.dns.clone()).filter(|_| is_isolated) {
         group.networks.resize_with(1, Default::default);
         group.networks.iter_mut().for_each(|network| network.dns = network.dns.take().or_else(|| Some(dns.clone())));
     }
-    Ok(Draft { spec, env, task: task.clone(), stencil, api_socket, dns: None, address, group, netns })
+    Ok(Draft { spec, env, task: task.clone(), stencil, api_socket, dns: None, resolver, address, group, netns })
 }
 
 impl Draft {
@@ -168,7 +172,7 @@ impl Draft {
 
     /// The same with the network of its group, and what belongs to it.
     pub(super) fn connected(self) -> TaskSpec {
-        let Draft { mut spec, env, group, netns, dns, address, .. } = self;
+        let Draft { mut spec, env, group, netns, dns, resolver, address, .. } = self;
         let network = if netns.is_some() { Network::Own } else { Network::OfNode };
         spec.netns = netns;
         if spec.driver == Driver::RawExec || (spec.driver == Driver::External && network == Network::OfNode) {
@@ -180,7 +184,10 @@ impl Draft {
         for value in of_group.iter_mut().flat_map(|dns| [&mut dns.servers, &mut dns.searches, &mut dns.options]).flatten() {
             *value = env.substitute(value);
         }
-        let dns = dns.or(of_group).or_else(|| (network == Network::Own).then(DnsConfig::default));
+        let mut dns = dns.or(of_group).or_else(|| (network == Network::Own || resolver.is_some()).then(DnsConfig::default));
+        if let Some(dns) = dns.as_mut().filter(|dns| dns.servers.is_empty()) {
+            dns.servers.extend(resolver.map(|address| address.to_string()));
+        }
         spec.resolv_conf = dns.map(|dns| names::resolv_conf(&dns, network));
         let aliases =
             group.tasks.iter().flat_map(|task| floe_model::container::strings(task, "network_aliases")).map(|name| env.interpolate(name));

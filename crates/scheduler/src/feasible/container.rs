@@ -50,7 +50,9 @@ impl Need<'_> {
             Self::ServiceFeature(name) => {
                 attribute(service::needs::SERVICE_HEALTH).is_none().then(|| format!("missing support for {name} (needs a newer floe)"))
             }
-            Self::BridgeIpv6 => attribute(BRIDGE_IPV6).is_none().then(|| "missing IPv6 bridge (client.bridge_network_subnet_ipv6)".to_owned()),
+            Self::BridgeIpv6 => {
+                attribute(BRIDGE_IPV6).is_none().then(|| "missing IPv6 bridge (client.bridge_network_subnet_ipv6)".to_owned())
+            }
             Self::Attribute(name, what) => (attribute(name) != Some("true")).then(|| format!("missing {what}")),
             Self::Capabilities(driver, request) => {
                 let (list, key) = needs::allow_caps(driver);

@@ -96,7 +96,8 @@ fn a_restart_deregisters_until_the_next_start_from_version_13() {
 fn check_statuses_are_dropped_before_version_13() {
     use CheckStatus::{Critical, Passing, Warning};
     // The cluster version, whether the client reports checks, and the status before and after a report.
-    for (version, is_new, expected) in [(12, true, [None; 2]), (13, true, [Some(Critical), Some(Warning)]), (13, false, [Some(Passing); 2])] {
+    for (version, is_new, expected) in [(12, true, [None; 2]), (13, true, [Some(Critical), Some(Warning)]), (13, false, [Some(Passing); 2])]
+    {
         let mut w = World::with_nodes(1);
         w.run(Command::SetClusterVersion { version });
         let mut n = (**w.state.nodes().next().unwrap()).clone();

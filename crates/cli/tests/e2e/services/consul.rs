@@ -17,8 +17,10 @@ fn templates_and_consuls_routes_follow_the_health_of_an_instance() {
         let api = agent.api();
         let alloc = api.run_one(&checked("web").group(|g| g["Services"][0]["Provider"] = json!("consul")));
         let port = wait_health(&agent, "web", "passing")["Port"].clone();
-        let source = "{{ range services }}{{ .Name }}{{ end }}:{{ range service `blue.web` }} {{ .Node }} {{ .Address }}:{{ .Port }}{{ end }}";
-        let reader = api.run_one(&following(service("reader", "exec sleep 10000"), source, "local/out", |t| t["ChangeMode"] = json!("noop")));
+        let source =
+            "{{ range services }}{{ .Name }}{{ end }}:{{ range service `blue.web` }} {{ .Node }} {{ .Address }}:{{ .Port }}{{ end }}";
+        let reader =
+            api.run_one(&following(service("reader", "exec sleep 10000"), source, "local/out", |t| t["ChangeMode"] = json!("noop")));
         let rendered = || fs::read_to_string(agent.data().join(format!("alloc/{reader}/t/local/out"))).unwrap();
         assert_eq!(rendered(), format!("web: n1 {HOST}:{port}"));
 

@@ -34,7 +34,10 @@ fn a_failing_instance_stays_listed_and_the_cli_shows_why() {
         assert!(world.floe(&["alloc", "checks", alloc]).ok().contains("failure"));
         let results = agent.api().get(&format!("/v1/client/allocation/{alloc}/checks"));
         let result = results.as_object().unwrap().values().next().unwrap();
-        assert_eq!(json!([result["Check"], result["Status"], result["StatusCode"], result["Mode"]]), json!(["page", "failure", 404, "healthiness"]));
+        assert_eq!(
+            json!([result["Check"], result["Status"], result["StatusCode"], result["Mode"]]),
+            json!(["page", "failure", 404, "healthiness"])
+        );
         fs::write(page(&agent, alloc), "").unwrap();
         wait_health(&agent, "web", "passing");
     });
@@ -45,7 +48,8 @@ fn scripts_run_in_the_task_and_a_hanging_check_affects_no_other() {
     world(|world| {
         let agent = world.start_agent("n1");
         let silent = TcpListener::bind((HOST, 0)).unwrap();
-        let script = |line: &str, timeout| json!({ "Type": "script", "Command": "/bin/sh", "Args": ["-c", line], "Timeout": seconds(timeout) });
+        let script =
+            |line: &str, timeout| json!({ "Type": "script", "Command": "/bin/sh", "Args": ["-c", line], "Timeout": seconds(timeout) });
         let port = silent.local_addr().unwrap().port().to_string();
         let services = [
             ("exits", script("echo ${NOMAD_TASK_NAME}; exit $(cat /local/code)", 20)),

@@ -158,7 +158,7 @@ fn rules_of_checks() {
         let problems = check("nomad", "http", fields);
         assert!(problems.len() == 1 && problems[0].contains(message), "{problems:?}");
     }
-    let weight = |passing: u32| changed(&[("/TaskGroups/0/Services/0/Weights", json!({"Passing": passing}))]).len();
+    let weight = |passing: u32| problems(&changed(&[("/TaskGroups/0/Services/0/Weights", json!({"Passing": passing}))])).len();
     assert_eq!((weight(65_535), weight(65_536)), (0, 1));
     let limit = json!({"Type": "tcp", "CheckRestart": {"Limit": -1}});
     assert_eq!(check("nomad", "http", limit), [format!("{at}: check_restart limit must be at least 0 (it is -1)")]);

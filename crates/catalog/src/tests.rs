@@ -1,0 +1,163 @@
+//! Queries against a small catalog.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
+
+use crate::{
+    Catalog,
+    dns::{Action, MAX_INSTANCES, MAX_QUERY_BYTES, Request, handle, is_failure, is_response_to, server_failure},
+};
+use floe_model::service::{
+    CheckStatus::{self, Critical, Passing, Warning},
+    feed::{CatalogFrame, Instance, InstanceKey},
+};
+use hickory_proto::{
+    op::{Message, MessageType, OpCode, Query, ResponseCode},
+    rr::{
+        Name,
+        RecordType::{self, A, AAAA, SRV},
+    },
+};
+use proptest::prelude::*;
+
+fn instance(namespace: &str, name: &str, address: &str, status: CheckStatus) -> Instance {
+    let key = InstanceKey { namespace: namespace.into(), name: name.to_owned(), id: address.to_owned() };
+    let (datacenter, tags) = ("dc1".to_owned(), vec![format!("is.{status}")]);
+    Instance { key, datacenter, tags, address: address.to_owned(), port: 80, status, weight: 3, for_consul: None }
+}
+
+fn catalog_of(put: Vec<Instance>) -> Catalog {
+    let mut catalog = Catalog::default();
+    catalog.apply([CatalogFrame { put, version: Some((1, 1)), ..CatalogFrame::default() }]);
+    catalog
+}
+
+fn catalog() -> Catalog {
+    catalog_of(vec![
+        instance("default", "Web", "10.0.0.1", Passing),
+        instance("default", "Web", "10.0.0.2", Warning),
+        instance("default", "Web", "10.0.0.3", Critical),
+        instance("default", "Web", "fd00::1", Passing),
+        instance("default", "db", "10.0.1.1", Passing),
+        instance("default", "down", "10.0.1.2", Critical),
+        instance("default", "rds", "db.example.com", Passing),
+        instance("team", "web", "10.0.2.1", Passing),
+    ])
+}
+
+fn query(name: &str, kind: RecordType) -> Vec<u8> {
+    let mut message = Message::new(7, MessageType::Query, OpCode::Query);
+    message.add_query(Query::query(Name::from_ascii(format!("{name}.")).unwrap(), kind));
+    message.to_vec().unwrap()
+}
+
+fn act(catalog: &Catalog, packet: &[u8], edit: impl FnOnce(&mut Request<'_>)) -> Action {
+    let mut request = Request { packet, namespace: &"default".into(), is_tcp: false, has_consul: false, seed: 0 };
+    edit(&mut request);
+    handle(catalog, request)
+}
+
+fn message(action: Action) -> Message {
+    let Action::Respond(packet) = action else { panic!("{action:?}") };
+    Message::from_vec(&packet).unwrap()
+}
+
+/// The answers, or the error code.
+fn ask(namespace: &str, name: &str, kind: RecordType) -> String {
+    let request = Request { packet: &query(name, kind), namespace: &namespace.into(), is_tcp: false, has_consul: false, seed: 0 };
+    let response = message(handle(&catalog(), request));
+    match response.metadata.response_code {
+        ResponseCode::NoError => response.answers.iter().map(|record| record.data.to_string()).collect::<Vec<_>>().join(", "),
+        code => format!("{code:?}"),
+    }
+}
+
+#[test]
+fn names_select_usable_instances() {
+    for (caller, name, kind, expected) in [
+        ("default", "WEB.service.floe", A, "10.0.0.1"),
+        ("default", "web.service.floe", AAAA, "fd00::1"),
+        ("default", "db.service.floe", AAAA, ""),
+        ("default", "web.team.service.floe", A, "10.0.2.1"),
+        ("team", "web.service.floe", A, "10.0.2.1"),
+        ("team", "db.service.floe", A, "NXDomain"),
+        ("team", "db.default.service.floe", A, "10.0.1.1"),
+        ("default", "down.service.floe", A, "NXDomain"),
+        ("default", "a.b.c.service.floe", A, "NXDomain"),
+        ("default", "service.floe", A, ""),
+        ("default", "_db._tcp.service.floe", SRV, "1 3 80 0a000101.addr.floe."),
+        ("default", "0a000101.addr.floe", A, "10.0.1.1"),
+        ("default", "rds.service.floe", SRV, "1 3 80 db.example.com."),
+        ("default", "web.service.consul", A, "10.0.0.1, 10.0.0.2"),
+        ("default", "is.warning.web.service.consul", A, "10.0.0.2"),
+        ("default", "team.web.service.consul", A, "NXDomain"),
+        ("default", "db.service.dc1.consul", A, "10.0.1.1"),
+        ("default", "db.service.dc2.consul", A, "NXDomain"),
+        ("default", "web.service.team.ns.dc1.dc.consul", A, "10.0.2.1"),
+        ("default", "_db._tcp.service.consul", SRV, "1 3 80 0a000101.addr.consul."),
+        ("default", "_db._other.service.consul", SRV, "NXDomain"),
+        ("team", "web.service.consul", A, "10.0.2.1"),
+        ("team", "db.service.consul", A, "10.0.1.1"),
+        ("default", "floe", RecordType::AXFR, "Refused"),
+    ] {
+        assert_eq!(ask(caller, name, kind), expected, "{name} {kind} in {caller}");
+    }
+}
+
+#[test]
+fn other_names_are_forwarded() {
+    let decide = |name, has_consul| act(&catalog(), &query(name, A), |request| request.has_consul = has_consul);
+    assert_eq!(decide("floe.example.com", false), Action::Forward);
+    assert_eq!([decide("vm.service.consul", true), decide("a.node.consul", true)], [Action::ForwardToConsul, Action::ForwardToConsul]);
+    assert_eq!(message(decide("db.service.consul", true)).answers.len(), 1);
+    assert_eq!(message(decide("vm.service.floe", true)).metadata.response_code, ResponseCode::NXDomain);
+    let (asked, failure) = (query("example.com", A), server_failure(&query("example.com", A)).unwrap());
+    assert!(is_response_to(&asked, &failure) && is_failure(&failure) && !is_response_to(&asked, &asked));
+}
+
+#[test]
+fn no_name_is_denied_before_the_first_update() {
+    let response = message(act(&Catalog::default(), &query("web.service.floe", A), |_| {}));
+    assert_eq!(response.metadata.response_code, ResponseCode::ServFail);
+}
+
+#[test]
+fn large_responses_are_truncated_and_rotate() {
+    let catalog = catalog_of((0..=MAX_INSTANCES).map(|n| instance("default", "big", &format!("fd00::{n:x}"), Passing)).collect());
+    let packet = query("big.service.floe", SRV);
+    let [first, second] = [0, 1].map(|seed| message(act(&catalog, &packet, |request| request.seed = seed)));
+    assert!(first.metadata.truncation && first.to_vec().unwrap().len() <= 512);
+    assert_eq!(first.answers[1], second.answers[0]);
+    let whole = message(act(&catalog, &packet, |request| request.is_tcp = true));
+    assert_eq!((whole.metadata.truncation, whole.answers.len(), whole.additionals.len()), (false, MAX_INSTANCES, MAX_INSTANCES));
+}
+
+#[test]
+fn responses_and_oversized_packets_are_dropped() {
+    let mut packet = query("example.com", A);
+    assert_eq!(act(&catalog(), &server_failure(&packet).unwrap(), |_| {}), Action::Drop);
+    packet.resize(MAX_QUERY_BYTES, 0);
+    assert_eq!(act(&catalog(), &packet, |_| {}), Action::Forward);
+    packet.push(0);
+    assert_eq!(act(&catalog(), &packet, |_| {}), Action::Drop);
+}
+
+#[test]
+fn updates_remove_instances_and_a_snapshot_reproduces_the_catalog() {
+    let (mut catalog, mut copy) = (catalog(), catalog_of(vec![instance("default", "old", "10.9.9.9", Passing)]));
+    let removed = vec![instance("team", "web", "10.0.2.1", Passing).key];
+    catalog.apply([CatalogFrame { removed, version: Some((2, 2)), ..CatalogFrame::default() }]);
+    assert_eq!(catalog.namespace_named("web", "team"), None);
+    copy.apply(catalog.snapshot());
+    assert_eq!(copy, catalog);
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_query_gets_a_valid_response_or_none(edits in prop::collection::vec((0..34_usize, any::<u8>()), 0..6), length in 0..60_usize) {
+        let mut packet = query("web.service.floe", SRV);
+        edits.into_iter().for_each(|(at, byte)| packet[at] = byte);
+        packet.truncate(length);
+        if let Action::Respond(response) = act(&catalog(), &packet, |_| {}) {
+            prop_assert!(is_response_to(&packet, &response) && response.len() <= 512);
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! The node's DNS server, as tasks and the host see it.
+
+use super::{checked, page, wait_health};
+use crate::{
+    command::run,
+    job::service,
+    world::{HOST, eventually, world},
+};
+use serde_json::json;
+use std::{
+    fs,
+    io::{Read, Write},
+    net::{Ipv4Addr, TcpStream, UdpSocket},
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::Duration,
+};
+
+/// The gateway of a world's first agent.
+const GATEWAY: &str = "172.26.64.1:53";
+const NXDOMAIN: u8 = 3;
+
+/// A query for the A records of a name.
+fn query(name: &str) -> Vec<u8> {
+    let labels = name.split('.').flat_map(|label| [u8::try_from(label.len()).unwrap()].into_iter().chain(label.bytes()));
+    b"\0\x07\x01\0\0\x01\0\0\0\0\0\0".iter().copied().chain(labels).chain(*b"\0\0\x01\0\x01").collect()
+}
+
+/// The address in the last record, or the response code.
+fn outcome(response: &[u8]) -> Result<Ipv4Addr, u8> {
+    if response[7] == 0 { Err(response[3] & 0x0f) } else { Ok((*response.last_chunk::<4>().unwrap()).into()) }
+}
+
+/// One attempt, without a retry. `None` if there is no response.
+fn exchange(server: &str, packet: &[u8], seconds: u64) -> Option<Vec<u8>> {
+    let (socket, mut buffer) = (UdpSocket::bind("0.0.0.0:0").unwrap(), [0; 512]);
+    socket.set_read_timeout(Some(Duration::from_secs(seconds))).unwrap();
+    socket.connect(server).unwrap();
+    socket.send(packet).unwrap();
+    socket.recv(&mut buffer).ok().map(|length| buffer[..length].to_vec())
+}
+
+fn lookup(server: &str, name: &str) -> Result<Ipv4Addr, u8> {
+    outcome(&exchange(server, &query(name), 20).expect("a response"))
+}
+
+#[test]
+fn tasks_resolve_passing_instances_of_their_namespace() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let api = agent.api();
+        let alloc = api.run_one(&checked("web"));
+        let port = wait_health(&agent, "web", "passing")["Port"].clone();
+        eventually("the name resolves", || lookup(GATEWAY, "web.service.floe").ok());
+        for mode in ["bridge", "host"] {
+            let script =
+                format!("curl -sS http://web.service.floe:{port} http://blue.web.service.consul:{port}; echo end; exec sleep 10000");
+            let caller = api.run_one(&service(mode, &script).network(mode));
+            assert_eq!(api.wait_output(&caller, "t", "end"), format!("{alloc}\n{alloc}\nend\n"), "{}", api.logs(&caller, "t", "stderr"));
+        }
+
+        world.floe(&["namespace", "apply", "team"]).ok();
+        let script =
+            "for name in web web.default; do echo $name=$(getent hosts $name.service.floe | cut -d' ' -f1); done; exec sleep 10000";
+        let other = service("other", script).network("bridge").set(|j| j["Namespace"] = json!("team"));
+        let file = world.file("other.json", json!({ "Job": other.json() }).to_string());
+        world.floe(&["job", "run", file.to_str().unwrap()]).ok();
+        let caller = crate::api::id(&api.get("/v1/job/other/allocations?namespace=team")[0]);
+        assert_eq!(api.wait_output(&caller, "t", "default="), format!("web=\nweb.default={HOST}\n"));
+        world.floe(&["job", "stop", "-namespace", "team", "other"]).ok();
+
+        fs::remove_file(page(&agent, &alloc)).unwrap();
+        eventually("the name is withdrawn", || (lookup(GATEWAY, "web.service.floe") == Err(NXDOMAIN)).then_some(()));
+    });
+}
+
+#[test]
+fn other_names_are_forwarded_only_for_the_node_and_garbage_harms_nothing() {
+    world(|world| {
+        let upstream = UdpSocket::bind("127.0.0.1:0").unwrap();
+        upstream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        // Nothing listens on the first one.
+        let dns = json!({ "upstreams": ["127.0.0.1:1", upstream.local_addr().unwrap()], "host_address": "127.0.0.153" });
+        let agent = world.agent("n1").set(|c| c["client"]["dns"] = dns).start();
+        let mock = thread::spawn(move || {
+            let mut buffer = [0; 512];
+            let (length, from) = upstream.recv_from(&mut buffer).unwrap();
+            let asked = buffer[..length].to_vec();
+            (buffer[2], buffer[7]) = (0x81, 1);
+            upstream.send_to(&[&buffer[..length], b"\xc0\x0c\0\x01\0\x01\0\0\0\0\0\x04\x0a\x01\x02\x03"].concat(), from).unwrap();
+            asked
+        });
+        world.outside(|| run(world.program("ip", &["route", "replace", "172.26.64.0/20", "via", &HOST.to_string()])).ok());
+        assert_eq!(world.outside(|| exchange(GATEWAY, &query("outsider.test"), 1)), None);
+
+        let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let pointer_loop = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\xc0\x0c\0\x01\0\x01";
+        for garbage in [&b""[..], b"\0", pointer_loop, &[0x3f; 100], &[0; 9_000]] {
+            sender.send_to(garbage, "127.0.0.153:53").unwrap();
+            drop(TcpStream::connect("127.0.0.153:53").unwrap().write_all(garbage));
+        }
+        assert_eq!(lookup("127.0.0.153:53", "example.test"), Ok(Ipv4Addr::new(10, 1, 2, 3)));
+        assert_eq!(mock.join().unwrap(), query("example.test"), "nothing else reached the upstream");
+        assert_eq!(lookup(GATEWAY, "example.test"), Err(2), "SERVFAIL once no upstream is left");
+
+        let (mut stream, packet, mut response) = (TcpStream::connect(GATEWAY).unwrap(), query("0a000001.addr.floe"), Vec::new());
+        stream.write_all(&[&[0, u8::try_from(packet.len()).unwrap()], packet.as_slice()].concat()).unwrap();
+        stream.shutdown(std::net::Shutdown::Write).unwrap();
+        stream.read_to_end(&mut response).unwrap();
+        assert_eq!(outcome(&response[2..]), Ok(Ipv4Addr::new(10, 0, 0, 1)));
+
+        // The standby would serve the host for another minute.
+        assert!(agent.terminate().success());
+        assert_eq!(lookup("127.0.0.153:53", "0a000001.addr.floe"), Ok(Ipv4Addr::new(10, 0, 0, 1)));
+        agent.reconfigure(|c| c["client"]["dns"] = json!({ "enabled": false }));
+        agent.start();
+    });
+}
+
+#[test]
+fn no_lookup_fails_whileagents_restart_and_the_server_is_away() {
+    world(|world| {
+        let server = world.agent("s1").server_only().start();
+        let client = world.agent("c1").client_of(&server).set(|c| c["client"]["bridge_network_subnet"] = json!("172.26.64.0/20")).start();
+        server.api().run_one(&checked("web"));
+        eventually("the name resolves", || lookup(GATEWAY, "web.service.floe").ok());
+        // The journal is written just after the update.
+        let journal = client.data().join("client/catalog/journal");
+        eventually("the journal has it", || fs::read(&journal).unwrap().windows(7).any(|word| word == b"passing").then_some(()));
+        assert!(server.terminate().success());
+        let is_done = AtomicBool::new(false);
+        thread::scope(|scope| {
+            let lookups = scope.spawn(|| {
+                for _ in (0..20_000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                    assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(HOST));
+                    thread::sleep(Duration::from_millis(2));
+                }
+            });
+            let restart = || {
+                assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(HOST));
+                let before = standbys(world);
+                client.launch();
+                eventually("the new agent replaces the standby", || {
+                    let now = standbys(world);
+                    (now.len() == 1 && now != before).then_some(())
+                });
+                assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(HOST));
+            };
+            assert!(client.terminate().success());
+            restart();
+            client.kill();
+            restart();
+            is_done.store(true, Ordering::Relaxed);
+            lookups.join().unwrap();
+        });
+        server.start();
+        client.wait_ready();
+    });
+}
+
+/// The process IDs of the world's DNS standbys.
+fn standbys(world: &crate::world::World) -> Vec<String> {
+    let wanted = format!("dns-standby\0{}/", world.dir().display());
+    let is_standby = |entry: &fs::DirEntry| fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| line.contains(&wanted));
+    fs::read_dir("/proc").unwrap().flatten().filter(is_standby).map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+}

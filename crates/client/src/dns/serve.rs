@@ -1,0 +1,206 @@
+//! Reads queries over UDP and TCP, and sends the responses. Only the node itself and its bridge are served.
+
+use super::{
+    Context,
+    sockets::Sockets,
+    upstream::{Upstreams, read_message, write_message},
+};
+use floe_catalog::{
+    Catalog,
+    dns::{self, Action, MAX_QUERY_BYTES, Request},
+};
+use floe_model::{Namespace, ids::DEFAULT_NAMESPACE};
+use std::{
+    hash::{BuildHasher, RandomState},
+    io,
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    net::{TcpListener, TcpStream, UdpSocket},
+    sync::{Semaphore, watch},
+    time::timeout,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// How many UDP queries may wait for an upstream. Further ones fail at once; service names are not affected.
+const MAX_FORWARDS: usize = 256;
+/// How many TCP connections are open at once. Further ones are closed.
+const MAX_CONNECTIONS: usize = 64;
+/// How long a TCP client may take to send a query or to read a response.
+const TCP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long queries in progress may delay a stop.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause after a socket error, such as running out of descriptors.
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) struct Server {
+    catalog: watch::Receiver<Catalog>,
+    context: watch::Receiver<Context>,
+    default_namespace: Namespace,
+    upstreams: Upstreams,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl Server {
+    pub(super) fn start(sockets: &Sockets, catalog: watch::Receiver<Catalog>, context: watch::Receiver<Context>) -> Arc<Self> {
+        let upstreams = Upstreams::new(context.borrow().settings.clone(), sockets.addresses());
+        let (default_namespace, tasks, stop) = (DEFAULT_NAMESPACE.into(), TaskTracker::new(), CancellationToken::new());
+        let server = Arc::new(Self { catalog, context, default_namespace, upstreams, tasks, stop });
+        for (udp, tcp) in &sockets.0 {
+            match (udp.try_clone().and_then(UdpSocket::from_std), tcp.try_clone().and_then(TcpListener::from_std)) {
+                (Ok(udp), Ok(tcp)) => {
+                    server.tasks.spawn(server.clone().serve_udp(Arc::new(udp)));
+                    server.tasks.spawn(server.clone().serve_tcp(tcp));
+                }
+                (Err(error), _) | (_, Err(error)) => tracing::error!(%error, "failed to serve a DNS socket"),
+            }
+        }
+        server
+    }
+
+    /// Stops reading, and gives the queries in progress a moment.
+    pub(super) async fn stop(&self) {
+        self.stop.cancel();
+        self.tasks.close();
+        // A client whose query is lost repeats it.
+        let _ = timeout(DRAIN_TIMEOUT, self.tasks.wait()).await;
+    }
+
+    fn accepts(&self, source: IpAddr) -> bool {
+        let is_bridged = self.context.borrow().subnet.is_some_and(|subnet| matches!(source, IpAddr::V4(ip) if subnet.contains(ip)));
+        is_bridged || source.is_loopback() || is_own_address(source)
+    }
+
+    fn decide(&self, packet: &[u8], source: IpAddr, is_tcp: bool) -> Action {
+        let context = self.context.borrow();
+        let namespace = context.namespaces.get(&source).unwrap_or(&self.default_namespace);
+        let seed = usize::try_from(RandomState::new().hash_one(()) >> 32).unwrap_or(0);
+        dns::handle(&self.catalog.borrow(), Request { packet, namespace, is_tcp, has_consul: context.settings.consul.is_some(), seed })
+    }
+
+    async fn complete(&self, action: Action, packet: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
+        let to_consul = match action {
+            Action::Respond(response) => return Some(response),
+            Action::Drop => return None,
+            forward => forward == Action::ForwardToConsul,
+        };
+        self.upstreams.forward(packet, to_consul, is_tcp).await.or_else(|| dns::server_failure(packet))
+    }
+
+    async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>) {
+        // One more byte shows that a packet is too large.
+        let (mut buffer, forwards) = ([0; MAX_QUERY_BYTES + 1], Arc::new(Semaphore::new(MAX_FORWARDS)));
+        while let Some(received) = self.stop.run_until_cancelled(socket.recv_from(&mut buffer)).await {
+            let Ok((length, source)) = received else {
+                tokio::time::sleep(ERROR_PAUSE).await;
+                continue;
+            };
+            let Some(packet) = buffer.get(..length).filter(|_| self.accepts(source.ip())) else { continue };
+            let response = match self.decide(packet, source.ip(), false) {
+                Action::Respond(response) => Some(response),
+                Action::Drop => None,
+                forward => match forwards.clone().try_acquire_owned() {
+                    Ok(permit) => {
+                        let (server, socket, packet) = (self.clone(), socket.clone(), packet.to_vec());
+                        self.tasks.spawn(async move {
+                            if let Some(response) = server.complete(forward, &packet, false).await {
+                                drop((socket.send_to(&response, source).await, permit));
+                            }
+                        });
+                        None
+                    }
+                    Err(_) => dns::server_failure(packet),
+                },
+            };
+            if let Some(response) = response {
+                // The client may be gone.
+                drop(socket.send_to(&response, source).await);
+            }
+        }
+    }
+
+    async fn serve_tcp(self: Arc<Self>, listener: TcpListener) {
+        let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        while let Some(accepted) = self.stop.run_until_cancelled(listener.accept()).await {
+            let Ok((stream, source)) = accepted else {
+                tokio::time::sleep(ERROR_PAUSE).await;
+                continue;
+            };
+            if let (true, Ok(permit)) = (self.accepts(source.ip()), connections.clone().try_acquire_owned()) {
+                let server = self.clone();
+                self.tasks.spawn(async move { drop((server.serve_connection(stream, source.ip()).await, permit)) });
+            }
+        }
+    }
+
+    async fn serve_connection(&self, mut stream: TcpStream, source: IpAddr) -> io::Result<()> {
+        loop {
+            let packet = timeout(TCP_TIMEOUT, read_message(&mut stream, MAX_QUERY_BYTES)).await??;
+            let action = self.decide(&packet, source, true);
+            let response = self.complete(action, &packet, true).await.ok_or(io::ErrorKind::InvalidData)?;
+            timeout(TCP_TIMEOUT, write_message(&mut stream, &response)).await??;
+            if self.stop.is_cancelled() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// The node's own queries to the gateway are masqueraded to any of its addresses. A route to such an address has it as its source, too.
+/// Connecting a UDP socket only looks up the route.
+fn is_own_address(address: IpAddr) -> bool {
+    let source = || {
+        let socket = std::net::UdpSocket::bind((std::net::Ipv4Addr::UNSPECIFIED, 0))?;
+        socket.connect((address, super::PORT))?;
+        socket.local_addr()
+    };
+    source().is_ok_and(|source| source.ip() == address)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+    use super::{super::DnsSettings, *};
+    use std::net::SocketAddr;
+    use tokio::io::AsyncReadExt;
+
+    /// A query for `a.` or `floe.`.
+    const OUTSIDE: &[u8] = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x01a\0\0\x01\0\x01";
+    const INSIDE: &[u8] = b"\0\x08\x01\0\0\x01\0\0\0\0\0\0\x04floe\0\0\x01\0\x01";
+
+    /// Returns the UDP and TCP addresses.
+    fn start(upstream: &UdpSocket) -> (Arc<Server>, SocketAddr, SocketAddr) {
+        let mut sockets = Sockets::default();
+        sockets.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let settings = DnsSettings { upstreams: vec![upstream.local_addr().unwrap()], ..DnsSettings::default() };
+        let context = watch::channel(Context { settings, ..Context::default() }).1;
+        let server = Server::start(&sockets, watch::channel(Catalog::default()).1, context);
+        (server, sockets.0[0].0.local_addr().unwrap(), sockets.0[0].1.local_addr().unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_silent_upstream_and_idle_connections_do_not_block_local_names() {
+        let (upstream, client) = (UdpSocket::bind("127.0.0.1:0").await.unwrap(), UdpSocket::bind("127.0.0.1:0").await.unwrap());
+        let (_server, udp, tcp) = start(&upstream);
+        let mut buffer = [0; 512];
+        for _ in 0..MAX_FORWARDS {
+            client.send_to(OUTSIDE, udp).await.unwrap();
+            upstream.recv(&mut buffer).await.unwrap();
+        }
+        let mut idle = Vec::new();
+        for _ in 0..=MAX_CONNECTIONS {
+            idle.push(TcpStream::connect(tcp).await.unwrap());
+        }
+        for (query, fails) in [(OUTSIDE, true), (INSIDE, false)] {
+            client.send_to(query, udp).await.unwrap();
+            client.recv(&mut buffer).await.unwrap();
+            assert_eq!((dns::is_response_to(query, &buffer), dns::is_failure(&buffer)), (true, fails));
+        }
+        assert_eq!(idle[MAX_CONNECTIONS].read(&mut buffer).await.unwrap(), 0);
+        write_message(&mut idle[MAX_CONNECTIONS - 1], INSIDE).await.unwrap();
+        assert!(dns::is_response_to(INSIDE, &read_message(&mut idle[MAX_CONNECTIONS - 1], 512).await.unwrap()));
+    }
+}

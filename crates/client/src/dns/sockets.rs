@@ -1,0 +1,47 @@
+//! The listening sockets. They pass between agents and standbys without ever being closed, so queries wait instead of being refused.
+
+use floe_runtime::{receive_descriptor, send_descriptor};
+use std::{
+    io::{self, Write},
+    net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
+    os::{fd::AsFd, unix::net::UnixStream},
+};
+
+/// A non-blocking UDP socket and TCP listener for each address.
+#[derive(Default)]
+pub(super) struct Sockets(pub(super) Vec<(UdpSocket, TcpListener)>);
+
+impl Sockets {
+    pub(super) fn addresses(&self) -> Vec<IpAddr> {
+        self.0.iter().filter_map(|(udp, _)| udp.local_addr().ok()).map(|address| address.ip()).collect()
+    }
+
+    pub(super) fn keep_only(&mut self, wanted: &[SocketAddr]) {
+        self.0.retain(|(udp, _)| udp.local_addr().is_ok_and(|address| wanted.contains(&address)));
+    }
+
+    /// Does nothing if the address is bound already.
+    pub(super) fn bind(&mut self, address: SocketAddr) -> io::Result<()> {
+        if !self.addresses().contains(&address.ip()) {
+            let (udp, tcp) = (UdpSocket::bind(address)?, TcpListener::bind(address)?);
+            udp.set_nonblocking(true)?;
+            tcp.set_nonblocking(true)?;
+            self.0.push((udp, tcp));
+        }
+        Ok(())
+    }
+
+    /// Sends one byte with each descriptor, then one without.
+    pub(super) fn send(&self, mut to: &UnixStream) -> io::Result<()> {
+        self.0.iter().flat_map(|(udp, tcp)| [udp.as_fd(), tcp.as_fd()]).try_for_each(|fd| send_descriptor(to, b"s", fd))?;
+        to.write_all(b".")
+    }
+
+    pub(super) fn receive(from: &UnixStream) -> io::Result<Self> {
+        let (next, mut sockets) = (|| receive_descriptor(from, &mut [0]).map(|(_, fd)| fd), Self::default());
+        while let Some(udp) = next()? {
+            sockets.0.push((udp.into(), next()?.ok_or(io::ErrorKind::UnexpectedEof)?.into()));
+        }
+        Ok(sockets)
+    }
+}

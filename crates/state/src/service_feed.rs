@@ -1,0 +1,90 @@
+//! What a node must be sent to keep its copy of the service catalog current.
+
+use crate::{State, state::ServiceKey, table::Rows};
+use floe_model::{
+    NodeId, ServiceRegistration,
+    service::feed::{CatalogFrame, CatalogVersion, Instance},
+};
+use std::sync::Arc;
+
+/// A frame ends after this many bytes, as [`size`] estimates them.
+pub const FRAME_BYTES: usize = 256 << 10;
+
+/// One node's position in the feed. It shares its rows with the state, so an update costs what changed, not what exists.
+#[derive(Debug)]
+pub struct ServiceFeed {
+    node: NodeId,
+    known: Option<CatalogVersion>,
+    sent: Option<Rows<ServiceKey, Arc<ServiceRegistration>>>,
+}
+
+impl ServiceFeed {
+    /// For a node that has the version `known`, if any.
+    pub fn new(node: NodeId, known: Option<CatalogVersion>) -> Self {
+        Self { node, known, sent: None }
+    }
+
+    /// The frames of the next update. There are none if nothing changed, except that the first call always confirms the version.
+    pub fn next(&mut self, state: &State) -> Vec<CatalogFrame> {
+        let version = Some(CatalogVersion::from(state.services.digest()));
+        let (sent, is_current) = (self.sent.replace(state.services.clone()), std::mem::replace(&mut self.known, version) == version);
+        if is_current && sent.is_some() {
+            return Vec::new();
+        }
+        let mut frame = CatalogFrame { reset: !is_current && sent.is_none(), ..CatalogFrame::default() };
+        let base = if is_current { state.services.clone() } else { sent.unwrap_or_default() };
+        let (mut frames, mut bytes) = (Vec::new(), 0);
+        for (row, exists) in state.services.changes_since(&base) {
+            if bytes > FRAME_BYTES {
+                frames.push(std::mem::take(&mut frame));
+                bytes = 0;
+            }
+            bytes += size(row);
+            if exists {
+                frame.put.push(Instance::for_node(row, &self.node));
+            } else {
+                frame.removed.push((&**row).into());
+            }
+        }
+        frames.push(CatalogFrame { version, index: state.index(), ..frame });
+        frames
+    }
+}
+
+/// Roughly the encoded size of an instance.
+fn size(row: &ServiceRegistration) -> usize {
+    let maps = row.meta.iter().chain(&row.tagged_addresses).flat_map(|(key, value)| [key, value]);
+    128 + row.tags.iter().chain(maps).chain([&row.id, &row.address]).map(|text| text.len() + 2).sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::indexing_slicing)]
+    use super::*;
+
+    fn put(state: &mut State, n: u32, port: i64) {
+        let name = format!("s{n}");
+        state.set_service(Arc::new(ServiceRegistration { id: name.clone(), service_name: name, port, ..ServiceRegistration::default() }));
+    }
+
+    #[test]
+    fn a_node_gets_everything_once_and_then_only_changes() {
+        let mut state = State::default();
+        (0..10_000).for_each(|n| put(&mut state, n, 1));
+        let mut feed = ServiceFeed::new("n".into(), None);
+        let all = feed.next(&state);
+        assert!(all.len() > 1 && all[0].reset && all[0].version.is_none());
+        assert_eq!(all.iter().map(|frame| frame.put.len()).sum::<usize>(), 10_000);
+        assert_eq!(feed.next(&state), []);
+
+        put(&mut state, 7, 2);
+        state.unset_service(&(Default::default(), "s8".to_owned(), "s8".to_owned()));
+        let update = feed.next(&state);
+        assert_eq!((update.len(), update[0].reset, update[0].put.len(), update[0].put[0].port), (1, false, 1, 2));
+        assert_eq!(update[0].removed.iter().map(|key| key.name.as_str()).collect::<Vec<_>>(), ["s8"]);
+
+        let reconnected = ServiceFeed::new("n".into(), update[0].version).next(&state);
+        assert_eq!(reconnected, [CatalogFrame { version: update[0].version, ..CatalogFrame::default() }]);
+        assert!(ServiceFeed::new("n".into(), Some((1, 1))).next(&state)[0].reset);
+    }
+}
