@@ -4,6 +4,7 @@
   imports = [
     ./options.nix
     ./containers.nix
+    ./dns.nix
     ./settings.nix
     ./unit.nix
     ./jobs.nix

@@ -102,6 +102,11 @@ let
     bridge_network_isolate_namespaces = client.bridge.isolateNamespaces;
     cni_config_dir = if client.cni.networks == { } then null else "/etc/floe-cni";
     cni_path = if client.cni.networks == { } then null else "${pkgs.cni-plugins}/bin";
+    dns = {
+      enabled = if client.dns.enable then null else false;
+      upstreams = given client.dns.upstreams;
+      host_address = if client.dns.enable && client.dns.configureHost then "127.0.0.153" else null;
+    };
     drain_on_shutdown.deadline = client.drainOnShutdown;
     max_kill_timeout = client.maxKillTimeout;
     advertise_ip = place client.advertiseAddress;

@@ -67,7 +67,10 @@
           allowedTCPPortRanges = [ ];
           extraInputRules = "ip saddr { 10.0.0.2 } meta l4proto { tcp, udp } th dport { 25000-32000, 5432 } accept comment \"floe\"";
           extraForwardRules = "iifname \"br7\" accept comment \"floe\"";
-          interfaces.br7.allowedTCPPorts = [ 5432 ];
+          interfaces.br7.allowedTCPPorts = [
+            53
+            5432
+          ];
         };
       };
     };
@@ -79,6 +82,29 @@
     };
     bridge-closed = {
       module = onClient { client.firewall.allowBridge = false; };
+      gives.networking.firewall.interfaces.floe = {
+        allowedTCPPorts = [ 53 ];
+        allowedTCPPortRanges = [ ];
+      };
+    };
+    dns-for-the-host = {
+      module = onClient { client.dns.upstreams = [ "10.0.0.2" ]; };
+      gives.configuration.client.dns = {
+        host_address = "127.0.0.153";
+        upstreams = [ "10.0.0.2" ];
+      };
+      gives.networking.resolvconf.extraConfig = ''
+        name_servers="127.0.0.153 ''${name_servers:-}"
+        resolv_conf_local_only=NO
+      '';
+    };
+    dns-disabled = {
+      module = onClient {
+        client.dns.enable = false;
+        client.firewall.allowBridge = false;
+      };
+      gives.configuration.client.dns.enabled = false;
+      gives.networking.resolvconf.extraConfig = "";
       gives.networking.firewall.interfaces.floe = "nothing";
     };
   };

@@ -192,6 +192,7 @@ in
       proxy.envVars = option (types.attrsOf types.str) { };
       dhcpcd.denyInterfaces = strings;
       networkmanager.unmanaged = strings;
+      resolvconf.extraConfig = option types.lines "";
       firewall = openPorts // {
         enable = option types.bool true;
         interfaces = option (types.attrsOf (types.submodule { options = openPorts; })) { };
@@ -209,6 +210,7 @@ in
     services.openssh.settings = section;
     services.prometheus.scrapeConfigs = option (types.listOf (types.attrsOf types.anything)) [ ];
     services.qemuGuest.enable = option types.bool false;
+    services.resolved.enable = option types.bool false;
     services.xserver.videoDrivers = strings;
     systemd = {
       services = option (types.attrsOf (types.submodule unit)) { };

@@ -248,3 +248,13 @@ fn an_update_in_place_keeps_the_status() {
     life.tell(2, Input::Updated(Box::new(alloc(tagged))));
     assert_eq!(life.status(), Some(CheckStatus::Passing));
 }
+
+#[test]
+fn the_reported_output_is_one_bounded_line() {
+    let mut life = Life::of(with_check(check(None)));
+    let check = life.0.checks_to_make()[0].id.clone();
+    let result = CheckResult { status: CheckStatus::Critical, output: "a\n\x1b".repeat(500), status_code: 503, at: at(1) };
+    life.tell(1, Input::Checked { check: check.clone(), result });
+    let output = &life.0.check_states()[&check].output;
+    assert!(output.starts_with("HTTP 503 a a a") && output.len() == floe_tasks::checks::REPORTED_OUTPUT_CHARS, "{output}");
+}
