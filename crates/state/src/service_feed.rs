@@ -87,4 +87,23 @@ mod tests {
         assert_eq!(reconnected, [CatalogFrame { version: update[0].version, ..CatalogFrame::default() }]);
         assert!(ServiceFeed::new("n".into(), Some((1, 1))).next(&state)[0].reset);
     }
+
+    #[test]
+    fn a_change_does_not_walk_the_catalog() {
+        let fastest = |services: u32| {
+            let (mut state, mut feed) = (State::default(), ServiceFeed::new("n".into(), None));
+            (0..services).for_each(|n| put(&mut state, n, 0));
+            feed.next(&state);
+            let change = |port| {
+                put(&mut state, services / 2, port);
+                let start = std::time::Instant::now();
+                assert_eq!(feed.next(&state)[0].put.len(), 1);
+                start.elapsed()
+            };
+            (1..100).map(change).min()
+        };
+        let (few, many) = (fastest(10), fastest(10_000));
+        // A walk would take hundreds of times as long.
+        assert!(many < few.map(|time| time * 30), "{few:?} and {many:?}");
+    }
 }

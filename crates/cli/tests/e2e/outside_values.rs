@@ -161,7 +161,9 @@ fn a_job_reads_what_is_its_own_and_no_secrets_with_leases() {
         assert!(other.contains("may not read") && other.contains("secret/data/default/s") && other.contains("vault.paths"), "{other}");
         let leased = fails("leased", &reads("database/creds/app"));
         assert!(leased.contains("not supported yet") && leased.contains("\"database\""), "{leased}");
-        let asked = stores.shared.asked.lock().unwrap().clone();
+        let mut asked = stores.shared.asked.lock().unwrap().clone();
+        // The node looks for its stale registrations in Consul.
+        asked.retain(|path| path != "/v1/agent/services");
         assert!(asked.iter().all(|path| path.starts_with("/v1/sys/internal/ui/mounts/database/")) && !asked.is_empty(), "{asked:?}");
     });
 }

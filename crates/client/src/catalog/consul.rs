@@ -105,7 +105,7 @@ impl Registrar {
     /// Deregisters this node's instances that are not wanted, and notes those that Consul has lost.
     async fn remove_others(&mut self, consul: &Service, wanted: &Instances) -> Result<(), String> {
         let body = call(consul, Method::GET, "/v1/agent/services", Value::Null).await?;
-        let present: BTreeMap<String, ConsulService> = serde_json::from_slice(&body).map_err(|_| "not a Consul response")?;
+        let present: BTreeMap<String, ConsulService> = floe_model::wire::from_slice(&body).map_err(|_| "not a Consul response")?.value;
         self.registered.retain(|id, _| present.contains_key(id) && wanted.contains_key(id));
         let is_own = |service: &ConsulService| service.meta.get(NODE_META).is_some_and(|node| self.node == **node);
         for (id, _) in present.iter().filter(|(id, service)| is_own(service) && !wanted.contains_key(*id)) {

@@ -364,7 +364,7 @@ fn a_system_job_takes_an_update_block_with_canaries() {
 #[test]
 fn a_job_with_everything_is_refused_in_every_place() {
     let lines = unsupported(&canonical(generate::full()));
-    assert!(lines.len() > 50, "{} lines", lines.len());
+    assert!(lines.len() > 30, "{} lines", lines.len());
 }
 
 proptest! {

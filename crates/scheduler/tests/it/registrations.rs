@@ -136,3 +136,18 @@ fn new_service_settings_are_not_placed_on_older_clients() {
     w.settle();
     assert!(w.live("web").is_empty());
 }
+
+#[test]
+fn address_modes_choose_the_allocations_own_addresses() {
+    let w = running(13, "a");
+    let (mut alloc, node) = ((*w.live("web")[0]).clone(), w.state.nodes().next().unwrap());
+    let group = web("a").task_groups.remove(0);
+    let of = |alloc: &floe_model::Allocation, mode: &str| {
+        let service = Service { address_mode: mode.to_owned(), port_label: "81".to_owned(), ..Service::default() };
+        floe_model::endpoint::endpoint(alloc, node, &group, &service)
+    };
+    assert_eq!((of(&alloc, "driver"), of(&alloc, "alloc_ipv6")), (of(&alloc, "host"), (String::new(), 81)));
+    let network = alloc.network_status.get_or_insert_default();
+    (network.address, network.address_ipv6) = ("172.26.64.2".to_owned(), "fd00::2".to_owned());
+    assert_eq!((of(&alloc, "driver"), of(&alloc, "alloc_ipv6")), (("172.26.64.2".to_owned(), 81), ("fd00::2".to_owned(), 81)));
+}

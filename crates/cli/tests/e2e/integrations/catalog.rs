@@ -6,7 +6,7 @@ mod slow {
         following::following,
         job::service,
         services::{checked, page},
-        world::{HOST, eventually},
+        world::eventually,
     };
     use serde_json::json;
     use std::fs;
@@ -55,7 +55,7 @@ mod slow {
             let entry = eventually("Consul has it", || listed("?passing").get(0).cloned())["Service"].clone();
             assert_eq!(
                 json!([entry["Address"], entry["Tags"], entry["Meta"]["job"], entry["Weights"]["Passing"]]),
-                json!([HOST, ["blue"], "web", 7])
+                json!([api.get("/v1/service/web")[0]["Address"], ["blue"], "web", 7])
             );
 
             retry(world, "consul services register -name=vm -address=10.1.2.3 -port=1");

@@ -118,7 +118,7 @@ fn other_names_are_forwarded_only_for_the_node_and_garbage_harms_nothing() {
 }
 
 #[test]
-fn no_lookup_fails_whileagents_restart_and_the_server_is_away() {
+fn no_lookup_fails_while_agents_restart_and_the_server_is_away() {
     world(|world| {
         let server = world.agent("s1").server_only().start();
         let client = world.agent("c1").client_of(&server).set(|c| c["client"]["bridge_network_subnet"] = json!("172.26.64.0/20")).start();

@@ -60,8 +60,9 @@ pub(super) async fn names(service: &Service) -> Result<Found, Failure> {
 
 async fn json<T: serde::de::DeserializeOwned>(service: &Service, path: &str) -> Result<T, Failure> {
     let response = get(service, path, words, "\"read\" on services and nodes").await?;
-    let parsed = response.and_then(|response| serde_json::from_slice(&response.body).ok());
-    parsed.ok_or_else(|| Failure::Trouble("not a Consul response: check the address".to_owned()))
+    // Consul writes null for empty lists and maps.
+    let parsed = response.and_then(|response| floe_model::wire::from_slice(&response.body).ok());
+    parsed.map(|decoded| decoded.value).ok_or_else(|| Failure::Trouble("not a Consul response: check the address".to_owned()))
 }
 
 fn right(path: &str) -> String {

@@ -106,8 +106,8 @@ fn rules_of_services() {
     );
     row(
         "/TaskGroups/0/Services/0/Checks",
-        json!([{"Name": "c", "Type": "ttl", "Interval": "10s", "Timeout": "1s"}]),
-        format!("{s} -> check \"c\": type \"ttl\" is unknown; use one of: http, tcp, grpc, script"),
+        json!([{"Name": "c", "Type": "docker", "Interval": "10s", "Timeout": "1s"}]),
+        format!("{s} -> check \"c\": type \"docker\" is unknown; use one of: http, tcp, grpc, script"),
     );
     row(
         "/TaskGroups/0/Services/0/Checks",
