@@ -224,7 +224,6 @@ impl AgentConfig {
         }
         let api = api::configured(&file, machine, (acl, server))?;
         let retry_join = [&args.retry_join, &file.server.retry_join, &file.server.server_join.retry_join].into_iter().flatten();
-        let retry_join: Vec<String> = retry_join.map(|address| with_port(address)).collect();
         let log_level = text(&args.log_level, &file.log_level, "info");
         check_level(&log_level)?;
         let raw_exec = file.client.raw_exec.or_else(|| file.plugin.get("raw_exec").and_then(|p| p.config.enabled)).unwrap_or(args.dev);
@@ -266,7 +265,7 @@ impl AgentConfig {
             bootstrap_expect: file.server.bootstrap_expect.unwrap_or(1),
             bootstrap_secret: bootstrap::secret(&file.server)?,
             keks: keyring::configs(&file.keyring, server)?,
-            retry_join,
+            retry_join: retry_join.map(|address| with_port(address)).collect(),
             is_dev: args.dev,
             warnings: Vec::new(),
             temporary_name: "floe-dev",
