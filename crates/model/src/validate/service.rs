@@ -101,13 +101,14 @@ fn port_exists(report: &mut Report, group: &TaskGroup, label: &str) {
     if label.is_empty() || is_interpolated(label) {
         return;
     }
-    if let Ok(number) = label.parse::<i64>() {
-        report.between("port", number, 1, super::network::MAX_PORT, "");
-        return;
-    }
     let in_tasks = group.tasks.iter().filter_map(|t| t.resources.as_ref()).flat_map(|r| &r.networks);
     let labels: Vec<&str> = group.networks.iter().chain(in_tasks).flat_map(|n| n.ports()).map(|p| p.label.as_str()).collect();
-    if !labels.contains(&label) {
+    if labels.contains(&label) {
+        return;
+    }
+    if let Ok(number) = label.parse::<i64>() {
+        report.between("port", number, 1, super::network::MAX_PORT, "");
+    } else {
         let near = crate::wire::nearest(label, &labels).map(|n| format!("did you mean {n:?}? ")).unwrap_or_default();
         report.say(format_args!("port {} is not a port of the group; {near}add it to the group's network", quoted(label)));
     }

@@ -94,6 +94,16 @@ async fn integers_in_a_config_may_be_written_as_floats() {
     world.end().await;
 }
 
+#[tokio::test]
+async fn a_port_label_may_be_a_number() {
+    let (world, mut job) = (World::new().await, web());
+    job["TaskGroups"][0]["Services"][0]["PortLabel"] = json!("0");
+    world.put("/v1/jobs", &json!({"Job": job})).await.fails_with(400, "at least 1");
+    job["TaskGroups"][0]["Networks"] = json!([{"DynamicPorts": [{"Label": "0"}]}]);
+    world.put("/v1/jobs", &json!({"Job": job})).await.ok();
+    world.end().await;
+}
+
 #[test]
 fn last_contact_is_written_as_text_and_read_in_both_forms() {
     for form in [json!(1_500_000), json!("1.5ms")] {
