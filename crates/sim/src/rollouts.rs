@@ -108,8 +108,8 @@ pub(crate) fn unsettled(state: &State) -> Option<String> {
     };
     let describe = |key: JobKey| {
         let live = state.allocs_of_job(&key).filter(|a| !a.is_terminal());
-        let allocs: Vec<_> = live.map(|a| (&a.name, a.job_version(), a.client_status, a.is_healthy())).collect();
-        let deployment = state.latest_deployment(&key).map(|d| (d.job_version, &d.status_description));
+        let allocs: Vec<_> = live.map(|a| (&a.name, a.job_version(), a.client_status, a.is_healthy(), &a.deployment_id)).collect();
+        let deployment = state.latest_deployment(&key).map(|d| (d.job_version, &d.status_description, &d.task_groups));
         let job = state.job(&key).map(|job| (job.version, state.dependencies(job)));
         format!("{} is {job:?}, with deployment {deployment:?} and allocations {allocs:?}", key.id)
     };

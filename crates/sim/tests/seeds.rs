@@ -73,6 +73,7 @@ const FAILED_BEFORE: &[(u64, &str)] = &[
     (300_184, "one flipped bit in the log's last commit made a vote vanish"),
     (400_379, "two plans of one evaluation were on their way at once, in a cluster that had not agreed on a version above 1"),
     (30_086, "the simulation: a message was counted as one of the recovered cluster that had been sent before the recovery"),
+    (2_397_507_023, "after a restore, a new deployment never counted the allocations of the cancelled one"),
 ];
 
 fn number(name: &str) -> Option<u64> {

@@ -10,7 +10,9 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, slots: Slots<'a>, stays: &mut dyn Fn
     let mut replace = Vec::new();
     let mut known = BTreeMap::new();
     for alloc in &slots.live {
-        if is_current(alloc, inputs.job) {
+        if is_current(alloc, inputs.job) && is_uncounted(inputs, alloc) {
+            needs.in_place.push(alloc);
+        } else if is_current(alloc, inputs.job) {
             needs.ignored += 1;
         } else if inputs.waits_for_dependency {
             needs.held_back += 1;
@@ -36,6 +38,12 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, slots: Slots<'a>, stays: &mut dyn Fn
     needs.moving = slots.moving;
     needs.failed_now = slots.failed_now;
     needs.failed_later = slots.failed_later;
+}
+
+/// Whether the allocation belongs to an earlier deployment of its version, such as one that a restore cancelled. The active one needs it to finish.
+fn is_uncounted(inputs: &Inputs<'_>, alloc: &Allocation) -> bool {
+    let active = inputs.standing.active().filter(|deployment| deployment.task_groups.contains_key(&alloc.task_group));
+    !alloc.deployment_id.is_empty() && active.is_some_and(|deployment| deployment.id != alloc.deployment_id)
 }
 
 /// How many may be replaced: missing ones are placed first and count.

@@ -380,3 +380,13 @@ fn a_wanted_service_that_its_node_has_stopped_is_replaced() {
     tick(&mut w);
     assert_ne!(of_version(&w, 0).id, stopped.id);
 }
+
+#[test]
+fn an_update_finishes_after_its_deployment_was_cancelled_halfway() {
+    let mut w = updating(2, &web(3, json!({"MaxParallel": 1})));
+    heal(&mut w, 1);
+    w.run(Command::UpdateDeployment { id: latest(&w).id.clone(), status: DeploymentStatus::Cancelled, description: String::new() });
+    tick(&mut w);
+    heal(&mut w, 6);
+    assert_eq!((versions(&w), latest(&w).status), (vec![1, 1, 1], DeploymentStatus::Successful));
+}
