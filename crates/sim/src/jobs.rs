@@ -160,7 +160,9 @@ impl World {
         for (number, node) in self.nodes.iter().enumerate() {
             let id = node_id(number);
             let expected = if node.is_alive.get() { NodeStatus::Ready } else { NodeStatus::Down };
-            let status = state.node(&id).map(|node| node.status);
+            // lost_after is measured by the wall clock, so it lasts longer under a leader whose clock is behind.
+            let may_wait = |status| status == NodeStatus::Disconnected && self.plan.has(crate::plan::Fault::ClockJump);
+            let status = state.node(&id).map(|node| if may_wait(node.status) { NodeStatus::Down } else { node.status });
             if status != Some(expected) && (node.is_alive.get() || status.is_some()) {
                 return Err(format!("{id} should be {expected}, and is {status:?}"));
             }

@@ -23,7 +23,7 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::ChangeOfOldMembership => 76,
         Bug::DuplicateProposalTaken => 20,
         Bug::LostRestoreIsDone => 35,
-        Bug::TruncationNotWritten => 1_004,
+        Bug::TruncationNotWritten => 1_122,
         _ => 1,
     }
 }
