@@ -19,7 +19,7 @@ use std::{
 };
 
 /// How many seeds are always run, from 1 on.
-const SEEDS: u64 = 60;
+const SEEDS: u64 = 62;
 /// The first of the new ones, where nobody says otherwise.
 const FIRST: u64 = 1_000;
 
