@@ -115,6 +115,10 @@ impl Import<'_> {
             job::prepare(&mut object, self.args.start);
             return self.copy_job(&path, &query, object).await;
         }
+        if let Some(fields) = object.as_object_mut() {
+            // Nomad sets this on every node pool. floe's nodes have certificates instead of identity tokens.
+            fields.remove("NodeIdentityTTL");
+        }
         let object = checked(kind, object)?;
         if self.args.dry_run {
             return Ok("would be copied".to_owned());
