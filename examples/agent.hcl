@@ -316,6 +316,18 @@ client {
   #   consul_address = "" # where unknown .consul names go; 127.0.0.1:8600 with a consul block
   # }
 
+  # service_subnet = "" # for service addresses; 240.0.0.0/12 with the default bridge subnet
+
+  # HTTPS for services with hostnames, through a Caddy on this node: docs/guide/ingress.md.
+  # ingress {
+  #   directory      = "/var/lib/floe-ingress" # Caddy's working directory
+  #   http_port      = 80
+  #   https_port     = 443
+  #   email          = ""
+  #   acme_directory = "" # Let's Encrypt
+  #   acme_ca_file   = ""
+  # }
+
   # Container images: docs/guide/images.md.
   # images {
   #   gc_delay   = "1h"           # how long unused images are kept

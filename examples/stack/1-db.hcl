@@ -17,9 +17,8 @@ job "db" {
     }
 
     service {
-      name     = "db"
-      provider = "nomad"
-      port     = "sql"
+      name = "db"
+      port = "sql"
 
       check {
         type     = "tcp"

@@ -1,4 +1,4 @@
-# Two instances of a web app. They find the database in the service catalog and read its password from a variable.
+# Two instances of a web app. They find the database by its service name and read its password from a variable.
 variable "greeting" {
   default = "Hello from floe"
 }
@@ -11,9 +11,6 @@ job "app" {
   group "app" {
     count = 2
 
-    # Gives the proxy time to drop an instance before it stops.
-    shutdown_delay = "2s"
-
     network {
       port "http" {
         to = 8000
@@ -21,9 +18,9 @@ job "app" {
     }
 
     service {
-      name     = "app"
-      provider = "nomad"
-      port     = "http"
+      name      = "app"
+      port      = "http"
+      hostnames = ["app.localhost"]
 
       check {
         type     = "http"
@@ -45,6 +42,7 @@ job "app" {
 
       env {
         GREETING = var.greeting
+        PGHOST   = "db.service.floe"
         PGUSER   = "postgres"
       }
 
@@ -58,10 +56,6 @@ job "app" {
         env         = true
         data        = <<-EOT
           PGPASSWORD={{ with nomadVar "nomad/jobs" }}{{ .db_password.Value | toJSON }}{{ end }}
-          {{ range nomadService "db" }}
-          PGHOST={{ .Address }}
-          PGPORT={{ .Port }}
-          {{ end }}
         EOT
       }
 

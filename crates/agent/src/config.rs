@@ -14,6 +14,7 @@ mod drivers;
 mod file;
 mod host_networks;
 mod images;
+mod ingress;
 mod keyring;
 mod logs;
 mod nomad;
@@ -126,6 +127,7 @@ pub struct AgentConfig {
     pub(crate) containers: floe_client::ContainerPolicy,
     pub(crate) cni: floe_client::CniSettings,
     pub(crate) dns: Option<floe_client::DnsSettings>,
+    pub(crate) ingress: Option<floe_client::IngressSettings>,
     /// Images of containers.
     pub(crate) images: floe_client::ImageSettings,
     /// What tasks have downloaded for them.
@@ -277,8 +279,14 @@ impl AgentConfig {
             containers: containers::policy(&file.client)?,
             cni: containers::cni(&file.client)?,
             dns: dns::configured(&file.client.dns, file.consul.is_some())?,
+            ingress: ingress::configured(&file.client)?,
             file,
         })
+    }
+
+    /// The HTTPS port of an ingress node.
+    pub fn ingress_port(&self) -> Option<u16> {
+        self.ingress.as_ref().map(|ingress| ingress.proxy.https_port)
     }
 
     /// Overrides `client.cgroup_parent`.
@@ -435,6 +443,9 @@ fn network(client: &ClientBlock) -> anyhow::Result<NetworkConfig> {
     }
     if !client.bridge_network_subnet_ipv6.is_empty() {
         network.subnet_ipv6 = Some(client.bridge_network_subnet_ipv6.parse().context("client.bridge_network_subnet_ipv6")?);
+    }
+    if !client.service_subnet.is_empty() {
+        network.service_subnet = Some(client.service_subnet.parse().context("client.service_subnet")?);
     }
     network.isolate = client.bridge_network_isolate_namespaces.unwrap_or(false);
     network.hairpin = client.bridge_network_hairpin_mode.unwrap_or(network.hairpin);

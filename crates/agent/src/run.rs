@@ -510,6 +510,8 @@ fn client_config(common: &Common<'_>, servers: Servers, task_api: mpsc::Sender<T
         containers: config.containers.clone(),
         cni: config.cni.clone(),
         dns: config.dns.clone().map(|dns| floe_client::DnsSettings { standby: config.mode == Mode::Leave, ..dns }),
+        ingress: config.ingress.clone(),
+        security: common.security.clone(),
         external_drivers: config.external_drivers.clone(),
         cdi_folders: match &client.cdi_spec_dirs {
             Some(folders) => folders.iter().map(PathBuf::from).collect(),

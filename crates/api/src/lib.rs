@@ -44,7 +44,7 @@ pub fn operator_token_file(port: u16) -> PathBuf {
 }
 
 /// The attribute of a node that says where its agent listens for RPC, as `host:port`.
-pub const RPC_ADDRESS_ATTRIBUTE: &str = "unique.floe.rpc_address";
+pub const RPC_ADDRESS_ATTRIBUTE: &str = floe_model::node::RPC_ADDRESS_ATTRIBUTE;
 
 /// Largest body of a request in bytes.
 pub const MAX_BODY_BYTES: usize = 1 << 20;

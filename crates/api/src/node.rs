@@ -199,6 +199,9 @@ pub struct Sample {
     pub value: f64,
 }
 
+/// One direction of a connection.
+pub type ByteStream = BoxStream<'static, std::io::Result<Bytes>>;
+
 /// The node in the same process.
 pub trait NodeApi: Send + Sync + 'static {
     /// Its id.
@@ -216,6 +219,17 @@ pub trait NodeApi: Send + Sync + 'static {
 
     /// What an allocation that has ended kept, as an archive.
     fn disk(&self, alloc: AllocId) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<Bytes>>, DiskError>>;
+
+    /// Connects to a `connect` service of an allocation, and returns what it sends. `caller` is `None` only without TLS, on loopback.
+    fn connect(
+        &self,
+        _caller: Option<NodeId>,
+        alloc: AllocId,
+        _service: String,
+        _input: ByteStream,
+    ) -> BoxFuture<'static, Result<ByteStream, NodeError>> {
+        Box::pin(std::future::ready(Err(NodeError::UnknownAlloc(alloc))))
+    }
 
     /// A file of the binary cache that the node's Nix store is.
     fn package(&self, wanted: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<Bytes>>, NodeError>>;

@@ -21,20 +21,29 @@
 //! | [`DESIRED`] | [`WatchDesired`] | a stream of frames, each [`Desired`] |
 //! | [`VALUES`] | [`AskValues`] | [`Values`] |
 //! | [`CATALOG`] | [`WatchCatalog`] | a stream of frames, each [`CatalogFrame`](floe_model::service::feed::CatalogFrame) |
+//! | [`CATALOG_APPLIED`] | [`CatalogApplied`] | empty |
+//! | [`WITHDRAWN`] | [`AwaitWithdrawal`] | a boolean |
+//! | [`INGRESS`] | [`SyncIngress`] | [`IngressState`] |
+//! | [`CONNECT`] + allocation and service, by any member | a stream of bytes | a stream of bytes |
+//! | [`MAY_CONNECT`] | [`MayConnect`] | a boolean |
 //! | [`SIGN_IDENTITY`] | [`SignIdentity`] | [`SignedIdentity`]; 409 while this server cannot sign |
 //! | [`AUTHENTICATE`] | a token in the usual header | empty, or 403 |
 //!
 //! A frame is its length as four bytes, most significant first, and that many bytes of MessagePack; an empty frame is a sign of life.
 
 mod catalog;
+mod connect;
 mod identity;
+mod ingress;
 mod values;
 
 use crate::node::MadeHostVolume;
 use bytes::{Buf, Bytes, BytesMut};
-pub use catalog::{CATALOG, WatchCatalog};
+pub use catalog::{AwaitWithdrawal, CATALOG, CATALOG_APPLIED, CatalogApplied, WITHDRAWAL_WAIT_MS, WITHDRAWN, WatchCatalog};
+pub use connect::{CONNECT, MAY_CONNECT, MayConnect};
 use floe_model::{AllocId, Allocation, HostVolume, Node, NodeId, alloc::AllocUpdate};
 pub use identity::{AUTHENTICATE, SIGN_IDENTITY, SignIdentity, SignedIdentity};
+pub use ingress::{INGRESS, IngressCertificate, IngressState, SyncIngress};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 pub use values::{

@@ -16,7 +16,10 @@ use hickory_proto::{
         rdata::{A, AAAA, SOA, SRV},
     },
 };
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr},
+};
 
 /// The most instances in one response.
 pub const MAX_INSTANCES: usize = 256;
@@ -132,7 +135,19 @@ fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: 
                 return Ok(ResponseCode::ServFail);
             }
             let usable = select(all, zone, &service, request.seed);
-            add_records(response, question, zone, &usable);
+            match service_address(catalog, &usable).filter(|_| zone == Zone::Floe && question.query_type != RecordType::SRV) {
+                Some(address) => {
+                    response.answers.extend(address_record(&question.name, address).filter(|record| is_asked(question, record)))
+                }
+                None => add_records(response, question, zone, usable.iter().map(|one| (one.address.as_str(), one.port, one.weight))),
+            }
+            !usable.is_empty()
+        }
+        Lookup::Ingress(address) => {
+            let exposed = catalog.behind(address).filter(|one| !one.hostnames.is_empty()).collect();
+            let usable = select(exposed, zone, &ServiceName::default(), request.seed);
+            let targets = usable.iter().filter_map(|one| one.routing.as_ref().map(|to| (to.address.as_str(), to.port, one.weight)));
+            add_records(response, question, zone, targets);
             !usable.is_empty()
         }
         Lookup::Parent | Lookup::Unknown if to_consul => return Err(Action::ForwardToConsul),
@@ -170,25 +185,28 @@ fn select<'a>(mut all: Vec<&'a Instance>, zone: Zone, service: &ServiceName<'_>,
     all
 }
 
-fn add_records(response: &mut Message, question: &Query, zone: Zone, instances: &[&Instance]) {
+/// The service's address, if it leads to one of these instances.
+fn service_address(catalog: &Catalog, usable: &[&Instance]) -> Option<IpAddr> {
+    let routed = usable.iter().find(|one| one.routing.as_ref().is_some_and(|to| to.address.parse::<Ipv4Addr>().is_ok()))?;
+    catalog.address_of(routed).map(IpAddr::V4)
+}
+
+/// Each target is a host, a port and a weight.
+fn add_records<'a>(response: &mut Message, question: &Query, zone: Zone, targets: impl Iterator<Item = (&'a str, u16, u16)>) {
     let mut seen = BTreeSet::new();
-    for instance in instances {
-        let address = instance.address.parse::<IpAddr>().ok();
+    for (host, port, weight) in targets {
+        let address = host.parse::<IpAddr>().ok();
         let new_address = address.filter(|address| seen.insert(*address));
         if question.query_type != RecordType::SRV {
             let record = new_address.and_then(|address| address_record(&question.name, address));
             response.answers.extend(record.filter(|record| is_asked(question, record)));
             continue;
         }
-        let host = address.map_or_else(|| instance.address.clone(), |address| format!("{}.addr.{}", name::hex(address), zone.label()));
+        let host = address.map_or_else(|| host.to_owned(), |address| format!("{}.addr.{}", name::hex(address), zone.label()));
         let Ok(mut target) = Name::from_ascii(host) else { continue };
         target.set_fqdn(true);
         response.additionals.extend(new_address.and_then(|address| address_record(&target, address)));
-        response.answers.push(Record::from_rdata(
-            question.name.clone(),
-            TTL,
-            RData::SRV(SRV::new(1, instance.weight, instance.port, target)),
-        ));
+        response.answers.push(Record::from_rdata(question.name.clone(), TTL, RData::SRV(SRV::new(1, weight, port, target))));
     }
 }
 

@@ -1,16 +1,21 @@
-//! A node's copy of the service catalog, and the DNS responses that follow from it.
+//! A node's copy of the service catalog, and the addresses, DNS responses and proxy configuration that follow from it.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `table` | [`Catalog`], which the servers' feed updates one instance at a time |
+//! | `address` | the choice of a service's address |
+//! | [`caddy`] | the configuration of an ingress node's proxy |
 //! | `name` | what a DNS name asks for |
 //! | [`dns`] | from a query packet to a response packet, or to the decision to forward it |
 #![forbid(unsafe_code)]
 
+mod address;
+pub mod caddy;
 pub mod dns;
 mod name;
 mod table;
 #[cfg(test)]
 mod tests;
 
-pub use table::Catalog;
+pub use address::AddressRange;
+pub use table::{Catalog, ServiceKey};

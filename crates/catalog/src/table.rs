@@ -1,58 +1,111 @@
 //! The instances of all services, by name.
 
+use crate::AddressRange;
 use floe_model::{
     Namespace, ServiceRegistration,
     service::feed::{CatalogFrame, CatalogVersion, Instance, InstanceKey},
 };
-use std::collections::BTreeMap;
+use imbl::{OrdMap, OrdSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+    sync::Arc,
+};
 
 /// How many instances a frame of [`Catalog::snapshot`] holds.
 const SNAPSHOT_FRAME_INSTANCES: usize = 1_000;
 
-/// A node's copy of the catalog. Applying a change costs a few map operations.
+/// A service's name in lower case, and its namespace.
+pub type ServiceKey = (String, Namespace);
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Service {
+    address: Option<Ipv4Addr>,
+    instances: BTreeMap<String, Instance>,
+}
+
+/// A node's copy of the catalog. A clone shares its rows, and a change costs what the changed service has.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Catalog {
-    /// By lower-case name and namespace, then by ID.
-    services: BTreeMap<(String, Namespace), BTreeMap<String, Instance>>,
-    for_consul: BTreeMap<String, ServiceRegistration>,
+    range: Option<AddressRange>,
+    services: OrdMap<ServiceKey, Arc<Service>>,
+    by_address: OrdMap<Ipv4Addr, ServiceKey>,
+    with_hostnames: OrdSet<ServiceKey>,
+    for_consul: Arc<BTreeMap<String, ServiceRegistration>>,
     version: Option<CatalogVersion>,
 }
 
 impl Catalog {
+    /// An empty catalog. Without a range, services have no addresses.
+    pub fn new(range: Option<AddressRange>) -> Self {
+        Self { range, ..Self::default() }
+    }
+
     /// `None` until the first update.
     pub fn version(&self) -> Option<CatalogVersion> {
         self.version
     }
 
-    /// Applies the frames of one complete update.
-    pub fn apply(&mut self, update: impl IntoIterator<Item = CatalogFrame>) {
+    /// Applies the frames of one complete update. Returns the service addresses whose instances may have changed.
+    pub fn apply(&mut self, update: impl IntoIterator<Item = CatalogFrame>) -> BTreeSet<Ipv4Addr> {
+        let mut touched = BTreeSet::new();
         for frame in update {
             if frame.reset {
-                *self = Self::default();
+                touched.extend(self.services.keys().cloned());
+                touched.iter().for_each(|key| self.service_mut(key).instances.clear());
+                self.for_consul = Arc::default();
             }
-            frame.removed.iter().for_each(|key| self.remove(key));
-            frame.put.into_iter().for_each(|instance| self.put(instance));
+            touched.extend(frame.removed.iter().map(|key| self.remove(key)));
+            touched.extend(frame.put.into_iter().map(|instance| self.put(instance)));
             self.version = frame.version;
         }
+        touched.into_iter().filter_map(|key| self.settle(key)).collect()
     }
 
-    /// The update that reproduces this catalog.
+    /// The update that reproduces this catalog, with its addresses.
     pub fn snapshot(&self) -> Vec<CatalogFrame> {
-        let all: Vec<_> = self.services.values().flat_map(BTreeMap::values).collect();
-        let chunk = |some: &[&Instance]| CatalogFrame { put: some.iter().copied().cloned().collect(), ..CatalogFrame::default() };
+        let all: Vec<_> = self.services.values().flat_map(|service| service.instances.values().map(|one| (service.address, one))).collect();
+        let saved =
+            |(address, one): &(Option<Ipv4Addr>, &Instance)| Instance { service_address: address.map(Ipv4Addr::to_bits), ..(*one).clone() };
+        let chunks = all
+            .chunks(SNAPSHOT_FRAME_INSTANCES)
+            .map(|some| CatalogFrame { put: some.iter().map(saved).collect(), ..CatalogFrame::default() });
         let first = CatalogFrame { reset: true, ..CatalogFrame::default() };
         let last = CatalogFrame { version: self.version, ..CatalogFrame::default() };
-        [first].into_iter().chain(all.chunks(SNAPSHOT_FRAME_INSTANCES).map(chunk)).chain([last]).collect()
+        [first].into_iter().chain(chunks).chain([last]).collect()
     }
 
     /// The instances of a service, whatever their status. `name` is in lower case.
     pub fn instances(&self, name: &str, namespace: &Namespace) -> impl Iterator<Item = &Instance> + use<'_> {
-        self.services.get(&(name.to_owned(), namespace.clone())).into_iter().flat_map(BTreeMap::values)
+        self.services.get(&(name.to_owned(), namespace.clone())).into_iter().flat_map(|service| service.instances.values())
+    }
+
+    /// The address of an instance's service.
+    pub fn address_of(&self, instance: &Instance) -> Option<Ipv4Addr> {
+        self.services.get(&service_of(&instance.key))?.address
+    }
+
+    /// All service addresses.
+    pub fn addresses(&self) -> impl Iterator<Item = Ipv4Addr> + use<'_> {
+        self.by_address.keys().copied()
+    }
+
+    /// The instances of the service with this address, whatever their status.
+    pub fn behind(&self, address: Ipv4Addr) -> impl Iterator<Item = &Instance> + use<'_> {
+        self.by_address.get(&address).and_then(|key| self.services.get(key)).into_iter().flat_map(|service| service.instances.values())
+    }
+
+    /// Each host name, with the address of its service.
+    pub fn hostnames(&self) -> BTreeMap<&str, Ipv4Addr> {
+        let services = self.with_hostnames.iter().filter_map(|key| self.services.get(key));
+        let instances = services.flat_map(|service| service.instances.values().filter_map(|one| Some((one, service.address?))));
+        instances.flat_map(|(one, address)| one.hostnames.iter().map(move |host| (host.as_str(), address))).collect()
     }
 
     /// The namespace with this service that a DNS label names. The one in lower case wins over others that differ only in case.
     pub(crate) fn namespace_named(&self, name: &str, label: &str) -> Option<&Namespace> {
-        let of_name = self.services.range((name.to_owned(), Namespace::default())..).take_while(|((own, _), _)| own == name);
+        let from: ServiceKey = (name.to_owned(), Namespace::default());
+        let of_name = self.services.range(from..).take_while(|((own, _), _)| own == name);
         of_name.map(|((_, namespace), _)| namespace).filter(|namespace| namespace.as_str().eq_ignore_ascii_case(label)).last()
     }
 
@@ -61,26 +114,59 @@ impl Catalog {
         &self.for_consul
     }
 
-    fn put(&mut self, instance: Instance) {
-        let id = instance.key.id.clone();
-        match &instance.for_consul {
-            Some(registration) => self.for_consul.insert(id.clone(), (**registration).clone()),
-            None => self.for_consul.remove(&id),
-        };
-        self.services.entry(service_of(&instance.key)).or_default().insert(id, instance);
+    fn service_mut(&mut self, key: &ServiceKey) -> &mut Service {
+        Arc::make_mut(self.services.entry(key.clone()).or_default())
     }
 
-    fn remove(&mut self, key: &InstanceKey) {
-        self.for_consul.remove(&key.id);
-        let service = service_of(key);
-        let Some(instances) = self.services.get_mut(&service) else { return };
-        instances.remove(&key.id);
-        if instances.is_empty() {
-            self.services.remove(&service);
+    fn put(&mut self, mut instance: Instance) -> ServiceKey {
+        let key = self.remove(&instance.key);
+        if let Some(registration) = &instance.for_consul {
+            Arc::make_mut(&mut self.for_consul).insert(instance.key.id.clone(), (**registration).clone());
         }
+        let saved = instance.service_address.take().map(Ipv4Addr::from_bits);
+        self.assign(&key, saved.filter(|address| self.range.is_some_and(|range| range.contains(*address))));
+        self.service_mut(&key).instances.insert(instance.key.id.clone(), instance);
+        key
+    }
+
+    fn remove(&mut self, instance: &InstanceKey) -> ServiceKey {
+        if self.for_consul.contains_key(&instance.id) {
+            Arc::make_mut(&mut self.for_consul).remove(&instance.id);
+        }
+        let key = service_of(instance);
+        self.service_mut(&key).instances.remove(&instance.id);
+        key
+    }
+
+    /// Gives a service without an address the first free one of these.
+    fn assign(&mut self, key: &ServiceKey, candidates: impl IntoIterator<Item = Ipv4Addr>) {
+        if self.service_mut(key).address.is_none()
+            && let Some(free) = candidates.into_iter().find(|address| !self.by_address.contains_key(address))
+        {
+            self.service_mut(key).address = Some(free);
+            self.by_address.insert(free, key.clone());
+        }
+    }
+
+    /// Updates the indexes at the end of an update, so that a service whose instances are all replaced keeps its address.
+    fn settle(&mut self, key: ServiceKey) -> Option<Ipv4Addr> {
+        let instances = &self.services.get(&key)?.instances;
+        let is_empty = instances.is_empty();
+        if instances.values().any(|instance| !instance.hostnames.is_empty()) {
+            self.with_hostnames.insert(key.clone());
+        } else {
+            self.with_hostnames.remove(&key);
+        }
+        if is_empty {
+            let address = self.services.remove(&key)?.address?;
+            self.by_address.remove(&address);
+            return Some(address);
+        }
+        self.assign(&key, self.range?.candidates(&key));
+        self.services.get(&key)?.address
     }
 }
 
-fn service_of(key: &InstanceKey) -> (String, Namespace) {
+fn service_of(key: &InstanceKey) -> ServiceKey {
     (key.name.to_ascii_lowercase(), key.namespace.clone())
 }

@@ -2,11 +2,12 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 use crate::{
-    Catalog,
+    AddressRange, Catalog,
     dns::{Action, MAX_INSTANCES, MAX_QUERY_BYTES, Request, handle, is_failure, is_response_to, server_failure},
 };
 use floe_model::service::{
     CheckStatus::{self, Critical, Passing, Warning},
+    Routing,
     feed::{CatalogFrame, Instance, InstanceKey},
 };
 use hickory_proto::{
@@ -21,7 +22,7 @@ use proptest::prelude::*;
 fn instance(namespace: &str, name: &str, address: &str, status: CheckStatus) -> Instance {
     let key = InstanceKey { namespace: namespace.into(), name: name.to_owned(), id: address.to_owned() };
     let (datacenter, tags) = ("dc1".to_owned(), vec![format!("is.{status}")]);
-    Instance { key, datacenter, tags, address: address.to_owned(), port: 80, status, weight: 3, for_consul: None }
+    Instance { key, datacenter, tags, address: address.to_owned(), port: 80, status, weight: 3, ..Instance::default() }
 }
 
 fn catalog_of(put: Vec<Instance>) -> Catalog {
@@ -148,6 +149,59 @@ fn updates_remove_instances_and_a_snapshot_reproduces_the_catalog() {
     assert_eq!(catalog.namespace_named("web", "team"), None);
     copy.apply(catalog.snapshot());
     assert_eq!(copy, catalog);
+}
+
+/// A passing instance that the service address leads to.
+fn routed(name: &str, address: &str) -> Instance {
+    let routing = Routing { service_port: 8080, address: address.to_owned(), port: 20_000, ..Routing::default() };
+    Instance { routing: Some(Box::new(routing)), ..instance("default", name, address, Passing) }
+}
+
+fn update(catalog: &mut Catalog, put: Vec<Instance>, removed: &[Instance]) -> Vec<String> {
+    let removed = removed.iter().map(|instance| instance.key.clone()).collect();
+    catalog
+        .apply([CatalogFrame { put, removed, version: Some((1, 1)), ..CatalogFrame::default() }])
+        .iter()
+        .map(ToString::to_string)
+        .collect()
+}
+
+#[test]
+fn floe_names_give_the_service_address_and_other_lookups_the_instances() {
+    let mut catalog = Catalog::new(Some(AddressRange::new([240, 0, 0, 0].into(), 12)));
+    let exposed = Instance { hostnames: vec!["shop.test".to_owned()], ..routed("shop", "10.0.0.1") };
+    // Running tasks remember addresses across upgrades, so this one must never change.
+    assert_eq!(update(&mut catalog, vec![exposed, routed("shop", "10.0.0.2")], &[]), ["240.5.118.116"]);
+    update(&mut catalog, vec![routed("six", "fd00::1"), instance("default", "outside", "10.9.9.9", Passing)], &[]);
+    assert_eq!(format!("{:?}", catalog.hostnames()), r#"{"shop.test": 240.5.118.116}"#);
+    for (name, kind, expected) in [
+        ("shop.service.floe", A, "240.5.118.116"),
+        ("shop.service.floe", AAAA, ""),
+        ("shop.service.consul", A, "10.0.0.1, 10.0.0.2"),
+        ("f0057674.ingress.floe", SRV, "1 3 20000 0a000001.addr.floe."),
+        ("six.service.floe", AAAA, "fd00::1"),
+        ("outside.service.floe", A, "10.9.9.9"),
+    ] {
+        let answers = message(act(&catalog, &query(name, kind), |_| {})).answers;
+        assert_eq!(answers.iter().map(|record| record.data.to_string()).collect::<Vec<_>>().join(", "), expected, "{name} {kind}");
+    }
+}
+
+#[test]
+fn colliding_services_keep_their_addresses_through_resets_and_restarts() {
+    let range = Some(AddressRange::new([240, 0, 0, 0].into(), 29));
+    let (mut catalog, all) = (Catalog::new(range), (0..7).rev().map(|n| routed(&format!("s{n}"), "10.0.0.1")).collect::<Vec<_>>());
+    let addresses = |catalog: &Catalog| all.iter().map(|one| catalog.address_of(one)).collect::<Vec<_>>();
+    all.iter().for_each(|one| drop(update(&mut catalog, vec![one.clone()], &[])));
+    let before = addresses(&catalog);
+    assert_eq!((catalog.addresses().count(), before[6]), (6, None), "the range is full");
+    let mut restarted = Catalog::new(range);
+    restarted.apply(catalog.snapshot());
+    catalog.apply([CatalogFrame { reset: true, put: all.clone(), version: Some((2, 2)), ..CatalogFrame::default() }]);
+    update(&mut catalog, vec![routed("s6", "10.0.0.2")], &all[..1]);
+    assert_eq!([addresses(&catalog), addresses(&restarted)], [before.clone(), before.clone()]);
+    assert_eq!(update(&mut catalog, vec![], &all[1..2]), [before[1].unwrap().to_string()]);
+    assert_eq!(catalog.behind(before[1].unwrap()).count(), 0);
 }
 
 proptest! {

@@ -1,41 +1,77 @@
 //! Keeps the node's copy of the service catalog current. One stream from a server carries the changes; nothing is polled.
 //!
-//! Readers, such as DNS and the Consul registrar, hold a [`watch::Receiver`] of the copy. It stays as it is while no server is reachable.
+//! An update goes to the kernel first, then to readers such as DNS, and then the leader hears that it was applied. Readers hold a
+//! [`watch::Receiver`] of the copy. It stays as it is while no server is reachable.
 
 pub(crate) mod consul;
 pub(crate) mod journal;
+pub(crate) mod routes;
 
-use crate::link::{Link, LinkError};
-use floe_api::rpc::{self, WatchCatalog};
+use crate::{
+    keeper::Registry,
+    link::{Link, LinkError},
+    runner::Shared,
+};
+use floe_api::rpc::{self, CatalogApplied, WatchCatalog};
 use floe_catalog::Catalog;
-use floe_model::{NodeId, service::feed::CatalogFrame};
+use floe_model::service::feed::CatalogFrame;
 use journal::Journal;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// The first and the longest wait before the stream is opened again.
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const MAX_RETRY: Duration = Duration::from_secs(4);
 /// The wait after a server that has no feed yet.
 const UPGRADE_RETRY: Duration = Duration::from_secs(15);
+/// The wait before a lost acknowledgement is sent again.
+const ACKNOWLEDGE_RETRY: Duration = Duration::from_secs(1);
+
+/// Starts the follower and the catalog's readers, except DNS.
+pub(crate) fn start(
+    (shared, registry): (&Arc<Shared>, &Registry),
+    catalog: watch::Sender<Catalog>,
+    registered: watch::Receiver<bool>,
+    (tasks, stop): (&TaskTracker, &CancellationToken),
+) {
+    if let Some(settings) = shared.config.stores.get(&floe_template::Store::Consul) {
+        let registrar = consul::Registrar::new(settings.clone(), shared.node().id.clone(), registry.clone());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(registrar.run(catalog.subscribe())));
+    }
+    if let Some(settings) = shared.config.ingress.clone() {
+        tasks.spawn(stop.clone().run_until_cancelled_owned(crate::ingress::run(shared.clone(), settings)));
+    }
+    let (applied, to_send) = watch::channel(CatalogApplied::default());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(acknowledge(shared.link.clone(), to_send)));
+    let follower = Follower { shared: shared.clone(), catalog, applied, journal: Journal::new(shared.paths.catalog()), retry: FIRST_RETRY };
+    tasks.spawn(stop.clone().run_until_cancelled_owned(follower.run(registered)));
+}
+
+/// Sends only the latest acknowledgement, so that a slow leader does not delay updates.
+async fn acknowledge(link: Link, mut applied: watch::Receiver<CatalogApplied>) {
+    while applied.changed().await.is_ok() {
+        let latest = applied.borrow_and_update().clone();
+        if let Err(error) = link.post("acknowledge the service catalog", rpc::CATALOG_APPLIED, &latest).await {
+            tracing::debug!(%error, "failed to acknowledge the service catalog");
+            tokio::time::sleep(ACKNOWLEDGE_RETRY).await;
+            applied.mark_changed();
+        }
+    }
+}
 
 /// The writer of the node's catalog.
-pub(crate) struct Follower {
-    link: Link,
-    node_id: NodeId,
+struct Follower {
+    shared: Arc<Shared>,
     catalog: watch::Sender<Catalog>,
+    applied: watch::Sender<CatalogApplied>,
     journal: Journal,
-    index: u64,
     retry: Duration,
 }
 
 impl Follower {
-    pub(crate) fn new(link: Link, node_id: NodeId, catalog: watch::Sender<Catalog>, journal: Journal) -> Self {
-        Self { link, node_id, catalog, journal, index: 0, retry: FIRST_RETRY }
-    }
-
     /// Follows the feed once the node is registered, until it is dropped.
-    pub(crate) async fn run(mut self, mut registered: watch::Receiver<bool>) {
+    async fn run(mut self, mut registered: watch::Receiver<bool>) {
         while registered.wait_for(|is| *is).await.is_ok() {
             if let Err(error) = self.follow().await {
                 // The registrar already warns about unreachable servers.
@@ -50,20 +86,33 @@ impl Follower {
     }
 
     async fn follow(&mut self) -> Result<(), LinkError> {
-        let known = self.catalog.borrow().version();
-        let request = WatchCatalog { node_id: self.node_id.clone(), index: self.index, known };
-        let mut stream = self.link.subscribe("watch the service catalog", rpc::CATALOG, &request).await?;
+        let (node_id, known, index) = (self.shared.node().id.clone(), self.catalog.borrow().version(), self.applied.borrow().index);
+        let request = WatchCatalog { node_id: node_id.clone(), index, known };
+        let mut stream = self.shared.link.subscribe("watch the service catalog", rpc::CATALOG, &request).await?;
         let mut update = Vec::new();
         while let Some(frame) = stream.next::<CatalogFrame>().await? {
-            let (is_last, index) = (frame.version.is_some(), frame.index);
+            let (version, index) = (frame.version, frame.index);
             update.push(frame);
-            if is_last {
-                (self.index, self.retry) = (index, FIRST_RETRY);
+            if let Some(version) = version {
                 let encoded = journal::encode(&update);
-                self.catalog.send_modify(|catalog| catalog.apply(std::mem::take(&mut update)));
+                self.apply(std::mem::take(&mut update)).await;
+                self.applied.send_replace(CatalogApplied { node_id: node_id.clone(), index, version });
                 self.journal.record(encoded, || self.catalog.borrow().snapshot()).await;
+                self.retry = FIRST_RETRY;
             }
         }
         Ok(())
+    }
+
+    /// DNS must not give out an address before it leads somewhere.
+    async fn apply(&self, update: Vec<CatalogFrame>) {
+        let mut next = self.catalog.borrow().clone();
+        let changed = next.apply(update);
+        if let Some(network) = self.shared.network.as_ref().filter(|_| !changed.is_empty())
+            && let Err(error) = network.route_services(routes::of(&next, changed)).await
+        {
+            tracing::warn!(error = %floe_errors::chain(&error), "failed to update service addresses; retrying");
+        }
+        self.catalog.send_replace(next);
     }
 }

@@ -49,6 +49,10 @@ pub struct ClientConfig {
     pub cni: crate::CniSettings,
     /// The DNS server; `None` if it is disabled.
     pub dns: Option<crate::DnsSettings>,
+    /// Makes this an ingress node.
+    pub ingress: Option<crate::IngressSettings>,
+    /// How it authenticates to other nodes.
+    pub security: floe_rpc::Security,
     /// Drivers of the operator's: services that run tasks.
     pub external_drivers: Vec<ExternalDriver>,
     /// Folders with files about devices; what is in a later one counts.

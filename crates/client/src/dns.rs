@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The node attribute with the address that tasks query. It is missing if the server is disabled or could not start.
 pub(crate) const ADDRESS_ATTRIBUTE: &str = "floe.dns_address";
-const PORT: u16 = 53;
+pub(crate) const PORT: u16 = 53;
 
 /// How the DNS server is set up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +49,8 @@ struct Context {
     settings: DnsSettings,
     /// The bridge's subnet, from which queries are accepted.
     subnet: Option<Subnet>,
+    /// Where service addresses are taken from.
+    service_subnet: Option<Subnet>,
     /// The namespaces of the allocations on the bridge.
     namespaces: BTreeMap<IpAddr, Namespace>,
     #[serde(skip)]
@@ -100,7 +102,7 @@ pub(crate) struct Prepared {
 }
 
 /// Takes over the sockets of an earlier agent's standby, or binds new ones.
-pub(crate) async fn prepare(config: &ClientConfig, paths: &NodePaths, has_bridge: bool) -> (Dns, Prepared) {
+pub(crate) async fn prepare(config: &ClientConfig, paths: &NodePaths, has_bridge: bool, service_subnet: Option<Subnet>) -> (Dns, Prepared) {
     let dir = paths.catalog();
     let inherit = tokio::task::spawn_blocking(move || standby::Predecessor::connect(&dir));
     let (predecessor, mut sockets) = inherit.await.ok().flatten().map_or((None, Sockets::default()), |(old, sockets)| (Some(old), sockets));
@@ -116,7 +118,7 @@ pub(crate) async fn prepare(config: &ClientConfig, paths: &NodePaths, has_bridge
         }
     }
     let address = gateway.filter(|gateway| sockets.addresses().contains(&(*gateway).into()));
-    let (context, watched) = watch::channel(Context { settings, subnet, ..Context::default() });
+    let (context, watched) = watch::channel(Context { settings, subnet, service_subnet, ..Context::default() });
     (Dns { address, context }, Prepared { sockets, predecessor, context: watched, dir: paths.catalog(), exe: config.exe.clone() })
 }
 

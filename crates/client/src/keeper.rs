@@ -209,6 +209,7 @@ impl Keeper {
                 // One that is gone waits for nothing.
                 let _ = entry.runner.events.send(Event::SkipShutdownDelay).await;
             }
+            let _ = entry.runner.events.send(Event::Deregistered).await;
             entry.runner.stop(reason).await;
         });
     }

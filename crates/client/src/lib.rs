@@ -33,6 +33,7 @@
 mod catalog;
 mod clock;
 mod config;
+mod connect;
 mod container_policy;
 mod cores;
 mod crash;
@@ -48,6 +49,7 @@ mod fingerprint;
 mod forward;
 mod fs;
 mod gc;
+mod ingress;
 mod keeper;
 mod link;
 mod logs;
@@ -80,11 +82,13 @@ pub use devices::DEFAULT_FOLDERS as DEFAULT_CDI_FOLDERS;
 pub use dns::{DnsSettings, STANDBY_COMMAND as DNS_STANDBY_COMMAND, standby_main as dns_standby_main};
 pub use fingerprint::network::default_interface;
 pub use floe_artifacts::Limits as ArtifactLimits;
+pub use floe_catalog::caddy::Settings as ProxySettings;
 pub use floe_forward::{
     Config as LogForwarder, Credentials as LogCredentials, Http as LogServer, MAX_LINE_BYTES, RESERVED_LABELS, Sink as LogSink,
 };
 pub use floe_images::{Credentials, Keep, RegistrySettings, Settings as PullSettings};
 pub use floe_template::Store;
+pub use ingress::IngressSettings;
 pub use networking::{HostInterface, HostNetwork, HostNetworks};
 pub use node::{Client, StartError, end_leftovers};
 pub use task_api::TaskConnection;

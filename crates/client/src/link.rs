@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 /// How long a server may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first wait after a failure; it doubles up to [`MAX_RETRY`].
 const FIRST_RETRY: Duration = Duration::from_millis(250);
 /// The longest wait after a failure.
@@ -65,7 +65,12 @@ impl Link {
     }
 
     /// Sends a message to the server that is asked at present. When that one cannot answer, the next call goes to another one.
-    async fn post(&self, what: &'static str, path: &str, body: &impl Serialize) -> Result<(String, Response<Incoming>), LinkError> {
+    pub(crate) async fn post(
+        &self,
+        what: &'static str,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<(String, Response<Incoming>), LinkError> {
         self.post_within(what, path, body, ANSWER_TIMEOUT).await
     }
 
@@ -103,7 +108,7 @@ impl Link {
         Err(LinkError::Refused { what, server, status, message: String::from_utf8_lossy(&message).into_owned() })
     }
 
-    async fn call<T: DeserializeOwned>(
+    pub(crate) async fn call<T: DeserializeOwned>(
         &self,
         what: &'static str,
         path: &str,

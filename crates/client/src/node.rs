@@ -1,17 +1,17 @@
 //! The node as a whole: started, asked by the HTTP layer, stopped.
 
+mod api;
+
 use crate::{
     clock,
     config::{ClientConfig, Description},
     cores::Cores,
     db::{Db, Said},
     devices::{self, Fingerprint, Nvidia},
-    disk, drivers, exec, fingerprint, forward, fs, gc, keeper,
+    drivers, exec, fingerprint, forward, fs, keeper,
     keeper::{Entry, Keeper, Registry, StopAll},
     link::{self, Link},
-    logs,
-    metadata::{self, Metadata},
-    metrics,
+    metadata::Metadata,
     packages::Packages,
     paths::{NodePaths, shim_id},
     report::Reporter,
@@ -20,24 +20,12 @@ use crate::{
     values::Values,
     volumes::{self, MadeVolume, Offered},
 };
-use floe_api::{
-    NodeApi,
-    node::{
-        ActError, ActRequest, AllocFileInfo, AllocResourceUsage, DiskError, ExecInput, ExecOutput, ExecRequest, FilePath, FilePiece,
-        FileRead, HostStats, LogError, LogPiece, LogRequest, MadeHostVolume, NodeError, NodeMetadata, PackageFile, Sample,
-    },
-    types::PartHealth,
-};
 use floe_images::Images;
-use floe_model::{AllocId, Allocation, HostVolume, NodeId, Timestamp, VolumeId};
+use floe_model::{AllocId, Allocation, NodeId, Timestamp, VolumeId, service::needs};
 use floe_network::{Attachment, Network};
 use floe_runtime::{Attached, TaskHandle};
 use floe_store::{DataFolder, LocalError, LocalState, local::NodeIdentity};
 use floe_tasks::Recovered;
-use futures::{
-    future::{BoxFuture, ready},
-    stream::BoxStream,
-};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -48,8 +36,6 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How long the last reports may take when the agent stops.
 const LAST_REPORTS: Duration = Duration::from_secs(3);
-/// How long what an allocation held may take to be given back before somebody who waits for it is told that it has not ended.
-const TIDIES_WITHIN: Duration = Duration::from_secs(10);
 
 /// How often is looked for images that nobody uses.
 const LOOK_FOR_OLD_IMAGES: Duration = Duration::from_secs(30);
@@ -198,8 +184,11 @@ impl Client {
         };
         let mut node = fingerprint::node(&config, &memory.identity.node_id, &found);
         crate::networking::fingerprint(&config, network.as_ref(), no_bridge.as_deref(), &mut node).await;
-        node.attributes.insert(floe_model::service::needs::SERVICE_HEALTH.to_owned(), "1".to_owned());
-        let (dns, dns_server) = crate::dns::prepare(&config, &paths, network.is_some()).await;
+        node.attributes.extend([needs::SERVICE_HEALTH, needs::ACKNOWLEDGES_CATALOG].map(|name| (name.to_owned(), "1".to_owned())));
+        config.ingress.iter().for_each(|settings| settings.write_into(&mut node));
+        let services = crate::catalog::routes::open(&config, &paths, network.as_ref()).await;
+        let catalog = watch::Sender::new(services.catalog);
+        let (dns, dns_server) = crate::dns::prepare(&config, &paths, network.is_some(), services.subnet).await;
         node.attributes.extend(dns.address.map(|address| (crate::dns::ADDRESS_ATTRIBUTE.to_owned(), address.to_string())));
         let metadata = Metadata::new(config.meta.clone(), std::mem::take(&mut memory.said));
         node.meta = metadata.now().meta;
@@ -243,32 +232,19 @@ impl Client {
             zygote,
             metadata,
             dns,
+            catalog: catalog.subscribe(),
+            service_problem: services.problem,
+            connect: crate::connect::Gate::default(),
         });
         resume_all(&shared, &registry, memory, &broken).await;
         let found = shared.clone();
         // Some may have ended since the agent before this one.
         tokio::task::spawn_blocking(move || found.cores.spread());
         let client = Self::spawn(shared, registry, link, known);
-        client.serve_catalog(dns_server).await;
+        let Inner { shared, registry, registered, stop, tasks, .. } = &*client.inner;
+        tasks.spawn(dns_server.run(catalog.subscribe(), stop.clone()));
+        crate::catalog::start((shared, registry), catalog, registered.clone(), (tasks, stop));
         Ok(client)
-    }
-
-    /// Starts the catalog's follower and its readers.
-    async fn serve_catalog(&self, dns_server: crate::dns::Prepared) {
-        use crate::catalog::{Follower, consul::Registrar, journal};
-        let Inner { shared, registry, registered, stop, tasks, .. } = &*self.inner;
-        let (dir, node) = (shared.paths.catalog(), shared.node().id.clone());
-        let (catalog, reader) = watch::channel(tokio::task::spawn_blocking(move || journal::load(&dir)).await.unwrap_or_default());
-        tasks.spawn(dns_server.run(reader.clone(), stop.clone()));
-        let consul = shared.config.stores.get(&floe_template::Store::Consul);
-        if let Some(settings) = consul {
-            let registrar = Registrar::new(settings.clone(), node.clone(), registry.clone());
-            tasks.spawn(stop.clone().run_until_cancelled_owned(registrar.run(reader)));
-        }
-        if consul.is_some() || shared.config.dns.is_some() {
-            let follower = Follower::new(shared.link.clone(), node, catalog, journal::Journal::new(shared.paths.catalog()));
-            tasks.spawn(stop.clone().run_until_cancelled_owned(follower.run(registered.clone())));
-        }
     }
 
     fn spawn(shared: Arc<Shared>, registry: Registry, link: Link, (devices, volumes, drivers): Known) -> Client {
@@ -640,163 +616,4 @@ fn find_tasks(
         found.push((task, attached));
     }
     found
-}
-
-impl NodeApi for Client {
-    fn node_id(&self) -> NodeId {
-        self.inner.shared.node().id.clone()
-    }
-
-    fn health(&self) -> PartHealth {
-        let ok = *self.inner.registered.borrow();
-        PartHealth { ok, message: if ok { "ok" } else { "not registered with a server yet" }.to_owned() }
-    }
-
-    fn samples(&self) -> Vec<Sample> {
-        let Inner { shared, registry, started, .. } = &*self.inner;
-        let mut samples = metrics::of_client(&shared.node(), registry, &shared.reporter, clock::now().since(*started));
-        samples.extend(shared.forwarders.status().into_iter().flat_map(forward::samples));
-        samples
-    }
-
-    fn usage_samples(&self, is_visible: &dyn Fn(&floe_model::Namespace) -> bool) -> BoxFuture<'static, Vec<Sample>> {
-        let is_wanted = |entry: &&Entry| !entry.runner.has_ended() && is_visible(&entry.alloc.namespace);
-        let entries = self.inner.registry.read().values().filter(is_wanted).cloned().collect();
-        let shared = &self.inner.shared;
-        Box::pin(metrics::measure(self.inner.looks.clone(), shared.paths.clone(), shared.node(), entries))
-    }
-
-    fn act(&self, request: ActRequest) -> BoxFuture<'static, Result<(), ActError>> {
-        let entry = self.inner.registry.get(&request.alloc);
-        Box::pin(async move {
-            match entry {
-                Some(entry) => entry.runner.act(request).await,
-                None => Err(ActError::UnknownAlloc(request.alloc)),
-            }
-        })
-    }
-
-    fn disk(&self, alloc: AllocId) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<bytes::Bytes>>, DiskError>> {
-        let paths = self.inner.shared.paths.clone();
-        let entry = self.inner.registry.holder_of_data(&alloc, &paths);
-        Box::pin(async move {
-            match entry {
-                Some(entry) => disk::send(entry.alloc.clone(), entry.runner.has_ended(), &paths),
-                None => Err(DiskError::UnknownAlloc(alloc)),
-            }
-        })
-    }
-
-    fn package(&self, wanted: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<bytes::Bytes>>, NodeError>> {
-        let shared = self.inner.shared.clone();
-        Box::pin(async move {
-            match &shared.packages {
-                Ok(packages) => packages.give(wanted, &shared.node().id).await,
-                Err(why) => Err(NodeError::NotFound(why.clone())),
-            }
-        })
-    }
-
-    fn logs(&self, request: LogRequest) -> BoxFuture<'static, Result<BoxStream<'static, Result<LogPiece, LogError>>, LogError>> {
-        let entry = self.inner.registry.get(&request.alloc);
-        let paths = self.inner.shared.paths.alloc(&request.alloc);
-        Box::pin(async move {
-            match entry {
-                Some(entry) => logs::read(entry, paths, request).await,
-                None => Err(LogError::UnknownAlloc(request.alloc)),
-            }
-        })
-    }
-
-    fn list_files(&self, folder: FilePath) -> BoxFuture<'static, Result<Vec<AllocFileInfo>, NodeError>> {
-        match self.files_of(&folder.alloc) {
-            Ok((_, root)) => Box::pin(fs::list(self.inner.readers.clone(), root, folder.path)),
-            Err(error) => Box::pin(ready(Err(error))),
-        }
-    }
-
-    fn file_info(&self, file: FilePath) -> BoxFuture<'static, Result<AllocFileInfo, NodeError>> {
-        match self.files_of(&file.alloc) {
-            Ok((_, root)) => Box::pin(fs::info(self.inner.readers.clone(), root, file.path)),
-            Err(error) => Box::pin(ready(Err(error))),
-        }
-    }
-
-    fn read_file(&self, read: FileRead) -> BoxFuture<'static, Result<BoxStream<'static, Result<FilePiece, NodeError>>, NodeError>> {
-        match self.files_of(&read.file.alloc) {
-            Ok((runner, root)) => Box::pin(fs::read(self.inner.readers.clone(), root, runner, read)),
-            Err(error) => Box::pin(ready(Err(error))),
-        }
-    }
-
-    fn alloc_usage(&self, alloc: AllocId) -> BoxFuture<'static, Result<AllocResourceUsage, NodeError>> {
-        let (entry, looks, shared) = (self.inner.registry.get(&alloc), self.inner.looks.clone(), self.inner.shared.clone());
-        Box::pin(async move {
-            let Some(entry) = entry else { return Err(NodeError::UnknownAlloc(alloc)) };
-            let usage = looks.of_alloc(alloc, entry.runner.processes().await, shared.node()).await?;
-            Ok(usage::devices::of_tasks(shared.nvidia.clone(), entry.alloc, usage).await)
-        })
-    }
-
-    fn alloc_checks(&self, alloc: AllocId) -> BoxFuture<'static, Result<floe_api::node::AllocChecks, NodeError>> {
-        let entry = self.inner.registry.get(&alloc);
-        Box::pin(async move { Ok(entry.ok_or(NodeError::UnknownAlloc(alloc))?.runner.checks().await) })
-    }
-
-    fn exec(
-        &self,
-        request: ExecRequest,
-        input: BoxStream<'static, ExecInput>,
-    ) -> BoxFuture<'static, Result<BoxStream<'static, ExecOutput>, NodeError>> {
-        let (sessions, exe) = (self.inner.sessions.clone(), self.inner.shared.config.exe.clone());
-        match self.inner.registry.get(&request.alloc) {
-            Some(entry) => Box::pin(exec::exec(sessions, exe, entry, request, input)),
-            None => Box::pin(ready(Err(NodeError::UnknownAlloc(request.alloc)))),
-        }
-    }
-
-    fn collect_folders(&self, only: Option<AllocId>) -> BoxFuture<'static, Result<usize, NodeError>> {
-        let (shared, registry) = (self.inner.shared.clone(), self.inner.registry.clone());
-        Box::pin(async move {
-            if let Some(entry) = only.as_ref().and_then(|only| registry.get(only)) {
-                // The servers know that its tasks have ended a moment before all that they held is given back.
-                let _ = tokio::time::timeout(TIDIES_WITHIN, entry.runner.tidied()).await;
-            }
-            forward::finish(&shared.forwarders, &registry, only.as_ref()).await;
-            let alone = shared.folders.lock().await;
-            let gone = gc::collect(registry, shared.paths.clone(), only).await;
-            drop(alone);
-            gone
-        })
-    }
-
-    fn make_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<MadeHostVolume, NodeError>> {
-        Box::pin(volumes::make(self.inner.shared.volume_maker.clone(), volume))
-    }
-
-    fn remove_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<(), NodeError>> {
-        Box::pin(volumes::remove(self.inner.shared.volume_maker.clone(), volume))
-    }
-
-    fn metadata(&self, more: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>> {
-        Box::pin(metadata::say(self.inner.shared.clone(), more))
-    }
-
-    fn host_usage(&self) -> BoxFuture<'static, Result<HostStats, NodeError>> {
-        let (shared, looks) = (self.inner.shared.clone(), self.inner.looks.clone());
-        Box::pin(async move {
-            let usage = looks.of_host(shared.paths.clone(), shared.node()).await?;
-            let log_forwarders = shared.forwarders.status().into_iter().map(forward::stats).collect();
-            let devices = usage::devices::of_node(shared.nvidia.clone(), &shared.node()).await;
-            Ok(HostStats { log_forwarders, devices, ..usage })
-        })
-    }
-}
-
-impl Client {
-    /// The runner and the folder of an allocation of this node.
-    fn files_of(&self, id: &AllocId) -> Result<(RunnerHandle, std::path::PathBuf), NodeError> {
-        let entry = self.inner.registry.get(id).ok_or_else(|| NodeError::UnknownAlloc(id.clone()))?;
-        Ok((entry.runner, self.inner.shared.paths.alloc(id).root))
-    }
 }

@@ -13,7 +13,7 @@ use crate::{
     network::{NetworkResource, Port},
     report::labelled,
     resources::Resources,
-    service::Service,
+    service::{Service, connect::public_labels},
     support::asks_consul,
     task::LogConfig,
 };
@@ -95,7 +95,7 @@ fn group_change(old: &TaskGroup, new: &TaskGroup) -> Option<String> {
         ("network", same_networks),
         ("ephemeral_disk", *ephemeral_disk == new.ephemeral_disk),
         ("volume", *volumes == new.volumes),
-        ("connect", same_connect(services, &new.services)),
+        ("connect", same_connect(services, &new.services) && public_labels(old) == public_labels(new)),
         ("consul", same_consul(consul.as_ref(), new.consul.as_ref())),
     ])
 }

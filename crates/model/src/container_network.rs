@@ -159,7 +159,9 @@ pub fn mapped_protocols(alloc: &crate::Allocation) -> Vec<(&crate::network::Port
             _ => &["tcp", "udp"],
         }
     };
-    shared.ports.iter().map(|port| (port, protocols(&port.label))).collect()
+    let private = crate::service::connect::private_ports(alloc);
+    let is_private = |port: &crate::network::PortMapping| u16::try_from(port.inside()).is_ok_and(|inside| private.contains(&inside));
+    shared.ports.iter().map(|port| (port, if is_private(port) { &[] } else { protocols(&port.label) })).collect()
 }
 
 #[cfg(test)]

@@ -13,17 +13,16 @@ pub fn endpoint(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Se
     let ports = &alloc.allocated_resources.shared.ports;
     let mapping: Option<&PortMapping> = ports.iter().find(|p| p.label == service.port_label);
     let network = alloc.network_status.clone().unwrap_or_default();
-    let inside = |p: &PortMapping| if p.to > 0 { p.to } else { p.value };
     let literal = service.port_label.parse().unwrap_or(0);
     let in_alloc = match service.address_mode.as_str() {
-        "alloc_ipv6" => return (network.address_ipv6, mapping.map_or(literal, inside)),
+        "alloc_ipv6" => return (network.address_ipv6, mapping.map_or(literal, PortMapping::inside)),
         "alloc" => group.network().is_some_and(|n| !matches!(n.network_mode(), NetworkMode::Host)),
         // A container has an address of its own also where its group is in the node's network.
         "driver" => !network.address.is_empty(),
         _ => false,
     };
     let (address, port) = match mapping {
-        _ if in_alloc => (network.address, mapping.map_or(literal, inside)),
+        _ if in_alloc => (network.address, mapping.map_or(literal, PortMapping::inside)),
         Some(p) => (p.host_ip.clone(), p.value),
         None => (String::new(), literal),
     };

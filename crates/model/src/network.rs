@@ -84,6 +84,13 @@ pub enum NetworkMode<'a> {
     Unknown(&'a str),
 }
 
+impl PortMapping {
+    /// The port that the task binds.
+    pub fn inside(&self) -> i64 {
+        if self.to > 0 { self.to } else { self.value }
+    }
+}
+
 impl NetworkResource {
     /// The mode, parsed.
     pub fn network_mode(&self) -> NetworkMode<'_> {

@@ -222,6 +222,9 @@ pub fn reads_store(store: &str) -> String {
 /// The attribute that says "true" where tasks in containers may be in namespaces of the node.
 pub const HOST_NAMESPACES: &str = "floe.host_namespaces";
 
+/// The attribute with the agent's RPC address, as `host:port`.
+pub const RPC_ADDRESS_ATTRIBUTE: &str = "unique.floe.rpc_address";
+
 /// The attribute that says "false" where containers of images by this driver may not have paths of the node.
 pub fn allows_host_paths(driver: &str) -> String {
     format!("driver.{driver}.volumes.enabled")

@@ -1,12 +1,16 @@
 //! Services: what a job announces, and the registrations that others find.
 
+pub mod connect;
 pub mod feed;
 mod health;
+pub mod ingress;
 mod interpolation;
 pub mod needs;
+mod routing;
 
 pub use health::{CheckState, CheckStates, CheckStatus};
 pub use interpolation::ServiceValues;
+pub use routing::Routing;
 
 use crate::{AllocId, JobId, Namespace, NodeId, StringMap, consul::ConsulConnect, task::WorkloadIdentity, time::Nanos};
 use std::collections::BTreeMap;
@@ -35,6 +39,9 @@ wire! {
         "Provider" provider: String,
         "Cluster" cluster: String,
         "Kind" kind: String,
+        /// The names under which ingress nodes serve it by HTTPS.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        "Hostnames" hostnames: Vec<String>,
     }
 
     /// Weights of a service's instances in DNS.
@@ -108,6 +115,14 @@ wire! {
         "NodeName" node_name: String,
         #[serde(default, skip_serializing_if = "String::is_empty")]
         "NodeAddress" node_address: String,
+        /// How the service address and ingress reach it, if they can.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        "Routing" routing: Option<Box<Routing>>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        "Hostnames" hostnames: Vec<String>,
+        /// How upstreams reach a `connect` service.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        "Connect" connect: Option<Box<feed::ConnectNode>>,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
     }

@@ -3,6 +3,7 @@
 //! Each struct of the job model is taken apart field by field: a new field does not compile until someone decides what becomes
 //! of it. A field that floe acts on, or that `canonical` has merged into another, is `_`; the others are looked at.
 
+mod connect;
 mod group;
 mod image;
 mod service;

@@ -9,6 +9,7 @@ mod bounds;
 mod constraint;
 mod credentials;
 mod driver;
+mod exposure;
 pub(crate) use driver::runs_images;
 pub use driver::{OWN_DRIVERS, port_number};
 mod group;

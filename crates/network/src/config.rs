@@ -28,6 +28,8 @@ pub struct NetworkConfig {
     pub subnet: Subnet,
     /// Makes the bridge dual-stack. An allocation has the same offset in both subnets.
     pub subnet_ipv6: Option<Subnet<Ipv6Addr>>,
+    /// Where service addresses are taken from, if not from [the default](Self::service_subnet).
+    pub service_subnet: Option<Subnet>,
     /// Whether attachments reach each other's addresses only within a [zone](crate::Network::set_zones).
     pub isolate: bool,
     /// Name of the nftables table (family `ip`); everything in it is ours.
@@ -51,6 +53,7 @@ impl Default for NetworkConfig {
             netns_dir: "/run/floe/netns".into(),
             mtu: None,
             subnet_ipv6: None,
+            service_subnet: None,
             isolate: false,
             hairpin: true,
             host_netns: None,
@@ -79,6 +82,9 @@ pub enum ConfigError {
     /// The IPv6 subnet cannot hold the allocations.
     #[error("subnet {0} is not usable: use a unique local or global network of /48 to /112 without host bits, such as fd00:f10e::/64")]
     SubnetIpv6(Subnet<Ipv6Addr>),
+    /// The service subnet is too small, too large or not unicast.
+    #[error("service subnet {0} is not usable: use an unused network of /8 to /16 without host bits, such as 240.0.0.0/12")]
+    ServiceSubnet(Subnet),
     /// An IPv6 subnet in place of an IPv4 one, or the reverse.
     #[error("subnet `{0}` is of the wrong address family: IPv4 and IPv6 subnets are set separately")]
     SubnetFamily(String),
@@ -127,7 +133,23 @@ impl NetworkConfig {
         if let Some(subnet) = self.subnet_ipv6.filter(|subnet| !is_usable(subnet)) {
             return Err(ConfigError::SubnetIpv6(subnet));
         }
+        let is_unusable = |subnet: &Subnet| {
+            let is_special = matches!(subnet.network.octets(), [0 | 127 | 224..=239 | 255, ..] | [169, 254, ..]);
+            is_special || !(8..=16).contains(&subnet.prefix_len) || subnet.truncated() != *subnet
+        };
+        if let Some(subnet) = self.service_subnet.filter(is_unusable) {
+            return Err(ConfigError::ServiceSubnet(subnet));
+        }
         self.subnet.validate()
+    }
+
+    /// Where service addresses are taken from. By default it is a /12 of the reserved 240.0.0.0/4 that follows from the bridge's subnet,
+    /// so that two agents on one machine differ.
+    #[must_use]
+    pub fn service_subnet(&self) -> Subnet {
+        let block = |subnet: Subnet| i64::from(subnet.network.to_bits() >> 12);
+        let index = u32::try_from((block(self.subnet) - block(Self::default().subnet)).rem_euclid(240)).unwrap_or(0);
+        self.service_subnet.unwrap_or(Subnet::new(Ipv4Addr::from_bits(0xf000_0000 + (index << 20)), 12))
     }
 
     /// The bridge's subnets, IPv4 first.

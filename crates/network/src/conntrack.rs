@@ -5,7 +5,7 @@
 //! allocation that is gone, or, having met a closed port in between, never reach the new one. TCP
 //! connections to an allocation that is gone end with a reset instead of silence.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use netlink_packet_core::{DefaultNla, NLA_F_NESTED, NLM_F_DUMP};
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily, NetfilterSubsystem};
@@ -31,6 +31,8 @@ pub(crate) enum Stale {
     Allocation(IpAddr),
     /// Those that left the subnet for another machine without source NAT.
     Unmasqueraded(Subnet<IpAddr>),
+    /// The UDP flows that a service address sent to a backend that it no longer has. TCP connections may finish.
+    Withdrawn { service: Ipv4Addr, backend: SocketAddrV4 },
     /// Those to a UDP port of the host that nobody translated, now that it is published.
     Untranslated {
         /// Port on the host.
@@ -55,6 +57,10 @@ impl Stale {
                 let leaves = !subnet.contains(connection.answered_by) && !local.contains(&connection.answered_by);
                 leaves && subnet.contains(connection.source) && !connection.has_source_nat
             }
+            Self::Withdrawn { service, backend } => {
+                let is_backend = connection.answered_by == *backend.ip() && connection.answered_from == backend.port();
+                is_backend && connection.destination == service && connection.protocol == Protocol::Udp.number()
+            }
             Self::Untranslated { host_port, host_ip } => {
                 let here = match host_ip {
                     Some(ip) => connection.destination == ip,
@@ -77,6 +83,7 @@ pub(crate) struct Connection {
     pub(crate) protocol: u8,
     /// Where the answers come from: not the destination when that was translated.
     pub(crate) answered_by: IpAddr,
+    answered_from: u16,
     has_source_nat: bool,
     /// The attributes that name it to the kernel, as they came.
     identity: Vec<(u16, Vec<u8>)>,
@@ -109,6 +116,7 @@ pub(crate) fn parse_connection(payload: &[u8]) -> Option<Connection> {
         destination_port: original.destination_port,
         protocol: original.protocol,
         answered_by: reply.source,
+        answered_from: reply.source_port,
         has_source_nat: reply.destination != original.source,
         identity,
     })
@@ -118,6 +126,7 @@ struct Tuple {
     source: IpAddr,
     destination: IpAddr,
     protocol: u8,
+    source_port: u16,
     destination_port: u16,
 }
 
@@ -127,16 +136,19 @@ fn tuple(bytes: &[u8]) -> Option<Tuple> {
     const V4_SOURCE: u16 = 1;
     const V4_DESTINATION: u16 = 2;
     const NUMBER: u16 = 1;
+    const SOURCE_PORT: u16 = 2;
     const DESTINATION_PORT: u16 = 3;
     let (ip, proto) = (find(bytes, IP)?, find(bytes, PROTO)?);
     // The IPv6 attributes follow the two of IPv4.
     let address = |kind: u16| from_octets(find(ip, kind).or_else(|| find(ip, kind + 2))?);
+    // Absent for ICMP, which has none.
+    let port = |kind| find(proto, kind).and_then(|port| port.first_chunk()).map_or(0, |port| u16::from_be_bytes(*port));
     Some(Tuple {
         source: address(V4_SOURCE)?,
         destination: address(V4_DESTINATION)?,
         protocol: *find(proto, NUMBER)?.first()?,
-        // Absent for ICMP, which has none.
-        destination_port: find(proto, DESTINATION_PORT).and_then(|port| port.first_chunk()).map_or(0, |port| u16::from_be_bytes(*port)),
+        source_port: port(SOURCE_PORT),
+        destination_port: port(DESTINATION_PORT),
     })
 }
 
@@ -159,7 +171,16 @@ mod tests {
 
     fn connection(source: IpAddr, destination: IpAddr, answered_by: IpAddr) -> Connection {
         let (destination_port, protocol) = (53, 17);
-        Connection { source, destination, destination_port, protocol, answered_by, has_source_nat: false, identity: vec![] }
+        Connection {
+            source,
+            destination,
+            destination_port,
+            protocol,
+            answered_by,
+            answered_from: destination_port,
+            has_source_nat: false,
+            identity: vec![],
+        }
     }
 
     fn nested(kind: u16, parts: &[Vec<u8>]) -> Vec<u8> {

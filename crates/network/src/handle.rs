@@ -1,5 +1,6 @@
 //! The handle that the rest of the agent holds: asks the owner and waits for its answer.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -11,6 +12,7 @@ use crate::error::{AttachError, KernelError, NetworkError, OpenError, Unavailabl
 use crate::inventory::Audit;
 use crate::open::{OpenReport, open};
 use crate::owner::Command;
+use crate::services::{Backend, ServiceError};
 
 /// How many requests may wait for the owner; at the bound, callers wait for their turn.
 const WAITING_REQUESTS: usize = 64;
@@ -105,6 +107,22 @@ impl Network {
     /// When the kernel refuses the rules.
     pub async fn set_zones(&self, zones: Vec<(String, String)>) -> Result<(), NetworkError> {
         Ok(self.ask(|reply| Command::SetZones(zones, reply)).await??)
+    }
+
+    /// Turns service addresses on with exactly these backends, or off with `None`.
+    ///
+    /// # Errors
+    /// When the service subnet is in use, or the kernel refuses the rules.
+    pub async fn start_services(&self, routes: Option<Vec<(Ipv4Addr, Vec<Backend>)>>) -> Result<(), ServiceError> {
+        self.ask(|reply| Command::StartServices(routes, reply)).await?
+    }
+
+    /// Replaces the backends of these service addresses. An address without any refuses connections.
+    ///
+    /// # Errors
+    /// When the kernel refuses; [`Network::maintain`] then tries again.
+    pub async fn route_services(&self, routes: Vec<(Ipv4Addr, Vec<Backend>)>) -> Result<(), ServiceError> {
+        Ok(self.ask(|reply| Command::RouteServices(routes, reply)).await??)
     }
 
     /// The attachments, by id.

@@ -19,7 +19,7 @@
 //!
 //! # What decides and what does
 //!
-//! Pure: [`config`], [`attachment`], `pool`, `ports`, `names`, `plan`, `nft`, `rtnl`, `conntrack` and
+//! Pure: [`config`], [`attachment`], `balance`, `pool`, `ports`, `names`, `plan`, `nft`, `rtnl`, `conntrack` and
 //! `attributes`. They send nothing. `kernel`, `netns`, `netlink` and `host` do, and decide nothing.
 //!
 //! # What it does not do
@@ -33,12 +33,14 @@
 
 pub mod attachment;
 mod attributes;
+mod balance;
 pub mod config;
 mod conntrack;
 pub mod error;
 mod firewall;
 mod handle;
 mod host;
+pub mod inside;
 pub mod inventory;
 mod ipv6;
 mod isolation;
@@ -55,6 +57,7 @@ mod plan;
 mod pool;
 mod ports;
 mod rtnl;
+mod services;
 pub mod subnet;
 
 pub use attachment::{AttachRequest, Attachment, Link, PortMap, Protocol};
@@ -64,3 +67,4 @@ pub use handle::Network;
 pub use inventory::{Audit, Inventory};
 pub use open::{OpenReport, Repaired};
 pub use plan::{Broken, BrokenReason};
+pub use services::{Backend, ServiceError};

@@ -38,7 +38,8 @@ impl Owner {
     /// Repairs what is damaged, and returns the problems that other firewalls cause.
     pub(crate) fn maintain(&mut self, uplinks: &[String]) -> Result<Vec<String>, OpenError> {
         let generation = Some(self.kernel.generation()?);
-        if generation != self.checked.generation {
+        let has_changed = generation != self.checked.generation;
+        if has_changed {
             self.repair_isolation()?;
             self.repair_table()?;
             self.checked.nftables = firewall::nftables::read(&mut self.kernel)?;
@@ -50,6 +51,7 @@ impl Owner {
         if open::set_sysctls(&self.config)?.is_some() {
             tracing::warn!("net.ipv4.ip_forward was turned off; turned it on again for bridge networking");
         }
+        self.repair_services(has_changed)?;
         self.read_legacy();
         let firewalls = self.checked.nftables.iter().chain(&self.checked.legacy);
         Ok(firewalls.filter_map(|firewall| firewall.problem(&self.config, uplinks)).collect())

@@ -110,7 +110,7 @@ fn missing_feature(errno: nix::errno::Errno) -> Option<&'static str> {
 }
 
 /// Runs a job on a thread that ends with it.
-fn on_thread<T: Send>(job: impl FnOnce() -> Result<T, KernelError> + Send) -> Result<T, KernelError> {
+pub(crate) fn on_thread<T: Send>(job: impl FnOnce() -> Result<T, KernelError> + Send) -> Result<T, KernelError> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("floe-netns".into()).spawn_scoped(scope, job);
         let thread = thread.map_err(|e| KernelError::refused("start a thread for a network namespace", e))?;

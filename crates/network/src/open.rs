@@ -61,6 +61,7 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner
         ip_forward_before,
         checked: Checked::default(),
         isolation: crate::isolation::Isolation::default(),
+        services: crate::services::Services::default(),
         config,
     };
     let mut report = OpenReport { broken: admission.broken, ..OpenReport::default() };

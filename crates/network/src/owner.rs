@@ -22,6 +22,7 @@ use crate::names;
 use crate::netns::{self, Namespace};
 use crate::pool::AddressPool;
 use crate::ports::{Conflict, PortTable};
+use crate::services::{Routes, ServiceError, Services};
 
 /// How many names are tried for a link before giving up; a second one is already next to never needed.
 const NAME_ATTEMPTS: u32 = 8;
@@ -36,6 +37,8 @@ pub(crate) enum Command {
     Maintain(Vec<String>, oneshot::Sender<Result<Vec<String>, OpenError>>),
     Republish(AttachRequest, oneshot::Sender<Result<(), AttachError>>),
     SetZones(Vec<(String, String)>, oneshot::Sender<Result<(), KernelError>>),
+    StartServices(Option<Routes>, oneshot::Sender<Result<(), ServiceError>>),
+    RouteServices(Routes, oneshot::Sender<Result<(), KernelError>>),
     Settle(oneshot::Sender<()>),
     Close(oneshot::Sender<Result<(), NetworkError>>),
 }
@@ -60,6 +63,7 @@ pub(crate) struct Owner {
     pub(crate) ip_forward_before: Option<String>,
     pub(crate) checked: Checked,
     pub(crate) isolation: crate::isolation::Isolation,
+    pub(crate) services: Services,
 }
 
 impl From<Conflict> for AttachError {
@@ -91,6 +95,8 @@ impl Owner {
                 Command::Maintain(uplinks, reply) => answer(reply, self.maintain(&uplinks)),
                 Command::Republish(request, reply) => answer(reply, self.republish(request)),
                 Command::SetZones(zones, reply) => answer(reply, self.set_zones(zones)),
+                Command::StartServices(routes, reply) => answer(reply, self.start_services(routes)),
+                Command::RouteServices(routes, reply) => answer(reply, self.route_services(routes)),
                 Command::Settle(reply) => self.janitor.settle(reply),
                 Command::Close(reply) => return answer(reply, self.close()),
             }
@@ -98,6 +104,7 @@ impl Owner {
     }
 
     fn answer_attach(&mut self, attached: Result<Attachment, AttachError>, reply: oneshot::Sender<Result<Attachment, AttachError>>) {
+        attached.iter().for_each(|attachment| self.refresh_local_backends(&attachment.id));
         if let Err(Ok(attachment)) = reply.send(attached) {
             tracing::info!(id = attachment.id, "rolled back an abandoned attachment");
             if let Err(error) = self.detach(&attachment.id) {
@@ -248,6 +255,7 @@ impl Owner {
         netns::remove(&attachment.netns)?;
         if let Some(Held { attachment, ports }) = self.held.remove(id) {
             self.ports.release(id, &ports);
+            self.refresh_local_backends(id);
             if let Some(link) = &attachment.link {
                 self.retire(link);
                 self.set_zones(Vec::new())?;
@@ -281,7 +289,10 @@ impl Owner {
 
     /// Removes everything of ours. All of it is tried; the first error is returned.
     fn close(&mut self) -> Result<(), NetworkError> {
-        let mut outcomes = vec![self.kernel.delete_table(&self.config.table), self.kernel.delete_table(&self.isolation_table())];
+        let mut outcomes = [self.config.table.clone(), self.isolation_table(), self.services_table()]
+            .map(|table| self.kernel.delete_table(&table))
+            .into_iter()
+            .collect::<Vec<_>>();
         for name in netns::list(&self.config.netns_dir)? {
             outcomes.push(netns::remove(&self.config.netns_dir.join(name)));
         }

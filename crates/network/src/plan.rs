@@ -108,16 +108,21 @@ pub(crate) struct Admission {
 
 /// The first route or address of the host that shares an address with the subnet, for a message.
 pub(crate) fn overlap(config: &NetworkConfig, host: &Observed) -> Option<String> {
-    let bridge = host.link(&config.bridge).map(|link| link.index);
+    overlap_of(config.subnet, &config.bridge, host)
+}
+
+/// As [`overlap`], for any subnet that belongs to the bridge.
+pub(crate) fn overlap_of(subnet: Subnet, bridge: &str, host: &Observed) -> Option<String> {
+    let bridge = host.link(bridge).map(|link| link.index);
     let foreign = |link: Option<u32>| link.is_none() || link != bridge;
-    let address = host.addresses.iter().find(|a| foreign(Some(a.link)) && config.subnet.overlaps(Subnet::new(a.address, a.prefix_len)));
+    let address = host.addresses.iter().find(|a| foreign(Some(a.link)) && subnet.overlaps(Subnet::new(a.address, a.prefix_len)));
     if let Some(a) = address {
         let name = host.name_of(a.link);
         return Some(format!("the address {}/{} of interface {name}", a.address, a.prefix_len));
     }
     let route = host.routes.iter().find(|r| {
         let default = r.destination.prefix_len() == 0;
-        !default && foreign(r.link) && config.subnet.overlaps(r.destination)
+        !default && foreign(r.link) && subnet.overlaps(r.destination)
     })?;
     let way = route.link.map(|index| format!(" by interface {}", host.name_of(index)));
     Some(format!("the route to {}{}", route.destination, way.unwrap_or_default()))

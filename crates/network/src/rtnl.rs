@@ -203,6 +203,23 @@ pub(crate) fn add_default_route(gateway: impl Into<IpAddr>) -> Request {
     Request::new(format!("add the default route by {gateway}"), RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
+/// Routes a subnet to a link, whether or not it already is.
+pub(crate) fn add_link_route(subnet: Subnet, link: u32, source: Ipv4Addr) -> Request {
+    let mut message = RouteMessage::default();
+    message.header.address_family = AddressFamily::Inet;
+    message.header.destination_prefix_length = subnet.prefix_len();
+    message.header.table = RouteHeader::RT_TABLE_MAIN;
+    message.header.protocol = RouteProtocol::Static;
+    message.header.scope = RouteScope::Link;
+    message.header.kind = RouteType::Unicast;
+    message.attributes = vec![
+        RouteAttribute::Destination(RouteAddress::Inet(subnet.network())),
+        RouteAttribute::Oif(link),
+        RouteAttribute::PrefSource(RouteAddress::Inet(source)),
+    ];
+    Request::new(format!("add the route to {subnet}"), RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_REPLACE)
+}
+
 /// Asks for one link.
 pub(crate) fn get_link(name: &str) -> Request {
     Request::new(format!("find the link {name}"), RouteNetlinkMessage::GetLink(named(name)), 0)

@@ -99,7 +99,7 @@ fn read_agent_uri(uri: &str) -> Option<(ClusterId, Role, AgentId)> {
     parts.next().is_none().then_some(read)
 }
 
-fn validity(certificate: &X509Certificate<'_>) -> Validity {
+pub(crate) fn validity(certificate: &X509Certificate<'_>) -> Validity {
     let moment = |time: ASN1Time| Timestamp(Nanos::from_secs(time.timestamp()).0);
     Validity { not_before: moment(certificate.validity.not_before), not_after: moment(certificate.validity.not_after) }
 }

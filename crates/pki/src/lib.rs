@@ -39,6 +39,7 @@ mod tls;
 pub mod token;
 pub mod trust;
 pub mod validity;
+pub mod web;
 
 pub use authority::{Authority, AuthorityError};
 pub use bootstrap::BootstrapSecret;

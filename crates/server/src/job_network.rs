@@ -4,6 +4,7 @@ use floe_model::{
     Job, Node, container_network,
     host_network::{self, HOST_NETWORKS_SINCE, NETWORK_PROBLEMS},
     network::{NetworkMode, NetworkResource},
+    service::ingress::{INGRESS_PORT, claims},
 };
 use floe_state::State;
 
@@ -46,10 +47,18 @@ pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, cluster_version: u32) 
     Ok(container_network::relies_on_default(job).then(|| warning.to_owned()).into_iter().collect())
 }
 
+/// Warns about what would keep the job's ports or host names from being reached.
+pub(crate) fn warnings(job: &Job, state: &State) -> Vec<String> {
+    let unserved = claims(job).next().filter(|_| state.nodes().all(|node| !node.attributes.contains_key(INGRESS_PORT)));
+    let no_ingress = unserved
+        .map(|(host, _)| format!("no node serves {host}: set ingress = true for a host of the inventory, or configure client.ingress"));
+    no_ingress.into_iter().chain(broken_bridges(job, state)).collect()
+}
+
 /// Warns about nodes that could receive the job and whose bridge network does not work.
 ///
 /// A firewall problem does not exclude a node from placement: its ports still answer on the node itself, which is enough for some jobs.
-pub(crate) fn warnings(job: &Job, state: &State) -> Vec<String> {
+fn broken_bridges(job: &Job, state: &State) -> Vec<String> {
     if !job.task_groups.iter().any(|group| container_network::namespace_mode(group) == NetworkMode::Bridge) {
         return Vec::new();
     }

@@ -84,6 +84,9 @@ pub enum RolloutRefusal {
     /// The job would close this cycle.
     #[error("depends_on forms a cycle: {0}; remove one of these dependencies")]
     Cycle(String),
+    /// The host name, and the job and namespace that have it.
+    #[error("host name {0:?} belongs to another service, in job {1:?} of namespace {2:?}; remove it there first, or stop that job")]
+    HostnameTaken(String, floe_model::JobId, floe_model::Namespace),
 }
 
 impl State {

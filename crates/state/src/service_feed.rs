@@ -26,7 +26,7 @@ impl ServiceFeed {
 
     /// The frames of the next update. There are none if nothing changed, except that the first call always confirms the version.
     pub fn next(&mut self, state: &State) -> Vec<CatalogFrame> {
-        let version = Some(CatalogVersion::from(state.services.digest()));
+        let version = Some(state.catalog_version());
         let (sent, is_current) = (self.sent.replace(state.services.clone()), std::mem::replace(&mut self.known, version) == version);
         if is_current && sent.is_some() {
             return Vec::new();
@@ -51,10 +51,17 @@ impl ServiceFeed {
     }
 }
 
+impl State {
+    /// Identifies the present registrations.
+    pub fn catalog_version(&self) -> CatalogVersion {
+        self.services.digest().into()
+    }
+}
+
 /// Roughly the encoded size of an instance.
 fn size(row: &ServiceRegistration) -> usize {
     let maps = row.meta.iter().chain(&row.tagged_addresses).flat_map(|(key, value)| [key, value]);
-    128 + row.tags.iter().chain(maps).chain([&row.id, &row.address]).map(|text| text.len() + 2).sum::<usize>()
+    256 + row.tags.iter().chain(&row.hostnames).chain(maps).chain([&row.id, &row.address]).map(|text| text.len() + 2).sum::<usize>()
 }
 
 #[cfg(test)]

@@ -87,6 +87,7 @@ impl TaskEnv {
         env.folders(paths);
         env.limits(source);
         env.ports(source);
+        env.upstreams(source.group);
         for (key, value) in canonical::combined_meta(source.job, source.group, source.task) {
             let value = env.substitute(&value);
             env.set_labelled("META", &key.to_uppercase(), &value);
@@ -165,7 +166,7 @@ impl TaskEnv {
         let own_network = s.alloc.network_status.as_ref().filter(|network| !network.address.is_empty() && is_isolated(s.group, s.task));
         for port in &s.alloc.allocated_resources.shared.ports {
             let mut set = |kinds: &[&str], value: &str| kinds.iter().for_each(|kind| self.set_labelled(kind, &port.label, value));
-            let inside = if port.to > 0 { port.to } else { port.value };
+            let inside = port.inside();
             set(&["IP", "HOST_IP", if port.host_ip.contains(':') { "IPv6" } else { "IPv4" }], &port.host_ip);
             set(&["ADDR", "HOST_ADDR"], &host_and_port(&port.host_ip, port.value));
             set(&["HOST_PORT"], &port.value.to_string());
@@ -174,6 +175,15 @@ impl TaskEnv {
                 set(&["ALLOC_IP"], &network.address);
                 set(&["ALLOC_ADDR"], &host_and_port(&network.address, inside));
                 set(&["ALLOC_INTERFACE"], &network.interface_name);
+            }
+        }
+    }
+
+    fn upstreams(&mut self, group: &TaskGroup) {
+        for upstream in floe_model::service::connect::upstreams(group) {
+            let Some(address) = upstream.local_address() else { continue };
+            for (kind, value) in [("IP", address.ip().to_string()), ("PORT", address.port().to_string()), ("ADDR", address.to_string())] {
+                self.set_labelled(&format!("UPSTREAM_{kind}"), &upstream.destination_name, &value);
             }
         }
     }

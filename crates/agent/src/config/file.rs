@@ -219,6 +219,8 @@ wire! {
         "artifact" artifact: ArtifactBlock,
         "nix" nix: NixBlock,
         "dns" dns: DnsBlock,
+        "service_subnet" service_subnet: String,
+        "ingress" ingress: IngressBlock,
         "host_network" host_networks: BTreeMap<String, HostNetworkBlock>,
         "bind_wildcard_default_host_network" bind_wildcard_default_host_network: Option<bool>,
         "host_volume" host_volumes: BTreeMap<String, HostVolumeBlock>,
@@ -230,6 +232,16 @@ wire! {
         "chroot_env" chroot_env: BTreeMap<String, String>,
         "host_volumes_dir" host_volumes_dir: String,
         "host_volume_plugin_dir" host_volume_plugin_dir: String,
+    }
+
+    /// HTTPS ingress through a Caddy on this node.
+    pub(crate) struct IngressBlock {
+        "directory" directory: String,
+        "http_port" http_port: Option<u16>,
+        "https_port" https_port: Option<u16>,
+        "email" email: String,
+        "acme_directory" acme_directory: String,
+        "acme_ca_file" acme_ca_file: String,
     }
 
     /// The node's DNS server.

@@ -6,11 +6,16 @@ use floe_model::{
     container_network::mapped_protocols,
     host_network::{self, NETWORK_PROBLEMS},
     network::{DEFAULT_HOST_NETWORK, PortMapping},
+    service::{
+        connect::private_ports,
+        ingress::{INGRESS_PROBLEM, INGRESS_WAITING},
+    },
 };
 use std::collections::BTreeSet;
 
 /// What keeps bridge networking from working; nothing for a healthy node.
 pub(super) fn problems(node: &Node) {
+    ingress(node);
     if let Some(problems) = node.attributes.get(NETWORK_PROBLEMS) {
         output::title("Network Problems");
         problems.lines().for_each(|problem| output::line(format!("* {problem}")));
@@ -38,12 +43,17 @@ pub(super) fn listens_on(alloc: &Allocation, node: Option<&Node>, port: &PortMap
     let is_mapped = mapped_protocols(alloc).iter().any(|(mapped, protocols)| mapped.label == port.label && !protocols.is_empty());
     match node.map(|node| host_network::mapped_address(alloc, node, port)) {
         _ if alloc.client_status.is_terminal() => "-".to_owned(),
+        _ if is_private(alloc, port) => "only declared upstreams (connect)".to_owned(),
         _ if !is_mapped => "chosen by the task (host mode)".to_owned(),
         _ if is_direct(alloc) => "the allocation's address (CNI)".to_owned(),
         None => "unknown (cannot read the node)".to_owned(),
         Some(None) => format!("0.0.0.0:{} (all addresses)", port.value),
         Some(Some(ip)) => socket(ip, port.value),
     }
+}
+
+fn is_private(alloc: &Allocation, port: &PortMapping) -> bool {
+    u16::try_from(port.inside()).is_ok_and(|inside| private_ports(alloc).contains(&inside))
 }
 
 /// Whether the first interface is in a CNI network that maps no ports.
@@ -77,11 +87,12 @@ pub(super) fn paths(alloc: &Allocation, node: Option<&Node>) {
     let mut rows = vec![["Label", "Protocol", "Path"].map(output::bold).to_vec()];
     for (port, protocols) in mapped_protocols(alloc) {
         if protocols.is_empty() {
-            rows.push(vec![
-                port.label.clone(),
-                "-".to_owned(),
-                format!("{} (bound by the task on the node)", socket(&port.host_ip, port.value)),
-            ]);
+            let path = if is_private(alloc, port) {
+                format!("declared upstreams -> agent -> 127.0.0.1:{}", port.inside())
+            } else {
+                format!("{} (bound by the task on the node)", socket(&port.host_ip, port.value))
+            };
+            rows.push(vec![port.label.clone(), "-".to_owned(), path]);
             continue;
         }
         let paths = addresses.iter().filter_map(|inside| path(alloc, node, port, inside));
@@ -94,7 +105,7 @@ pub(super) fn paths(alloc: &Allocation, node: Option<&Node>) {
 
 /// The path to one address of the allocation; `None` if the port is not published in that address family.
 fn path(alloc: &Allocation, node: Option<&Node>, port: &PortMapping, inside: &str) -> Option<String> {
-    let target = socket(inside, if port.to > 0 { port.to } else { port.value });
+    let target = socket(inside, port.inside());
     if is_direct(alloc) {
         return Some(format!("{target} (direct; the network has no portmap plugin)"));
     }
@@ -102,4 +113,17 @@ fn path(alloc: &Allocation, node: Option<&Node>, port: &PortMapping, inside: &st
     let outside = node.map_or(Some(port.host_ip.as_str()), |node| host_network::mapped_address(alloc, node, port));
     let outside = outside.unwrap_or(if is_ipv6 { "::" } else { "0.0.0.0" });
     (outside.contains(':') == is_ipv6).then(|| format!("{} -> DNAT -> {target}", socket(outside, port.value)))
+}
+
+/// What keeps an ingress node from serving.
+fn ingress(node: &Node) {
+    let waiting = node
+        .attributes
+        .get(INGRESS_WAITING)
+        .map(|hosts| format!("No certificate yet: {hosts}. Caddy's log on the issuing node has the reason."));
+    let problems: Vec<String> = node.attributes.get(INGRESS_PROBLEM).cloned().into_iter().chain(waiting).collect();
+    if !problems.is_empty() {
+        output::title("Ingress Problems");
+        problems.into_iter().for_each(output::line);
+    }
 }

@@ -6,7 +6,8 @@ use crate::{
 };
 use anyhow::bail;
 use floe_api::{ApiClient, Rows};
-use std::process::ExitCode;
+use floe_model::ServiceRegistration;
+use std::{collections::BTreeSet, process::ExitCode};
 
 pub(super) async fn list(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
     let namespaces = client.services().await?;
@@ -44,5 +45,17 @@ pub(super) async fn info(client: &ApiClient, args: &ServiceInfoArgs) -> anyhow::
         rows.push([vec![i.job_id.to_string(), address, format!("[{}]", i.tags.join(","))], ids.to_vec(), status].concat());
     }
     output::line(columns(&rows));
+    let ways: BTreeSet<String> = instances.iter().flat_map(ways_to).collect();
+    if !ways.is_empty() {
+        output::title("Reachable At");
+        ways.into_iter().for_each(output::line);
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The names under which callers reach an instance.
+fn ways_to(i: &ServiceRegistration) -> impl Iterator<Item = String> {
+    let address = i.routing.as_ref().map(|to| format!("{}.{}.service.floe:{}", i.service_name, i.namespace, to.service_port));
+    let upstream = i.connect.as_ref().map(|_| format!("connect upstream {:?}", i.service_name));
+    address.into_iter().chain(upstream).chain(i.hostnames.iter().map(|host| format!("https://{host}")))
 }

@@ -63,7 +63,7 @@ async fn up(args: &UpArgs, config: AgentConfig, project: Project) -> anyhow::Res
     let mut interrupts = Interrupts::listen()?;
     let agent = Agent::start(&config, &Around::default()).await?;
     let result = tokio::select! {
-        result = serve(args, &agent, project, &mut progress) => result,
+        result = serve(args, &agent, project, config.ingress_port(), &mut progress) => result,
         () = interrupts.next() => Ok(ExitCode::SUCCESS),
         reason = agent.failure() => Err(anyhow::anyhow!("the agent had to stop: {reason}")),
     };
@@ -75,7 +75,13 @@ async fn up(args: &UpArgs, config: AgentConfig, project: Project) -> anyhow::Res
 }
 
 /// Runs the jobs one after the other, each when the one before is healthy, and waits.
-async fn serve(args: &UpArgs, agent: &Agent, project: Project, progress: &mut Progress) -> anyhow::Result<ExitCode> {
+async fn serve(
+    args: &UpArgs,
+    agent: &Agent,
+    project: Project,
+    https_port: Option<u16>,
+    progress: &mut Progress,
+) -> anyhow::Result<ExitCode> {
     progress.waiting("waiting for the node to register");
     agent.wait_ready().await;
     let address = format!("http://{}", agent.http);
@@ -92,6 +98,9 @@ async fn serve(args: &UpArgs, agent: &Agent, project: Project, progress: &mut Pr
         let came = submit(&client, &address, source, &job, progress).await?;
         if is_last {
             addresses(&client, job.id.as_str(), progress).await?;
+        }
+        for ((host, service), port) in floe_model::service::ingress::claims(&job).filter_map(|claim| Some((claim, https_port?))) {
+            progress.say(&format!("  {} https://{host}:{port}", output::bold(&format!("{service}:"))));
         }
         if came != Came::Up {
             code = ExitCode::from(2);

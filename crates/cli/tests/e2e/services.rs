@@ -1,15 +1,19 @@
-//! The service catalog: health, Consul compatibility and DNS.
+//! The service catalog: health, Consul compatibility, DNS, service addresses, connect and ingress.
 
+mod address;
+mod connect;
 mod consul;
 mod dns;
 mod health;
+mod ingress;
 
 use crate::{
     agent::Agent,
     job::{Job, seconds, web},
+    world::{World, hosts::Host},
 };
 use serde_json::{Value, json};
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::Arc};
 
 /// A check that runs every second.
 fn check(name: &str, mut fields: Value) -> Value {
@@ -36,4 +40,23 @@ pub(crate) fn page(agent: &Agent, alloc: &str) -> PathBuf {
 fn wait_health(agent: &Agent, service: &str, status: &str) -> Value {
     let what = format!("{service} is {status}");
     agent.api().wait(&what, &format!("/v1/service/{service}"), |all| (all[0]["Status"] == status).then(|| all[0].clone()))
+}
+
+/// A server with a client, and another client, each on its own host.
+fn two_nodes(world: &World, set: impl Fn(usize, &mut Value)) -> [(Host, Arc<Agent>); 2] {
+    let hosts = [world.host(), world.host()];
+    let builder = |name, n: usize| {
+        world.agent(name).on(hosts[n]).set(|c| {
+            c["client"]["advertise_ip"] = json!(hosts[n].ip());
+            c["client"]["bridge_network_subnet"] = json!("172.26.64.0/20");
+            set(n, c);
+        })
+    };
+    let first = builder("n1", 0).start();
+    let second = builder("n2", 1).client_of(&first).start();
+    [(hosts[0], first), (hosts[1], second)]
+}
+
+fn on(node: &str, job: Job) -> Job {
+    job.set(|j| j["Constraints"] = json!([{ "LTarget": "${node.unique.name}", "Operand": "=", "RTarget": node }]))
 }

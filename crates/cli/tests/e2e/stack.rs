@@ -3,14 +3,12 @@
 use crate::{
     api::id,
     command::{Running, run},
-    traffic::wait_page,
     world::{HOST, World, eventually, world, world_with_defaults},
 };
 use nix::sys::signal::Signal;
 use serde_json::json;
 use std::{collections::BTreeSet, path::Path, process::Command, thread, time::Duration};
 
-const PORT: u16 = 8080;
 /// Well past the default heartbeat TTL and grace.
 const OUTAGE: Duration = Duration::from_secs(25);
 
@@ -30,7 +28,9 @@ fn number(page: &str, name: &str) -> u64 {
 fn visit(world: &World, greeting: &str, visits: &mut u64) {
     let mut instances = BTreeSet::new();
     eventually("both instances respond through the proxy", || {
-        let page = world.outside(|| wait_page(HOST, PORT));
+        let to = format!("app.localhost:8443:{HOST}:8443");
+        let curl = world.program("curl", &["--silent", "--fail", "--insecure", "--connect-to", &to, "https://app.localhost:8443/"]);
+        let page = Some(world.outside(|| run(curl)).stdout).filter(|page| !page.is_empty())?;
         assert!(page.starts_with(greeting), "{page}");
         assert!(number(&page, "visits: ") > *visits, "rows are lost: {visits} before, now {page}");
         *visits = number(&page, "visits: ");
@@ -48,7 +48,7 @@ fn up_starts_the_directory_and_keeps_its_rows_in_the_data_dir() {
         for _ in 0..2 {
             let running = Running::start(world.command(&["up", directory, "-data-dir", data.to_str().unwrap()]));
             let output = running.wait_for("Press Ctrl-C");
-            assert!(output.contains("http://127.0.0.1:8080"), "{output}");
+            assert!(output.contains("https://app.localhost:8443"), "{output}");
             visit(world, "Hello from floe", &mut visits);
             running.signal(Signal::SIGINT);
             assert!(running.wait().success());
@@ -78,8 +78,15 @@ fn the_stack_survives_an_update_a_firewall_flush_a_server_stall_and_an_agent_sto
     world(|world| {
         let key = crate::keyring::kek(world, "a.kek");
         let server = world.agent("s").server_only().set(|c| c["keyring"] = json!({ "file": { "path": key } })).start();
-        let images = json!({ "sources": ["/var/cache/floe-stack"] });
-        let client = world.agent("c").client_of(&server).set(|c| c["client"]["images"] = images).start();
+        let ingress = world.dir().join("ingress");
+        std::fs::create_dir(&ingress).unwrap();
+        std::os::unix::fs::chown(&ingress, Some(999), Some(999)).unwrap();
+        let client = world.agent("c").client_of(&server).set(|c| {
+            c["client"]["images"] = json!({ "sources": ["/var/cache/floe-stack"] });
+            c["client"]["ingress"] = json!({ "directory": ingress, "http_port": 8080, "https_port": 8443 });
+            c["client"]["host_volume"] = json!({ "ingress": { "path": ingress } });
+        });
+        let client = client.start();
         let floe = |arguments: &[&str]| {
             let mut command = world.command(arguments);
             command.current_dir(directory);
@@ -88,7 +95,7 @@ fn the_stack_survives_an_update_a_firewall_flush_a_server_stall_and_an_agent_sto
         crate::keyring::settled(&server);
         floe(&["var", "put", "@password.nv.json"]);
         floe(&["volume", "create", "db.volume.hcl"]);
-        for job in ["1-db.hcl", "2-app.hcl", "3-proxy.hcl"] {
+        for job in ["0-ingress.hcl", "1-db.hcl", "2-app.hcl"] {
             floe(&["job", "run", job]);
         }
         let api = server.api();

@@ -3,8 +3,9 @@
 //! The file is a snapshot followed by updates, as MessagePack frames of the feed. It is a cache: it is not synced, and is read up to the
 //! first damage. It is rewritten when the updates outgrow the snapshot, so the average cost of a change does not depend on the catalog's size.
 
-use floe_catalog::Catalog;
+use floe_catalog::{AddressRange, Catalog};
 use floe_model::service::feed::CatalogFrame;
+use floe_network::Subnet;
 use std::{
     fs,
     io::{self, Write},
@@ -66,9 +67,10 @@ pub(crate) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// The catalog after the last complete update in the file.
-pub(crate) fn load(dir: &Path) -> Catalog {
+pub(crate) fn load(dir: &Path, service_subnet: Option<Subnet>) -> Catalog {
+    let range = service_subnet.map(|subnet| AddressRange::new(subnet.network(), subnet.prefix_len()));
     let bytes = fs::read(dir.join(FILE)).unwrap_or_default();
-    let (mut rest, mut catalog, mut update) = (bytes.as_slice(), Catalog::default(), Vec::new());
+    let (mut rest, mut catalog, mut update) = (bytes.as_slice(), Catalog::new(range), Vec::new());
     while let Ok(frame) = rmp_serde::from_read::<_, CatalogFrame>(&mut rest) {
         let is_last = frame.version.is_some();
         update.push(frame);
@@ -98,6 +100,6 @@ mod tests {
         assert!(fs::read(dir.path().join(FILE)).unwrap().len() < MIN_UPDATE_BYTES + 3_000);
         let next = encode(&Catalog::default().snapshot());
         append(dir.path(), next.split_last().unwrap().1).unwrap();
-        assert_eq!(load(dir.path()), catalog);
+        assert_eq!(load(dir.path(), None), catalog);
     }
 }

@@ -136,7 +136,7 @@ fn stand_by(dir: &Path) -> io::Result<()> {
     drop(control.read(&mut [0]));
     let context: Context = serde_json::from_slice(&fs::read(dir.join(CONTEXT_FILE))?)?;
     let grace = if context.settings.host_address.is_some() { HOST_GRACE } else { Duration::ZERO };
-    let catalog = journal::load(dir);
+    let catalog = journal::load(dir, context.service_subnet);
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let listener = tokio::net::UnixListener::from_std(listener)?;
         let server = Server::start(&sockets, watch::channel(catalog).1, watch::channel(context).1);

@@ -40,6 +40,13 @@ async fn connect(shared: &Shared, network: &Network, alloc: &Allocation, mode: N
     if shared.config.network.isolate {
         network.set_zones(vec![zone(alloc)]).await.map_err(|e| floe_errors::chain(&e))?;
     }
+    let private: Vec<u16> = floe_model::service::connect::private_ports(alloc).into_iter().collect();
+    if !private.is_empty() {
+        let netns = attachment.netns.clone();
+        let closed =
+            tokio::task::spawn_blocking(move || floe_network::inside::close_ports(&netns, &private)).await.map_err(|e| e.to_string())?;
+        closed.map_err(|e| format!("cannot close the ports of connect services: {}", floe_errors::chain(&e)))?;
+    }
     attachment.cni = cni::attach(shared, alloc, &attachment).await?.map(Box::new);
     Ok(attachment)
 }

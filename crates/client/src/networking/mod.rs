@@ -62,6 +62,7 @@ async fn run(shared: &Arc<Shared>, registry: &Registry) {
         }
         if let Some(network) = &shared.network {
             let mut problems = maintain(network, &interfaces).await;
+            problems.extend(shared.service_problem.clone());
             if check <= republish_until
                 && let Err(problem) = republish(network, registry, &shared.node()).await
             {

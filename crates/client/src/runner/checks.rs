@@ -9,7 +9,7 @@ use floe_api::node::{AllocCheck, AllocChecks};
 use floe_model::{
     Allocation, Nanos, Node,
     endpoint::endpoint,
-    service::{CheckStatus, Service},
+    service::{CheckStatus, Service, connect},
 };
 use floe_tasks::{Check, CheckResult, Input};
 use probe::{Probe, Target};
@@ -39,6 +39,9 @@ impl Runner {
 
     fn target(&self, check: &Check) -> Result<Target, String> {
         if check.check.check_type != "script" {
+            if let (Some(port), Some(attachment)) = (inside(&self.alloc, check), &self.attachment) {
+                return Ok(Target::Inside { netns: attachment.netns.clone(), port });
+            }
             return address(&self.alloc_as_seen(), &self.shared.node(), check);
         }
         let process = check.task.as_ref().and_then(|task| self.running.get(task)).ok_or("the check's task is not running")?;
@@ -89,6 +92,15 @@ impl RunnerHandle {
         send(&self.events, Event::AskChecks(reply)).await;
         response.await.unwrap_or_default()
     }
+}
+
+/// The port on the allocation's loopback for a check of a `connect` service, which may listen nowhere else.
+fn inside(alloc: &Allocation, check: &Check) -> Option<u16> {
+    let Check { service, check, .. } = check;
+    if check.port_label.is_empty() || check.port_label == service.port_label {
+        return connect::target_port(alloc, &service.name);
+    }
+    connect::inside_port(alloc, &check.port_label).filter(|port| connect::private_ports(alloc).contains(port))
 }
 
 /// Where the check goes: to where the service is reached, or to its own port.

@@ -28,6 +28,7 @@ mod rolling;
 mod script;
 mod services;
 mod spec;
+mod stopping;
 mod templates;
 
 use crate::{
@@ -37,7 +38,6 @@ use crate::{
     crash,
     db::{Change, Db},
     disk::Excess,
-    drivers::qemu,
     link::Link,
     packages::Packages,
     paths::{NodePaths, fetcher_id},
@@ -57,14 +57,12 @@ use floe_runtime::{Signal, TaskProcess};
 use floe_tasks::{AllocMachine, CheckResult, Exit, Input, Recovered, Step};
 use followers::{Followers, News};
 use launch::Records;
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How many events may wait for a runner; at the bound the sender waits.
 const WAITING: usize = 64;
-/// How long a task is let run on until it is written down that it is to end.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(1);
 
 /// What all runners of a node share.
 pub(crate) struct Shared {
@@ -104,6 +102,12 @@ pub(crate) struct Shared {
     pub(crate) metadata: crate::metadata::Metadata,
     /// The node's DNS server.
     pub(crate) dns: crate::dns::Dns,
+    /// The node's copy of the service catalog.
+    pub(crate) catalog: watch::Receiver<floe_catalog::Catalog>,
+    /// Why service addresses do not work, if they should.
+    pub(crate) service_problem: Option<String>,
+    /// Admits connections from other nodes.
+    pub(crate) connect: crate::connect::Gate,
 }
 
 impl Shared {
@@ -120,6 +124,8 @@ pub(crate) enum Event {
     Updated(Arc<Allocation>),
     /// It is to stop without waiting for its shutdown delays; a stop follows.
     SkipShutdownDelay,
+    /// The servers have deregistered its services; a stop follows.
+    Deregistered,
     /// It is to stop.
     Stop(String),
     /// The node has had no servers for this long, which is as long as it may run without.
@@ -188,6 +194,9 @@ pub(crate) struct Runner {
     attachment: Option<Attachment>,
     running: BTreeMap<String, Arc<TaskProcess>>,
     dns_client: Option<crate::dns::DnsClient>,
+    /// Closes the local ports of its upstreams when it is dropped.
+    upstreams: Option<DropGuard>,
+    stopping: stopping::Stopping,
     /// The tasks that were started last: each can be given up as long as it does not run.
     starting: BTreeMap<String, CancellationToken>,
     /// The checks that are being made.
@@ -237,6 +246,8 @@ impl Runner {
             machine,
             attachment: None,
             dns_client: None,
+            upstreams: None,
+            stopping: stopping::Stopping::default(),
             running: BTreeMap::new(),
             starting: BTreeMap::new(),
             probes: Probes::default(),
@@ -349,7 +360,11 @@ impl Runner {
                 self.act(steps);
                 self.report();
             }
-            Event::SkipShutdownDelay => self.tell(Input::SkipShutdownDelay),
+            Event::SkipShutdownDelay => {
+                self.stopping.hurry.cancel();
+                self.tell(Input::SkipShutdownDelay);
+            }
+            Event::Deregistered => self.stopping.is_deregistered = true,
             Event::Stop(reason) => {
                 if let Some(preparing) = &self.preparing {
                     preparing.cancel();
@@ -396,6 +411,7 @@ impl Runner {
             Event::DownloadFailed { task, error, fatal } => self.tell(Input::DownloadFailed { task, error, fatal }),
             Event::Ended(task, exit) => {
                 self.running.remove(&task);
+                self.stopping.delays.remove(&task);
                 self.awaited_exits.remove(&task).iter().for_each(CancellationToken::cancel);
                 self.followers.end(&task);
                 if self.shared.cores.leave(&self.alloc.id, &task) {
@@ -453,59 +469,16 @@ impl Runner {
         }
     }
 
-    fn signal(&self, task: &str) {
-        let Some(process) = self.running.get(task).cloned() else {
-            self.starting.get(task).iter().for_each(|start| start.cancel());
-            return;
-        };
-        let named = spec::kill_signal(&self.alloc, task);
-        let guest = self.guest(task);
-        let send = move || {
-            match guest.as_deref().map(qemu::power_down) {
-                Some(Ok(())) => return,
-                // It may just be starting, or hang: then the machine is ended.
-                Some(Err(error)) => tracing::warn!(%error, "failed to request a virtual machine shutdown"),
-                None => {}
-            }
-            // An image may say what its program listens to.
-            let signal = named.or_else(|| process.kill_signal()).unwrap_or_else(default_kill_signal);
-            crash::point("stop: before the signal");
-            // One that ended meanwhile needs no signal.
-            if let Err(error) = process.signal(signal) {
-                tracing::debug!(%error, "failed to send the kill signal");
-            }
-            crash::point("stop: after the signal");
-        };
-        let shared = self.shared.clone();
-        tokio::spawn(async move {
-            // An agent that finds the task ended must know that somebody wanted it to. A disk that hangs keeps no task alive.
-            let _ = tokio::time::timeout(WRITTEN_WITHIN, shared.db.flush()).await;
-            tokio::task::spawn_blocking(send);
-        });
-    }
-
-    /// Where the virtual machine of a task takes orders, if it is to be shut down.
-    fn guest(&self, task: &str) -> Option<PathBuf> {
-        let of_job = self.alloc.job.as_deref()?.group(&self.alloc.task_group)?.task(task)?;
-        let wanted = of_job.driver == qemu::NAME && qemu::is_shut_down(&of_job.config);
-        wanted.then(|| self.shared.paths.alloc(&self.alloc.id).task(task).join("tmp"))
-    }
-
-    fn kill(&self, task: &str) {
-        if let Some(process) = self.running.get(task).cloned() {
-            tokio::task::spawn_blocking(move || {
-                crash::point("stop: before the kill");
-                process.kill_all();
-                crash::point("stop: after the kill");
-            });
-        }
-    }
-
     /// Keeps the allocation's network, and tells the DNS server whose address it has.
     fn attach(&mut self, attachment: Option<Attachment>) {
         let address = attachment.as_ref().and_then(|attachment| attachment.link.as_ref()).map(|link| link.address.into());
         self.dns_client = None;
         self.dns_client = Some(self.shared.dns.add_client(address, &self.alloc.namespace));
+        self.upstreams = None;
+        match attachment.as_ref().map(|attachment| crate::connect::listen(&self.shared, &self.alloc, &attachment.netns)) {
+            Some(Err(why)) => self.tell(Input::Noted(why)),
+            opened => self.upstreams = opened.and_then(Result::ok),
+        }
         self.attachment = attachment;
     }
 
@@ -536,7 +509,7 @@ impl Runner {
     fn clean_up(&mut self) {
         let (shared, id, events) = (self.shared.clone(), self.alloc.id.clone(), self.events.clone());
         let tasks = task_names(&self.alloc);
-        (self.attachment, self.dns_client) = (None, None);
+        (self.attachment, self.dns_client, self.upstreams) = (None, None, None);
         self.tidies.send_replace(true);
         tokio::spawn(async move {
             crash::point("stop: before it is tidied up");

@@ -19,6 +19,7 @@ pub(super) static SERVICE: Schema = Schema {
         attr("on_update", "OnUpdate", Kind::Text),
         attr("cluster", "Cluster", Kind::Text),
         attr("kind", "Kind", Kind::Text),
+        attr("hostnames", "Hostnames", Kind::Texts),
     ],
     children: CHILDREN,
     ..EMPTY

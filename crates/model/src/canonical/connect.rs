@@ -1,4 +1,4 @@
-//! Defaults of Consul's mesh blocks. They are refused at registration, but plans and inspections show them.
+//! Defaults of Consul's mesh blocks. Those for Envoy are refused at registration, but plans and inspections show them.
 
 use super::{block, fill_text, task};
 use crate::{

@@ -22,6 +22,7 @@ pub(super) fn service(s: &mut Service, names: &Names<'_>) {
     fill_text(&mut s.provider, PROVIDER_NATIVE);
     fill_text(&mut s.address_mode, "auto");
     fill_text(&mut s.on_update, "require_healthy");
+    s.hostnames.iter_mut().for_each(|host| host.make_ascii_lowercase());
     s.check_restart.iter_mut().for_each(check_restart);
     if let Some(ServiceWeights { passing, warning }) = &mut s.weights {
         for weight in [passing, warning] {

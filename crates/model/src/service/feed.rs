@@ -1,7 +1,8 @@
 //! The catalog feed: the instances of all services, as servers send them to every node.
 
-use super::{CheckStatus, PROVIDER_CONSUL, ServiceRegistration};
-use crate::{Namespace, NodeId};
+use super::{CheckStatus, PROVIDER_CONSUL, Routing, ServiceRegistration};
+use crate::{AllocId, Namespace, NodeId};
+use std::net::IpAddr;
 
 /// Identifies the content of a catalog. It is equal on all servers that have the same registrations.
 pub type CatalogVersion = (u64, u64);
@@ -24,9 +25,31 @@ wire! {
         "Status" status: CheckStatus,
         /// The weight for its present status.
         "Weight" weight: u16,
+        /// Its allocation. Only for its own node, and for a `connect` service.
+        #[serde(skip_serializing_if = "AllocId::is_empty")]
+        "Alloc" alloc: AllocId,
+        /// The way into the allocation's network is only for its own node.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Routing" routing: Option<Box<Routing>>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Hostnames" hostnames: Vec<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Connect" connect: Option<Box<ConnectNode>>,
+        /// The service address that a node chose. Only in its own snapshots.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "ServiceAddress" service_address: Option<u32>,
         /// Only for the instance's own node, and only with provider `consul`.
         #[serde(skip_serializing_if = "Option::is_none")]
         "ForConsul" for_consul: Option<Box<ServiceRegistration>>,
+    }
+
+    /// The node that accepts connections for an instance of a `connect` service.
+    pub struct ConnectNode {
+        "ID" id: NodeId,
+        /// Its RPC address.
+        "Address" address: String,
+        /// The service's port on the allocation's loopback; zero if it has none.
+        "Port" port: u16,
     }
 
     /// One frame of the feed. An update is one or more frames, and takes effect with the last.
@@ -53,7 +76,21 @@ impl Instance {
     pub fn for_node(s: &ServiceRegistration, node: &NodeId) -> Self {
         let (status, weights) = (s.health(), s.effective_weights());
         let weight = if status == CheckStatus::Warning { weights.warning } else { weights.passing };
+        let (is_local, is_connect) = (s.node_id == *node, s.connect.is_some());
+        let routing = match s.routing.as_deref() {
+            Some(routing) if is_local => Some(routing.clone()),
+            // Another node's loopback address would lead to this one.
+            Some(routing) if routing.address.parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback()) => {
+                Some(Routing { alloc_address: String::new(), alloc_port: 0, ..routing.clone() })
+            }
+            _ => None,
+        };
         Self {
+            alloc: if is_local || is_connect { s.alloc_id.clone() } else { AllocId::default() },
+            routing: routing.map(Box::new),
+            hostnames: s.hostnames.clone(),
+            connect: s.connect.clone(),
+            service_address: None,
             key: s.into(),
             datacenter: s.datacenter.clone(),
             tags: s.tags.clone(),
@@ -61,7 +98,7 @@ impl Instance {
             port: u16::try_from(s.port).unwrap_or(0),
             status,
             weight: u16::try_from(weight).unwrap_or(1),
-            for_consul: (s.node_id == *node && s.provider == PROVIDER_CONSUL).then(|| Box::new(s.clone())),
+            for_consul: (is_local && s.provider == PROVIDER_CONSUL).then(|| Box::new(s.clone())),
         }
     }
 }

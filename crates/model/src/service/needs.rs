@@ -6,6 +6,9 @@ use crate::TaskGroup;
 /// The node attribute of clients that report their checks' statuses, and support everything in [`version_13_feature`].
 pub const SERVICE_HEALTH: &str = "floe.service_health";
 
+/// The node attribute of clients that acknowledge each catalog update, for which a stopping instance waits.
+pub const ACKNOWLEDGES_CATALOG: &str = "floe.acknowledges_catalog";
+
 /// The services of a group and of its tasks.
 pub fn of_group(group: &TaskGroup) -> impl Iterator<Item = &Service> {
     group.services.iter().chain(group.tasks.iter().flat_map(|task| &task.services))
@@ -27,6 +30,8 @@ fn of_service(s: &Service) -> Option<&'static str> {
         (s.provider == PROVIDER_CONSUL, "service provider \"consul\""),
         (!s.meta.is_empty() || !s.canary_meta.is_empty(), "service meta"),
         (!s.tagged_addresses.is_empty(), "service tagged_addresses"),
+        (s.connect.is_some(), "connect"),
+        (!s.hostnames.is_empty(), "service hostnames"),
         (s.weights.is_some(), "service weights"),
         (is_new_mode(&s.address_mode), "this service address_mode"),
     ])

@@ -20,6 +20,7 @@ pub(super) fn service(r: &mut Report, s: &Service) {
         tagged_addresses: _,
         weights: _,
         provider: _,
+        hostnames: _,
         // Merged into the checks.
         on_update: _,
         // Looked at.
@@ -34,16 +35,16 @@ pub(super) fn service(r: &mut Report, s: &Service) {
     } = s;
     r.refuse_if(check_restart.is_some() && checks.is_empty(), "check_restart without a check", "add a check, or remove it");
     for (i, c) in checks.iter().enumerate() {
-        r.within(labelled("check", &c.name, i), |r| check(r, c));
+        r.within(labelled("check", &c.name, i), |r| check(r, c, connect.is_some()));
     }
-    r.refuse_if(connect.is_some(), "connect", "remove it");
+    connect.iter().for_each(|connect| r.within("connect", |r| super::connect::connect(r, connect)));
     r.refuse_if(*enable_tag_override, "enable_tag_override", "tags come only from the job; remove it");
     r.refuse_if(identity.is_some(), "identity", "nodes register in Consul with their own token; remove it");
     r.refuse_if(!kind.is_empty(), "kind", "there are no proxies or gateways; remove it");
     r.refuse_if(!matches!(cluster.as_str(), "" | "default"), "cluster", "a node has at most one Consul; remove it");
 }
 
-fn check(r: &mut Report, c: &ServiceCheck) {
+fn check(r: &mut Report, c: &ServiceCheck, has_connect: bool) {
     let ServiceCheck {
         // Acted on.
         name: _,
@@ -76,6 +77,7 @@ fn check(r: &mut Report, c: &ServiceCheck) {
         expose,
         advertise,
     } = c;
-    r.refuse_if(*expose, "expose", "the check connects to the service directly; remove it");
+    // A check of a `connect` service runs inside the allocation's network, which is what `expose` asks for.
+    r.refuse_if(*expose && !has_connect, "expose", "without connect, the check connects to the service directly; remove it");
     r.refuse_if(!advertise.is_empty(), "advertise", "the check connects to the service directly; remove it");
 }

@@ -42,7 +42,7 @@ fn service(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Serv
         address,
         checks,
         check_restart: _,
-        connect,
+        connect: _,
         meta,
         canary_meta,
         tagged_addresses,
@@ -53,6 +53,7 @@ fn service(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Serv
         provider,
         cluster: _,
         kind: _,
+        hostnames: _,
     } = s;
     if !is_dns_label(&without_placeholders(name)) {
         report.say(format_args!(
@@ -62,9 +63,8 @@ fn service(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Serv
         ));
     }
     report.word("provider", provider, &[PROVIDER_NATIVE, PROVIDER_CONSUL]);
-    if provider == PROVIDER_NATIVE && connect.is_some() {
-        report.say("connect needs provider \"consul\"; remove connect");
-    }
+    super::exposure::connect(report, group, task, s);
+    super::exposure::hostnames(report, group, s);
     report.word("address_mode", address_mode, &["auto", "alloc", "alloc_ipv6", "driver", "host"]);
     if !address.is_empty() && address_mode != "auto" {
         report.say(format_args!("address {} needs address_mode \"auto\" (it is {address_mode:?}); remove one", quoted(address)));

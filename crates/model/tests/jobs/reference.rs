@@ -28,6 +28,7 @@ const PROBES: &[(&str, &str)] = &[
     ("service.on_update", "null"),
     ("service.check", r#"[{"Type": "tcp"}]"#),
     ("service.check_restart", "null"),
+    ("upstreams.mesh_gateway", r#"{"Mode": "remote"}"#),
     ("check.type", r#""tcp""#),
     ("check.on_update", "null"),
     ("volume.type", r#""host""#),

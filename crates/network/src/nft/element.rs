@@ -15,7 +15,7 @@ use crate::netlink::Request;
 use crate::subnet::{IpFamily, from_octets, octets};
 
 /// How many elements go into one message, whose attribute has a length of 16 bits.
-const ELEMENTS_PER_MESSAGE: usize = 256;
+pub(super) const ELEMENTS_PER_MESSAGE: usize = 256;
 /// The entry of an element's user data that `nft list` shows as its comment.
 const USER_DATA_COMMENT: u8 = 0;
 

@@ -119,6 +119,36 @@ pub(super) fn destination_is_in(subnet: Subnet<IpAddr>) -> Vec<Expression> {
     address_is_in(load_destination_address(subnet.family()), subnet)
 }
 
+/// Continues only if the destination is outside the network.
+pub(super) fn destination_is_not_in(subnet: Subnet<IpAddr>) -> Vec<Expression> {
+    vec![load_destination_address(subnet.family()), mask(&octets(subnet.mask())), compare(Operator::NotEqual, &octets(subnet.network()))]
+}
+
+/// Continues only for TCP.
+pub(super) fn is_tcp() -> Vec<Expression> {
+    vec![load_protocol(Register::Reg1), compare(Operator::Equal, &[crate::Protocol::Tcp.number()])]
+}
+
+/// Loads one of `count` numbers from `first` on.
+pub(super) fn load_random(register: Register, first: u32, count: u32) -> Expression {
+    const DREG: u16 = 1;
+    const MODULUS: u16 = 2;
+    const TYPE: u16 = 3;
+    const OFFSET: u16 = 4;
+    const TYPE_RANDOM: u32 = 1;
+    untyped("numgen", vec![(DREG, register.into()), (MODULUS, count), (TYPE, TYPE_RANDOM), (OFFSET, first)])
+}
+
+/// Refuses an IPv4 packet with a TCP reset, or else with "port unreachable".
+pub(super) fn reject(is_tcp: bool) -> Expression {
+    const TYPE: u16 = 1;
+    const ICMP_CODE: u16 = 2;
+    const PORT_UNREACHABLE: u8 = 3;
+    let kind = DefaultNla::new(TYPE, u32::from(is_tcp).to_be_bytes().to_vec());
+    let attributes = [kind].into_iter().chain((!is_tcp).then(|| DefaultNla::new(ICMP_CODE, vec![PORT_UNREACHABLE]))).collect();
+    Expressions::Other { expression_type: "reject".into(), attributes }.into()
+}
+
 /// Goes on only when the connection's destination was translated.
 pub(super) fn connection_was_translated() -> Vec<Expression> {
     const DREG: u16 = 1;

@@ -6,8 +6,10 @@
 
 mod element;
 mod expression;
+pub(crate) mod guard;
 mod listing;
 mod ruleset;
+pub(crate) mod services;
 pub(crate) mod zones;
 
 pub(crate) use element::{Element, add_elements, delete_elements, dump_elements, parse_elements};

@@ -32,12 +32,12 @@ pub(crate) const CHAINS_AND_RULES: usize = CHAINS.len() + 8;
 pub(super) const TYPE_IPV4: u32 = 7;
 pub(super) const TYPE_IPV6: u32 = 8;
 const TYPE_PROTOCOL: u32 = 12;
-const TYPE_SERVICE: u32 = 13;
+pub(super) const TYPE_SERVICE: u32 = 13;
 const TYPE_BITS: u32 = 6;
 
 const POLICY_ACCEPT: u32 = 1;
 const PRIORITY_RAW: i32 = -300;
-const PRIORITY_DESTINATION_NAT: i32 = -100;
+pub(super) const PRIORITY_DESTINATION_NAT: i32 = -100;
 const PRIORITY_SOURCE_NAT: i32 = 100;
 
 const FEATURE_TABLES: &str = "CONFIG_NF_TABLES and CONFIG_NF_TABLES_IPV4 (module nf_tables)";
@@ -97,7 +97,7 @@ impl Ruleset<'_> {
         request(self.family(), format!("create the nftables table {}", self.table), message, NLM_F_CREATE).needs(FEATURE_TABLES)
     }
 
-    fn map(&self, id: u32, name: &str, key: &[u32]) -> Request {
+    pub(super) fn map(&self, id: u32, name: &str, key: &[u32]) -> Request {
         let concatenation = |types: &[u32]| types.iter().fold(0, |all, t| (all << TYPE_BITS) | t);
         let message = NfTablesMessage::NewSet(SetMessage {
             attributes: vec![

@@ -7,3 +7,4 @@ mod dual_stack;
 mod firewall;
 mod lifecycle;
 mod reachability;
+mod services;

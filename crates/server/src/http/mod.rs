@@ -92,7 +92,7 @@ use tower_http::compression::{
 
 pub(crate) use plan::MAX_PLANS;
 pub use task_api::serve_task;
-pub(crate) use variables::items_of;
+pub(crate) use variables::{items_of, store_items};
 pub use waiting::waiting_router;
 
 /// The parts of an agent that answer requests.

@@ -226,3 +226,11 @@ fn shown(row: &Variable, items: StringMap) -> types::Variable {
 pub(crate) async fn items_of(server: &Server, row: &Variable) -> Result<StringMap, String> {
     opened(server, row).await.map(|variable| variable.items).map_err(Failure::into_message)
 }
+
+/// Writes a variable on the server's own behalf, if its index is still `check_index`.
+pub(crate) async fn store_items(server: &Server, key: VariableKey, items: &StringMap, check_index: u64) -> Result<(), String> {
+    check_items(items).map_err(|error| error.to_string())?;
+    let items = seal(server, &key, items).await.map_err(Failure::into_message)?;
+    let change = VariableChange::Put { key, items, check_index: Some(check_index) };
+    server.propose(Command::Variable(Box::new(change))).await.map(drop).map_err(|error| error.to_string())
+}

@@ -6,14 +6,17 @@
 mod authorities;
 mod bootstrap;
 mod catalog;
+mod connect;
 mod disks;
 mod identity;
+mod ingress;
 mod join;
 mod nodes;
 mod raft;
 mod values;
 mod variables;
 pub(crate) mod volumes;
+mod withdrawal;
 
 use crate::{
     http::{self, Agent},
@@ -54,6 +57,7 @@ pub(crate) struct Members {
     pub(crate) server: Server,
     pub(crate) peers: Peers,
     foreigners: Arc<Foreigners>,
+    applied: withdrawal::Applied,
 }
 
 /// Servers of other agreements that were told of in the log, so that each is told of once.
@@ -70,7 +74,7 @@ impl Foreigners {
 
 /// The RPC port as a service.
 pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
-    let members = Members { server, peers, foreigners: Arc::default() };
+    let members = Members { server, peers, foreigners: Arc::default(), applied: withdrawal::Applied::default() };
     let of_servers = Router::new()
         .route(rpc::SERVER, post(raft::here_is_server))
         .route(rpc::AUTHORITY_KEY, post(authorities::key))
@@ -88,6 +92,11 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
         .route(rpc::SIGN_IDENTITY, post(identity::sign))
         .route(rpc::AUTHENTICATE, post(http::task_api::authenticate).layer(Extension(agent.clone())))
         .route(rpc::CATALOG, post(catalog::watch))
+        .route(rpc::CATALOG_APPLIED, post(withdrawal::applied))
+        .route(rpc::WITHDRAWN, post(withdrawal::wait))
+        .route(rpc::INGRESS, post(ingress::sync))
+        .route(rpc::MAY_CONNECT, post(connect::may_connect))
+        .merge(connect::router(&agent))
         .route(rpc::TURN, post(nodes::turn))
         .route(rpc::DISK, post(disks::of_previous).layer(Extension(agent.clone())))
         .route(rpc::RENEW, post(join::renew))
@@ -106,10 +115,11 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
 }
 
 /// The RPC port of an agent without the server part: what servers ask of its node. Only they: a client that is refused at the servers must not
-/// come in by another one, which would pass on what it asks.
+/// come in by another one, which would pass on what it asks. Other clients may only connect to `connect` services.
 pub fn node_router(agent: Agent) -> Router {
-    let here = of_node(&agent);
-    here.fallback_service(http::router(agent)).layer(from_fn(servers_only)).layer(from_fn(members_only))
+    let (here, tunnels) = (of_node(&agent), connect::router(&agent));
+    let of_servers = here.fallback_service(http::router(agent)).layer(from_fn(servers_only));
+    tunnels.fallback_service(of_servers).layer(from_fn(members_only))
 }
 
 /// What servers ask of the node in this process.

@@ -14,6 +14,7 @@ impl Writer<'_> {
             self.state.require_namespace(&key.namespace)?;
         }
         self.refuse_dependency_cycle(&job)?;
+        self.refuse_claimed_hostname(&job)?;
         if let Some(wanted) = request.enforce_index {
             let found = present.as_ref().map_or(0, |j| j.job_modify_index);
             if wanted != found {

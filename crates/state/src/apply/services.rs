@@ -4,12 +4,13 @@
 //! removes its services, before the client has even heard of it.
 
 use super::writer::{Writer, service_key};
-use crate::{command::TASKS_IN_ORDER, succession::MAX_SUCCESSORS};
+use crate::{command::TASKS_IN_ORDER, rollout::RolloutRefusal, succession::MAX_SUCCESSORS};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, Node, NodeId, NodeStatus, ServiceRegistration, TaskGroup, TaskState,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase},
     endpoint::{endpoint, node_address, readdressed},
-    service::{CheckStatus, PROVIDER_NATIVE, Service, needs::SERVICE_HEALTH},
+    node::RPC_ADDRESS_ATTRIBUTE,
+    service::{CheckStatus, PROVIDER_NATIVE, Routing, Service, connect::target_port, feed::ConnectNode, ingress, needs::SERVICE_HEALTH},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -83,6 +84,29 @@ impl Writer<'_> {
         }
     }
 
+    /// A host name leads to one service, which several jobs of its namespace may provide. Checked here because submissions can race.
+    pub(super) fn refuse_claimed_hostname(&self, job: &Job) -> Result<(), RolloutRefusal> {
+        let mut wanted = BTreeMap::new();
+        let taken = |host: &str, owner: &Job| RolloutRefusal::HostnameTaken(host.to_owned(), owner.id.clone(), owner.namespace.clone());
+        for (host, service) in ingress::claims(job).filter(|_| !job.stop) {
+            if wanted.insert(host, service).is_some_and(|other| other != service) {
+                return Err(taken(host, job));
+            }
+        }
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        for other in self.state.jobs().filter(|other| !other.stop && (&other.id, &other.namespace) != (&job.id, &job.namespace)) {
+            let differs = |service: &str, own: &str| service != own || other.namespace != job.namespace;
+            if let Some((host, _)) =
+                ingress::claims(other).find(|(host, service)| wanted.get(host).is_some_and(|own| differs(service, own)))
+            {
+                return Err(taken(host, other));
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn remove_services(&mut self, id: &AllocId) {
         let keys: Vec<_> = self.state.services_of_alloc(id).map(|s| service_key(s)).collect();
         for key in &keys {
@@ -126,6 +150,11 @@ fn wanted(alloc: &Allocation, node: &Node, version: u32, present: &[Arc<ServiceR
             // An older client reports no checks.
             let is_reported = node.attributes.contains_key(SERVICE_HEALTH);
             let status = if is_reported { service.status(owner, &alloc.checks, previous) } else { CheckStatus::Passing };
+            registration.routing = Routing::of(alloc, node, group, &service).map(Box::new);
+            registration.connect = service.connect.as_ref().map(|_| {
+                let address = node.attributes.get(RPC_ADDRESS_ATTRIBUTE).cloned().unwrap_or_default();
+                Box::new(ConnectNode { id: node.id.clone(), address, port: target_port(alloc, &service.name).unwrap_or(0) })
+            });
             registration = with_details(registration, node, service, status);
         } else if service.provider != PROVIDER_NATIVE {
             return;
@@ -188,7 +217,17 @@ fn registration(
 
 /// Adds the fields of [`DYNAMIC_SERVICES`].
 fn with_details(registration: ServiceRegistration, node: &Node, service: Service, status: CheckStatus) -> ServiceRegistration {
-    let Service { meta, tagged_addresses, weights, provider, .. } = service;
+    let Service { meta, tagged_addresses, weights, provider, hostnames, .. } = service;
     let (node_name, node_address) = (node.name.clone(), node_address(node));
-    ServiceRegistration { status: Some(status), meta, tagged_addresses, weights, provider, node_name, node_address, ..registration }
+    ServiceRegistration {
+        status: Some(status),
+        meta,
+        tagged_addresses,
+        weights,
+        provider,
+        node_name,
+        node_address,
+        hostnames,
+        ..registration
+    }
 }

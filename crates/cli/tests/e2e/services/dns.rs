@@ -40,7 +40,7 @@ fn exchange(server: &str, packet: &[u8], seconds: u64) -> Option<Vec<u8>> {
     socket.recv(&mut buffer).ok().map(|length| buffer[..length].to_vec())
 }
 
-fn lookup(server: &str, name: &str) -> Result<Ipv4Addr, u8> {
+pub(super) fn lookup(server: &str, name: &str) -> Result<Ipv4Addr, u8> {
     outcome(&exchange(server, &query(name), 20).expect("a response"))
 }
 
@@ -53,8 +53,7 @@ fn tasks_resolve_passing_instances_of_their_namespace() {
         let port = wait_health(&agent, "web", "passing")["Port"].clone();
         eventually("the name resolves", || lookup(GATEWAY, "web.service.floe").ok());
         for mode in ["bridge", "host"] {
-            let script =
-                format!("curl -sS http://web.service.floe:{port} http://blue.web.service.consul:{port}; echo end; exec sleep 10000");
+            let script = format!("curl -sS http://web.service.floe:8080 http://blue.web.service.consul:{port}; echo end; exec sleep 10000");
             let caller = api.run_one(&service(mode, &script).network(mode));
             assert_eq!(api.wait_output(&caller, "t", "end"), format!("{alloc}\n{alloc}\nend\n"), "{}", api.logs(&caller, "t", "stderr"));
         }
@@ -66,7 +65,10 @@ fn tasks_resolve_passing_instances_of_their_namespace() {
         let file = world.file("other.json", json!({ "Job": other.json() }).to_string());
         world.floe(&["job", "run", file.to_str().unwrap()]).ok();
         let caller = crate::api::id(&api.get("/v1/job/other/allocations?namespace=team")[0]);
-        assert_eq!(api.wait_output(&caller, "t", "default="), format!("web=\nweb.default={HOST}\n"));
+        assert_eq!(
+            api.wait_output(&caller, "t", "default="),
+            format!("web=\nweb.default={}\n", lookup(GATEWAY, "web.service.floe").unwrap())
+        );
         world.floe(&["job", "stop", "-namespace", "team", "other"]).ok();
 
         fs::remove_file(page(&agent, &alloc)).unwrap();
@@ -118,12 +120,12 @@ fn other_names_are_forwarded_only_for_the_node_and_garbage_harms_nothing() {
 }
 
 #[test]
-fn no_lookup_fails_while_agents_restart_and_the_server_is_away() {
+fn no_lookup_or_request_fails_while_agents_restart_and_the_server_is_away() {
     world(|world| {
         let server = world.agent("s1").server_only().start();
         let client = world.agent("c1").client_of(&server).set(|c| c["client"]["bridge_network_subnet"] = json!("172.26.64.0/20")).start();
         server.api().run_one(&checked("web"));
-        eventually("the name resolves", || lookup(GATEWAY, "web.service.floe").ok());
+        let address = eventually("the name resolves", || lookup(GATEWAY, "web.service.floe").ok());
         // The journal is written just after the update.
         let journal = client.data().join("client/catalog/journal");
         eventually("the journal has it", || fs::read(&journal).unwrap().windows(7).any(|word| word == b"passing").then_some(()));
@@ -132,19 +134,20 @@ fn no_lookup_fails_while_agents_restart_and_the_server_is_away() {
         thread::scope(|scope| {
             let lookups = scope.spawn(|| {
                 for _ in (0..20_000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
-                    assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(HOST));
-                    thread::sleep(Duration::from_millis(2));
+                    assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(address));
+                    assert!(crate::traffic::page(address, 8080).is_some(), "the service address does not respond");
+                    thread::sleep(Duration::from_millis(10));
                 }
             });
             let restart = || {
-                assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(HOST));
+                assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(address));
                 let before = standbys(world);
                 client.launch();
                 eventually("the new agent replaces the standby", || {
                     let now = standbys(world);
                     (now.len() == 1 && now != before).then_some(())
                 });
-                assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(HOST));
+                assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(address));
             };
             assert!(client.terminate().success());
             restart();

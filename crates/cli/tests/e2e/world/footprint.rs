@@ -83,9 +83,10 @@ impl Footprint {
         let ours = |name: &str| bridges.iter().any(|b| b == name);
         add("link", &self.links, &before.links, &ours);
         add("nftables", &self.tables, &before.tables, &|t| {
-            t.strip_prefix("table ip ")
-                .or_else(|| t.strip_prefix("table ip6 "))
-                .is_some_and(|name| ours(name.trim_end_matches("-isolation")))
+            t.strip_prefix("table ip ").or_else(|| t.strip_prefix("table ip6 ")).is_some_and(|name| {
+                // Service addresses keep working while the agent is stopped.
+                ours(name.trim_end_matches("-isolation")) || name.split_once("-services").is_some_and(|(bridge, _)| ours(bridge))
+            })
         });
         add("mount", &self.mounts, &before.mounts, &|_| false);
         add("file", &self.files, &before.files, &|_| false);

@@ -15,8 +15,19 @@ use tokio::{
 /// What a check examines.
 #[derive(Clone)]
 pub(super) enum Target {
-    Address { host: String, port: u16 },
-    Task { process: Arc<TaskProcess>, exe: PathBuf },
+    Address {
+        host: String,
+        port: u16,
+    },
+    /// A port on the loopback of the allocation's network.
+    Inside {
+        netns: PathBuf,
+        port: u16,
+    },
+    Task {
+        process: Arc<TaskProcess>,
+        exe: PathBuf,
+    },
 }
 
 /// A result without its time.
@@ -51,10 +62,8 @@ impl Probe {
     pub(super) async fn run(&mut self) -> CheckResult {
         let timeout = self.timeout;
         let outcome = match self.target.clone() {
-            Ok(Target::Address { host, port }) => {
-                let attempt = tokio::time::timeout(timeout, self.call(&host, port)).await;
-                attempt.unwrap_or_else(|_| Err(format!("no response in {timeout:?}")))
-            }
+            Ok(Target::Address { host, port }) => self.call(&host, port, None).await,
+            Ok(Target::Inside { netns, port }) => self.call("127.0.0.1", port, Some(netns)).await,
             Ok(Target::Task { process, exe }) => script(&self.check.check, process, exe, timeout).await,
             Err(why) => Err(why),
         };
@@ -62,11 +71,14 @@ impl Probe {
         CheckResult { status, output, status_code, at: clock::now() }
     }
 
-    async fn call(&mut self, host: &str, port: u16) -> Result<Outcome, String> {
-        let (check, to) = (self.check.clone(), host_and_port(host, port.into()));
+    async fn call(&mut self, host: &str, port: u16, netns: Option<PathBuf>) -> Result<Outcome, String> {
+        let (timeout, check, to) = (self.timeout, self.check.clone(), host_and_port(host, port.into()));
         let check = &check.check;
         let outcome = async {
-            let stream = TcpStream::connect(&to).await.map_err(|e| e.to_string())?;
+            let stream = match netns {
+                Some(netns) => crate::connect::dial_inside(netns, port).await?,
+                None => TcpStream::connect(&to).await.map_err(|e| e.to_string())?,
+            };
             match check.check_type.as_str() {
                 "http" if check.protocol == "https" => http::call(self.encrypt(stream, host, "http/1.1").await?, check, &to).await,
                 "http" => http::call(Box::new(stream), check, &to).await,
@@ -75,7 +87,8 @@ impl Probe {
                 _ => Ok(Outcome::new(CheckStatus::Passing, format!("{to} accepts connections"))),
             }
         };
-        outcome.await.map_err(|why| format!("{to}: {why}"))
+        let outcome = tokio::time::timeout(timeout, outcome).await.map_err(|_| format!("no response in {timeout:?}"))?;
+        outcome.map_err(|why| format!("{to}: {why}"))
     }
 
     async fn encrypt(&mut self, stream: TcpStream, host: &str, protocol: &'static str) -> Result<Box<dyn Connection>, String> {

@@ -93,7 +93,18 @@ fn rules_of_services() {
         json!("wait"),
         format!("{s}: on_update \"wait\" is unknown; use one of: require_healthy, ignore_warnings, ignore"),
     );
-    row("/TaskGroups/0/Services/0/Connect", json!({}), format!("{s}: connect needs provider \"consul\"; remove connect"));
+    row("/TaskGroups/0/Services/0/Connect", json!({}), format!("{s}: connect is empty; add sidecar_service"));
+    let upstream = |fields| json!({"SidecarService": {"Proxy": {"Upstreams": [fields]}}});
+    row(
+        "/TaskGroups/0/Services/0/Connect",
+        upstream(json!({"DestinationName": "db", "LocalBindPort": 1, "LocalBindAddress": "0.0.0.0"})),
+        format!("{s} -> upstreams \"db\": local_bind_port must be 1 to 65535, and local_bind_address an IPv4 loopback address"),
+    );
+    row(
+        "/TaskGroups/0/Services/0/Hostnames",
+        json!(["*.a.test"]),
+        format!("{s}: host name \"*.a.test\" is a wildcard, which needs a DNS challenge; list each name"),
+    );
     row(
         "/TaskGroups/0/Services/1",
         json!({"Name": "front", "PortLabel": "http"}),

@@ -1,0 +1,49 @@
+//! `client.ingress`.
+
+use super::file::{ClientBlock, IngressBlock};
+use anyhow::ensure;
+use floe_client::{IngressSettings, ProxySettings};
+use std::path::Path;
+
+const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+
+/// `None` unless this is an ingress node.
+pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressSettings>> {
+    if client.ingress == IngressBlock::default() {
+        return Ok(None);
+    }
+    let IngressBlock { directory, http_port, https_port, email, acme_directory, acme_ca_file } = client.ingress.clone();
+    ensure!(Path::new(&directory).is_absolute(), "client.ingress.directory must be the absolute path of Caddy's working directory");
+    ensure!(client.dns.enabled != Some(false), "client.ingress finds instances by DNS; remove client.dns.enabled = false");
+    let (http_port, https_port) = (http_port.unwrap_or(80), https_port.unwrap_or(443));
+    ensure!(
+        http_port != 0 && https_port != 0 && http_port != https_port,
+        "client.ingress: http_port and https_port must be two ports from 1 to 65535"
+    );
+    let acme_directory = if acme_directory.is_empty() { LETS_ENCRYPT.to_owned() } else { acme_directory };
+    ensure!(acme_directory.starts_with("https://"), "client.ingress.acme_directory must be an https URL, such as {LETS_ENCRYPT}");
+    ensure!(email.is_empty() || email.contains('@'), "client.ingress.email {email:?} is not an email address");
+    let proxy = ProxySettings { http_port, https_port, acme_directory, email, acme_ca_file };
+    Ok(Some(IngressSettings { directory: directory.into(), proxy }))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::super::tests::load;
+
+    #[test]
+    fn mistakes_name_the_key() {
+        for (keys, message) in [
+            ("ingress { email = \"a@b.test\" }", "client.ingress.directory"),
+            ("ingress {\n directory = \"/a\"\n http_port = 443\n }", "two ports"),
+            ("ingress {\n directory = \"/a\"\n acme_directory = \"http://a\"\n }", "https URL"),
+            ("ingress { directory = \"/a\" }\n dns { enabled = false }", "by DNS"),
+            ("service_subnet = \"127.0.0.0/12\"", "service subnet 127.0.0.0/12 is not usable"),
+        ] {
+            let text = format!("data_dir = \"/a\"\nclient {{\n enabled = true\n servers = [\"s\"]\n {keys}\n}}");
+            let error = load(&[("a.hcl", &text)], |_| {}).map(drop).unwrap_err();
+            assert!(format!("{error:#}").contains(message), "{keys}: {error:#}");
+        }
+    }
+}

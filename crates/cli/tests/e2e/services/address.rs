@@ -1,0 +1,70 @@
+//! Service addresses across nodes.
+
+use super::{checked, dns::lookup, on, two_nodes};
+use crate::{
+    api::id,
+    http::Request,
+    world::{eventually, world},
+};
+use serde_json::json;
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::Duration,
+};
+
+#[test]
+fn no_request_from_another_node_fails_during_an_update_and_a_restart() {
+    world(|world| {
+        let [(_, server), (host, _)] = two_nodes(world, |_, _| {});
+        let api = server.api();
+        let shop = |count, version: &str| on("n1", checked("shop").copies(count)).task(|t| t["Env"] = json!({ "VERSION": version }));
+        let passing = |count: usize, version: u64| {
+            api.wait("the update is over", "/v1/job/shop/allocations", |all| {
+                let live: Vec<_> = all.as_array()?.iter().filter(|a| a["ClientStatus"] != "complete").collect();
+                let is_done = live.iter().all(|a| a["JobVersion"] == version && a["DeploymentStatus"]["Healthy"] == true);
+                (is_done && live.len() == count).then(|| id(live[0]))
+            })
+        };
+        api.submit(&shop(1, "a"));
+        let address = eventually("the name resolves", || host.run(|| lookup("172.26.64.1:53", "shop.service.floe").ok()));
+        let is_done = AtomicBool::new(false);
+        let requests = || {
+            let mut instances = BTreeSet::new();
+            for _ in (0..30_000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                instances.insert(Request::get("/").send((address, 8080).into()).expect("a request failed").text());
+                thread::sleep(Duration::from_millis(3));
+            }
+            instances
+        };
+        thread::scope(|scope| {
+            let requests = scope.spawn(|| host.run(requests));
+            api.submit(&shop(1, "b"));
+            passing(1, 1);
+            api.submit(&shop(2, "b"));
+            let alloc = passing(2, 2);
+            api.put(&format!("/v1/client/allocation/{alloc}/restart"), &json!({}));
+            is_done.store(true, Ordering::Relaxed);
+            assert_eq!(requests.join().unwrap().len(), 3);
+        });
+        assert!(!server.log().contains("stopping a task"), "a withdrawal was not acknowledged");
+    });
+}
+
+#[test]
+fn a_node_that_does_not_acknowledge_delays_the_signal_but_not_the_kill_timeout() {
+    world(|world| {
+        let [(_, server), (_, other)] = two_nodes(world, |_, _| {});
+        let api = server.api();
+        let script = "trap 'sleep 1; echo graceful; exit' INT TERM; echo ready; while :; do sleep 0.1; done";
+        let job = on("n1", crate::job::web("shop").script(script).announced("shop", &[])).task(|t| t["KillTimeout"] = json!("4s"));
+        let alloc = api.run_one(&job);
+        api.wait_output(&alloc, "t", "ready");
+        other.signal(nix::sys::signal::Signal::SIGSTOP);
+        api.stop(&job);
+        other.signal(nix::sys::signal::Signal::SIGCONT);
+        assert!(server.log().contains("not every node has withdrawn"));
+        assert_eq!(api.logs(&alloc, "t", "stdout"), "ready\ngraceful\n");
+    });
+}

@@ -1,0 +1,52 @@
+//! From the catalog to the backends of service addresses.
+
+use super::journal;
+use crate::{config::ClientConfig, paths::NodePaths};
+use floe_catalog::Catalog;
+use floe_model::service::{CheckStatus, feed::Instance};
+use floe_network::{Backend, Network, Subnet};
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+/// The catalog that an earlier agent saved, with its service addresses in the kernel.
+pub(crate) struct Opened {
+    pub(crate) catalog: Catalog,
+    /// `None` if services have no addresses here. Their names then resolve to the instances.
+    pub(crate) subnet: Option<Subnet>,
+    /// Why not, unless that is intended.
+    pub(crate) problem: Option<String>,
+}
+
+pub(crate) async fn open(config: &ClientConfig, paths: &NodePaths, network: Option<&Network>) -> Opened {
+    let load = async |subnet| {
+        let dir = paths.catalog();
+        tokio::task::spawn_blocking(move || journal::load(&dir, subnet)).await.unwrap_or_default()
+    };
+    let subnet = (network.is_some() && config.dns.is_some()).then(|| config.network.service_subnet());
+    let catalog = load(subnet).await;
+    let Some(network) = network else { return Opened { catalog, subnet, problem: None } };
+    match network.start_services(subnet.map(|_| of(&catalog, catalog.addresses()))).await {
+        Ok(()) => Opened { catalog, subnet, problem: None },
+        Err(error) => {
+            let problem = format!("service addresses do not work: {}; restart the agent after fixing this", floe_errors::chain(&error));
+            Opened { catalog: load(None).await, subnet: None, problem: Some(problem) }
+        }
+    }
+}
+
+/// The passing instances behind each address.
+pub(super) fn of(catalog: &Catalog, addresses: impl IntoIterator<Item = Ipv4Addr>) -> Vec<(Ipv4Addr, Vec<Backend>)> {
+    addresses.into_iter().map(|address| (address, catalog.behind(address).filter_map(backend).collect())).collect()
+}
+
+fn backend(instance: &Instance) -> Option<Backend> {
+    let routing = instance.routing.as_deref().filter(|_| instance.status == CheckStatus::Passing)?;
+    // A packet is translated only once, so it cannot go through this node's own port maps.
+    let is_inside = routing.alloc_port != 0;
+    let (address, port) = if is_inside { (&routing.alloc_address, routing.alloc_port) } else { (&routing.address, routing.port) };
+    Some(Backend {
+        service_port: routing.service_port,
+        to: SocketAddrV4::new(address.parse().ok()?, port),
+        weight: instance.weight,
+        attachment: is_inside.then(|| instance.alloc.to_string()),
+    })
+}

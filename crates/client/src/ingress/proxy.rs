@@ -1,0 +1,120 @@
+//! Caddy's admin socket and storage. Caddy's user owns the directory and the agent is root, so no link in it is followed and nothing is written.
+
+use super::IngressSettings;
+use bytes::Bytes;
+use floe_api::rpc::IngressCertificate;
+use floe_catalog::caddy::{ADMIN_HOST, ADMIN_SOCKET};
+use http_body_util::Full;
+use hyper::{Method, Request, client::conn::http1, header};
+use hyper_util::rt::TokioIo;
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use std::{
+    fs::{self, File},
+    io::{self, Read},
+    os::fd::AsRawFd,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tokio::net::UnixStream;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The most that is read of a certificate, a key or a response.
+const MAX_BYTES: u16 = 24 << 10;
+
+pub(super) struct Proxy {
+    directory: PathBuf,
+    storage: String,
+}
+
+fn digest(text: &str) -> String {
+    Sha256::digest(text).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// A handle on `path` below `root`, and a name that leads to it for as long as the handle is kept.
+fn find(root: &Path, path: impl AsRef<Path>) -> io::Result<(File, PathBuf)> {
+    let how =
+        OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
+    let handle = File::from(openat2(File::open(root)?, path.as_ref(), how)?);
+    let name = format!("/proc/self/fd/{}", handle.as_raw_fd()).into();
+    Ok((handle, name))
+}
+
+fn read(root: &Path, path: PathBuf) -> Option<String> {
+    let (_handle, name) = find(root, path).ok().filter(|(handle, _)| handle.metadata().is_ok_and(|about| about.is_file()))?;
+    io::read_to_string(File::open(name).ok()?.take(MAX_BYTES.into())).ok()
+}
+
+impl Proxy {
+    pub(super) fn new(settings: &IngressSettings) -> Self {
+        // Certificates of a staging directory must not count for the real one.
+        Self { directory: settings.directory.clone(), storage: format!("storage/{}", digest(&settings.proxy.acme_directory)) }
+    }
+
+    /// Caddy's storage, relative to its directory.
+    pub(super) fn storage(&self) -> &str {
+        &self.storage
+    }
+
+    /// What Caddy has obtained for these hosts. It keeps them in `certificates/ISSUER/HOST/`.
+    pub(super) async fn stored_certificates(&self, hosts: Vec<String>) -> Vec<IngressCertificate> {
+        let (root, all) = (self.directory.clone(), Path::new(&self.storage).join("certificates"));
+        let scan = move || {
+            let (_handle, name) = find(&root, &all).ok()?;
+            let issuers: Vec<_> = fs::read_dir(name).ok()?.flatten().map(|entry| all.join(entry.file_name())).collect();
+            let of_host = |host: String| {
+                let file = |issuer: &Path, extension| read(&root, issuer.join(&host).join(format!("{host}.{extension}")));
+                let (certificate, key) = issuers.iter().find_map(|issuer| file(issuer, "crt").zip(file(issuer, "key")))?;
+                Some(IngressCertificate { host, certificate, key, ..IngressCertificate::default() })
+            };
+            Some(hosts.into_iter().filter_map(of_host).collect())
+        };
+        tokio::task::spawn_blocking(scan).await.ok().flatten().unwrap_or_default()
+    }
+
+    /// Loads the configuration unless Caddy has it, which an `@id` in it shows.
+    pub(super) async fn load(&self, mut config: Value) -> Result<(), String> {
+        let id = format!("floe-{}", digest(&config.to_string()));
+        if self.call(Method::GET, &format!("/id/{id}"), String::new()).await?.is_ok() {
+            return Ok(());
+        }
+        config.get_mut("storage").and_then(Value::as_object_mut).and_then(|fields| fields.insert("@id".to_owned(), id.into()));
+        self.call(Method::POST, "/load", config.to_string()).await?.map_err(|why| format!("Caddy refused its configuration: {why}"))
+    }
+
+    /// The inner error is Caddy's response.
+    async fn call(&self, method: Method, path: &str, body: String) -> Result<Result<(), String>, String> {
+        let exchange = async {
+            let (_handle, socket) = find(&self.directory, ADMIN_SOCKET)?;
+            let (mut sender, connection) =
+                http1::handshake(TokioIo::new(UnixStream::connect(socket).await?)).await.map_err(io::Error::other)?;
+            tokio::spawn(connection);
+            let request = Request::builder()
+                .method(method)
+                .uri(path)
+                .header(header::HOST, ADMIN_HOST)
+                .header(header::CONTENT_TYPE, "application/json");
+            let request = request.body(Full::new(Bytes::from(body))).map_err(io::Error::other)?;
+            let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
+            let text = floe_rpc::read_body(body, MAX_BYTES.into(), TIMEOUT).await?;
+            io::Result::Ok(if head.status.is_success() { Ok(()) } else { Err(String::from_utf8_lossy(&text).trim().to_owned()) })
+        };
+        let outcome = tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        outcome.map_err(|error| format!("cannot reach Caddy at {}: {error}; is it running?", self.directory.join(ADMIN_SOCKET).display()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn links_in_caddys_directory_are_not_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("key"), "own").unwrap();
+        std::os::unix::fs::symlink(dir.path().join("key"), dir.path().join("link")).unwrap();
+        assert_eq!(["key", "link", "."].map(|name| read(dir.path(), name.into())), [Some("own".to_owned()), None, None]);
+    }
+}

@@ -1,0 +1,174 @@
+//! Signals and kills tasks. A task whose services are deregistered gets its signal only when traffic has stopped coming.
+
+use super::{Runner, default_kill_signal, spec};
+use crate::{crash, drivers::qemu, link::Link};
+use floe_api::rpc::{AwaitWithdrawal, WITHDRAWAL_WAIT_MS, WITHDRAWN};
+use floe_model::{
+    AllocDesiredStatus, TaskState,
+    alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL},
+    service::{
+        Service,
+        connect::{inside_port, target_port},
+    },
+};
+use floe_runtime::TaskProcess;
+use futures::{
+    FutureExt,
+    future::{BoxFuture, OptionFuture, Shared},
+};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// How long a task is let run on until it is written down that it is to end.
+const WRITTEN_WITHIN: Duration = Duration::from_secs(1);
+/// How long open connections may delay the signal. Pooled ones never close by themselves.
+const MAX_DRAIN: Duration = Duration::from_secs(2);
+const DRAIN_POLL: Duration = Duration::from_millis(50);
+
+/// Resolves when a task may be signalled, to how long that took.
+type Delay = Shared<BoxFuture<'static, Duration>>;
+
+#[derive(Default)]
+pub(super) struct Stopping {
+    /// The servers stopped the allocation.
+    pub(super) is_deregistered: bool,
+    /// Cancelled by `-no-shutdown-delay`.
+    pub(super) hurry: CancellationToken,
+    /// By task, until its process exits.
+    pub(super) delays: BTreeMap<String, Delay>,
+}
+
+impl Runner {
+    pub(super) fn signal(&mut self, task: &str) {
+        let Some(process) = self.running.get(task).cloned() else {
+            self.starting.get(task).iter().for_each(|start| start.cancel());
+            return;
+        };
+        let named = spec::kill_signal(&self.alloc, task);
+        let (guest, delay) = (self.guest(task), self.drain(task, &process));
+        let send = move || {
+            match guest.as_deref().map(qemu::power_down) {
+                Some(Ok(())) => return,
+                // It may just be starting, or hang: then the machine is ended.
+                Some(Err(error)) => tracing::warn!(%error, "failed to request a virtual machine shutdown"),
+                None => {}
+            }
+            // An image may say what its program listens to.
+            let signal = named.or_else(|| process.kill_signal()).unwrap_or_else(default_kill_signal);
+            crash::point("stop: before the signal");
+            // One that ended meanwhile needs no signal.
+            if let Err(error) = process.signal(signal) {
+                tracing::debug!(%error, "failed to send the kill signal");
+            }
+            crash::point("stop: after the signal");
+        };
+        let shared = self.shared.clone();
+        tokio::spawn(async move {
+            // An agent that finds the task ended must know that somebody wanted it to. A disk that hangs keeps no task alive.
+            let _ = tokio::time::timeout(WRITTEN_WITHIN, shared.db.flush()).await;
+            OptionFuture::from(delay).await;
+            tokio::task::spawn_blocking(send);
+        });
+    }
+
+    /// Where the virtual machine of a task takes orders, if it is to be shut down.
+    fn guest(&self, task: &str) -> Option<PathBuf> {
+        let of_job = self.alloc.job.as_deref()?.group(&self.alloc.task_group)?.task(task)?;
+        let wanted = of_job.driver == qemu::NAME && qemu::is_shut_down(&of_job.config);
+        wanted.then(|| self.shared.paths.alloc(&self.alloc.id).task(task).join("tmp"))
+    }
+
+    pub(super) fn kill(&self, task: &str) {
+        let Some(process) = self.running.get(task).cloned() else { return };
+        let delay = self.stopping.delays.get(task).cloned();
+        tokio::spawn(async move {
+            // The task gets its whole kill_timeout after the signal.
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay.await).await;
+            }
+            tokio::task::spawn_blocking(move || {
+                crash::point("stop: before the kill");
+                process.kill_all();
+                crash::point("stop: after the kill");
+            });
+        });
+    }
+
+    /// Starts the wait that comes before the task's signal, if its services are being deregistered.
+    fn drain(&mut self, task: &str, process: &Arc<TaskProcess>) -> Option<Delay> {
+        let group = self.alloc.job.as_deref()?.group(&self.alloc.task_group)?;
+        let states = self.machine.task_states();
+        let restart = states.get(task).and_then(TaskState::pending_restart);
+        let is_stopped = self.stopping.is_deregistered || self.alloc.desired_status != AllocDesiredStatus::Run;
+        let goes = |detail: &str| is_stopped || restart.is_some_and(|event| event.details.contains_key(detail));
+        let owned = [
+            (format!("group-{}", group.name), &group.services, GROUP_RESTART_DETAIL),
+            (task.to_owned(), &group.task(task)?.services, DEREGISTERS_DETAIL),
+        ];
+        let (mut owners, mut ports) = (Vec::new(), Vec::new());
+        for (owner, services, _) in owned.into_iter().filter(|(_, services, detail)| !services.is_empty() && goes(detail)) {
+            owners.push(owner);
+            let port =
+                |service: &Service| target_port(&self.alloc, &service.name).or_else(|| inside_port(&self.alloc, &service.port_label));
+            ports.extend(services.iter().filter_map(port));
+        }
+        // Older servers have no catalog feed.
+        if owners.is_empty() || self.shared.catalog.borrow().version().is_none() {
+            return None;
+        }
+        let asked = AwaitWithdrawal { node_id: self.shared.node().id.clone(), alloc: self.alloc.id.clone(), owners };
+        let wait = self.stopping.hurry.clone().run_until_cancelled_owned(drained(self.shared.link.clone(), asked, process.clone(), ports));
+        let began = Instant::now();
+        let delay = wait.map(move |_| began.elapsed()).boxed().shared();
+        self.stopping.delays.insert(task.to_owned(), delay.clone());
+        Some(delay)
+    }
+}
+
+/// Waits until no node routes to the task, and then briefly for its open connections.
+async fn drained(link: Link, asked: AwaitWithdrawal, process: Arc<TaskProcess>, ports: Vec<u16>) {
+    let timeout = Duration::from_millis(WITHDRAWAL_WAIT_MS) + Duration::from_secs(1);
+    match link.call::<bool>("wait for the withdrawal of services", WITHDRAWN, &asked, timeout).await {
+        Ok(true) => {}
+        Ok(false) => tracing::warn!(alloc = %asked.alloc, "stopping a task although not every node has withdrawn its services"),
+        Err(error) => tracing::warn!(alloc = %asked.alloc, %error, "stopping a task without knowing whether its services are withdrawn"),
+    }
+    let end = Instant::now() + MAX_DRAIN;
+    loop {
+        // The first pause lets connections arrive that were routed just before.
+        tokio::time::sleep(DRAIN_POLL).await;
+        let (process, ports) = (process.clone(), ports.clone());
+        let is_busy = move || {
+            let table = |name| std::fs::read_to_string(format!("/proc/{}/net/{name}", process.started()?.task.pid)).ok();
+            ["tcp", "tcp6"].into_iter().filter_map(table).any(|table| has_connection(&table, &ports))
+        };
+        if Instant::now() >= end || !tokio::task::spawn_blocking(is_busy).await.unwrap_or(false) {
+            return;
+        }
+    }
+}
+
+/// Whether a table in the format of `/proc/net/tcp` has a connection to one of the ports that may still need a response.
+fn has_connection(table: &str, ports: &[u16]) -> bool {
+    // ESTABLISHED, SYN_RECV and CLOSE_WAIT.
+    const OPEN: [&str; 3] = ["01", "03", "08"];
+    let is_open = |line: &str| {
+        let mut fields = line.split_ascii_whitespace();
+        let port = u16::from_str_radix(fields.nth(1)?.rsplit_once(':')?.1, 16).ok()?;
+        Some(ports.contains(&port) && OPEN.contains(&fields.nth(1)?))
+    };
+    table.lines().any(|line| is_open(line) == Some(true))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_open_connections_to_a_service_port_delay_a_stop() {
+        let table = "  sl  local_address rem_address   st\n0: 00000000:0050 00000000:0000 0A\n1: 0100007F:0050 0100007F:9000 06\n\
+            2: 0100007F:0051 0100007F:9001 01\n3: 0100007F:9002 0100007F:0050 01\n";
+        assert_eq!([80, 81].map(|port| has_connection(table, &[port])), [false, true]);
+    }
+}

@@ -1,0 +1,68 @@
+//! What `connect` means in floe: local ports for upstreams, and service ports that only declared upstreams reach.
+
+use super::{Service, needs::of_group};
+use crate::{
+    Allocation, TaskGroup,
+    consul::{ConsulProxy, ConsulUpstream},
+    network::NetworkResource,
+};
+use std::{
+    collections::BTreeSet,
+    net::{Ipv4Addr, SocketAddr},
+};
+
+fn proxy(service: &Service) -> Option<&ConsulProxy> {
+    service.connect.as_ref()?.sidecar_service.as_ref()?.proxy.as_ref()
+}
+
+fn group_of(alloc: &Allocation) -> Option<&TaskGroup> {
+    alloc.job.as_deref()?.group(&alloc.task_group)
+}
+
+/// The upstreams that the group declares.
+pub fn upstreams(group: &TaskGroup) -> impl Iterator<Item = &ConsulUpstream> {
+    group.services.iter().filter_map(proxy).flat_map(|proxy| &proxy.upstreams)
+}
+
+impl ConsulUpstream {
+    /// Where it listens in the allocation's network. `None` unless that is a port on an IPv4 loopback address.
+    pub fn local_address(&self) -> Option<SocketAddr> {
+        let ip = if self.local_bind_address.is_empty() { Ipv4Addr::LOCALHOST } else { self.local_bind_address.parse().ok()? };
+        let port = u16::try_from(self.local_bind_port).ok().filter(|port| *port > 0)?;
+        ip.is_loopback().then(|| SocketAddr::new(ip.into(), port))
+    }
+}
+
+/// The port in the allocation's network that a label or a number stands for.
+pub fn inside_port(alloc: &Allocation, label: &str) -> Option<u16> {
+    let mapping = alloc.allocated_resources.shared.ports.iter().find(|port| port.label == label);
+    u16::try_from(mapping.map_or_else(|| label.parse().unwrap_or(0), |port| port.inside())).ok().filter(|port| *port > 0)
+}
+
+fn local_port(alloc: &Allocation, service: &Service) -> Option<u16> {
+    service.connect.as_ref()?;
+    let stated = proxy(service).and_then(|proxy| u16::try_from(proxy.local_service_port).ok()).filter(|port| *port > 0);
+    stated.or_else(|| inside_port(alloc, &service.port_label))
+}
+
+/// The port on the allocation's loopback to which connections for this `connect` service go.
+pub fn target_port(alloc: &Allocation, name: &str) -> Option<u16> {
+    group_of(alloc)?.services.iter().filter(|service| service.name == name).find_map(|service| local_port(alloc, service))
+}
+
+/// The ports that a group with `connect` publishes on purpose: static ones, those of ordinary services, and those behind ingress.
+pub fn public_labels(group: &TaskGroup) -> BTreeSet<&str> {
+    if group.services.iter().all(|service| service.connect.is_none()) {
+        return BTreeSet::new();
+    }
+    let fixed = group.networks.iter().flat_map(NetworkResource::ports).filter(|port| port.value > 0).map(|port| port.label.as_str());
+    let open = of_group(group).filter(|service| service.connect.is_none() || !service.hostnames.is_empty());
+    fixed.chain(open.map(|service| service.port_label.as_str())).filter(|label| !label.is_empty()).collect()
+}
+
+/// The ports in the allocation's network that nothing but `connect` may reach.
+pub fn private_ports(alloc: &Allocation) -> BTreeSet<u16> {
+    let Some(group) = group_of(alloc) else { return BTreeSet::new() };
+    let public: BTreeSet<u16> = public_labels(group).into_iter().filter_map(|label| inside_port(alloc, label)).collect();
+    group.services.iter().filter_map(|service| local_port(alloc, service)).filter(|port| !public.contains(port)).collect()
+}

@@ -1,0 +1,108 @@
+//! Where the service address and ingress send the traffic of an instance.
+
+use super::{Service, connect};
+use crate::{
+    Allocation, Node, TaskGroup,
+    container_network::{mapped_ports, namespace_mode},
+    endpoint::node_address,
+    network::{NetworkMode, NetworkResource},
+};
+
+/// The service port of a dynamic port without `to`, whose number differs between instances.
+const DEFAULT_SERVICE_PORT: u16 = 80;
+
+wire! {
+    /// The way to an instance. It leads only to the instance's own ports, whatever address the job advertises.
+    pub struct Routing {
+        /// The port on the service address.
+        "ServicePort" service_port: u16,
+        /// Where other nodes connect.
+        "Address" address: String,
+        "Port" port: u16,
+        /// The address in the allocation's own network, which its node uses.
+        "AllocAddress" alloc_address: String,
+        /// The port there; zero if the task listens in the node's network.
+        "AllocPort" alloc_port: u16,
+    }
+}
+
+impl Routing {
+    /// `None` for a service without a reachable port, with an `address` of its own, or that only `connect` may reach.
+    pub fn of(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Service) -> Option<Self> {
+        if !service.address.is_empty() {
+            return None;
+        }
+        let number = |port: i64| u16::try_from(port).ok().filter(|port| *port > 0);
+        let (mode, literal) = (namespace_mode(group), service.port_label.parse().ok().and_then(number));
+        let alloc_address = alloc.network_status.as_ref().map(|status| status.address.clone()).unwrap_or_default();
+        let is_direct = matches!(mode, NetworkMode::Cni(_)) && matches!(service.address_mode.as_str(), "alloc" | "driver");
+        let ports = &alloc.allocated_resources.shared.ports;
+        let by_number = || ports.iter().find(|port| literal.is_some() && number(port.inside()) == literal);
+        let Some(mapping) = ports.iter().find(|port| port.label == service.port_label).or_else(by_number) else {
+            let (port, address) = (literal?, if is_direct { alloc_address } else { node_address(node) });
+            return (is_direct || mode == NetworkMode::Host).then(|| Self { service_port: port, address, port, ..Self::default() });
+        };
+        let inside = number(mapping.inside())?;
+        if connect::private_ports(alloc).contains(&inside) {
+            return None;
+        }
+        let is_fixed =
+            mapping.to > 0 || group.networks.iter().flat_map(NetworkResource::ports).any(|p| p.label == mapping.label && p.value > 0);
+        let service_port = if is_fixed { inside } else { DEFAULT_SERVICE_PORT };
+        if is_direct {
+            return Some(Self { service_port, address: alloc_address, port: inside, ..Self::default() });
+        }
+        let outside = Self { service_port, address: mapping.host_ip.clone(), port: number(mapping.value)?, ..Self::default() };
+        let is_mapped = mode != NetworkMode::Host && mapped_ports(group).contains(mapping.label.as_str());
+        Some(if is_mapped { Self { alloc_address, alloc_port: inside, ..outside } } else { outside })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+    use super::*;
+    use serde_json::{Value, json};
+
+    /// The routing of the first service, as `SERVICE-PORT > ADDRESS:PORT (ALLOC-PORT)`.
+    fn routing(mode: &str, services: Value) -> String {
+        let ports = json!({ "Mode": mode, "ReservedPorts": [{ "Label": "fixed", "Value": 81 }], "DynamicPorts": [{ "Label": "to", "To": 8080 }, { "Label": "any" }] });
+        let mapping = |label, value, to| json!({ "Label": label, "Value": value, "To": to, "HostIP": "10.0.0.1" });
+        let mappings = json!([mapping("fixed", 81, 0), mapping("to", 20_000, 8080), mapping("any", 20_001, 0)]);
+        let alloc: Allocation = crate::wire::from_value(json!({
+            "TaskGroup": "g",
+            "Job": { "TaskGroups": [{ "Name": "g", "Networks": [ports], "Services": services }] },
+            "AllocatedResources": { "Shared": { "Ports": mappings } },
+            "NetworkStatus": { "Address": "10.9.0.2" },
+        }))
+        .unwrap()
+        .value;
+        let (node, group) =
+            (Node { http_addr: "10.0.0.1:4646".to_owned(), ..Node::default() }, &alloc.job.as_ref().unwrap().task_groups[0]);
+        let found = Routing::of(&alloc, &node, group, &group.services[0]);
+        found.map_or("none".to_owned(), |r| format!("{} > {}:{} ({})", r.service_port, r.address, r.port, r.alloc_port))
+    }
+
+    #[test]
+    fn a_route_leads_only_to_the_instances_own_ports() {
+        let sidecar = json!({ "SidecarService": {} });
+        for (mode, services, expected) in [
+            ("bridge", json!([{ "PortLabel": "to" }]), "8080 > 10.0.0.1:20000 (8080)"),
+            ("bridge", json!([{ "PortLabel": "8080", "AddressMode": "alloc" }]), "8080 > 10.0.0.1:20000 (8080)"),
+            ("bridge", json!([{ "PortLabel": "fixed" }]), "81 > 10.0.0.1:81 (81)"),
+            ("bridge", json!([{ "PortLabel": "any" }]), "80 > 10.0.0.1:20001 (20001)"),
+            ("host", json!([{ "PortLabel": "any" }]), "80 > 10.0.0.1:20001 (0)"),
+            ("host", json!([{ "PortLabel": "9100" }]), "9100 > 10.0.0.1:9100 (0)"),
+            ("cni/lan", json!([{ "PortLabel": "to", "AddressMode": "alloc" }]), "8080 > 10.9.0.2:8080 (0)"),
+            ("bridge", json!([{ "PortLabel": "4646" }]), "none"),
+            ("bridge", json!([{ "PortLabel": "to", "Address": "127.0.0.1" }]), "none"),
+            ("bridge", json!([{}]), "none"),
+            ("bridge", json!([{ "PortLabel": "to", "Connect": sidecar }]), "none"),
+            ("bridge", json!([{ "PortLabel": "81", "Connect": sidecar }]), "81 > 10.0.0.1:81 (81)"),
+            ("bridge", json!([{ "PortLabel": "to", "Connect": sidecar, "Hostnames": ["a.test"] }]), "8080 > 10.0.0.1:20000 (8080)"),
+            ("bridge", json!([{ "PortLabel": "to", "Connect": sidecar }, { "PortLabel": "to" }]), "8080 > 10.0.0.1:20000 (8080)"),
+        ] {
+            assert_eq!(routing(mode, services.clone()), expected, "{mode} {services}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Rules of `connect` and `hostnames`, which decide who can reach a service.
+
+use super::names::{is_dns_label, is_interpolated};
+use crate::{
+    Task, TaskGroup,
+    container_network::is_isolated,
+    network::{NetworkMode, NetworkResource},
+    report::{Report, labelled, quoted},
+    service::{
+        Service,
+        connect::upstreams,
+        ingress::{MAX_HOSTNAME_BYTES, is_hostname},
+        needs::of_group,
+    },
+};
+
+pub(super) fn connect(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Service) {
+    let Some(connect) = &s.connect else { return };
+    let Some(sidecar) = &connect.sidecar_service else {
+        if !connect.native && connect.gateway.is_none() {
+            report.say("connect is empty; add sidecar_service");
+        }
+        return;
+    };
+    if task.is_some() {
+        report.say("connect is only for a service of the group; move the service there");
+    }
+    let is_bridged = group.network().is_some_and(|network| network.network_mode() == NetworkMode::Bridge);
+    if !is_bridged || group.tasks.iter().any(|task| !is_isolated(group, task)) {
+        report.say("connect cannot restrict access outside the group's own network; set the network's mode to \"bridge\" for all tasks");
+    }
+    if is_interpolated(&s.name) || is_interpolated(&s.port_label) {
+        report.say("connect needs a name and a port without runtime variables; write them out");
+    }
+    let number = s.port_label.parse::<i64>().ok();
+    let mut fixed = group.networks.iter().flat_map(NetworkResource::ports).filter(|port| port.value > 0);
+    if let Some(port) = fixed.find(|port| port.label == s.port_label || number == Some(if port.to > 0 { port.to } else { port.value })) {
+        report.warn(format_args!("static port {} stays open to callers without an upstream; remove static to close it", port.value));
+    }
+    let Some(proxy) = &sidecar.proxy else { return };
+    report.between("local_service_port", proxy.local_service_port, 0, super::network::MAX_PORT, "");
+    if !report.list("upstreams", proxy.upstreams.len()) {
+        return;
+    }
+    for (i, upstream) in proxy.upstreams.iter().enumerate() {
+        report.within(labelled("upstreams", &upstream.destination_name, i), |r| {
+            if !is_dns_label(&upstream.destination_name) {
+                r.say("destination_name must be the name of a service");
+            }
+            match upstream.local_address() {
+                None if !upstream.local_bind_socket_path.is_empty() => {}
+                None => r.say("local_bind_port must be 1 to 65535, and local_bind_address an IPv4 loopback address"),
+                Some(own) if upstreams(group).filter(|other| other.local_address() == Some(own)).nth(1).is_some() => {
+                    r.say(format_args!("another upstream also listens on {own}; change local_bind_port"));
+                }
+                Some(_) => {}
+            }
+        });
+    }
+}
+
+pub(super) fn hostnames(report: &mut Report, group: &TaskGroup, s: &Service) {
+    if s.hostnames.is_empty() || !report.list("hostnames", s.hostnames.len()) {
+        return;
+    }
+    for host in &s.hostnames {
+        if host.starts_with("*.") {
+            report.say(format_args!("host name {} is a wildcard, which needs a DNS challenge; list each name", quoted(host)));
+        } else if !is_hostname(host) {
+            report.say(format_args!(
+                "host name {} must be a DNS name such as shop.example.com, of at most {MAX_HOSTNAME_BYTES} characters, without a scheme, port or path",
+                quoted(host)
+            ));
+        } else if let Some(other) = of_group(group).find(|other| other.name != s.name && other.hostnames.contains(host)) {
+            report.say(format_args!("host name {} is also claimed by service {}; remove one", quoted(host), quoted(&other.name)));
+        }
+    }
+    let has_port = group.networks.iter().flat_map(NetworkResource::ports).any(|port| port.label == s.port_label);
+    if !has_port || !s.address.is_empty() || is_interpolated(&s.name) {
+        report.say("hostnames needs a fixed service name, the label of a port in the group's network, and no address");
+    }
+}

@@ -1,0 +1,57 @@
+//! Spreads a service's backends over buckets, of which a packet picks one at random.
+//!
+//! There is one rule for each bucket count, whatever the number of services. So a change touches only map elements, and the kernel does not
+//! validate the ruleset again.
+
+/// The bucket counts. Small services get exactly one bucket for each backend.
+pub(crate) const SIZES: [u32; 9] = [1, 2, 3, 4, 5, 12, 60, 256, 1_024];
+/// Unless the weights divide a count, a backend gets at least this many buckets on average, which bounds the rounding error.
+const BUCKETS_PER_BACKEND: usize = 8;
+
+/// The number of the first bucket of this count. The counts share one map.
+pub(crate) fn first_bucket(size: u32) -> u32 {
+    SIZES.iter().take_while(|other| **other < size).sum()
+}
+
+/// Each bucket's number and backend, in proportion to the weights.
+pub(crate) fn buckets<T: Copy>(backends: &[(T, u16)]) -> Vec<(u32, T)> {
+    let weights = || backends.iter().map(|(_, weight)| u64::from(*weight).max(1));
+    let total: u64 = weights().sum();
+    let fits = |size: &u32| {
+        weights().all(|weight| (weight * u64::from(*size)).is_multiple_of(total)) || *size as usize >= BUCKETS_PER_BACKEND * backends.len()
+    };
+    let size = SIZES.into_iter().find(fits).or(SIZES.last().copied()).unwrap_or(1);
+    let (first, mut filled, mut sum) = (first_bucket(size), Vec::new(), 0);
+    for ((backend, _), weight) in backends.iter().zip(weights()) {
+        sum += weight;
+        let end = (sum * u64::from(size) + total / 2) / total;
+        filled.resize(usize::try_from(end).unwrap_or(0), *backend);
+    }
+    (first..).zip(filled).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn small_services_are_exact() {
+        assert_eq!(buckets::<char>(&[]), []);
+        assert_eq!(buckets(&[('a', 7)]), [(0, 'a')]);
+        assert_eq!(buckets(&[('a', 10), ('b', 20)]), [(3, 'a'), (4, 'b'), (5, 'b')]);
+    }
+
+    proptest! {
+        #[test]
+        fn every_bucket_is_filled_in_proportion(weights in prop::collection::vec(1..=u16::MAX, 1..300)) {
+            let backends: Vec<_> = weights.iter().copied().enumerate().collect();
+            let (found, total) = (buckets(&backends), weights.iter().map(|weight| usize::from(*weight)).sum::<usize>());
+            prop_assert!(SIZES.iter().any(|size| *size as usize == found.len() && found.first().is_some_and(|b| b.0 == first_bucket(*size))));
+            for (backend, weight) in backends {
+                let own = found.iter().filter(|(_, other)| *other == backend).count();
+                prop_assert!((own * total).abs_diff(usize::from(weight) * found.len()) <= total);
+            }
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Sockets and rules inside an allocation's network namespace. Each call blocks while a short-lived thread enters it.
+
+use std::fs::File;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::time::Duration;
+
+use nix::sched::{CloneFlags, setns};
+
+use crate::error::KernelError;
+use crate::netlink::{Channel, Family};
+use crate::nft::{self, Ruleset};
+use crate::subnet::Subnet;
+
+/// A loopback connection waits only while the listener's queue is full.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+fn run<T: Send>(netns: &Path, job: impl FnOnce() -> Result<T, KernelError> + Send) -> Result<T, KernelError> {
+    crate::netns::on_thread(|| {
+        let enter = || setns(File::open(netns)?, CloneFlags::CLONE_NEWNET).map_err(io::Error::from);
+        enter().map_err(|e| KernelError::refused(format!("enter the network namespace {}", netns.display()), e))?;
+        job()
+    })
+}
+
+/// A non-blocking listener.
+///
+/// # Errors
+/// When the namespace is gone or the port is taken.
+pub fn listen(netns: &Path, address: SocketAddr) -> Result<TcpListener, KernelError> {
+    let bind = || TcpListener::bind(address).and_then(|listener| listener.set_nonblocking(true).map(|()| listener));
+    run(netns, || bind().map_err(|e| KernelError::refused(format!("listen on {address}"), e)))
+}
+
+/// A non-blocking connection to a port on the namespace's loopback.
+///
+/// # Errors
+/// When the namespace is gone or nothing listens.
+pub fn connect(netns: &Path, port: u16) -> Result<TcpStream, KernelError> {
+    let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port);
+    let dial = || TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).and_then(|stream| stream.set_nonblocking(true).map(|()| stream));
+    run(netns, || dial().map_err(|e| KernelError::refused(format!("connect to {address} in the allocation"), e)))
+}
+
+/// Closes TCP ports to everything outside the namespace, for as long as it exists.
+///
+/// # Errors
+/// When the kernel refuses the rules.
+pub fn close_ports(netns: &Path, ports: &[u16]) -> Result<(), KernelError> {
+    let has_ipv6 = Path::new("/proc/sys/net/ipv6").exists();
+    let families =
+        [Subnet::new(Ipv4Addr::UNSPECIFIED, 0).any()].into_iter().chain(has_ipv6.then(|| Subnet::new(Ipv6Addr::UNSPECIFIED, 0).any()));
+    let requests: Vec<_> = families.flat_map(|subnet| nft::guard::write(Ruleset { table: "floe", bridge: "", subnet }, ports)).collect();
+    run(netns, || Channel::open(Family::Netfilter)?.transaction(&requests))
+}

@@ -1,0 +1,18 @@
+//! The table inside an allocation's namespace that closes ports to everything but its own loopback.
+
+use netlink_packet_netfilter::nftables::{InetHookNumber, MetaKey, Operator, Register};
+
+use super::{Ruleset, expression as step};
+use crate::netlink::Request;
+
+const CHAIN: &str = "input";
+
+/// The requests for one address family.
+pub(crate) fn write(table: Ruleset<'_>, ports: &[u16]) -> Vec<Request> {
+    let close = |port: &u16| {
+        let is_port = vec![step::load_destination_port(Register::Reg1), step::compare(Operator::Equal, &port.to_be_bytes())];
+        let from_outside = step::interface_is(MetaKey::Iifname, Operator::NotEqual, "lo");
+        table.rule(CHAIN, vec![from_outside, step::is_tcp(), is_port, vec![step::drop_packet()]])
+    };
+    [table.create_table(), table.chain(CHAIN, "filter", InetHookNumber::LocalIn, 0)].into_iter().chain(ports.iter().map(close)).collect()
+}

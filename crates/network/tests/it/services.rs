@@ -1,0 +1,105 @@
+//! Service addresses, and closed ports inside a namespace.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddrV4, TcpStream, UdpSocket};
+use std::path::Path;
+use std::time::Duration;
+
+use crate::world::*;
+use floe_network::{Backend, ServiceError, inside as in_namespace};
+
+const SERVICE: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 7);
+const REMOTE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 9);
+
+fn backend(attachment: Option<&str>) -> Backend {
+    Backend { service_port: 8080, to: SocketAddrV4::new(REMOTE, 80), weight: 1, attachment: attachment.map(str::to_owned) }
+}
+
+fn name(answer: String) -> String {
+    answer.split_whitespace().next().unwrap().to_owned()
+}
+
+/// The backends that 60 connections reach.
+fn reached(from: &Path) -> Vec<String> {
+    (0..60).map(|_| name(tcp_from(from, (SERVICE, 8080)).unwrap())).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn dial(from: &Path, ip: Ipv4Addr, port: u16) -> Result<(), ErrorKind> {
+    inside(from, move || TcpStream::connect_timeout(&(ip, port).into(), Duration::from_millis(500)).map(drop).map_err(|e| e.kind()))
+}
+
+fn configured() -> World {
+    let mut world = World::new();
+    world.config.service_subnet = Some("240.0.0.0/12".parse().unwrap());
+    world
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_address_balances_for_tasks_and_the_host_only() {
+    let world = configured();
+    let (network, _) = world.open(&[]).await;
+    let a = network.attach(request("a", &[])).await.unwrap();
+    serve(&a.netns, "a", 80);
+    serve(&world.outside(), "remote", 80);
+    network.start_services(Some(vec![(SERVICE, vec![backend(Some("a")), backend(Some("b")), backend(None)])])).await.unwrap();
+    assert_eq!(reached(&a.netns), ["a", "remote"], "b is not attached yet");
+    let b = network.attach(request("b", &[])).await.unwrap();
+    serve(&b.netns, "b", 80);
+    for from in [&a.netns, &world.host()] {
+        assert_eq!(reached(from), ["a", "b", "remote"]);
+        assert_eq!(dial(from, SERVICE, 8081), Err(ErrorKind::ConnectionRefused));
+    }
+    run_in(&world.outside(), "ip route add 240.0.0.0/12 via 192.0.2.1");
+    assert_eq!(dial(&world.outside(), SERVICE, 8080), Err(ErrorKind::ConnectionRefused));
+    assert!(world.nft("list table ip floe-services").contains("192.0.2.9 . 80"));
+
+    network.detach("b").await.unwrap();
+    world.nft("flush ruleset");
+    world.ip("route del 240.0.0.0/12");
+    network.maintain(Vec::new()).await.unwrap();
+    assert_eq!(reached(&world.host()), ["a", "remote"]);
+    network.route_services(vec![(SERVICE, Vec::new())]).await.unwrap();
+    assert_eq!(dial(&a.netns, SERVICE, 8080), Err(ErrorKind::ConnectionRefused));
+    close(&world, &network).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_withdrawn_backend_keeps_its_tcp_connections_and_loses_its_udp_flows() {
+    let world = configured();
+    let (network, _) = world.open(&[]).await;
+    let a = network.attach(request("a", &[])).await.unwrap();
+    serve(&a.netns, "a", 80);
+    serve(&world.outside(), "remote", 80);
+    network.start_services(Some(vec![(SERVICE, vec![backend(None)])])).await.unwrap();
+    let (to, patience) = ((SERVICE, 8080), Duration::from_secs(5));
+    let (mut stream, socket) = (connect(&a.netns, to, patience).unwrap(), inside(&world.host(), || UdpSocket::bind("0.0.0.0:0").unwrap()));
+    assert_eq!(name(udp_ask(&socket, to, patience).unwrap()), "remote");
+    network.route_services(vec![(SERVICE, vec![backend(Some("a"))])]).await.unwrap();
+    network.settle().await.unwrap();
+    assert_eq!([name(ask(&mut stream).unwrap()), name(udp_ask(&socket, to, patience).unwrap())], ["remote", "a"]);
+    close(&world, &network).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overlapping_service_subnet_leaves_the_bridge_working() {
+    let world = configured();
+    world.ip("route add 240.1.0.0/16 via 192.0.2.9");
+    let (network, _) = world.open(&[]).await;
+    let error = network.start_services(Some(Vec::new())).await.unwrap_err();
+    assert!(matches!(error, ServiceError::Overlap(..)) && error.to_string().contains("240.1.0.0/16"), "{error}");
+    network.attach(request("a", &[])).await.unwrap();
+    close(&world, &network).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_port_is_reachable_only_inside_its_namespace() {
+    let world = World::new();
+    let (network, _) = world.open(&[]).await;
+    let a = network.attach(request("a", &[])).await.unwrap();
+    let _listeners = [80, 81].map(|port| in_namespace::listen(&a.netns, ([0, 0, 0, 0], port).into()).unwrap());
+    in_namespace::close_ports(&a.netns, &[80]).unwrap();
+    assert_eq!([80, 81].map(|port| dial(&world.host(), address(&a), port)), [Err(ErrorKind::TimedOut), Ok(())]);
+    in_namespace::connect(&a.netns, 80).unwrap();
+    close(&world, &network).await;
+}

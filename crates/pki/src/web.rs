@@ -1,0 +1,52 @@
+//! Checks the certificates that ingress serves, so that one bad certificate cannot make the proxy reject its whole configuration.
+
+use crate::{Validity, certificate::validity, tls};
+use rustls::{
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+    server::ParsedCertificate,
+    sign::CertifiedKey,
+};
+
+/// The validity of a PEM certificate chain for `host`.
+///
+/// # Errors
+/// When the chain or the key cannot be read, they do not match, or the certificate is for other names.
+pub fn inspect(host: &str, chain: &str, key: &str) -> Result<Validity, String> {
+    let chain: Vec<_> =
+        CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>().map_err(|_| "the certificate is not PEM")?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| "the key is not an unencrypted PEM key")?;
+    let first = chain.first().ok_or("the certificate is not PEM")?.clone();
+    let (_, parsed) = x509_parser::parse_x509_certificate(&first).map_err(|_| "the certificate is not X.509")?;
+    CertifiedKey::from_der(chain, key, &tls::provider()).map_err(|error| format!("the key does not fit the certificate: {error}"))?;
+    let name = ServerName::try_from(host).map_err(|error| error.to_string())?;
+    let covers = ParsedCertificate::try_from(&first).and_then(|certificate| rustls::client::verify_server_name(&certificate, &name));
+    covers.map_err(|_| "the certificate is for other names")?;
+    Ok(validity(&parsed))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use base64::{Engine, prelude::BASE64_STANDARD};
+
+    fn self_signed(name: &str) -> [String; 2] {
+        let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+        let pem = |label, der: &[u8]| format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", BASE64_STANDARD.encode(der));
+        [pem("CERTIFICATE", made.cert.der()), pem("PRIVATE KEY", &made.signing_key.serialize_der())]
+    }
+
+    #[test]
+    fn only_a_matching_pair_for_the_host_is_accepted() {
+        let ([chain, key], [_, other_key]) = (self_signed("*.a.test"), self_signed("b.test"));
+        assert!(inspect("x.a.test", &chain, &key).is_ok_and(|validity| validity.not_before < validity.not_after));
+        for (host, chain, key, why) in [
+            ("b.test", &chain, &key, "other names"),
+            ("x.a.test", &chain, &other_key, "does not fit"),
+            ("x.a.test", &key, &key, "not PEM"),
+            ("x.a.test", &chain, &chain, "PEM key"),
+        ] {
+            assert!(inspect(host, chain, key).unwrap_err().contains(why), "{why}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Connections to `connect` services: the route on which a node accepts them, and the servers' decision about who may make them.
+
+use super::{Failure, Members, decode, encode, unavailable};
+use crate::http::Agent;
+use axum::{
+    Extension, Router,
+    body::{Body, Bytes},
+    extract::{Path, State as Shared},
+    http::StatusCode,
+    response::{IntoResponse, Response},
+    routing::post,
+};
+use floe_api::{
+    node::NodeError,
+    rpc::{self, MayConnect},
+};
+use floe_model::{Allocation, service::connect::upstreams};
+use floe_rpc::Caller;
+use floe_state::State;
+use futures::{StreamExt, TryStreamExt};
+
+/// The only route of a node that other clients may call.
+pub(super) fn router<S: Clone + Send + Sync + 'static>(agent: &Agent) -> Router<S> {
+    Router::new().route(&format!("{}{{alloc}}/{{service}}", rpc::CONNECT), post(accept)).layer(Extension(agent.clone()))
+}
+
+async fn accept(
+    Extension(agent): Extension<Agent>,
+    Extension(caller): Extension<Caller>,
+    Path((alloc, service)): Path<(String, String)>,
+    body: Body,
+) -> Result<Response, Failure> {
+    let node = agent.node.get().ok_or_else(|| unavailable("this agent runs no tasks yet"))?;
+    let caller = match caller {
+        Caller::Member(peer) => Some(peer.id.to_string().into()),
+        Caller::Trusted => None,
+        Caller::Stranger => return Err((StatusCode::UNAUTHORIZED, "only members of the cluster may connect".to_owned())),
+    };
+    let input = body.into_data_stream().map_err(std::io::Error::other).boxed();
+    match node.connect(caller, alloc.into(), service, input).await {
+        Ok(output) => Ok(Body::from_stream(output).into_response()),
+        Err(error @ NodeError::Forbidden(_)) => Err((StatusCode::FORBIDDEN, error.to_string())),
+        Err(error) => Err(unavailable(error)),
+    }
+}
+
+pub(super) async fn may_connect(Shared(members): Shared<Members>, body: Bytes) -> Result<Response, Failure> {
+    let asked: MayConnect = decode(&body)?;
+    // This server may not know the caller's allocation yet.
+    let is_allowed = is_declared(&members.server.view(), &asked)
+        || is_declared(&members.server.consensus().linearizable().await.map_err(unavailable)?, &asked);
+    Ok(encode(&is_allowed)?.into_response())
+}
+
+fn is_declared(state: &State, asked: &MayConnect) -> bool {
+    let declares = |alloc: &Allocation| {
+        let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
+        group.into_iter().flat_map(upstreams).any(|upstream| upstream.destination_name.eq_ignore_ascii_case(&asked.service))
+    };
+    let mut live = state.allocs_of_node(&asked.caller).filter(|alloc| !alloc.client_status.is_terminal());
+    !state.is_agent_refused(asked.caller.as_str()) && live.any(|alloc| alloc.namespace == asked.namespace && declares(alloc))
+}

@@ -1,0 +1,90 @@
+//! Names the ingress node that orders certificates, and passes them to the others. They are stored as variables, and so are encrypted.
+
+use super::{Failure, Members, decode, encode, nodes::speaks_for};
+use crate::{Server, http};
+use axum::{
+    Extension,
+    body::Bytes,
+    extract::State as Shared,
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
+use floe_api::rpc::{IngressCertificate, IngressState, SyncIngress};
+use floe_model::{
+    NodeId, NodeStatus, StringMap, Variable,
+    endpoint::node_address,
+    service::ingress::{INGRESS_PORT, INGRESS_PROBLEM, certificate_key, claims, is_hostname},
+};
+use floe_rpc::Caller;
+use floe_state::State;
+use std::net::SocketAddr;
+
+/// The most certificates in one response. The node asks again for the rest.
+const MAX_CERTIFICATES: usize = 50;
+/// The items of a certificate's variable.
+const ITEMS: [&str; 3] = ["certificate", "key", "acme_directory"];
+
+pub(super) async fn sync(Shared(members): Shared<Members>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
+    let SyncIngress { node_id, known, obtained } = decode(&body)?;
+    speaks_for(&caller, &node_id)?;
+    let server = &members.server;
+    if !server.view().node(&node_id).is_some_and(|node| node.attributes.contains_key(INGRESS_PORT)) {
+        return Err((StatusCode::CONFLICT, format!("node {node_id} is not registered as an ingress node")));
+    }
+    let (issuer, issuer_address) = issuer(&server.view()).unwrap_or_default();
+    let mut state = IngressState { issuer, issuer_address, ..IngressState::default() };
+    for certificate in obtained {
+        if let Err(problem) = store(server, certificate).await {
+            state.problem = problem;
+            break;
+        }
+    }
+    let view = server.view();
+    for (host, version) in known.into_iter().filter(|(host, _)| is_hostname(host)) {
+        let row = view.variable(&certificate_key(&host));
+        if row.map_or(0, |row| row.modify_index) == version || state.changed.len() == MAX_CERTIFICATES {
+            continue;
+        }
+        match read(server, host, row.map(|row| &**row)).await {
+            Ok(certificate) => state.changed.push(certificate),
+            Err(problem) => {
+                state.problem = problem;
+                break;
+            }
+        }
+    }
+    Ok(encode(&state)?.into_response())
+}
+
+/// The first ready node whose proxy runs.
+fn issuer(state: &State) -> Option<(NodeId, String)> {
+    let mut running = state.nodes().filter(|node| node.status == NodeStatus::Ready && !node.attributes.contains_key(INGRESS_PROBLEM));
+    running.find_map(|node| {
+        let port = node.attributes.get(INGRESS_PORT)?.parse().ok()?;
+        Some((node.id.clone(), SocketAddr::new(node_address(node).parse().ok()?, port).to_string()))
+    })
+}
+
+async fn store(
+    server: &Server,
+    IngressCertificate { host, certificate, key, directory, version }: IngressCertificate,
+) -> Result<(), String> {
+    // The node may have compared it with an outdated certificate, or the name may be gone.
+    let view = server.view();
+    if view.variable(&certificate_key(&host)).map_or(0, |row| row.modify_index) != version
+        || !view.jobs().any(|job| claims(job).any(|(claimed, _)| claimed == host))
+    {
+        return Ok(());
+    }
+    let items: StringMap = ITEMS.map(str::to_owned).into_iter().zip([certificate, key, directory]).collect();
+    http::store_items(server, certificate_key(&host), &items, version)
+        .await
+        .map_err(|why| format!("store the certificate of {host}: {why}"))
+}
+
+async fn read(server: &Server, host: String, row: Option<&Variable>) -> Result<IngressCertificate, String> {
+    let Some(row) = row else { return Ok(IngressCertificate { host, ..IngressCertificate::default() }) };
+    let mut items = http::items_of(server, row).await.map_err(|why| format!("read the certificate of {host}: {why}"))?;
+    let [certificate, key, directory] = ITEMS.map(|name| items.remove(name).unwrap_or_default());
+    Ok(IngressCertificate { host, certificate, key, directory, version: row.modify_index })
+}

@@ -1,0 +1,80 @@
+//! Tells a node when no other node routes to its instance any more. Only the leader hears the acknowledgements, and it does not store them.
+
+use super::{Failure, Members, decode, encode, nodes::speaks_for};
+use axum::{
+    Extension,
+    body::Bytes,
+    extract::State as Shared,
+    http::HeaderMap,
+    response::{IntoResponse, Response},
+};
+use floe_api::rpc::{self, AwaitWithdrawal, CatalogApplied, WITHDRAWAL_WAIT_MS};
+use floe_model::{
+    NodeId, NodeStatus,
+    service::{feed::CatalogVersion, needs::ACKNOWLEDGES_CATALOG},
+};
+use floe_rpc::Caller;
+use floe_state::{State, Table, Topic};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::sync::watch;
+
+/// The last update that each node acknowledged.
+pub(super) type Applied = watch::Sender<BTreeMap<NodeId, (u64, CatalogVersion)>>;
+
+pub(super) async fn applied(
+    Shared(members): Shared<Members>,
+    Extension(caller): Extension<Caller>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, Failure> {
+    let CatalogApplied { node_id, index, version } = decode(&body)?;
+    speaks_for(&caller, &node_id)?;
+    if !members.server.leads() {
+        return members.to_leader(rpc::CATALOG_APPLIED, &headers, body).await;
+    }
+    let view = members.server.view();
+    members.applied.send_modify(|all| {
+        if all.insert(node_id, (index, version)).is_none() {
+            all.retain(|id, _| view.node(id).is_some());
+        }
+    });
+    Ok(().into_response())
+}
+
+pub(super) async fn wait(
+    Shared(members): Shared<Members>,
+    Extension(caller): Extension<Caller>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, Failure> {
+    let asked: AwaitWithdrawal = decode(&body)?;
+    speaks_for(&caller, &asked.node_id)?;
+    if !members.server.leads() {
+        return members.to_leader(rpc::WITHDRAWN, &headers, body).await;
+    }
+    let wait = tokio::time::timeout(Duration::from_millis(WITHDRAWAL_WAIT_MS), withdrawn(&members, &asked));
+    let outcome = members.server.stopping().run_until_cancelled(wait).await;
+    Ok(encode(&matches!(outcome, Some(Ok(Some(())))))?.into_response())
+}
+
+async fn withdrawn(members: &Members, asked: &AwaitWithdrawal) -> Option<()> {
+    let prefixes: Vec<_> = asked.owners.iter().map(|owner| format!("_nomad-task-{}-{owner}-", asked.alloc)).collect();
+    let is_listed = |view: &State| view.services_of_alloc(&asked.alloc).any(|s| prefixes.iter().any(|prefix| s.id.starts_with(prefix)));
+    let mut changes = members.server.consensus().subscribe(vec![Topic::Table(Table::Services)]);
+    let mut view = members.server.view();
+    // For a restart, the node's report may still be on its way.
+    while is_listed(&view) {
+        changes.changed().await.ok()?;
+        view = members.server.view();
+    }
+    let routers = view.nodes().filter(|node| node.status == NodeStatus::Ready && node.attributes.contains_key(ACKNOWLEDGES_CATALOG));
+    let mut waiting: Vec<NodeId> = routers.map(|node| node.id.clone()).collect();
+    let (index, version) = (view.table_index(Table::Services), view.catalog_version());
+    let mut applied = members.applied.subscribe();
+    // A node is sent nothing when changes cancel out, so an equal version counts too.
+    let all_have_it = applied.wait_for(|all| {
+        waiting.retain(|node| !all.get(node).is_some_and(|(at, has)| *at >= index || *has == version));
+        waiting.is_empty()
+    });
+    all_have_it.await.ok().map(drop)
+}
