@@ -5,6 +5,7 @@
     ./options.nix
     ./containers.nix
     ./dns.nix
+    ./ingress.nix
     ./settings.nix
     ./unit.nix
     ./jobs.nix

@@ -52,6 +52,7 @@ builtins.listToAttrs (
       "secrets"
       "single"
       "snapshot-restore"
+      "stack"
       "switch-keeps-tasks"
       "wireguard"
     ]

@@ -140,6 +140,7 @@ let
             nodeClass = host.class;
             nodePool = host.pool;
             gpu.enable = lib.mkIf host.gpu true;
+            ingress.enable = lib.mkIf host.ingress true;
             meta =
               host.meta
               // lib.optionalAttrs (host.tags != [ ]) { tags = builtins.concatStringsSep "," host.tags; };

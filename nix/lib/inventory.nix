@@ -49,6 +49,7 @@ let
     tags = [ ];
     meta = { };
     gpu = false;
+    ingress = false;
     system = "x86_64-linux";
     hardware = null;
     modules = [ ];
@@ -335,6 +336,12 @@ let
         ++
           when (host.gpu or false == true && host.role or null == "server")
             "${at}.gpu: is for hosts that run tasks, but this one is server-only; remove it, or set the role to both"
+        ++ when (
+          !(isBool (host.ingress or false))
+        ) "${at}.ingress: ${show host.ingress} is neither true nor false"
+        ++
+          when (host.ingress or false == true && host.role or null == "server")
+            "${at}.ingress: is for hosts that run tasks, but this one is server-only; remove it, or set the role to both"
         ++ concatMap text [
           "datacenter"
           "pool"

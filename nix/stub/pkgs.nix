@@ -93,6 +93,8 @@ let
         passthru = env.passthru or { };
         meta = env.meta or { };
       };
+    dockerTools.buildImage = { name, ... }: fake "docker-image-${name}.tar.gz" { };
+    python3.withPackages = _: fake "python3-env" { };
     writeText = name: text: fake name { inputs = [ text ]; };
     writeTextDir =
       name: text:
@@ -185,6 +187,7 @@ let
   }
   // lib.genAttrs [
     "busybox"
+    "caddy"
     "cargo"
     "clippy"
     "deadnix"
@@ -196,6 +199,7 @@ let
     "nixfmt"
     "nixfmt-tree"
     "pkg-config"
+    "postgresql"
     "installShellFiles"
     "versionCheckHook"
     "rust-analyzer"

@@ -135,7 +135,9 @@ let
       # What the store holds, by the path of the package: the name of its program.
       store = builtins.listToAttrs (
         map (package: lib.nameValuePair (plain package) package.meta.mainProgram) (
-          config.environment.systemPackages ++ [ pkgs.busybox ]
+          config.environment.systemPackages
+          ++ [ pkgs.busybox ]
+          ++ lib.optional (config.systemd.services ? floe-ingress) pkgs.caddy
         )
       );
     };

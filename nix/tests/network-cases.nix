@@ -98,6 +98,22 @@
         resolv_conf_local_only=NO
       '';
     };
+    ingress = {
+      module = onClient {
+        client.ingress = {
+          enable = true;
+          email = "ops@example.com";
+        };
+      };
+      gives.configuration.client.ingress = {
+        directory = "/var/lib/floe-ingress";
+        email = "ops@example.com";
+      };
+      gives.networking.firewall.allowedTCPPorts = [
+        80
+        443
+      ];
+    };
     dns-disabled = {
       module = onClient {
         client.dns.enable = false;

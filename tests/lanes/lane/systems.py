@@ -29,11 +29,20 @@ def prepare(folder, description, program):
     store = {path: name for system in systems for path, name in system["store"].items()}
     for path, name in store.items():
         _package(folder / "store" / Path(path).relative_to("/nix/store"), name, program)
+    _stack_images(folder / "store", {rule for system in systems for rule in system["tmpfiles"]})
     for path, files in ((path, files) for system in systems for path, files in system["folders"].items()):
         inside = folder / "store" / Path(path).relative_to("/nix/store")
         inside.mkdir(parents=True, exist_ok=True)
         for name, text in files.items():
             (inside / name).write_text(text)
+
+
+def _stack_images(store, rules):
+    """Where NixOS would build an image of examples/stack, the machines get the one that the example's `prepare` built."""
+    for _, link, *_, target in (rule.split() for rule in rules if rule.startswith("L+ /var/cache/floe-stack/")):
+        inside = store / Path(target).relative_to("/nix/store")
+        inside.touch()
+        command("mount", "--bind", link, str(inside))
 
 
 def _machine(folder, systems):
@@ -54,6 +63,10 @@ def _package(folder, name, program):
         target.touch()
         # A mount of this run's own namespace, which the guest reads through; a copy for each test would be a fifth of a gigabyte.
         command("mount", "--bind", str(program), str(target))
+    elif name == "caddy":
+        # Only one scenario needs it, so it is not in the image.
+        target.touch()
+        command("mount", "--bind", shutil.which(name), str(target))
     else:
         target.symlink_to(Path("/usr/bin") / name)
 

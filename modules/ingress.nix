@@ -1,0 +1,88 @@
+# HTTPS ingress: a Caddy that the agent configures through its admin socket.
+{
+  config,
+  lib,
+  pkgs,
+  ...
+}:
+let
+  inherit (lib) mkOption types;
+  cfg = config.services.floe;
+  inherit (cfg.client) ingress;
+  directory = "/var/lib/floe-ingress";
+in
+{
+  options.services.floe.client.ingress = {
+    enable = mkOption {
+      type = types.bool;
+      default = false;
+      description = "Whether this node serves the `hostnames` of services by HTTPS. This runs Caddy and opens ports 80 and 443.";
+    };
+    email = mkOption {
+      type = types.nullOr types.str;
+      default = null;
+      description = "The contact of the ACME account.";
+    };
+    acmeDirectory = mkOption {
+      type = types.nullOr types.str;
+      default = null;
+      description = "The URL of the ACME directory. By default, Let's Encrypt, whose terms of service you then accept.";
+    };
+  };
+
+  config = lib.mkIf (cfg.enable && ingress.enable) {
+    assertions = [
+      {
+        assertion = cfg.client.enable && cfg.client.dns.enable;
+        message = "services.floe.client.ingress needs a client with its DNS server: set client.enable and client.dns.enable.";
+      }
+    ];
+    services.floe.settings.client.ingress = {
+      inherit directory;
+      email = lib.mkIf (ingress.email != null) ingress.email;
+      acme_directory = lib.mkIf (ingress.acmeDirectory != null) ingress.acmeDirectory;
+    };
+    networking.firewall.allowedTCPPorts = [
+      (cfg.configuration.client.ingress.http_port or 80)
+      (cfg.configuration.client.ingress.https_port or 443)
+    ];
+    users.users.floe-ingress = {
+      isSystemUser = true;
+      group = "floe-ingress";
+    };
+    users.groups.floe-ingress = { };
+    environment.etc."floe-ingress.json".text = builtins.toJSON {
+      admin = {
+        listen = "unix/admin.sock";
+        origins = [ "floe" ];
+      };
+    };
+    # It does not depend on floe.service: it resumes its last configuration, and serves while the agent restarts.
+    systemd.services.floe-ingress = {
+      description = "floe ingress (Caddy)";
+      wantedBy = [ "multi-user.target" ];
+      after = [ "network.target" ];
+      startLimitIntervalSec = 0;
+      stopIfChanged = false;
+      serviceConfig = import ./sandbox.nix // {
+        ExecStart = "${lib.getExe pkgs.caddy} run --resume --config /etc/floe-ingress.json";
+        User = "floe-ingress";
+        StateDirectory = "floe-ingress";
+        StateDirectoryMode = "0700";
+        WorkingDirectory = directory;
+        Environment = [
+          "XDG_CONFIG_HOME=${directory}"
+          "XDG_DATA_HOME=${directory}"
+        ];
+        Restart = "always";
+        RestartSec = 1;
+        TimeoutStopSec = 10;
+        LimitNOFILE = 1048576;
+        # In a user namespace the capability would not count for the host's ports.
+        PrivateUsers = false;
+        AmbientCapabilities = "CAP_NET_BIND_SERVICE";
+        CapabilityBoundingSet = "CAP_NET_BIND_SERVICE";
+      };
+    };
+  };
+}
