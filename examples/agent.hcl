@@ -35,6 +35,14 @@ data_dir = "/var/lib/floe"
 #   open_bootstrap = false # true: while no management token exists, any caller can create one
 # }
 
+# A log of writes and denied requests.
+# audit {
+#   enabled       = true
+#   path          = "audit/audit.log" # relative to data_dir
+#   max_file_size = 100               # MiB
+#   max_files     = 10
+# }
+
 # telemetry {
 #   publish_allocation_metrics = false # true: /v1/metrics shows jobs and allocations without a token
 # }

@@ -2,6 +2,7 @@
 
 mod api;
 mod artifacts;
+mod audit;
 mod autoscaler;
 mod bootstrap;
 mod check;
@@ -93,6 +94,7 @@ pub struct AgentConfig {
     pub(crate) open_bootstrap: bool,
     /// Whether the metrics of jobs and allocations may be read without a token.
     pub(crate) public_workload_metrics: bool,
+    pub(crate) audit: Option<floe_server::AuditConfig>,
     /// What lets this machine into a cluster.
     pub(crate) join_token: Option<String>,
     /// Where that is to be found.
@@ -259,6 +261,7 @@ impl AgentConfig {
             acl,
             open_bootstrap: file.acl.open_bootstrap.unwrap_or(args.dev && api.is_none()),
             public_workload_metrics: file.telemetry.publish_allocation_metrics == Some(true),
+            audit: audit::configured(&file.audit)?,
             api,
             join_token: join_token_file.as_deref().map(join_token).transpose()?.flatten(),
             join_token_file,

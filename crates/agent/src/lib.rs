@@ -10,6 +10,7 @@ mod host;
 mod identity;
 mod inhibitor;
 mod logging;
+mod monitor;
 mod notify;
 mod operator;
 mod reload;

@@ -1,7 +1,7 @@
 //! What the agent writes about itself, on standard error.
 
 use anyhow::{Context, bail};
-use tracing_subscriber::{EnvFilter, Registry, fmt, layer::SubscriberExt, reload, util::SubscriberInitExt};
+use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, layer::SubscriberExt, reload, util::SubscriberInitExt};
 
 /// floe's own parts. Of libraries only warnings are written.
 const PARTS: [&str; 9] =
@@ -33,13 +33,13 @@ pub(super) fn check_level(level: &str) -> anyhow::Result<()> {
 /// Starts logging: `level` for floe's own parts, warnings for libraries. `FLOE_LOG` (a filter as `floe_client=debug`) wins.
 pub fn start_logging(level: &str, json: bool) -> anyhow::Result<LogLevel> {
     let (filter, handle) = reload::Layer::new(filter(level)?);
-    let registry = tracing_subscriber::registry().with(filter);
-    if json {
-        registry.with(fmt::layer().json().with_writer(std::io::stderr)).init();
+    let output = if json {
+        fmt::layer().json().with_writer(std::io::stderr).boxed()
     } else {
         let colours = std::io::IsTerminal::is_terminal(&std::io::stderr());
-        registry.with(fmt::layer().with_writer(std::io::stderr).with_ansi(colours).with_target(false)).init();
-    }
+        fmt::layer().with_writer(std::io::stderr).with_ansi(colours).with_target(false).boxed()
+    };
+    tracing_subscriber::registry().with(output.with_filter(filter)).with(crate::monitor::layer()).init();
     Ok(LogLevel(handle))
 }
 

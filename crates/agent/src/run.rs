@@ -171,6 +171,11 @@ impl Agent {
         self.servers = Some(servers.clone());
         let mut access = self.operator.as_deref().map_or_else(AccessControl::off, AccessControl::with_operator);
         (access.open_bootstrap, access.public_workload_metrics) = (config.open_bootstrap, config.public_workload_metrics);
+        if let Some(audit) = &config.audit {
+            let path = self.folder.join(&audit.path);
+            let log = floe_server::AuditLog::open(floe_server::AuditConfig { path: path.clone(), ..audit.clone() });
+            access.audit = Some(log.with_context(|| format!("open the audit log {}", path.display()))?);
+        }
         let agent = http::Agent {
             server: self.server.clone(),
             node: Arc::default(),

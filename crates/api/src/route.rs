@@ -169,7 +169,7 @@ mod tests {
         assert_eq!(Route::parse(Method::Delete, "/v1/volume/host/a/delete"), Ok(Route::DeleteHostVolume("a".to_owned())));
         assert_eq!(get("/v1/quotas"), Err(RouteError::NotSupportedYet));
         assert_eq!(get("/v1/acl/token/self"), Ok(Route::OwnAclToken));
-        assert_eq!(get("/v1/acl/roles"), Err(RouteError::NotSupportedYet));
+        assert_eq!(get("/v1/scaling/policy/"), Err(RouteError::NotFound));
         assert_eq!(get("/v1/nonsense"), Err(RouteError::NotFound));
         assert_eq!(get("/"), Err(RouteError::NotFound));
     }

@@ -2,9 +2,12 @@
 
 mod acl;
 mod allocation;
+mod auth;
 mod batch;
 pub mod consul;
 mod identity;
+mod node;
+mod operator;
 mod plan;
 mod rollout;
 mod scaling;
@@ -12,8 +15,14 @@ mod volumes;
 
 pub use acl::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken};
 pub use allocation::AllocationDetails;
+pub use auth::{
+    AclRoleLink, AuthMethodListStub, LoginRequest, OidcAuthUrl, OidcRequest, OneTimeToken, OneTimeTokenExchangeRequest,
+    OneTimeTokenExchangeResponse, OneTimeTokenResponse,
+};
 pub use batch::{JobDispatchRequest, JobDispatchResponse, SchedulerConfigResponse, SchedulerUpdateResponse};
 pub use identity::{JsonWebKey, JsonWebKeySet, OidcDiscovery};
+pub use node::NodeDetails;
+pub use operator::{AutopilotConfig, MonitorFrame, Worker, WorkerConfig, Workers};
 pub use plan::{JobPlanRequest, JobPlanResponse, PlanAnnotations};
 pub use rollout::{
     DeploymentAllocHealthRequest, DeploymentPauseRequest, DeploymentPromoteRequest, DeploymentUpdateResponse, EvalCountResponse,
@@ -400,6 +409,7 @@ wire! {
         "CreateTime" create_time: i64,
         "ModifyTime" modify_time: i64,
         "Items" items: StringMap,
+        /// A [`VariableLock`].
         #[serde(skip_serializing_if = "Option::is_none")]
         "Lock" lock: Option<serde_json::Value>,
     }
@@ -413,6 +423,16 @@ wire! {
         /// In nanoseconds since 1970, as the next one.
         "CreateTime" create_time: i64,
         "ModifyTime" modify_time: i64,
+        /// Only its holder and management tokens see it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Lock" lock: Option<VariableLock>,
+    }
+
+    /// The lock of a variable.
+    pub struct VariableLock {
+        "ID" id: String,
+        "TTL" ttl: floe_model::acl::TextDuration,
+        "LockDelay" delay: floe_model::acl::TextDuration,
     }
 
     /// The cluster's authorities.

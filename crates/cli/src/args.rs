@@ -1,6 +1,7 @@
 //! Every command with its flags.
 
 mod acl;
+pub(crate) mod auth;
 pub(crate) mod authoring;
 pub(crate) mod batch;
 mod cluster;
@@ -8,6 +9,7 @@ pub(crate) mod events;
 mod exec;
 mod fs;
 pub(crate) mod import;
+pub(crate) mod inspect;
 mod job;
 mod keyring;
 mod node;
@@ -31,7 +33,7 @@ pub(crate) use keyring::{KeyringCommand, KeyringRotateArgs, RootCommand};
 pub(crate) use node::{NodeDrainArgs, NodeEligibilityArgs, WhichNode};
 pub(crate) use scaling::{JobScaleArgs, ScalingCommand, ScalingEventsArgs, ScalingPolicyCommand};
 pub(crate) use snapshot::{SnapshotCommand, SnapshotSaveArgs};
-pub(crate) use var::{ListForm, VarCommand, VarForm, VarGetArgs, VarPutArgs};
+pub(crate) use var::{ListForm, VarCommand, VarForm, VarGetArgs, VarLockArgs, VarPutArgs};
 pub(crate) use volume::{ClaimCommand, VolumeCommand, VolumeFileArgs, VolumeStatusArgs};
 
 use clap::{Args, Parser, Subcommand};
@@ -139,11 +141,19 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: VarCommand,
     },
-    /// Manage ACL policies and tokens
+    /// Manage ACL policies, tokens, roles and single sign-on
     Acl {
         #[command(subcommand)]
         command: AclCommand,
     },
+    /// Get an ACL token from an identity provider
+    Login(auth::LoginArgs),
+    /// Show the statistics of an agent
+    AgentInfo(auth::Json),
+    /// Check an agent for a monitoring system; exits with 0 if it is healthy, and 2 otherwise
+    Check(inspect::CheckArgs),
+    /// Follow an agent's log
+    Monitor(inspect::MonitorArgs),
     /// Manage dynamic host volumes
     Volume {
         #[command(subcommand)]
@@ -473,6 +483,10 @@ pub(crate) enum OperatorCommand {
     /// Show or change the scheduler's settings
     #[command(subcommand)]
     Scheduler(tenancy::SchedulerCommand),
+    /// Send a request to the HTTP API, with the CLI's address, token and CA
+    Api(inspect::ApiArgs),
+    /// Print an agent's metrics
+    Metrics(inspect::MetricsArgs),
     /// Manage Raft peers and leadership
     Raft {
         #[command(subcommand)]
@@ -603,6 +617,8 @@ pub(crate) struct AddPeerArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AutopilotCommand {
+    /// Show a server's autopilot settings
+    GetConfig(auth::Json),
     /// Show server health and failure tolerance
     Health {
         /// Print JSON

@@ -22,8 +22,8 @@ pub(crate) const SHORT: &[(&str, &[&str])] = &[
     ("server-members", &["server", "members"]),
 ];
 
-/// Flags of `alloc exec`, and those of every command, that the next word belongs to.
-const TAKE_A_WORD: &[&str] = &["task", "e", "address", "namespace", "region", "token"];
+/// Flags of `alloc exec` and `var lock`, and those of every command, that the next word belongs to.
+const TAKE_A_WORD: &[&str] = &["task", "e", "address", "namespace", "region", "token", "token-file", "ca-cert", "ttl", "delay"];
 
 /// Rewrites `-json` to `--json`, and `run` to `job run`. What follows `--`, or is a command to be run elsewhere, stays as it is.
 pub(crate) fn normalise(raw: Vec<OsString>) -> Vec<OsString> {
@@ -55,9 +55,9 @@ pub(crate) fn normalise(raw: Vec<OsString>) -> Vec<OsString> {
     out
 }
 
-/// Whether the line has an allocation of `alloc exec`: what follows is a command with flags of its own.
+/// Whether the line has an allocation of `alloc exec` or a path of `var lock`: what follows is a command with flags of its own.
 fn is_someone_elses(line: &[OsString]) -> bool {
-    let Some(begin) = line.windows(2).position(|words| words == ["alloc", "exec"]) else { return false };
+    let Some(begin) = line.windows(2).position(|words| words == ["alloc", "exec"] || words == ["var", "lock"]) else { return false };
     let mut belongs = false;
     let mut words = line.iter().skip(begin + 2).filter(|word| {
         let word = word.to_string_lossy();
@@ -101,6 +101,7 @@ mod tests {
         assert_eq!(line("floe alloc exec -task web -i=false abc ls -la"), "floe alloc exec --task web -i=false abc ls -la");
         assert_eq!(line("floe exec -e none abc find / -name x"), "floe alloc exec -e none abc find / -name x");
         assert_eq!(line("floe alloc exec -task=web abc -- sh -lc"), "floe alloc exec --task=web abc -- sh -lc");
+        assert_eq!(line("floe var lock -ttl 10s a/b ls -la"), "floe var lock --ttl 10s a/b ls -la");
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod files;
 mod output;
 #[cfg(test)]
 mod reference;
+mod unsupported;
 
 use clap::{CommandFactory, FromArgMatches};
 use floe_agent as agent;
@@ -40,6 +41,10 @@ fn main() -> ExitCode {
         return floe_client::dns_standby_main(std::path::Path::new(dir));
     }
     raw = argv::normalise(raw);
+    if let Some(reason) = unsupported::reason(&raw) {
+        output::error(&anyhow::anyhow!(reason));
+        return ExitCode::FAILURE;
+    }
     let misused = if argv::is_plan(&raw) { ExitCode::from(commands::PLAN_UNKNOWN) } else { ExitCode::FAILURE };
     let matches = match args::Cli::command().try_get_matches_from(raw) {
         Ok(matches) => matches,

@@ -23,7 +23,10 @@ struct Shared {
 
 impl Client {
     pub(crate) fn new(settings: Settings<'_>, options: &TlsOptions) -> Result<Self, TrustError> {
-        let mut tls = crate::trust(settings.ca_cert)?;
+        Self::with_trust(crate::trust(settings.ca_cert)?, settings, options)
+    }
+
+    pub(crate) fn with_trust(mut tls: rustls::ClientConfig, settings: Settings<'_>, options: &TlsOptions) -> Result<Self, TrustError> {
         if let Some(identity) = &options.identity {
             identity.load().map_err(TrustError::Identity)?;
             tls.client_auth_cert_resolver = identity.clone();

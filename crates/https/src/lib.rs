@@ -72,6 +72,21 @@ pub fn client(settings: Settings<'_>) -> Result<Client, TrustError> {
     Client::new(settings, &TlsOptions::default())
 }
 
+/// As [`client`], trusting only the CAs in this PEM text. Empty text selects those of `settings`.
+///
+/// # Errors
+/// When the text has no usable certificate.
+pub fn client_trusting(pem: &str, settings: Settings<'_>) -> Result<Client, TrustError> {
+    if pem.is_empty() {
+        return client(settings);
+    }
+    let listed = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().map_err(|e| e.to_string());
+    let verifier = listed.and_then(verify::CaFileVerifier::new).map_err(|why| TrustError::Named { path: "(inline)".to_owned(), why })?;
+    let tls = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
+    let tls = tls.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth();
+    Client::with_trust(tls, settings, &TlsOptions::default())
+}
+
 /// TLS with servers that one of these authorities vouches for: those of a PEM file, or the system's.
 ///
 /// # Errors
@@ -115,7 +130,8 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(|e| e.to_string())
 }
 
-fn is_loopback(host: &str) -> bool {
+/// Whether a URL's host is this machine.
+pub fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 

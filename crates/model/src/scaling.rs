@@ -159,12 +159,17 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Reads the `policy` of a `scaling` block; `None` when there is nothing in it, and the count is changed by people or by another program.
+    /// Reads the `policy` of a `scaling` block; `None` when nothing in it is for the built-in autoscaler, and the count is changed by people or by another program.
     ///
     /// # Errors
     /// With the first thing that is wrong, and where.
     pub fn read(policy: &BTreeMap<String, Value>) -> Result<Option<Policy>, String> {
-        if policy.is_empty() {
+        let is_foreign = |(key, value): (&String, &Value)| {
+            !value.is_array()
+                && !value.is_object()
+                && crate::wire::nearest(key, &["check", "cooldown", "evaluation_interval", "on_check_error"]).is_none()
+        };
+        if policy.iter().all(is_foreign) {
             return Ok(None);
         }
         let mut block = Block { fields: policy.clone() };
@@ -457,6 +462,7 @@ mod tests {
         }
         for (policy, why) in [
             (json!({"cooldown": "1m"}), "check is missing"),
+            (json!({"coldown": "1m"}), "coldown"),
             (json!({"cooldown": 60}), "cooldown: expected text"),
             (json!({"evaluation_interval": "10ms"}), "use 1s to 24h"),
             (json!({"on_check_error": "x"}), "write \"fail\" or \"ignore\""),

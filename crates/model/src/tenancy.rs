@@ -80,7 +80,7 @@ fn check_name(kind: &str, name: &str) -> Result<(), String> {
     if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b)) {
         return Ok(());
     }
-    Err(format!("invalid {kind} name {}: use 1 to {MAX_NAME_BYTES} letters, digits, - and _", quoted(name)))
+    Err(format!("invalid name {}. A {kind} name has 1 to {MAX_NAME_BYTES} letters, digits, - and _", quoted(name)))
 }
 
 impl NodePool {

@@ -70,7 +70,7 @@ pub enum VariableError {
     )]
     Reserved(String),
     /// It says nothing.
-    #[error("the variable has no items")]
+    #[error("variable missing required Items object")]
     NoItems,
     /// An item without a name.
     #[error("an item of the variable has an empty key")]

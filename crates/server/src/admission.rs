@@ -92,6 +92,18 @@ pub fn preserve_counts(job: &mut Job, view: &State) {
     }
 }
 
+/// Gives each task the resources that it has in the stored job.
+pub fn preserve_resources(job: &mut Job, view: &State) {
+    let Some(present) = view.job(&key_of(job)) else { return };
+    for group in &mut job.task_groups {
+        for task in &mut group.tasks {
+            if let Some(old) = present.group(&group.name).and_then(|old| old.tasks.iter().find(|old| old.name == task.name)) {
+                task.resources.clone_from(&old.resources);
+            }
+        }
+    }
+}
+
 /// The key of a job that may not be canonical yet.
 pub fn key_of(job: &Job) -> JobKey {
     let namespace = if job.namespace.is_empty() { Namespace::new(DEFAULT_NAMESPACE) } else { job.namespace.clone() };

@@ -20,6 +20,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admission;
+mod audit;
 mod autopilot;
 mod autoscaler;
 mod backup;
@@ -29,6 +30,7 @@ mod job_network;
 mod job_scope;
 mod keyring;
 mod leader;
+pub mod monitor;
 mod nodes;
 pub mod peers;
 mod reload;
@@ -38,8 +40,10 @@ pub mod rpc;
 mod serve;
 mod server;
 mod signers;
+mod sso;
 mod worker;
 
+pub use audit::{AuditConfig, AuditLog};
 pub use autoscaler::{AutoscalerConfig, PrometheusConfig};
 pub use backup::{RestoreError, SnapshotConfig, Target, restore, restore_by_pieces, restored_tokens_warning};
 pub use nodes::Told;

@@ -20,9 +20,12 @@ use floe_control::{
     keyring,
 };
 use floe_keyring::Keks;
-use floe_model::Timestamp;
+use floe_model::{JobType, Timestamp};
 use floe_state::{Command, Outcome, State, command::Refusal};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::{
+    sync::{Arc, Mutex, PoisonError, RwLock},
+    time::{Duration, Instant},
+};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -91,6 +94,19 @@ pub struct Server {
     inner: Arc<Inner>,
 }
 
+/// The writes that went through [`Server::propose`].
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Writes {
+    pub(crate) count: u64,
+    pub(crate) total: Duration,
+}
+
+impl Writes {
+    fn add(&mut self, duration: Duration) {
+        (self.count, self.total) = (self.count + 1, self.total + duration);
+    }
+}
+
 struct Inner {
     config: ServerConfig,
     consensus: Consensus,
@@ -103,6 +119,9 @@ struct Inner {
     keks: RwLock<Option<Arc<Keks>>>,
     root_keys: RootKeys,
     plans: Semaphore,
+    writes: Mutex<Writes>,
+    workers: RwLock<Arc<worker::Pool>>,
+    providers: crate::sso::provider::Providers,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -117,14 +136,29 @@ impl Server {
         let events = events::start(consensus.clone(), stop.clone(), &tasks);
         let leader = leader::start(&config, &consensus, &stop, &tasks);
         let reports = reports::start(consensus.clone(), &stop, &tasks);
-        for _ in 0..config.workers.max(1) {
-            drop(executor::spawn(tasks.track_future(worker::run(consensus.clone(), leader.clone(), stop.clone()))));
-        }
+        let workers = RwLock::new(worker::Pool::start((config.workers.max(1), JobType::ALL.into()), &consensus, &leader, &stop, &tasks));
         drop(executor::spawn(tasks.track_future(crate::rotation::run(consensus.clone(), stop.clone()))));
         let health = crate::autopilot::start(&consensus, config.autopilot.clone(), &stop, &tasks);
         let (snapshots, keks) = (SnapshotAgents::default(), RwLock::new(config.keks.clone()));
         let (root_keys, plans) = (RootKeys::default(), Semaphore::new(crate::http::MAX_PLANS));
-        let inner = Inner { config, consensus, events, leader, reports, door, health, snapshots, keks, root_keys, plans, stop, tasks };
+        let inner = Inner {
+            config,
+            consensus,
+            events,
+            leader,
+            reports,
+            door,
+            health,
+            snapshots,
+            keks,
+            root_keys,
+            plans,
+            writes: Mutex::default(),
+            workers,
+            providers: Default::default(),
+            stop,
+            tasks,
+        };
         let server = Server { inner: Arc::new(inner) };
         drop(executor::spawn(server.inner.tasks.track_future(crate::keyring::run(server.clone()))));
         server.keep_snapshots(server.config().snapshots.clone());
@@ -203,6 +237,21 @@ impl Server {
     pub(crate) fn plans(&self) -> &Semaphore {
         &self.inner.plans
     }
+    pub(crate) fn writes(&self) -> Writes {
+        *self.inner.writes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+    pub(crate) fn providers(&self) -> &crate::sso::provider::Providers {
+        &self.inner.providers
+    }
+    pub(crate) fn workers(&self) -> Arc<worker::Pool> {
+        self.inner.workers.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+    pub(crate) fn replace_workers(&self, count: usize, types: Arc<[JobType]>) {
+        let Inner { consensus, leader, stop, tasks, workers, .. } = &*self.inner;
+        let mut pool = workers.write().unwrap_or_else(PoisonError::into_inner);
+        pool.stop.cancel();
+        *pool = worker::Pool::start((count, types), consensus, leader, stop, tasks);
+    }
     pub(crate) fn door(&self) -> Option<&Doorkeeper> {
         self.inner.door.as_ref()
     }
@@ -218,7 +267,9 @@ impl Server {
     /// # Errors
     /// When it did not get into the log, or the state refused it.
     pub async fn propose(&self, command: Command) -> Result<(u64, Outcome), ServerError> {
+        let started = Instant::now();
         let proposed = self.inner.consensus.propose(command).await?;
+        self.inner.writes.lock().unwrap_or_else(PoisonError::into_inner).add(started.elapsed());
         let (index, outcome) = match proposed.outcome {
             Outcome::Repeated { index, outcome } => (index, *outcome),
             outcome => (proposed.index, outcome),

@@ -3,11 +3,17 @@
 use crate::leader::LeaderHandle;
 use floe_consensus::{Consensus, ProposeError, executor};
 use floe_control::{Delivery, blocked::still_blocked};
-use floe_model::{Evaluation, JobType};
+use floe_model::{Evaluation, JobType, Timestamp};
 use floe_scheduler::{Decision, Request, Scheduler, plan_attempts};
 use floe_state::{Command, Outcome, State};
-use std::{sync::Arc, time::Duration};
-use tokio_util::sync::CancellationToken;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How long a worker rests when nobody leads.
 const REST: Duration = Duration::from_millis(100);
@@ -22,14 +28,45 @@ enum End {
     TryAgain,
 }
 
-pub(crate) async fn run(consensus: Consensus, leader: LeaderHandle, stop: CancellationToken) {
+/// The workers of a server.
+pub(crate) struct Pool {
+    pub(crate) types: Arc<[JobType]>,
+    pub(crate) started: Timestamp,
+    /// One for each worker.
+    pub(crate) is_busy: Vec<Arc<AtomicBool>>,
+    /// Ends the workers once they have finished their evaluations.
+    pub(crate) stop: CancellationToken,
+}
+
+impl Pool {
+    pub(crate) fn start(
+        (count, types): (usize, Arc<[JobType]>),
+        consensus: &Consensus,
+        leader: &LeaderHandle,
+        stop: &CancellationToken,
+        tasks: &TaskTracker,
+    ) -> Arc<Self> {
+        let is_busy = (0..count).map(|_| Arc::default()).collect();
+        let pool = Self { types, started: consensus.now(), is_busy, stop: stop.child_token() };
+        for is_busy in &pool.is_busy {
+            let worker = run(consensus.clone(), leader.clone(), pool.types.clone(), is_busy.clone(), pool.stop.clone());
+            drop(executor::spawn(tasks.track_future(worker)));
+        }
+        Arc::new(pool)
+    }
+}
+
+async fn run(consensus: Consensus, leader: LeaderHandle, types: Arc<[JobType]>, is_busy: Arc<AtomicBool>, stop: CancellationToken) {
     let mut scheduler = Scheduler::default();
-    while let Some(delivery) = stop.run_until_cancelled(leader.dequeue(JobType::ALL)).await {
+    while let Some(delivery) = stop.run_until_cancelled(leader.dequeue(types.clone())).await {
         let Some(delivery) = delivery else {
             tokio::time::sleep(REST).await;
             continue;
         };
-        match work(&consensus, &leader, &delivery, &mut scheduler).await {
+        is_busy.store(true, Ordering::Relaxed);
+        let end = work(&consensus, &leader, &delivery, &mut scheduler).await;
+        is_busy.store(false, Ordering::Relaxed);
+        match end {
             Ok(End::Answered) => leader.ack(&delivery).await,
             Ok(End::StillBlocked(eval)) => leader.reblock(eval, delivery.token).await,
             Ok(End::TryAgain) => leader.nack(&delivery).await,

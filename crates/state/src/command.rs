@@ -258,6 +258,10 @@ pub enum Command {
         /// The node.
         node: NodeId,
     },
+    /// Changes a role, an auth method, a binding rule or a one-time token.
+    Auth(Box<crate::auth::AuthChange>),
+    /// Changes the lock of a variable.
+    Lock(Box<crate::locks::LockChange>),
 }
 
 /// See [`Command::ReportDigest`].
@@ -287,6 +291,9 @@ impl Command {
             Command::RegisterJob(r) if r.job.uses_rollout_features() => crate::rollout::ROLLOUTS,
             command if crate::identity::is_needed_by(command) => floe_model::identity::SINCE_VERSION,
             Command::Tenancy(_) => crate::tenancy::TENANCY,
+            Command::Auth(_) => crate::auth::AUTH,
+            command if crate::auth::is_needed_by(command) => crate::auth::AUTH,
+            Command::Lock(_) => crate::locks::LOCKS,
             Command::Acl(change) if crate::tenancy::has_pool_capabilities(change) => crate::tenancy::TENANCY,
             Command::RegisterJob(r) if disconnect::is_asked_for(&r.job) => DISCONNECTS,
             Command::Acl(_) => ACL,
@@ -369,6 +376,8 @@ impl Command {
             Command::Rollout(_) => "rollout",
             Command::LaunchChild(_) => "launch-child",
             Command::Tenancy(_) => "tenancy",
+            Command::Auth(_) => "auth",
+            Command::Lock(_) => "lock",
             Command::MarkRestarting { .. } => "mark-restarting",
             Command::ExpireDisconnected { .. } => "expire-disconnected",
         }
@@ -445,6 +454,8 @@ pub enum Outcome {
     },
     /// A host volume is to be made, or made again.
     HostVolume(VolumeId),
+    /// The role or binding rule with this ID was written.
+    Id(String),
     /// A backup was restored.
     Restored(Restored),
     /// It was done before, under the same id. Not done again.
@@ -570,6 +581,9 @@ pub enum Refusal {
     /// A namespace, node pool or scheduler setting prevents the change.
     #[error(transparent)]
     Tenancy(#[from] crate::tenancy::TenancyRefusal),
+    /// Why a role, an auth method, a binding rule or a one-time token was not changed.
+    #[error(transparent)]
+    Auth(#[from] crate::auth::AuthRefusal),
     /// A token for the other role.
     #[error("the join token is for a {given}, but this machine joins as a {wanted}: create one with -{wanted}")]
     JoinTokenRole {

@@ -33,6 +33,8 @@
 //! | [`succession`] | what goes on until its successor has what it runs |
 //! | [`tokens`] | join tokens |
 //! | [`acl`] | policies and tokens of access control |
+//! | [`auth`] | roles, auth methods, binding rules and one-time tokens |
+//! | [`locks`] | locks on variables |
 //! | [`scaling`] | the counts of groups, changed by whoever scales them |
 //! | [`authorities`] | which authorities are trusted, and how far a change of them has come |
 //! | [`requests`] | what became of writes that carry an id |
@@ -41,6 +43,7 @@
 pub mod acl;
 pub mod apply;
 pub mod archive;
+pub mod auth;
 pub mod authorities;
 pub mod children;
 pub mod command;
@@ -57,6 +60,7 @@ mod identity;
 pub mod ids;
 mod index;
 pub mod keyring;
+pub mod locks;
 mod pack;
 pub mod plan;
 pub mod requests;

@@ -22,6 +22,24 @@ pub enum RolloutChange {
     ForceReschedule(JobKey),
     /// Deletes those of the evaluations that have no allocations.
     DeleteEvals(Vec<EvalId>),
+    /// As [`crate::Command::DeregisterJob`], with a priority for the evaluation.
+    DeregisterJob {
+        /// The job.
+        key: JobKey,
+        /// Whether to delete it.
+        purge: bool,
+        /// Whether to skip shutdown delays.
+        no_shutdown_delay: bool,
+        /// The evaluation's priority.
+        eval_priority: i64,
+    },
+    /// As [`crate::Command::StopAlloc`], and records that a reschedule was requested.
+    RescheduleAlloc {
+        /// The allocation.
+        id: AllocId,
+        /// Whether to skip shutdown delays.
+        no_shutdown_delay: bool,
+    },
 }
 
 /// What an operator does to a deployment.

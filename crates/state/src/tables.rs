@@ -11,12 +11,14 @@
 
 use crate::{
     archive::redact::{self, clear, edit, keep, separately},
+    auth::OneTimeToken,
     authorities::Authorities,
     children::PeriodicLaunch,
     declare::tables,
     host_volumes::ClaimKey,
     index::Index,
     keyring::{SealedAuthority, WrappedKey, fingerprint},
+    locks::Lock,
     requests::Request,
     restore::{Restored, Staging},
     state::ServiceKey,
@@ -26,7 +28,7 @@ use crate::{
 use floe_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Job, JobKey, Namespace, Node, NodeId, ServiceRegistration, Variable,
     VariableKey, VolumeId,
-    acl::{Policy, Token},
+    acl::{AclRole, AuthMethod, BindingRule, Policy, Token},
     host_volume::{HostVolume, VolumeClaim},
     job::JobSubmission,
     keyring::KeyId,
@@ -173,6 +175,33 @@ tables! {
         #[rows(SchedulerConfig, key = |_| ())]
         #[write(change = |_| Change::SchedulerConfig)]
         scheduler_config: Option<Arc<SchedulerConfig>>,
+
+        #[table(since = 13, backup = Content, redact = keep)]
+        #[topic(AclRoles, Role(String))]
+        #[rows(AclRole, key = |row| row.id.clone())]
+        #[write(change = |row| Change::Role(row.id.clone()), created = create_index)]
+        acl_roles: Rows<String, Arc<AclRole>>,
+
+        #[table(since = 13, backup = Content, redact = keep)]
+        #[topic(AuthMethods, AuthMethod(String))]
+        #[rows(AuthMethod, key = |row| row.name.clone())]
+        #[write(change = |row| Change::AuthMethod(row.name.clone()), created = create_index)]
+        auth_methods: Rows<String, Arc<AuthMethod>>,
+
+        #[table(since = 13, backup = Content, redact = keep)]
+        #[topic(BindingRules, BindingRule(String))]
+        #[rows(BindingRule, key = |row| row.id.clone())]
+        #[write(change = |row| Change::BindingRule(row.id.clone()), created = create_index)]
+        binding_rules: Rows<String, Arc<BindingRule>>,
+
+        #[table(since = 13, backup = Excluded, redact = clear)]
+        #[rows(OneTimeToken, key = |row| row.hash.clone())]
+        one_time_tokens: Rows<String, Arc<OneTimeToken>>,
+
+        /// A restore keeps them, because their holders are still running.
+        #[table(since = 13, backup = Excluded, redact = clear)]
+        #[rows(Lock, key = |row| row.key.clone())]
+        variable_locks: Rows<VariableKey, Arc<Lock>>,
 
         // New tables go above this line.
     }

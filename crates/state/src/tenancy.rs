@@ -47,8 +47,8 @@ pub enum TenancyRefusal {
     /// The object is built in.
     #[error("{0} is built in and cannot be {1}")]
     BuiltIn(String, String),
-    /// The first object still contains the second.
-    #[error("cannot delete {0}: it still has {1}")]
+    /// The first object still contains the second. Terraform's provider retries on "has non-terminal" and "has nodes".
+    #[error("cannot delete {0}: it has {1}")]
     InUse(String, String),
     /// The table is at [`MAX_ENTRIES`].
     #[error("the cluster already has {MAX_ENTRIES} {0}: delete some first")]

@@ -82,6 +82,12 @@ pub enum VariableRefusal {
          var purge)"
     )]
     NoRoom,
+    /// Another caller has its lock.
+    #[error("the variable is locked")]
+    Locked,
+    /// The caller does not have its lock.
+    #[error("the lock with this ID is not held: it has expired or was released")]
+    NotHeld,
 }
 
 fn conflict(wanted: u64, found: u64) -> String {

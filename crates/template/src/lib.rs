@@ -25,6 +25,7 @@ mod values;
 mod vault;
 
 use gtmpl_ng::{Context, Limits, Template, Value, error::ExecError};
+pub use lookup::choose;
 pub use outside::{MAX_STORE_PATH_BYTES, is_kv2_api_path};
 use rewrite::Rewritten;
 use std::collections::BTreeSet;

@@ -270,7 +270,7 @@ pub(crate) fn nomad_service(args: &[Value]) -> Answer {
 }
 
 /// The instances with the highest hashes of key and id: when one comes or goes, no other one changes its place for a key.
-fn choose<'a>(instances: &'a [ServiceRegistration], count: usize, key: &str) -> Vec<&'a ServiceRegistration> {
+pub fn choose<'a>(instances: &'a [ServiceRegistration], count: usize, key: &str) -> Vec<&'a ServiceRegistration> {
     let score = |instance: &ServiceRegistration| Sha256::digest(format!("{key}\0{}", instance.id));
     let mut chosen: Vec<_> = instances.iter().map(|i| (score(i), i)).collect();
     chosen.sort_by(|(a, x), (b, y)| b.cmp(a).then_with(|| x.id.cmp(&y.id)));

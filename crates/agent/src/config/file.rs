@@ -17,6 +17,7 @@ wire! {
         "join_token_file" join_token_file: String,
         "tls" tls: TlsBlock,
         "acl" acl: AclBlock,
+        "audit" audit: AuditBlock,
         "telemetry" telemetry: TelemetryBlock,
         "advertise" advertise: AdvertiseBlock,
         "addresses" addresses: AddressesBlock,
@@ -143,6 +144,14 @@ wire! {
     pub(crate) struct AclBlock {
         "enabled" enabled: Option<bool>,
         "open_bootstrap" open_bootstrap: Option<bool>,
+    }
+
+    /// The audit log.
+    pub(crate) struct AuditBlock {
+        "enabled" enabled: Option<bool>,
+        "path" path: String,
+        "max_file_size" max_file_size: Option<u32>,
+        "max_files" max_files: Option<u32>,
     }
 
     /// What `/v1/metrics` shows.

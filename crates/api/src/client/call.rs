@@ -48,25 +48,39 @@ impl ApiClient {
         query: &[(&str, String)],
     ) -> Result<Answer<BoxStream<'static, Result<Bytes, ApiError>>>, ApiError> {
         let path = endpoint.path();
-        let response = self.send(http_method(E::SPEC), &path, query, None, None).await?;
+        let response = self.send(http_method(E::SPEC.method), &path, query, None, None).await?;
         let index = response.headers().get(crate::INDEX_HEADER).and_then(|index| index.to_str().ok()?.parse().ok()).unwrap_or(0);
         let chunks =
             response.bytes_stream().map(move |chunk| chunk.map_err(|e| ApiError::BadAnswer { path: path.clone(), cause: e.to_string() }));
         Ok(Answer { value: chunks.boxed(), index })
     }
 
+    /// Sends any request, and returns the response body as it arrives, without a deadline. `target` is a path with an optional query.
+    ///
+    /// # Errors
+    /// As [`ApiClient::stream`].
+    pub async fn raw(&self, method: Method, target: &str, body: Vec<u8>) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
+        let body = (!body.is_empty()).then(|| Body { content_type: "application/json", bytes: body.into() });
+        let response = self.send(http_method(method), target, &[], body, None).await?;
+        let path = target.to_owned();
+        Ok(response
+            .bytes_stream()
+            .map(move |chunk| chunk.map_err(|e| ApiError::BadAnswer { path: path.clone(), cause: e.to_string() }))
+            .boxed())
+    }
+
     async fn send_to(&self, spec: &RouteSpec, path: &str, query: &[(&str, String)], body: Option<Body>) -> Result<Response, ApiError> {
         let parameter = |wanted: &str| query.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value);
         if spec.options.idempotent && parameter("idempotency_token").is_none() {
-            return self.write(http_method(spec), path, query, body).await;
+            return self.write(http_method(spec.method), path, query, body).await;
         }
         let wait = parameter("index").map(|_| parameter("wait").and_then(|wait| Nanos::parse(wait).ok()).unwrap_or(MAX_WAIT).to_std());
-        self.send(http_method(spec), path, query, body, Some(ANSWER_TIMEOUT + wait.unwrap_or_default())).await
+        self.send(http_method(spec.method), path, query, body, Some(ANSWER_TIMEOUT + wait.unwrap_or_default())).await
     }
 }
 
-fn http_method(spec: &RouteSpec) -> reqwest::Method {
-    match spec.method {
+fn http_method(method: Method) -> reqwest::Method {
+    match method {
         Method::Get => reqwest::Method::GET,
         Method::Put => reqwest::Method::PUT,
         Method::Delete => reqwest::Method::DELETE,

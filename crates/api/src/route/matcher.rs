@@ -8,7 +8,8 @@ use percent_encoding::percent_decode_str;
 use std::{cmp::Reverse, collections::BTreeMap, sync::LazyLock};
 
 /// Nomad routes that would otherwise be taken for another route. A table entry with the same method and path overrides one.
-const UNSUPPORTED: &[(Method, &str)] = &[(Method::Put, "/v1/volumes")];
+const UNSUPPORTED: &[(Method, &str)] =
+    &[(Method::Put, "/v1/volumes"), (Method::Put, "/v1/agent/servers"), (Method::Put, "/v1/operator/autopilot/configuration")];
 
 /// First segments under which an unknown path is reported as unsupported, because Nomad has more routes there.
 const NOMAD_PREFIXES: &str = "acl event namespace namespaces operator plugin plugins quota quotas quota-usages recommendation \
@@ -90,7 +91,9 @@ pub(super) fn find(method: Method, path: &str) -> Result<Route, RouteError> {
     let mut matches = candidates.filter_map(|pattern| Some((pattern, pattern.capture(&segments)?))).peekable();
     let Some(&(best, _)) = matches.peek() else {
         let is_in = |list: &str| list.split(' ').any(|known| known == head);
-        let is_known = is_in(NOMAD_PREFIXES) || segments.len() > 1 && is_in(NOMAD_PARENTS);
+        // A client that sends an empty ID asks for an object that does not exist.
+        let lacks_id = path.ends_with('/') && find(method, &format!("{path}-")).is_ok();
+        let is_known = !lacks_id && (is_in(NOMAD_PREFIXES) || segments.len() > 1 && is_in(NOMAD_PARENTS));
         return Err(if is_known { RouteError::NotSupportedYet } else { RouteError::NotFound });
     };
     let found = matches.take_while(|(pattern, _)| pattern.rank == best.rank).find(|(pattern, _)| pattern.method == method);

@@ -38,7 +38,7 @@ wire! {
         "Name" name: String,
         "Type" kind: TokenKind,
         "Policies" policies: Vec<String>,
-        // They are not supported yet.
+        /// Each is an [`AclRoleLink`](super::AclRoleLink).
         "Roles" roles: Vec<floe_model::Value>,
         "Global" global: bool,
         "CreateTime" create_time: Timestamp,
@@ -77,15 +77,17 @@ impl From<&Policy> for AclPolicyListStub {
 
 impl From<&Token> for AclToken {
     fn from(t: &Token) -> Self {
-        let Token { accessor, hash: _, name, kind, policies, global, created, expires, create_index, modify_index } = t.clone();
+        let Token { accessor, hash: _, name, kind, policies, roles, global, created, expires, create_index, modify_index } = t.clone();
         AclToken {
             accessor_id: accessor,
             name,
             kind,
             policies,
+            roles: roles.iter().map(|id| serde_json::json!({"ID": id})).collect(),
             global,
             create_time: created,
             expiration_time: expires,
+            expiration_ttl: expires.map(|end| end.since(created)).unwrap_or_default(),
             create_index,
             modify_index,
             ..AclToken::default()

@@ -53,7 +53,7 @@ impl From<&Allocation> for AllocationDetails {
             },
             task_resources: allocated.tasks.iter().map(|(name, task)| (name.clone(), of_task(task))).collect(),
             shared_resources: shared,
-            allocation: allocation.clone(),
+            allocation: Allocation { network_status: Some(allocation.network_status.clone().unwrap_or_default()), ..allocation.clone() },
         }
     }
 }

@@ -22,6 +22,15 @@ pub(crate) enum AclCommand {
         #[command(subcommand)]
         command: TokenCommand,
     },
+    /// Manage ACL roles, which are named sets of policies
+    #[command(subcommand)]
+    Role(super::auth::RoleCommand),
+    /// Manage the identity providers with which users log in
+    #[command(subcommand)]
+    AuthMethod(super::auth::MethodCommand),
+    /// Manage the rules that grant roles and policies to logins
+    #[command(subcommand)]
+    BindingRule(super::auth::RuleCommand),
 }
 
 #[derive(Debug, Subcommand)]
@@ -135,6 +144,12 @@ pub(crate) struct TokenArgs {
     /// Policy to attach; may be repeated
     #[arg(long = "policy", value_name = "NAME")]
     pub(crate) policies: Vec<String>,
+    /// Role to attach, by name; may be repeated
+    #[arg(long = "role-name", value_name = "NAME")]
+    pub(crate) role_names: Vec<String>,
+    /// Role to attach, by ID; may be repeated
+    #[arg(long = "role-id", value_name = "ID")]
+    pub(crate) role_ids: Vec<String>,
     /// Mark the token as valid in all regions (floe has a single region)
     #[arg(long)]
     pub(crate) global: bool,

@@ -1,6 +1,7 @@
 //! `floe var ...`
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{ArgAction, Args, Subcommand, ValueEnum};
+use floe_model::Nanos;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum VarCommand {
@@ -19,6 +20,16 @@ pub(crate) enum VarCommand {
         #[arg(long, value_name = "FORMAT", default_value = "table")]
         out: ListForm,
     },
+    /// Write an example variable specification
+    Init {
+        /// File to create; the default is spec.nv.hcl or spec.nv.json
+        file: Option<std::path::PathBuf>,
+        /// Output format
+        #[arg(long, value_name = "FORMAT", default_value = "hcl", value_parser = ["hcl", "json"])]
+        out: String,
+    },
+    /// Run a command while holding a variable's lock, and exit with its status
+    Lock(VarLockArgs),
     /// Delete a variable permanently
     Purge {
         /// Variable path
@@ -31,11 +42,11 @@ pub(crate) enum VarCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct VarPutArgs {
-    /// Variable path, such as nomad/jobs/web, or a JSON specification that includes the path
+    /// Variable path, such as nomad/jobs/web, or a specification that includes the path
     #[arg(value_name = "PATH | @FILE | -")]
     pub(crate) target: String,
-    /// KEY=VALUE, or KEY=@FILE to read the value from a file (write \@ for a literal leading @); @FILE or - reads a JSON specification,
-    /// {"Items": {"KEY": "VALUE"}}
+    /// KEY=VALUE, or KEY=@FILE to read the value from a file (write \@ for a literal leading @); @FILE or - reads a specification in
+    /// HCL or JSON, as floe var init writes it
     #[arg(value_name = "ITEM")]
     pub(crate) items: Vec<String>,
     /// Write only if the modify index matches; 0 requires a new variable
@@ -47,6 +58,27 @@ pub(crate) struct VarPutArgs {
     /// Output format
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub(crate) out: VarForm,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VarLockArgs {
+    /// How long the lock outlasts its last renewal, from 10s to 24h
+    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = Nanos::parse)]
+    pub(crate) ttl: Nanos,
+    /// How long others wait after the lock has expired
+    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = Nanos::parse)]
+    pub(crate) delay: Nanos,
+    /// If the lock is held, exit with 0 instead of waiting
+    #[arg(long)]
+    pub(crate) early_return: bool,
+    /// Join the arguments and run them with /bin/sh
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) shell: bool,
+    /// Variable path
+    pub(crate) path: String,
+    /// Command and arguments
+    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    pub(crate) command: Vec<String>,
 }
 
 #[derive(Debug, Args)]

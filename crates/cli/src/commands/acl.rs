@@ -23,6 +23,9 @@ pub(super) async fn command(client: &ApiClient, command: &AclCommand, namespace:
         }
         AclCommand::Policy { command } => policy(client, command, namespace).await?,
         AclCommand::Token { command } => token(client, command).await?,
+        AclCommand::Role(command) => super::auth::role(client, command).await?,
+        AclCommand::AuthMethod(command) => super::auth::method(client, command).await?,
+        AclCommand::BindingRule(command) => super::auth::rule(client, command).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -113,7 +116,9 @@ async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()>
             if *json { output::json(&found) } else { list(&found) }
         }
         TokenCommand::Info { accessor, json } => show(&client.get(&path(accessor), &[]).await?.value, *json),
-        TokenCommand::Own { json } => show(&client.get("/v1/acl/token/self", &[]).await?.value, *json),
+        TokenCommand::Own { json } => {
+            show(&AclToken { secret_id: String::new(), ..client.get("/v1/acl/token/self", &[]).await?.value }, *json)
+        }
         TokenCommand::Update { accessor, what } => {
             let known: AclToken = client.get(&path(accessor), &[]).await?.value;
             let token = client.put::<AclToken>(&path(accessor), &[], &changed(known, what)).await?.value;
@@ -133,7 +138,17 @@ fn changed(known: AclToken, what: &TokenArgs) -> AclToken {
     let kind = what.kind.unwrap_or(known.kind);
     let given = if what.policies.is_empty() { known.policies.clone() } else { what.policies.clone() };
     let policies = if kind == TokenKind::Management && what.policies.is_empty() { Vec::new() } else { given };
-    AclToken { name: what.name.clone().unwrap_or_else(|| known.name.clone()), kind, policies, global: what.global || known.global, ..known }
+    let by_name = what.role_names.iter().map(|name| serde_json::json!({"Name": name}));
+    let given: Vec<_> = by_name.chain(what.role_ids.iter().map(|id| serde_json::json!({"ID": id}))).collect();
+    let roles = if given.is_empty() && kind != TokenKind::Management { known.roles.clone() } else { given };
+    AclToken {
+        name: what.name.clone().unwrap_or_else(|| known.name.clone()),
+        kind,
+        policies,
+        roles,
+        global: what.global || known.global,
+        ..known
+    }
 }
 
 fn list(found: &[AclToken]) -> anyhow::Result<()> {
@@ -147,7 +162,7 @@ fn end_of(token: &AclToken) -> String {
     token.expiration_time.map_or_else(|| "never".to_owned(), |end| output::moment(end.0))
 }
 
-fn show_new(token: &AclToken, json: bool) -> anyhow::Result<()> {
+pub(super) fn show_new(token: &AclToken, json: bool) -> anyhow::Result<()> {
     show(token, json)?;
     if !json {
         output::note("\nThe Secret ID is shown only once. Pass it with FLOE_TOKEN, -token, or in a file with -token-file.");
@@ -163,6 +178,8 @@ fn show(token: &AclToken, json: bool) -> anyhow::Result<()> {
     let mut rows = vec![("Accessor ID", token.accessor_id.clone())];
     rows.extend(Some(("Secret ID", token.secret_id.clone())).filter(|(_, secret)| !secret.is_empty()));
     rows.extend([("Name", token.name.clone()), ("Type", token.kind.to_string()), ("Policies", policies)]);
+    let roles: Vec<_> = token.roles.iter().filter_map(|role| role.get("Name")?.as_str()).collect();
+    rows.extend((!roles.is_empty()).then(|| ("Roles", roles.join(", "))));
     rows.extend([("Create Time", output::moment(token.create_time.0)), ("Expiry Time", end_of(token))]);
     output::line(pairs(&rows));
     Ok(())

@@ -2,6 +2,7 @@
 
 mod acl;
 mod alloc;
+mod auth;
 mod batch;
 mod ca;
 mod cluster;
@@ -10,7 +11,9 @@ mod events;
 mod fmt;
 mod import;
 mod init;
+mod inspect;
 mod job;
+mod login;
 mod monitor;
 mod network_status;
 mod node;
@@ -31,6 +34,7 @@ mod tenancy;
 mod up;
 mod usage;
 mod var;
+mod var_lock;
 mod versions;
 mod volume;
 
@@ -108,6 +112,10 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Scaling { command } => wait(scaling::command(&client(global)?, &command)),
         Command::Var { command } => wait(var::command(&client(global)?, &command)),
         Command::Acl { command } => wait(acl::command(&client(global)?, &command, global.namespace.as_deref())),
+        Command::Login(args) => wait(login::command(&client(global)?, &args)),
+        Command::AgentInfo(output) => wait(inspect::agent_info(&client(global)?, output.json)),
+        Command::Check(args) => wait(inspect::check(&client(global)?, &args)),
+        Command::Monitor(args) => wait(inspect::monitor(&client(global)?, &args)),
         Command::Volume { command } => wait(volume::command(&client(global)?, &command)),
         Command::Server { command } => match command {
             ServerCommand::Members { json } => wait(server::members(&client(global)?, json)),
@@ -147,6 +155,11 @@ fn operate(global: &Global, command: OperatorCommand) -> anyhow::Result<ExitCode
         OperatorCommand::Raft { command: RaftCommand::AddPeer(args) } => wait(operator::add_peer(&client(global)?, &args)),
         OperatorCommand::Raft { command: RaftCommand::TransferLeadership(args) } => wait(operator::transfer(&client(global)?, &args)),
         OperatorCommand::Scheduler(command) => wait(scheduler_config::command(&client(global)?, &command)),
+        OperatorCommand::Api(args) => wait(inspect::api(&client(global)?, &args)),
+        OperatorCommand::Metrics(args) => wait(inspect::metrics(&client(global)?, &args)),
+        OperatorCommand::Autopilot { command: AutopilotCommand::GetConfig(output) } => {
+            wait(inspect::autopilot_config(&client(global)?, output.json))
+        }
         OperatorCommand::Reset(args) => operator::reset::command(&args),
         OperatorCommand::Recover(args) => wait(operator::recover::command(&args)),
         OperatorCommand::Ca { command: CaCommand::Status { json } } => wait(ca::status(&client(global)?, json)),

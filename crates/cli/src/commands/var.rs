@@ -10,8 +10,14 @@ use floe_api::{
     ApiClient, ApiError, Rows,
     types::{Variable, VariableMetadata},
 };
-use floe_model::{StringMap, wire};
-use std::{io::Read, path::Path, process::ExitCode};
+use floe_model::{StringMap, Value, wire};
+use std::{
+    fs::OpenOptions,
+    io::{Read, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::Path,
+    process::ExitCode,
+};
 
 /// The most bytes of a specification, as of a request.
 const MAX_SPEC_BYTES: usize = floe_api::MAX_BODY_BYTES;
@@ -23,8 +29,23 @@ pub(super) async fn command(client: &ApiClient, command: &VarCommand) -> anyhow:
         VarCommand::Put(args) => put(client, args).await,
         VarCommand::Get(args) => get(client, args).await,
         VarCommand::List { prefix, filter, out } => list(client, prefix.as_deref().unwrap_or(""), filter.as_deref(), *out).await,
+        VarCommand::Init { file, out } => init(file.as_deref(), out),
+        VarCommand::Lock(args) => super::var_lock::command(client, args).await,
         VarCommand::Purge { path, check_index } => purge(client, path, *check_index).await,
     }
+}
+
+fn init(file: Option<&Path>, format: &str) -> anyhow::Result<ExitCode> {
+    let text = if format == "json" {
+        "{\n  \"Path\": \"app/example\",\n  \"Items\": {\n    \"key\": \"value\"\n  }\n}\n"
+    } else {
+        "path = \"app/example\"\n\nitems {\n  key = \"value\"\n}\n"
+    };
+    let file = file.map_or_else(|| format!("spec.nv.{format}").into(), Path::to_owned);
+    let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&file);
+    created.and_then(|mut created| created.write_all(text.as_bytes())).with_context(|| format!("create {}", file.display()))?;
+    output::line(format!("Example variable specification written to {0}; store it with floe var put @{0}", file.display()));
+    Ok(ExitCode::SUCCESS)
 }
 
 async fn put(client: &ApiClient, args: &VarPutArgs) -> anyhow::Result<ExitCode> {
@@ -69,13 +90,29 @@ pub(super) fn specification(word: &str) -> anyhow::Result<Variable> {
         None => standard_input()?,
     };
     let what = if word == "-" { "the specification on standard input" } else { word };
-    let decoded = wire::from_slice::<Variable>(&bytes).map_err(|error| {
-        anyhow!("{what} is not a JSON variable such as {{\"Items\": {{\"KEY\": \"VALUE\"}}}}: {error}; not supported yet: HCL")
-    })?;
+    let decoded = if bytes.trim_ascii_start().starts_with(b"{") {
+        wire::from_slice::<Variable>(&bytes)
+    } else {
+        wire::from_value(from_hcl(&bytes, what)?)
+    };
+    let decoded = decoded.map_err(|error| anyhow!("{what} is not a variable specification (see floe var init): {error}"))?;
     if let Some(unknown) = decoded.unknown.first() {
         bail!("{what} has an unknown key: {unknown}");
     }
     Ok(decoded.value)
+}
+
+/// An HCL specification in the form of a JSON one.
+fn from_hcl(bytes: &[u8], what: &str) -> anyhow::Result<Value> {
+    let text = std::str::from_utf8(bytes).with_context(|| format!("read {what}"))?;
+    // The error omits the source line, which may hold a secret.
+    let first_line = |error: floe_jobspec::ParseErrors| anyhow!("{}", error.to_string().lines().next().unwrap_or_default());
+    let Value::Object(fields) = floe_jobspec::parse_hcl1(text, what).map_err(first_line)? else { bail!("{what} is not an HCL body") };
+    let field = |(name, value): (String, Value)| match value {
+        Value::Array(mut blocks) if blocks.len() == 1 => (name, blocks.remove(0)),
+        value => (name.replace('_', ""), value),
+    };
+    Ok(fields.into_iter().map(field).collect())
 }
 
 fn standard_input() -> anyhow::Result<Vec<u8>> {
@@ -134,6 +171,7 @@ async fn purge(client: &ApiClient, path: &str, check_index: Option<u64>) -> anyh
 fn in_words(error: ApiError) -> anyhow::Error {
     let ApiError::Refused { status: CONFLICT, message, .. } = &error else { return error.into() };
     match serde_json::from_str::<Variable>(message) {
+        Ok(found) if found.lock.is_some() => anyhow!("the variable {:?} is locked: wait until its holder releases it", found.path),
         Ok(found) if found.modify_index == 0 => anyhow!("the variable {:?} does not exist, so the given index does not match", found.path),
         Ok(found) => anyhow!(
             "the variable {:?} has a different modify index: {}. Review it (floe var get {0}) and pass that index as -check-index",
@@ -207,7 +245,9 @@ mod tests {
             ("from/spec", 7, "1", "3")
         );
         assert!(refused(&["other", &format!("@{spec}")]).contains("is for \"from/spec\""));
-        assert!(refused(&[&format!("@{}", file("bad", "items { a = 1 }"))]).contains("not supported yet: HCL"));
+        let hcl = wish(&args(&[&format!("@{}", file("hcl", "path = \"p\"\nmodify_index = 7\nitems { a_b = \"1\" }"))])).unwrap();
+        assert_eq!((hcl.path.as_str(), hcl.modify_index, hcl.items["a_b"].as_str()), ("p", 7, "1"));
+        assert!(!refused(&[&format!("@{}", file("bad", "items { a = \"hunter2 }"))]).contains("hunter2"));
         assert!(refused(&[&format!("@{}", file("odd", r#"{"Itemz": {}}"#))]).contains("Itemz"));
         assert!(refused(&[&format!("@{}", file("none", r#"{"Items": {"a": "b"}}"#))]).contains("has no Path"));
         std::fs::write(folder.path().join("binary"), [0xff]).unwrap();

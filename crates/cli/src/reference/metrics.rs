@@ -19,7 +19,7 @@ scrape_configs:
       - targets: [\"127.0.0.1:4646\"]
 ```
 
-[`examples/monitoring`](../../examples/monitoring) has alert rules.
+[`examples/monitoring`](../../examples/monitoring) has alert rules and a Grafana dashboard.
 
 All metrics are exposed as gauges, including the cumulative ones, which restart at zero with the agent.
 

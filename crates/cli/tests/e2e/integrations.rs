@@ -2,6 +2,8 @@
 
 mod catalog;
 mod events;
+mod login;
+mod operator;
 mod programs;
 mod proxies;
 mod slow;

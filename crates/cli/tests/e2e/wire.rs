@@ -151,7 +151,7 @@ fn reads_carry_headers_and_empty_lists_are_lists() {
         let agent = world.start_agent("n1");
         let api = agent.api();
         for path in ["/v1/jobs", "/v1/allocations", "/v1/evaluations", "/v1/deployments", "/v1/services", "/v1/service/none"] {
-            let answer = api.send(Request::get(path));
+            let answer = api.send(Request::get(&format!("{path}?index=0")));
             assert_eq!((answer.status(), answer.text().trim()), (200, "[]"), "{path}");
             assert_eq!(answer.header("content-type"), Some("application/json"));
             assert!(answer.index() >= 1, "{path}");

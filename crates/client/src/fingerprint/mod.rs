@@ -62,7 +62,6 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, found: &Found<'_>) -> Nod
     set(floe_model::child_job::CHILD_JOBS_ATTRIBUTE, "true".to_owned());
     set(RUNS_SCRIPTS, ON_FIRST_RENDER.to_owned());
     set(HOST_NAMESPACES, config.host_namespaces.to_string());
-    set("unique.hostname", config.name.clone());
     let address = network::address(config.advertise_ip);
     set("unique.network.ip-address", address.ip.clone());
     set(floe_api::RPC_ADDRESS_ATTRIBUTE, config.rpc_addr.clone());

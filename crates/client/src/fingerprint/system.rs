@@ -25,7 +25,9 @@ pub(super) fn disk(path: &Path) -> Disk {
 
 pub(super) fn attributes() -> Vec<(&'static str, String)> {
     let mut found = vec![("kernel.name", "linux".to_owned())];
+    found.push(("os.signals", floe_model::validate::SIGNALS.join(",")));
     if let Ok(name) = uname() {
+        found.push(("unique.hostname", name.nodename().to_string_lossy().into_owned()));
         found.push(("kernel.version", name.release().to_string_lossy().into_owned()));
         found.push(("kernel.arch", name.machine().to_string_lossy().into_owned()));
     }

@@ -3,11 +3,13 @@
 //! A policy is text that people write and [`Rules`] that follow from it. A token names policies; all of their rules together are its [`Rights`].
 //! Nothing here knows a secret: a token is found by the hash of its own.
 
+mod auth;
 pub(crate) mod pattern;
 mod rights;
 mod rules;
 mod workload;
 
+pub use auth::{AclRole, AuthMethod, AuthMethodConfig, BindingRule, PolicyLink, REDACTED_SECRET, TextDuration};
 pub use rights::{Area, Rights};
 pub use rules::PoolCapability;
 pub use rules::{
@@ -73,6 +75,9 @@ pub struct Token {
     pub kind: TokenKind,
     /// What it may do, if it is no management token.
     pub policies: Vec<String>,
+    /// The IDs of its roles, whose policies it also has.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub roles: Vec<String>,
     /// Whether it is for all regions. There is one so far.
     pub global: bool,
     /// When it was made.

@@ -96,9 +96,9 @@ fn groups(report: &mut Report, job: &Job, groups: &[crate::TaskGroup]) {
     }
 }
 
-/// Spaces are refused because people and scripts split lists of ids at them; slashes are legal.
+/// Spaces are refused because people and scripts split lists of ids at them. Slashes and line feeds are legal, as in Nomad.
 fn job_id(report: &mut Report, id: &str) {
-    names::name_of(report, "id", id, MAX_JOB_ID_BYTES);
+    names::name_of(report, "id", &id.replace('\n', "/"), MAX_JOB_ID_BYTES);
     if id.contains(' ') {
         report.say(format_args!("id {} must not contain spaces; write - instead", quoted(id)));
     }

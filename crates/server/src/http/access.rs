@@ -56,6 +56,8 @@ pub struct AccessControl {
     pub open_bootstrap: bool,
     /// Whether the metrics of jobs and allocations may be read without a token.
     pub public_workload_metrics: bool,
+    /// Where writes and denials are recorded.
+    pub audit: Option<crate::AuditLog>,
 }
 
 impl AccessControl {
@@ -93,6 +95,11 @@ impl Shown {
     /// Whether a client agent sent or forwarded the request.
     pub(super) fn is_from_client(&self) -> bool {
         matches!(self.member, Some((Role::Client, _)))
+    }
+
+    /// The token; empty if there is none.
+    pub(super) fn secret(&self) -> String {
+        self.token.clone().unwrap_or_default()
     }
 
     pub(super) fn by(request: &Request) -> Self {
@@ -156,7 +163,7 @@ impl Who {
         Ok(if token.kind == TokenKind::Management {
             Who::Operator(Some(token))
         } else {
-            Self::with_policies(&state, &token.policies.clone(), Some(token))
+            Self::with_policies(&state, &state.policy_names(&token), Some(token))
         })
     }
 

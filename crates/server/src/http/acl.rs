@@ -7,7 +7,7 @@ use super::{
     page::{Key, Order, Row},
 };
 use axum::http::StatusCode;
-use floe_api::types::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken};
+use floe_api::types::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclRoleLink, AclToken};
 use floe_jobspec::{Format, ParseInput, parse_policy};
 use floe_model::{
     Timestamp,
@@ -17,7 +17,7 @@ use floe_model::{
     },
     wire,
 };
-use floe_state::{Change, Command, State, Table, acl::AclChange};
+use floe_state::{Change, Command, State, Table, acl::AclChange, auth::AuthChange};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -38,11 +38,25 @@ impl Row for Arc<Token> {
 }
 
 /// Where nobody looks who asks, tokens would be taken for protection.
-fn refuse_without_control(ctx: &Ctx) -> Result<(), Failure> {
+pub(super) fn refuse_without_control(ctx: &Ctx) -> Result<(), Failure> {
     if ctx.agent.access.is_on() {
         return Ok(());
     }
     Err(Failure::bad("ACL support disabled: this agent allows all requests (acl { enabled = false }, or -dev)"))
+}
+
+/// The ID that the path and the body of a request agree on. Either may be empty.
+pub(super) fn path_id(path: String, body: String) -> Result<String, Failure> {
+    if !path.is_empty() && !body.is_empty() && path != body {
+        return Err(Failure::bad(format!("{path:?} in the path does not match {body:?} in the body")));
+    }
+    Ok(path.max(body))
+}
+
+/// A token with the names of its roles, leaving out deleted ones.
+pub(crate) fn shown(state: &State, token: &Token) -> AclToken {
+    let roles = token.roles.iter().filter_map(|id| state.role(id)).map(|role| serde_json::json!({"ID": role.id, "Name": role.name}));
+    AclToken { roles: roles.collect(), ..AclToken::from(token) }
 }
 
 pub(super) async fn policies(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -70,7 +84,10 @@ pub(super) async fn own_policies(ctx: &Ctx) -> Result<Reply, Failure> {
         // This path read the policy named "self" before it listed policies.
         Who::Operator(_) if state.policy("self").is_some() => return policy(ctx, "self".to_owned()).await,
         Who::Operator(_) => state.policies().collect(),
-        Who::Holder(_, Some(token)) => state.policies().filter(|policy| token.policies.contains(&policy.name)).collect(),
+        Who::Holder(_, Some(token)) => {
+            let names = state.policy_names(token);
+            state.policies().filter(|policy| names.contains(&policy.name)).collect()
+        }
         Who::Workload(_, workload) => state.policies().filter(|policy| workload.has(policy)).collect(),
         Who::Holder(_, None) | Who::Node(_) | Who::Unknown => return Err(Failure::text(StatusCode::FORBIDDEN, "ACL token not found")),
     };
@@ -115,20 +132,21 @@ pub(super) async fn delete_policy(ctx: &Ctx, name: String) -> Result<Reply, Fail
 pub(super) async fn tokens(ctx: &Ctx) -> Result<Reply, Failure> {
     refuse_without_control(ctx)?;
     let rows = |state: &State| Ok(state.tokens().filter(|t| ctx.wants_id(&t.accessor)).cloned().collect());
-    ctx.list(&[Table::AclTokens], Order::Id, rows, |_, token: &Arc<Token>| AclToken::from(&**token)).await
+    ctx.list(&[Table::AclTokens], Order::Id, rows, |state, token: &Arc<Token>| shown(state, token)).await
 }
 
 pub(super) async fn token(ctx: &Ctx, accessor: String) -> Result<Reply, Failure> {
     refuse_without_control(ctx)?;
-    ctx.read(Change::Token(accessor.clone()), TOKEN, |state| state.token(&accessor).map(|t| (t.modify_index, AclToken::from(&**t)))).await
+    ctx.read(Change::Token(accessor.clone()), TOKEN, |state| state.token(&accessor).map(|t| (t.modify_index, shown(state, t)))).await
 }
 
 /// The token that was shown.
 pub(super) fn own_token(ctx: &Ctx) -> Result<Reply, Failure> {
     refuse_without_control(ctx)?;
     let token = match &ctx.who {
-        Who::Holder(_, Some(token)) => AclToken::from(&**token),
-        Who::Operator(Some(token)) => AclToken::from(&**token),
+        Who::Holder(_, Some(token)) | Who::Operator(Some(token)) => {
+            AclToken { secret_id: ctx.credentials.secret(), ..shown(&ctx.server()?.view(), token) }
+        }
         Who::Operator(None) => AclToken { name: "root on this machine".to_owned(), kind: TokenKind::Management, ..AclToken::default() },
         Who::Holder(_, None) | Who::Workload(..) | Who::Node(_) | Who::Unknown => {
             return Err(Failure::text(StatusCode::FORBIDDEN, "ACL token not found"));
@@ -144,7 +162,7 @@ pub(super) async fn create_token(ctx: &Ctx) -> Result<Reply, Failure> {
         return Err(Failure::bad("the servers generate a new token's AccessorID and SecretID: omit them"));
     }
     let now = ctx.server()?.now();
-    let token = Token { created: now, expires: end_of(&wish, now)?, ..wanted(wish)? };
+    let token = Token { created: now, expires: end_of(&wish, now)?, ..wanted(wish, &ctx.present_state().await?)? };
     make(ctx, token, Uuid::new_v4(), AclChange::CreateToken).await
 }
 
@@ -158,7 +176,8 @@ pub(super) async fn bootstrap(ctx: &Ctx) -> Result<Reply, Failure> {
     let wish = if ctx.body.is_empty() { AclBootstrapRequest::default() } else { ctx.decode::<AclBootstrapRequest>()?.value };
     let secret = match wish.bootstrap_secret.as_str() {
         "" => Uuid::new_v4(),
-        given => given.parse().map_err(|_| Failure::bad("BootstrapSecret is not a UUID: generate one with uuidgen"))?,
+        // Nomad's clients compare the whole message.
+        given => given.parse().map_err(|_| Failure::bad("invalid acl token"))?,
     };
     let (name, created) = ("Bootstrap Token".to_owned(), ctx.server()?.now());
     let token = Token { name, kind: TokenKind::Management, global: true, created, ..Token::default() };
@@ -167,11 +186,17 @@ pub(super) async fn bootstrap(ctx: &Ctx) -> Result<Reply, Failure> {
 
 /// Writes a new token, and answers it with its secret.
 async fn make(ctx: &Ctx, token: Token, secret: Uuid, how: fn(Token) -> AclChange) -> Result<Reply, Failure> {
+    let token = Token { accessor: Uuid::new_v4().to_string(), ..token };
+    let token = store(ctx, token, secret, |token| Command::Acl(Box::new(how(token)))).await?;
+    Reply::written(&token, token.modify_index)
+}
+
+/// Writes a new token, and returns it with its secret.
+pub(super) async fn store(ctx: &Ctx, token: Token, secret: Uuid, command: impl FnOnce(Token) -> Command) -> Result<AclToken, Failure> {
     let secret = secret.to_string();
-    let token = Token { accessor: Uuid::new_v4().to_string(), hash: hash(&secret), ..token };
-    let index = change(ctx, how(token.clone())).await?;
-    let answer = AclToken { secret_id: secret, create_index: index, modify_index: index, ..AclToken::from(&token) };
-    Reply::written(&answer, index)
+    let token = Token { hash: hash(&secret), ..token };
+    let (index, _) = ctx.write(command(token.clone())).await?;
+    Ok(AclToken { secret_id: secret, create_index: index, modify_index: index, ..shown(&ctx.server()?.view(), &token) })
 }
 
 pub(super) async fn update_token(ctx: &Ctx, accessor: String) -> Result<Reply, Failure> {
@@ -180,14 +205,37 @@ pub(super) async fn update_token(ctx: &Ctx, accessor: String) -> Result<Reply, F
     if !wish.accessor_id.is_empty() && wish.accessor_id != accessor {
         return Err(Failure::bad(format!("token {accessor:?} in the path does not match {:?} in the body", wish.accessor_id)));
     }
-    if wish.expiration_ttl.0 != 0 {
+    let state = ctx.present_state().await?;
+    let Some(old) = state.token(&accessor) else { return upload(ctx, &state, accessor, wish).await };
+    if wish.expiration_ttl.0 != 0 && wish.expiration_ttl != AclToken::from(&**old).expiration_ttl {
         return Err(Failure::bad("a token's expiration time cannot be changed: create a new token"));
     }
-    let token = Token { accessor: accessor.clone(), ..wanted(wish)? };
+    if !wish.secret_id.is_empty() && hash(&wish.secret_id) != old.hash {
+        return Err(Failure::bad("a token's SecretID cannot be changed: create a new token"));
+    }
+    let token = Token { accessor: accessor.clone(), ..wanted(wish, &state)? };
     let index = change(ctx, AclChange::UpdateToken(token)).await?;
     let state = ctx.server()?.view();
-    let written = state.token(&accessor).ok_or_else(|| Failure::not_found(TOKEN))?;
-    Reply::written(&AclToken::from(&**written), index)
+    Reply::written(&shown(&state, state.token(&accessor).ok_or_else(|| Failure::not_found(TOKEN))?), index)
+}
+
+/// Creates a client token whose accessor and secret come from elsewhere, such as another cluster.
+async fn upload(ctx: &Ctx, state: &State, accessor: String, wish: AclToken) -> Result<Reply, Failure> {
+    // A token that was read has an index. Writing it back must not undo its deletion.
+    if wish.secret_id.is_empty() || wish.create_index != 0 {
+        return Err(Failure::not_found(TOKEN));
+    }
+    if wish.kind == TokenKind::Management {
+        return Err(Failure::bad("cannot upload management tokens: create one instead"));
+    }
+    let uuid = |text: &str| text.parse::<Uuid>().ok().filter(|uuid| uuid.to_string() == text);
+    let (Some(_), Some(secret), true) = (uuid(&accessor), uuid(&wish.secret_id), accessor != wish.secret_id) else {
+        return Err(Failure::bad("AccessorID and SecretID must be two different UUIDs in lower case"));
+    };
+    let now = ctx.server()?.now();
+    let token = Token { accessor, created: now, expires: end_of(&wish, now)?, ..wanted(wish, state)? };
+    let token = store(ctx, token, secret, |token| Command::Auth(Box::new(AuthChange::ImportToken(token)))).await?;
+    Reply::written(&token, token.modify_index)
 }
 
 pub(super) async fn delete_token(ctx: &Ctx, accessor: String) -> Result<Reply, Failure> {
@@ -197,20 +245,29 @@ pub(super) async fn delete_token(ctx: &Ctx, accessor: String) -> Result<Reply, F
 }
 
 /// What a request says of a token, checked.
-fn wanted(wish: AclToken) -> Result<Token, Failure> {
+fn wanted(wish: AclToken, state: &State) -> Result<Token, Failure> {
     check_words("name", &wish.name).map_err(Failure::bad)?;
-    if !wish.roles.is_empty() {
-        return Err(Failure::bad("not supported yet: Roles: list the policies directly"));
-    }
-    match (wish.kind, wish.policies.len()) {
-        (TokenKind::Client, 0) => return Err(Failure::bad("a client token needs policies: specify at least one")),
-        (TokenKind::Management, 1..) => return Err(Failure::bad("a management token cannot have policies: it has all permissions")),
+    let role_id = |link: floe_model::Value| {
+        let AclRoleLink { id, name } = wire::from_value(link).map_err(|error| Failure::bad(format!("Roles: {error}")))?.value;
+        let (role, given) = if id.is_empty() { (state.role_named(&name), name) } else { (state.role(&id), id) };
+        role.map(|role| role.id.clone()).ok_or_else(|| Failure::bad(format!("there is no ACL role {given:?}: create it first")))
+    };
+    let mut roles = wish.roles.into_iter().map(role_id).collect::<Result<Vec<_>, _>>()?;
+    roles.sort();
+    roles.dedup();
+    match (wish.kind, wish.policies.len() + roles.len()) {
+        (TokenKind::Client, 0) => return Err(Failure::bad("a client token needs policies or roles: specify at least one")),
+        (TokenKind::Management, 1..) => {
+            return Err(Failure::bad("a management token cannot have policies or roles: it has all permissions"));
+        }
         (TokenKind::Client, count) if count > MAX_POLICIES_OF_TOKEN => {
-            return Err(Failure::bad(format!("{count} policies are too many for one token: at most {MAX_POLICIES_OF_TOKEN} are allowed")));
+            return Err(Failure::bad(format!(
+                "{count} policies and roles are too many for one token: at most {MAX_POLICIES_OF_TOKEN} are allowed"
+            )));
         }
         _ => {}
     }
-    Ok(Token { name: wish.name, kind: wish.kind, policies: wish.policies, global: wish.global, ..Token::default() })
+    Ok(Token { name: wish.name, kind: wish.kind, policies: wish.policies, roles, global: wish.global, ..Token::default() })
 }
 
 /// When a new token ends, if it does.

@@ -49,7 +49,7 @@ pub(super) async fn run(agent: Agent, mut request: Request, id: String, who: Who
     let terminal = query.flag("tty").map_err(Failure::bad)?;
     let rewritten = format!("{}?command={}&task={}&tty={terminal}", request.uri().path(), escape(&command), escape(&task));
     *request.uri_mut() = rewritten.parse().map_err(Failure::bad)?;
-    exec::answer(agent, request, alloc.as_str().to_owned(), who).await
+    exec::answer(agent, request, alloc.as_str().to_owned(), who, super::audit::Record::default()).await
 }
 
 fn find(state: &State, key: &JobKey, query: &Query) -> Result<Found, Failure> {

@@ -165,6 +165,8 @@ pub(super) async fn about(ctx: &Ctx) -> Result<Reply, Failure> {
                 entry("leader", status.leader.as_ref().is_some_and(|l| l.id == status.id).to_string()),
             ]),
         );
+        // `nomad check` recognizes a server by this section.
+        stats.insert("nomad".to_owned(), StringMap::from([entry("server", true.to_string())]));
         let counts = server.leader().counts().await;
         stats.insert(
             "broker".to_owned(),

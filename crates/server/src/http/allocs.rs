@@ -8,7 +8,7 @@ use super::{
 };
 use floe_api::types::{AllocStopResponse, AllocationDetails, AllocationListStub};
 use floe_model::{AllocId, Allocation, DeploymentId, EvalId, NodeId};
-use floe_state::{Change, Command, State, Table};
+use floe_state::{Change, Command, State, Table, rollout::RolloutChange};
 use std::sync::Arc;
 
 /// Lists allocations in their short form, with the parts that are asked for.
@@ -40,10 +40,12 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let no_shutdown_delay = ctx.query.flag("no_shutdown_delay").map_err(Failure::bad)?;
-    if ctx.query.flag("reschedule").map_err(Failure::bad)? {
-        return Err(Failure::bad("not supported yet: query parameter reschedule"));
-    }
-    let (index, outcome) = ctx.write(Command::StopAlloc { id: id.into(), no_shutdown_delay }).await?;
+    let command = if ctx.query.flag("reschedule").map_err(Failure::bad)? {
+        Command::Rollout(Box::new(RolloutChange::RescheduleAlloc { id: id.into(), no_shutdown_delay }))
+    } else {
+        Command::StopAlloc { id: id.into(), no_shutdown_delay }
+    };
+    let (index, outcome) = ctx.write(command).await?;
     let (eval_id, _) = job_outcome(outcome)?;
     Reply::written(&AllocStopResponse { eval_id, index }, index)
 }
@@ -63,7 +65,7 @@ pub(super) async fn of_job(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 pub(super) async fn of_eval(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = EvalId::from(id);
     stubs(ctx, Order::Id, |state| {
-        let eval = state.eval(&id).ok_or_else(|| Failure::not_found("eval"))?;
+        let Some(eval) = state.eval(&id) else { return Ok(Vec::new()) };
         Ok(state.allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == id).cloned().collect())
     })
     .await

@@ -8,7 +8,10 @@ use axum::{
 };
 use floe_api::{INDEX_HEADER, KNOWN_LEADER_HEADER, LAST_CONTACT_HEADER, NEXT_TOKEN_HEADER, REASON_HEADER, Reason};
 use floe_consensus::ProposeError;
-use floe_state::{acl::AclRefusal, command::Refusal, host_volumes::HostVolumeRefusal, keyring::KeyringRefusal, variables::VariableRefusal};
+use floe_state::{
+    acl::AclRefusal, auth::AuthRefusal, command::Refusal, host_volumes::HostVolumeRefusal, keyring::KeyringRefusal,
+    variables::VariableRefusal,
+};
 use serde::Serialize;
 
 /// What a read is true of.
@@ -21,8 +24,7 @@ pub(crate) struct Meta {
 
 impl Meta {
     pub(super) fn write(&self, headers: &mut HeaderMap) {
-        // A client takes zero for "no header".
-        headers.insert(HeaderName::from_static(INDEX_HEADER), HeaderValue::from(self.index.max(1)));
+        headers.insert(HeaderName::from_static(INDEX_HEADER), HeaderValue::from(self.index));
         let known_leader = HeaderValue::from_static(if self.known_leader { "true" } else { "false" });
         headers.insert(HeaderName::from_static(KNOWN_LEADER_HEADER), known_leader);
         headers.insert(HeaderName::from_static(LAST_CONTACT_HEADER), HeaderValue::from(self.last_contact_ms));
@@ -106,6 +108,9 @@ impl Failure {
     pub(crate) fn text(status: StatusCode, message: impl Into<String>) -> Self {
         Failure { status, message: message.into(), meta: None, reason: None }
     }
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
+    }
     /// The words alone.
     pub(crate) fn into_message(self) -> String {
         self.message
@@ -178,7 +183,11 @@ fn refused(refusal: &Refusal) -> Failure {
         Refusal::AllocNotFound(_) => Failure::not_found("alloc"),
         Refusal::DeploymentNotFound(_) => Failure::not_found("deployment"),
         Refusal::Keyring(KeyringRefusal::NotFound(_)) => Failure::text(StatusCode::NOT_FOUND, refusal.to_string()),
-        Refusal::Variable(VariableRefusal::Conflict { .. }) => Failure::text(StatusCode::CONFLICT, refusal.to_string()),
+        Refusal::Variable(VariableRefusal::Conflict { .. } | VariableRefusal::Locked | VariableRefusal::NotHeld) => {
+            Failure::text(StatusCode::CONFLICT, refusal.to_string())
+        }
+        Refusal::Auth(AuthRefusal::NotFound(_)) => Failure::text(StatusCode::NOT_FOUND, refusal.to_string()),
+        Refusal::Auth(AuthRefusal::OneTimeInvalid) => Failure::text(StatusCode::FORBIDDEN, refusal.to_string()),
         Refusal::HostVolume(HostVolumeRefusal::NotFound(_)) => Failure::not_found("volume"),
         Refusal::HostVolume(HostVolumeRefusal::ClaimNotFound(_)) => Failure::not_found("volume claim"),
         Refusal::Acl(AclRefusal::PolicyNotFound(_) | AclRefusal::TokenNotFound) => {
@@ -191,6 +200,7 @@ fn refused(refusal: &Refusal) -> Failure {
         | Refusal::Rollout(_)
         | Refusal::HostVolume(_)
         | Refusal::Acl(_)
+        | Refusal::Auth(_)
         | Refusal::Scaling(_) => Failure::bad(refusal),
         // Clients match the words; the code is what they have always got.
         Refusal::IndexConflict { .. } => Failure::text(StatusCode::INTERNAL_SERVER_ERROR, refusal.to_string()),

@@ -84,7 +84,8 @@ impl Ctx {
     pub(super) fn meta(&self, index: u64) -> Result<Meta, Failure> {
         let consensus = self.server()?.consensus();
         let last_contact_ms = u64::try_from(consensus.last_contact().as_millis()).unwrap_or(u64::MAX);
-        Ok(Meta { index, known_leader: consensus.leadership().borrow().leader.is_some(), last_contact_ms })
+        // Clients take zero for "do not block".
+        Ok(Meta { index: index.max(1), known_leader: consensus.leadership().borrow().leader.is_some(), last_contact_ms })
     }
 }
 

@@ -26,7 +26,9 @@ pub(super) async fn delete(ctx: &Ctx) -> Result<Reply, Failure> {
     }
     let state = ctx.present_state().await?;
     if !state.scheduler_config().pause_eval_broker {
-        return Err(Failure::bad("the eval broker must be paused first: floe operator scheduler set-config -pause-eval-broker=true"));
+        return Err(Failure::bad(
+            "the eval broker is enabled, and must be paused first: floe operator scheduler set-config -pause-eval-broker=true",
+        ));
     }
     for id in &eval_ids {
         if !state.is_eval_deletable(state.eval(id).ok_or_else(|| Failure::not_found("eval"))?) {

@@ -37,6 +37,9 @@ const TOPICS: &[(&str, Guard)] = &[
     ("NodePool", Guard::NodePool),
     ("ACLPolicy", Guard::Management),
     ("ACLToken", Guard::Management),
+    ("ACLRole", Guard::Management),
+    ("ACLAuthMethod", Guard::Management),
+    ("ACLBindingRule", Guard::Management),
 ];
 
 fn guards(topic: &str) -> impl Iterator<Item = Guard> {

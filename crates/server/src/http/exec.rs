@@ -58,7 +58,13 @@ const ASKED_BY: &str = "x-floe-asked-by";
 type Output = BoxStream<'static, Result<ExecOutput, String>>;
 
 /// Answers a request for `alloc`, which is a websocket's beginning, or comes from a server.
-pub(super) async fn answer(agent: Agent, request: Request, alloc: String, who: Who) -> Result<Response, Failure> {
+pub(super) async fn answer(
+    agent: Agent,
+    request: Request,
+    alloc: String,
+    who: Who,
+    record: super::audit::Record,
+) -> Result<Response, Failure> {
     let query = Query::parse(request.uri().query().unwrap_or("")).map_err(Failure::bad)?;
     let handshake = query.flag("ws_handshake").map_err(Failure::bad)?;
     if !handshake {
@@ -81,7 +87,12 @@ pub(super) async fn answer(agent: Agent, request: Request, alloc: String, who: W
     let (to_program, input) = mpsc::channel(WAITING);
     let input = stream::unfold(input, |mut input| async move { Some((input.recv().await?, input)) }).boxed();
     if handshake {
-        return Ok(upgrade.on_upgrade(move |socket| shake_hands(socket, agent, (wish, who), (to_program, input))));
+        return Ok(upgrade.on_upgrade(move |socket| shake_hands(socket, agent, (wish, who, record), (to_program, input))));
+    }
+    if agent.server.as_ref().is_some_and(|server| server.view().alloc(&wish.alloc).is_none()) {
+        // Nomad's clients expect this in a close frame.
+        let message = format!("Unknown allocation {:?}", wish.alloc.as_str());
+        return Ok(upgrade.on_upgrade(async move |socket| close(socket, &message).await));
     }
     // Before the upgrade, so that what goes wrong is an answer like others.
     let output = begin(&agent, wish, input).await?;
@@ -195,7 +206,7 @@ fn lines<T: DeserializeOwned + Send + 'static>(body: Body) -> impl futures::Stre
 async fn shake_hands(
     mut socket: WebSocket,
     agent: Agent,
-    (wish, who): (ExecRequest, Who),
+    (wish, who, mut record): (ExecRequest, Who, super::audit::Record),
     (to_program, input): (mpsc::Sender<ExecInput>, BoxStream<'static, ExecInput>),
 ) {
     let first = tokio::time::timeout(HANDSHAKE, socket.recv()).await.ok().flatten();
@@ -209,9 +220,12 @@ async fn shake_hands(
     let shown = hello.get("auth_token").and_then(serde_json::Value::as_str).filter(|token| !token.is_empty());
     let allowed = async {
         let who = if shown.is_some() { Who::shows(&agent, shown).await? } else { who };
+        record.caller(&agent, &who);
         check_exec(&agent, &who, &wish.alloc)
     };
-    if let Err(failure) = allowed.await {
+    let allowed = allowed.await;
+    record.finish(allowed.as_ref().map_or_else(Failure::status, |()| StatusCode::SWITCHING_PROTOCOLS));
+    if let Err(failure) = allowed {
         return close(socket, &failure.to_string()).await;
     }
     match begin(&agent, wish, input).await {

@@ -27,7 +27,7 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let current = find(&state, &key)?;
     let is_repeated = ctx.request.as_ref().is_some_and(|request| state.request(&request.id).is_some());
     if let Some(expected) = request.enforce_prior_version.filter(|expected| *expected != current.version && !is_repeated) {
-        return Err(Failure::bad(format!("the current job version is {}, not the enforced version {expected}", current.version)));
+        return Err(Failure::bad(format!("enforcing version {expected}: the current job version is {}", current.version)));
     }
     if version == current.version {
         return Err(Failure::bad(format!("version {version} is already the current version")));

@@ -2,6 +2,7 @@
 
 use super::{
     Ctx,
+    access::Who,
     answer::{Failure, Reply},
     page::Order,
 };
@@ -12,7 +13,7 @@ use floe_api::types::{
     JobVersionsResponse, JobsParseRequest,
 };
 use floe_model::{EvalId, Job, JobKey, Namespace, TaskGroup, acl::Capability, canonical, wire};
-use floe_state::{Change, Command, Outcome, State, Table, command::RegisterJob};
+use floe_state::{Change, Command, Outcome, State, Table, command::RegisterJob, rollout::RolloutChange};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
@@ -26,6 +27,8 @@ impl Ctx {
         JobKey { namespace: self.query.namespace(), id: id.into() }
     }
 }
+
+const MAX_EVAL_PRIORITY: u64 = 100;
 
 /// What the counts of a job follow from.
 const SUMMARY_TABLES: &[Table] = &[Table::Jobs, Table::Allocs, Table::Evals];
@@ -91,14 +94,17 @@ pub(super) async fn register(ctx: &Ctx, path_id: Option<String>) -> Result<Reply
     super::scheduler_config::check_accepts_jobs(ctx)?;
     let decoded = ctx.decode::<JobRegisterRequest>()?;
     let request = decoded.value;
-    if request.preserve_resources {
-        return Err(Failure::bad("not supported yet: PreserveResources"));
-    }
     let mut job = submitted(ctx, request.job, request.namespace, path_id)?;
     if request.preserve_counts {
         admission::preserve_counts(&mut job, &ctx.server()?.view());
     }
+    if request.preserve_resources {
+        admission::preserve_resources(&mut job, &ctx.present_state().await?);
+    }
     let mut warnings = admit(ctx, &mut job, &decoded.unknown).await?;
+    if let Who::Holder(_, Some(token)) | Who::Operator(Some(token)) = &ctx.who {
+        job.nomad_token_id.clone_from(&token.accessor);
+    }
     let wanted = job.clone();
     let command = RegisterJob {
         job: Box::new(job),
@@ -148,7 +154,12 @@ pub(super) fn parse(ctx: &Ctx) -> Result<Reply, Failure> {
     if request.canonicalize {
         canonical::canonicalize(&mut job);
     }
-    Reply::plain(&job)
+    // Clients tell these fields from their defaults by null.
+    let mut shown = serde_json::json!(job);
+    for field in ["Namespace", "Region", "NodePool"] {
+        shown.get_mut(field).filter(|value| **value == "").map(serde_json::Value::take);
+    }
+    Reply::plain(&shown)
 }
 
 pub(super) fn validate(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -167,7 +178,7 @@ pub(super) fn validate(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
-    ctx.read(Change::Job(key.clone()), "job", |state| state.job(&key).map(|j| (j.modify_index, j.clone()))).await
+    ctx.read(Change::Job(key.clone()), "job", |state| state.job(&key).map(|j| (j.modify_index, super::scaling::with_policies(j)))).await
 }
 
 pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -176,14 +187,21 @@ pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     if ctx.query.flag("global").map_err(Failure::bad)? {
         return Err(Failure::bad("not supported yet: query parameter global"));
     }
-    if ctx.query.number("eval_priority").map_err(Failure::bad)?.is_some_and(|p| p > 0) {
-        return Err(Failure::bad("not supported yet: query parameter eval_priority"));
-    }
     let key = ctx.job_key(&id);
     if purge {
         ctx.check_capability(&key.namespace, Capability::PurgeJob)?;
     }
-    match ctx.delete(Command::DeregisterJob { key, purge, no_shutdown_delay }).await? {
+    let command = match ctx.query.number("eval_priority").map_err(Failure::bad)?.unwrap_or(0) {
+        0 => Command::DeregisterJob { key, purge, no_shutdown_delay },
+        priority @ ..=MAX_EVAL_PRIORITY => Command::Rollout(Box::new(RolloutChange::DeregisterJob {
+            key,
+            purge,
+            no_shutdown_delay,
+            eval_priority: priority.cast_signed(),
+        })),
+        _ => return Err(Failure::bad(format!("eval_priority must be between 1 and {MAX_EVAL_PRIORITY}"))),
+    };
+    match ctx.delete(command).await? {
         (index, Some(outcome)) => deregistered(outcome, index),
         (index, None) => Reply::written(&JobDeregisterResponse { index, ..JobDeregisterResponse::default() }, index),
     }
@@ -192,7 +210,7 @@ pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 pub(super) async fn evaluate(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
     let command = if !ctx.body.is_empty() && ctx.decode::<floe_api::types::JobEvaluateRequest>()?.value.eval_options.force_reschedule {
-        Command::Rollout(Box::new(floe_state::rollout::RolloutChange::ForceReschedule(key)))
+        Command::Rollout(Box::new(RolloutChange::ForceReschedule(key)))
     } else {
         Command::EvaluateJob { key }
     };

@@ -51,6 +51,13 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
             sample("nomad_nomad_heartbeat_active", "Nodes whose heartbeats this leader tracks", counts.watched_nodes),
         ]);
         samples.extend(server.snapshots().into_iter().flat_map(|(target, status)| of_snapshots(target, status, server.now())));
+        let writes = server.writes();
+        samples.push(sample(
+            "nomad_raft_commitTime_count",
+            "Writes that this server has committed for API callers and nodes",
+            writes.count,
+        ));
+        samples.push(sample("nomad_raft_commitTime_sum", "Milliseconds that those writes took in total", writes.total.as_millis()));
         samples.push(sample("floe_root_keys", "Root keys in the keyring", server.view().root_keys().count()));
         samples.push(sample("floe_root_keys_closed", "Root keys that this server cannot decrypt", server.root_keys().closed().len()));
         let status = server.consensus().status();
@@ -70,7 +77,7 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
         samples.extend(node.usage_samples(&is_visible).await);
     }
     if !is_prometheus {
-        return Reply::plain(&summary(samples));
+        return Reply::plain(&summary(samples, ctx.agent.server.as_ref().map(crate::Server::writes)));
     }
     let text = render(samples).map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("write metrics: {e}")))?;
     Ok(Reply::Raw(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()))
@@ -148,12 +155,15 @@ fn dotted(name: &str) -> String {
     COMPOUNDS.iter().fold(name.replace('_', "."), |name, word| name.replace(word, &format!("{}_", word.trim_end_matches('.'))))
 }
 
-/// The JSON form. Every metric is a gauge.
-fn summary(samples: Vec<Sample>) -> serde_json::Value {
+/// The JSON form. Every metric is a gauge, and writes also appear as a counter and a timer, both since the agent started.
+fn summary(samples: Vec<Sample>, writes: Option<crate::server::Writes>) -> serde_json::Value {
     let gauge = |s: Sample| json!({ "Name": dotted(s.name), "Value": s.value, "Labels": BTreeMap::from_iter(s.labels) });
     let now = Timestamp(floe_model::Nanos::from_std(std::time::UNIX_EPOCH.elapsed().unwrap_or_default()).0);
     let gauges: Vec<_> = samples.into_iter().map(gauge).collect();
-    json!({ "Timestamp": now, "Gauges": gauges, "Points": [], "Counters": [], "Samples": [] })
+    let aggregate = |name: &str, count: u64, sum: f64| json!({"Name": name, "Count": count, "Sum": sum, "Mean": sum / count.max(1) as f64, "Labels": {}});
+    let counters = Vec::from_iter(writes.map(|writes| aggregate("nomad.raft.apply", writes.count, writes.count as f64)));
+    let timers = Vec::from_iter(writes.map(|writes| aggregate("nomad.raft.commitTime", writes.count, writes.total.as_secs_f64() * 1e3)));
+    json!({ "Timestamp": now, "Gauges": gauges, "Points": [], "Counters": counters, "Samples": timers })
 }
 
 fn render(samples: Vec<Sample>) -> Result<String, std::fmt::Error> {

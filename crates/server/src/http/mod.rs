@@ -5,12 +5,14 @@
 //! something newer; answers are compressed when asked for. An agent that is no server passes what it cannot answer on to one.
 
 mod access;
-mod acl;
+pub(crate) mod acl;
 mod act;
 mod actions;
 mod agent;
 mod allocs;
 mod answer;
+mod audit;
+mod auth_methods;
 mod authority;
 mod blocking;
 mod builds;
@@ -29,16 +31,21 @@ pub(crate) mod identity;
 mod job_versions;
 mod jobs;
 mod keyring;
+mod locks;
+mod login;
 mod logs;
 mod metadata;
 mod metrics;
+mod monitor;
 mod nodes;
+mod one_time;
 mod openapi;
 mod operator;
 mod packages;
 mod page;
 mod plan;
 pub(crate) mod proxy;
+mod roles;
 mod rollouts;
 mod scaling;
 mod scheduler_config;
@@ -54,6 +61,7 @@ mod variables;
 mod viewer;
 mod volumes;
 mod waiting;
+mod workers;
 
 use crate::{
     reload::Reloads,
@@ -127,7 +135,11 @@ pub fn router(agent: Agent) -> Router {
 
 /// (The router answers HEAD with the head of what GET answers.)
 async fn entry(State(agent): State<Agent>, request: Request) -> Response {
-    dispatch(agent, request).await.unwrap_or_else(Failure::into_response)
+    let (mut record, method, uri) = (audit::Record::begin(&agent, &request), request.method().clone(), request.uri().clone());
+    let response = dispatch(agent, request, &mut record).await.unwrap_or_else(Failure::into_response);
+    tracing::debug!(%method, path = uri.path(), status = response.status().as_u16(), "request complete");
+    record.finish(response.status());
+    response
 }
 
 /// A request, taken apart.
@@ -146,7 +158,7 @@ pub(crate) struct Ctx {
     capability: Option<Capability>,
 }
 
-async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failure> {
+async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record) -> Result<Response, Failure> {
     access::strip(&agent, &mut request);
     let method =
         Method::parse(request.method().as_str()).ok_or_else(|| Failure::text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed"))?;
@@ -163,9 +175,11 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
             Failure::text(StatusCode::NOT_IMPLEMENTED, unsupported::message(request.method().as_str(), uri.path()))
         }
     })?;
+    record.route(&route);
     let need = need_of(&route);
     // Who is well is told to everybody, also when nobody can say whose a token is.
     let who = if need.permission == Permission::Public { Who::Unknown } else { Who::asks(&agent, Shown::by(&request)).await? };
+    record.caller(&agent, &who);
     let connection = request.extensions().get::<Arc<crate::serve::Activity>>().cloned();
     if let (Some(connection), Who::Operator(_) | Who::Holder(_, Some(_)) | Who::Workload(..)) = (&connection, &who) {
         connection.authenticate();
@@ -186,7 +200,7 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
     }
     if let Route::ExecAllocation(id) = route {
         // Its body, if it has one, goes on for as long as the program does.
-        return exec::answer(agent, request, id, who).await;
+        return exec::answer(agent, request, id, who, record.fork()).await;
     }
     let query = Query::parse(&consul::query(&uri)).map_err(Failure::bad)?;
     // Every workload identity may discover services.
@@ -212,6 +226,7 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
     let credentials = Shown::by(&request);
     let passed_on = request.headers().contains_key(proxy::PASSED_ON);
     let body = read_body(request.into_body(), route.max_body()).await?;
+    record.body(&body);
     let request = request_id(token, &route, request_line, &body)?;
     let ctx = Ctx { agent, query, credentials, body, request, passed_on, who, capability };
     let pretty = ctx.query.flag("pretty").map_err(Failure::bad)?;

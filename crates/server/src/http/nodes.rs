@@ -5,7 +5,7 @@ use super::{
     answer::{Failure, Reply},
     page::Order,
 };
-use floe_api::types::{NodeDrainRequest, NodeEligibilityRequest, NodeListStub, NodeUpdateResponse};
+use floe_api::types::{NodeDetails, NodeDrainRequest, NodeEligibilityRequest, NodeListStub, NodeUpdateResponse};
 use floe_model::{JobType, Node, NodeId, NodeStatus, node::SchedulingEligibility};
 use floe_state::{Change, Command, Outcome, State, Table, command::NodeStatusUpdate, drain::DrainChange};
 use std::{collections::BTreeSet, sync::Arc};
@@ -31,7 +31,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = NodeId::from(id);
-    ctx.read(Change::Node(id.clone()), "node", |state| state.node(&id).map(|n| (n.modify_index, n.clone()))).await
+    ctx.read(Change::Node(id.clone()), "node", |state| state.node(&id).map(|n| (n.modify_index, NodeDetails((**n).clone())))).await
 }
 
 /// Begins or ends a drain.

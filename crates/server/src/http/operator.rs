@@ -11,7 +11,7 @@ use floe_api::types::{
 };
 use floe_consensus::{ChangeError, Consensus, Member, ServerAddress, ServerId, Status};
 use floe_control::autopilot;
-use floe_model::{Nanos, Timestamp};
+use floe_model::{Nanos, Timestamp, acl::TextDuration};
 use floe_state::{Command, tokens::JoinRole};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -21,6 +21,18 @@ const TOKEN_LIFETIME: Nanos = Nanos::from_mins(60);
 const HEAR_OF_LEADER: Duration = Duration::from_secs(2);
 /// How long a token may count.
 const MAX_TOKEN_LIFETIME: Nanos = Nanos::from_mins(30 * 24 * 60);
+
+pub(super) fn autopilot_config(ctx: &Ctx) -> Result<Reply, Failure> {
+    let config = &ctx.server()?.config().autopilot;
+    Reply::plain(&floe_api::types::AutopilotConfig {
+        cleanup_dead_servers: config.cleanup_dead_servers,
+        last_contact_threshold: TextDuration(config.last_contact_threshold),
+        max_trailing_logs: config.max_trailing_logs,
+        min_quorum: config.min_quorum as u64,
+        server_stabilization_time: TextDuration(config.server_stabilization_time),
+        dead_server_timeout: TextDuration(config.dead_after),
+    })
+}
 
 /// The membership as this server knows it.
 pub(super) fn configuration(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -53,7 +65,8 @@ fn named(ctx: &Ctx) -> Result<Option<Member>, Failure> {
     let members = ctx.server()?.consensus().members();
     let unknown = |what: &str| {
         let known: Vec<String> = members.iter().map(|m| format!("{} ({} at {})", m.id, m.address.name, m.address.rpc)).collect();
-        Failure::bad(format!("no server {what:?} in the cluster; its members are: {}", known.join(", ")))
+        let field = if given("id").is_some() { "id" } else { "address" };
+        Failure::bad(format!("{field} {what:?} was not found in the Raft configuration; its members are: {}", known.join(", ")))
     };
     match (given("id"), given("address")) {
         (None, None) => Ok(None),
@@ -166,7 +179,8 @@ pub(super) async fn transfer(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 fn failure(error: ChangeError) -> Failure {
-    Failure::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+    let impossible = matches!(error, ChangeError::NotMember { .. } | ChangeError::NotVoter { .. } | ChangeError::LastVoter { .. });
+    Failure::text(if impossible { StatusCode::BAD_REQUEST } else { StatusCode::INTERNAL_SERVER_ERROR }, error.to_string())
 }
 
 /// A token that lets one machine join.

@@ -165,7 +165,14 @@ impl Ctx {
     ) -> Result<Reply, Failure> {
         let page = Page::parse(&self.query, order)?;
         let topics = tables.iter().copied().map(Topic::Table).collect();
-        let (state, meta) = self.state_after(topics, |state| tables.iter().map(|t| state.table_index(*t)).max().unwrap_or(0)).await?;
+        let (state, mut meta) = self.state_after(topics, |state| tables.iter().map(|t| state.table_index(*t)).max().unwrap_or(0)).await?;
+        // Nomad reports zero before the first evaluation or allocation. A caller that may block gets 1, with which its next request waits.
+        if let [table @ (Table::Evals | Table::Allocs)] = tables
+            && state.table_index(*table) == 0
+            && ["index", "wait"].iter().all(|name| self.query.get(name).is_none())
+        {
+            meta.index = 0;
+        }
         let rows = rows(&state).map_err(|failure| failure.with_meta(meta))?;
         let cut = || page.cut(rows, |row| show(&state, row));
         let (rows, next) = if page.filter.is_some() { aside(cut)? } else { cut()? };

@@ -59,6 +59,17 @@ impl OfGroup {
     }
 }
 
+/// A job with the IDs and targets of its policies, which are derived and not stored.
+pub(super) fn with_policies(job: &Arc<Job>) -> Arc<Job> {
+    let mut shown = job.clone();
+    for (position, row) in job.task_groups.iter().enumerate().filter_map(|(position, group)| Some((position, OfGroup::new(job, group)?))) {
+        if let Some(group) = Arc::make_mut(&mut shown).task_groups.get_mut(position) {
+            group.scaling = Some(row.policy);
+        }
+    }
+    shown
+}
+
 /// The id of a group's policy. It follows from whose it is, so that it stays when the policy changes.
 pub(super) fn policy_id(job: &JobKey, group: &str) -> String {
     let hash = Sha256::digest(format!("{}\0{}\0{group}", job.namespace, job.id));
@@ -124,6 +135,9 @@ fn status_of(state: &State, job: &Job) -> JobScaleStatus {
 pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     super::scheduler_config::check_accepts_jobs(ctx)?;
     let JobScaleRequest { count, mut target, message, error, meta, policy_override, job_modify_index } = ctx.decode()?.value;
+    if id.is_empty() {
+        return Err(Failure::bad("missing job ID"));
+    }
     if policy_override {
         return Err(Failure::bad("not supported yet: PolicyOverride"));
     }

@@ -39,16 +39,21 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn read(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
-    if ctx.query.get("choose").is_some() {
-        return Err(Failure::bad("not supported yet: query parameter choose"));
-    }
+    let choice = ctx.query.get("choose").filter(|text| !text.is_empty()).map(|text| {
+        let parsed = text.split_once('|').and_then(|(count, key)| Some((count.parse::<usize>().ok()?, key)));
+        parsed.ok_or_else(|| Failure::bad(format!("query parameter choose: {text:?} is not COUNT|KEY")))
+    });
+    let choice = choice.transpose()?;
     let namespace = ctx.query.namespace();
     instances(ctx, |state| {
-        Ok(if namespace == "*" {
+        let all: Vec<Arc<ServiceRegistration>> = if namespace == "*" {
             state.services().filter(|s| s.service_name == name && ctx.may_see(&s.namespace)).cloned().collect()
         } else {
             state.resolve_service(&namespace, &name)
-        })
+        };
+        let Some((count, key)) = choice else { return Ok(all) };
+        let all: Vec<_> = all.iter().map(|instance| (**instance).clone()).collect();
+        Ok(floe_template::choose(&all, count, key).into_iter().cloned().map(Arc::new).collect())
     })
     .await
 }

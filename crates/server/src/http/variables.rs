@@ -3,6 +3,7 @@
 use super::{
     Ctx,
     answer::{Failure, Meta, Reply},
+    locks,
     page::{Key, Order, Row},
 };
 use crate::{Server, keyring::NO_KEK, server::ServerError};
@@ -10,7 +11,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use floe_api::types::{self, VariableMetadata};
+use floe_api::types::{self, VariableLock, VariableMetadata};
 use floe_keyring::RootKey;
 use floe_model::{
     KeyId, Sealed, StringMap, Variable, VariableKey,
@@ -20,6 +21,7 @@ use floe_model::{
 use floe_state::{
     Change, Command, Outcome, State, Table, Topic,
     command::Refusal,
+    locks::LockChange,
     variables::{VariableChange, VariableRefusal},
 };
 use std::{sync::Arc, time::Duration};
@@ -34,7 +36,7 @@ impl Row for Arc<Variable> {
     }
 }
 
-fn metadata(row: &Variable) -> VariableMetadata {
+pub(super) fn metadata(row: &Variable) -> VariableMetadata {
     VariableMetadata {
         namespace: row.key.namespace.clone(),
         path: row.key.path.clone(),
@@ -42,6 +44,7 @@ fn metadata(row: &Variable) -> VariableMetadata {
         modify_index: row.modify_index,
         create_time: row.create_time,
         modify_time: row.modify_time,
+        lock: None,
     }
 }
 
@@ -49,10 +52,15 @@ fn metadata(row: &Variable) -> VariableMetadata {
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let rows = |state: &State| {
         let wanted = state.variables().filter(|v| ctx.wants_namespace(&v.key.namespace) && ctx.wants_id(&v.key.path));
-        let wanted = wanted.filter(|v| ctx.may_list_variable(&v.key.namespace, &v.key.path));
+        // Variables without a namespace are internal.
+        let wanted = wanted.filter(|v| !v.key.namespace.is_empty() && ctx.may_list_variable(&v.key.namespace, &v.key.path));
         Ok(wanted.cloned().collect())
     };
-    ctx.list(&[Table::Variables], Order::Id, rows, |_, row: &Arc<Variable>| metadata(row)).await
+    ctx.list(&[Table::Variables], Order::Id, rows, |state, row: &Arc<Variable>| VariableMetadata {
+        lock: locks::visible(ctx, state, &row.key),
+        ..metadata(row)
+    })
+    .await
 }
 
 pub(super) async fn read(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
@@ -60,7 +68,10 @@ pub(super) async fn read(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
     let index = |state: &State| state.variable(&key).map_or_else(|| state.table_index(Table::Variables), |row| row.modify_index);
     let (state, meta) = ctx.state_after(vec![Topic::Row(Change::Variable(key.clone()))], index).await?;
     match state.variable(&key) {
-        Some(row) => Reply::read(&opened(ctx.server()?, row).await?, meta),
+        Some(row) => {
+            let lock = locks::visible(ctx, &state, &key).map(|lock| serde_json::json!(lock));
+            Reply::read(&types::Variable { lock, ..opened(ctx.server()?, row).await? }, meta)
+        }
         None => Err(Failure::not_found(WHAT).with_meta(meta)),
     }
 }
@@ -72,9 +83,7 @@ pub(super) async fn put(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
     }
     let wish = decoded.value;
     let check_index = check_index(ctx)?;
-    if wish.lock.is_some() {
-        return Err(Failure::bad("not supported yet: Lock"));
-    }
+    let lock = locks::given(wish.lock)?;
     if !wish.path.is_empty() && wish.path != path {
         return Err(Failure::bad(format!("the path {:?} in the body does not match the request path {path:?}", wish.path)));
     }
@@ -90,28 +99,47 @@ pub(super) async fn put(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
         _ => {}
     }
     ctx.check_variable(&key.namespace, &key.path, VariableCapability::Write)?;
+    if let Some(operation) = locks::operation(ctx)? {
+        return locks::operate(ctx, operation, key, lock, wish.items).await;
+    }
+    if lock.id.is_empty() && lock != VariableLock::default() {
+        return Err(Failure::bad("Lock has no ID: to take a lock, add the query parameter lock-acquire"));
+    }
     check_items(&wish.items).map_err(Failure::bad)?;
     let server = ctx.server()?;
     let items = seal(server, &key, &wish.items).await?;
-    let change = VariableChange::Put { key: key.clone(), items, check_index };
-    let (index, outcome) = match write(ctx, change).await {
+    let command = if lock.id.is_empty() {
+        Command::Variable(Box::new(VariableChange::Put { key: key.clone(), items, check_index }))
+    } else {
+        Command::Lock(Box::new(LockChange::Put(key.clone(), lock.id, items, check_index)))
+    };
+    commit(ctx, command, key, wish.items, None).await
+}
+
+/// Writes a variable, and responds with it, or with the one that is in the way.
+pub(super) async fn commit(
+    ctx: &Ctx,
+    command: Command,
+    key: VariableKey,
+    items: StringMap,
+    lock: Option<VariableLock>,
+) -> Result<Reply, Failure> {
+    let (index, outcome) = match write(ctx, command).await {
         Err(Refused::Conflict(failure)) => return conflict(ctx, &key, failure).await,
         Err(Refused::Other(failure)) => return Err(failure),
         Ok(written) => written,
     };
-    let Outcome::Variable { create_index, create_time, modify_time } = outcome else {
-        return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("unexpected outcome of a variable update: {outcome:?}")));
-    };
+    let Outcome::Variable { create_index, create_time, modify_time } = outcome else { return Err(Failure::not_found(WHAT)) };
+    let lock = lock.map(|lock| serde_json::json!(lock));
     let VariableKey { namespace, path } = key;
-    let written =
-        types::Variable { namespace, path, create_index, modify_index: index, create_time, modify_time, items: wish.items, lock: None };
+    let written = types::Variable { namespace, path, create_index, modify_index: index, create_time, modify_time, items, lock };
     Reply::written(&written, index)
 }
 
 pub(super) async fn delete(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
     let key = key(ctx, path)?;
     let change = VariableChange::Delete { key: key.clone(), check_index: check_index(ctx)? };
-    let index = match write(ctx, change).await {
+    let index = match write(ctx, Command::Variable(Box::new(change))).await {
         Err(Refused::Conflict(failure)) => return conflict(ctx, &key, failure).await,
         Err(Refused::Other(failure)) => return Err(failure),
         Ok((index, _)) => index,
@@ -122,11 +150,6 @@ pub(super) async fn delete(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
 }
 
 fn key(ctx: &Ctx, path: String) -> Result<VariableKey, Failure> {
-    for name in ["lock-acquire", "lock-renew", "lock-release"] {
-        if ctx.query.get(name).is_some() {
-            return Err(Failure::bad(format!("not supported yet: query parameter {name}")));
-        }
-    }
     check_path(&path).map_err(Failure::bad)?;
     let namespace = ctx.query.namespace();
     if namespace == "*" {
@@ -146,11 +169,13 @@ enum Refused {
     Other(Failure),
 }
 
-async fn write(ctx: &Ctx, change: VariableChange) -> Result<(u64, Outcome), Refused> {
-    let command = ctx.once(Command::Variable(Box::new(change)));
+async fn write(ctx: &Ctx, command: Command) -> Result<(u64, Outcome), Refused> {
+    let command = ctx.once(command);
     let server = ctx.server().map_err(Refused::Other)?;
     server.propose(command).await.map_err(|error| match &error {
-        ServerError::Refused(Refusal::Variable(VariableRefusal::Conflict { .. })) => Refused::Conflict(error.into()),
+        ServerError::Refused(Refusal::Variable(VariableRefusal::Conflict { .. } | VariableRefusal::Locked | VariableRefusal::NotHeld)) => {
+            Refused::Conflict(error.into())
+        }
         _ => Refused::Other(error.into()),
     })
 }
@@ -164,7 +189,9 @@ async fn conflict(ctx: &Ctx, key: &VariableKey, failure: Failure) -> Result<Repl
         Some(row) => opened(server, row).await.map_err(|_| failure)?,
         None => types::Variable { namespace: key.namespace.clone(), path: key.path.clone(), ..types::Variable::default() },
     };
-    Ok(Reply::plain(&shown)?.with_status(StatusCode::CONFLICT))
+    // An empty lock tells a held lock from a wrong index, without revealing its ID.
+    let lock = server.view().lock(key, server.now()).map(|_| serde_json::json!(VariableLock::default()));
+    Ok(Reply::plain(&types::Variable { lock, ..shown })?.with_status(StatusCode::CONFLICT))
 }
 
 /// How long a request waits for the cluster's first root key, or until this server has opened one that is new.
@@ -172,7 +199,7 @@ const KEY_WAIT: Duration = Duration::from_secs(5);
 /// How often it looks.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-async fn seal(server: &Server, key: &VariableKey, items: &StringMap) -> Result<Sealed, Failure> {
+pub(super) async fn seal(server: &Server, key: &VariableKey, items: &StringMap) -> Result<Sealed, Failure> {
     let active = wait_for_key(server, |state| state.active_root_key().map(|active| active.id.clone())).await?;
     active.seal(&key.context(), &variable::pack(items)).map_err(|error| internal(error.to_string()))
 }
@@ -218,7 +245,7 @@ async fn opened(server: &Server, row: &Variable) -> Result<types::Variable, Fail
 }
 
 fn shown(row: &Variable, items: StringMap) -> types::Variable {
-    let VariableMetadata { namespace, path, create_index, modify_index, create_time, modify_time } = metadata(row);
+    let VariableMetadata { namespace, path, create_index, modify_index, create_time, modify_time, .. } = metadata(row);
     types::Variable { namespace, path, create_index, modify_index, create_time, modify_time, items, lock: None }
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Desk {
     is_broker_paused: bool,
     heartbeats: Heartbeats,
     rolling: Rolling,
-    idle_workers: VecDeque<(&'static [JobType], oneshot::Sender<Delivery>)>,
+    idle_workers: VecDeque<(Arc<[JobType]>, oneshot::Sender<Delivery>)>,
     commands: mpsc::Sender<Command>,
     nodes: usize,
     /// When this desk began: see [`Desk::steady`].
@@ -245,7 +245,7 @@ impl Desk {
             if reply.is_closed() {
                 continue;
             }
-            match self.broker.dequeue(types, steady) {
+            match self.broker.dequeue(&types, steady) {
                 Some(delivery) => {
                     let (id, token) = (delivery.eval.id.clone(), delivery.token);
                     if reply.send(delivery).is_err() {

@@ -27,7 +27,7 @@ const COLLECT_EVERY: Duration = Duration::from_secs(5 * 60);
 
 /// What is asked of the leader.
 pub(crate) enum Request {
-    Dequeue { types: &'static [JobType], reply: oneshot::Sender<Delivery> },
+    Dequeue { types: Arc<[JobType]>, reply: oneshot::Sender<Delivery> },
     Ack { eval: EvalId, token: u64 },
     Reblock { eval: Arc<Evaluation>, token: u64 },
     Nack { eval: EvalId, token: u64 },
@@ -59,7 +59,7 @@ impl LeaderHandle {
     }
 
     /// The next evaluation, once there is one. `None` when leadership changed: ask again.
-    pub(crate) async fn dequeue(&self, types: &'static [JobType]) -> Option<Delivery> {
+    pub(crate) async fn dequeue(&self, types: Arc<[JobType]>) -> Option<Delivery> {
         self.ask(|reply| Request::Dequeue { types, reply }).await
     }
     pub(crate) async fn ack(&self, delivery: &Delivery) {

@@ -244,7 +244,7 @@ async fn tokens_come_and_go_and_their_secrets_are_shown_once() {
     assert_eq!((first["Type"].as_str(), first["Name"].as_str()), (Some("management"), Some("Bootstrap Token")));
     world.send_as("PUT", "/v1/acl/bootstrap", OPERATOR, &Value::Null).await.fails_with(400, "ACL bootstrap already done");
     let own = world.send_as("GET", "/v1/acl/token/self", secret, &Value::Null).await.ok();
-    assert_eq!((&own["AccessorID"], own["SecretID"].as_str()), (&first["AccessorID"], Some("")));
+    assert_eq!((&own["AccessorID"], own["SecretID"].as_str()), (&first["AccessorID"], Some(secret)));
     assert!(!String::from_utf8_lossy(&world.server.view().encode()).contains(secret), "the servers do not have it");
     let bearer = Request::get("/v1/jobs").header("Authorization", format!("Bearer {secret}")).body(Body::empty()).unwrap();
     world.send(bearer).await.ok();
@@ -254,7 +254,7 @@ async fn tokens_come_and_go_and_their_secrets_are_shown_once() {
         (json!({ "Type": "management", "Policies": ["a"] }), "cannot have policies"),
         (json!({ "Type": "management", "ExpirationTTL": "30s" }), "TTL must be between"),
         (json!({ "Type": "management", "AccessorID": "x" }), "omit them"),
-        (json!({ "Type": "client", "Roles": [{ "Name": "a" }] }), "not supported yet: Roles"),
+        (json!({ "Type": "client", "Roles": [{ "Name": "a" }] }), "there is no ACL role \"a\""),
     ] {
         world.send_as("PUT", "/v1/acl/token", secret, &body).await.fails_with(400, why);
     }

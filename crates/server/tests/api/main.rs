@@ -3,12 +3,16 @@
 
 mod access;
 mod agent;
+mod audit;
+mod auth;
 mod blocking;
 mod client;
 mod events;
 mod identity;
 mod keyring;
 mod lists;
+mod locks;
+mod login;
 mod nomad_clients;
 mod objects;
 mod plan;

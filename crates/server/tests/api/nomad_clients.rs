@@ -118,3 +118,79 @@ async fn a_route_without_meaning_gives_the_reason() {
     world.get("/v1/agent/keyring/list").await.fails_with(501, "no gossip protocol");
     world.end().await;
 }
+
+#[tokio::test]
+async fn an_empty_list_has_index_zero_only_for_callers_that_do_not_block() {
+    let world = World::new().await;
+    for (path, index) in
+        [("evaluations", "0"), ("allocations", "0"), ("evaluations?index=0", "1"), ("allocations?wait=1s", "1"), ("nodes", "1")]
+    {
+        assert_eq!(world.get(&format!("/v1/{path}")).await.header("x-nomad-index"), Some(index), "{path}");
+    }
+    world.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_shows_its_submitter_and_the_ids_of_its_policies() {
+    let (world, mut job) = (World::guarded(OPERATOR).await, web());
+    let token = world.as_operator("PUT", "/v1/acl/token", &json!({"Type": "management"})).await;
+    job["TaskGroups"][0]["Scaling"] = json!({"Max": 3, "Policy": {"for": "another autoscaler"}});
+    world.send_as("PUT", "/v1/jobs", token["SecretID"].as_str().unwrap(), &json!({"Job": job})).await.ok();
+    let shown = world.as_operator("GET", "/v1/job/web", &Value::Null).await;
+    let listed = world.as_operator("GET", "/v1/scaling/policies", &Value::Null).await;
+    assert_eq!(shown["NomadTokenID"], token["AccessorID"]);
+    assert_eq!(["ID", "Target"].map(|field| &shown["TaskGroups"][0]["Scaling"][field]), [&listed[0]["ID"], &listed[0]["Target"]]);
+    world.as_operator("PUT", "/v1/jobs", &json!({"Job": shown})).await;
+    assert_eq!(world.as_operator("GET", "/v1/job/web", &Value::Null).await["Version"], 0);
+    world.end().await;
+}
+
+#[tokio::test]
+async fn resources_are_preserved_and_a_stop_has_a_priority() {
+    let (world, mut job) = (World::full().await, web());
+    job["TaskGroups"][0]["Tasks"][0]["Resources"] = json!({"CPU": 50});
+    world.put("/v1/jobs", &json!({"Job": job, "PreserveResources": true})).await.ok();
+    assert_eq!(world.get("/v1/job/web").await.ok()["TaskGroups"][0]["Tasks"][0]["Resources"]["CPU"], 100);
+    world.delete("/v1/job/web?eval_priority=101").await.fails_with(400, "between 1 and 100");
+    let eval = world.delete("/v1/job/web?eval_priority=100").await.ok()["EvalID"].clone();
+    assert_eq!(world.get(&format!("/v1/evaluation/{}", eval.as_str().unwrap())).await.ok()["Priority"], 100);
+    world.end().await;
+}
+
+#[tokio::test]
+async fn a_line_feed_in_a_job_id_stays_inside_its_metric_label() {
+    let (world, mut job) = (World::new().await, web());
+    job["ID"] = json!("a\u{1b}b");
+    world.put("/v1/jobs", &json!({"Job": job})).await.fails_with(400, "control characters");
+    job["ID"] = json!("a\nb");
+    world.put("/v1/jobs", &json!({"Job": job})).await.ok();
+    assert!(world.get("/v1/metrics?format=prometheus").await.text().contains(r#"{job="a\nb","#));
+    world.end().await;
+}
+
+#[tokio::test]
+async fn workers_schedule_only_the_enabled_job_types() {
+    let world = World::new().await;
+    let configure = async |count: i64, types: Value| {
+        world.put("/v1/agent/schedulers/config", &json!({"num_schedulers": count, "enabled_schedulers": types})).await
+    };
+    configure(1025, json!(["batch"])).await.fails_with(400, "at most 1024");
+    assert_eq!(configure(2, json!(["batch"])).await.ok()["enabled_schedulers"], json!(["batch", "_core"]));
+    assert_eq!(world.get("/v1/agent/schedulers").await.ok()["schedulers"].as_array().unwrap().len(), 2);
+    let eval = world.put("/v1/jobs", &json!({"Job": web()})).await.ok()["EvalID"].clone();
+    let path = format!("/v1/evaluation/{}", eval.as_str().unwrap());
+    world.run(&crate::world::job("other", "batch", 1)).await;
+    assert_eq!(world.get(&path).await.ok()["Status"], "pending");
+    configure(1, json!(["service"])).await.ok();
+    world.wait(&path, |eval| eval["Status"] == "complete").await;
+    world.end().await;
+}
+
+#[tokio::test]
+async fn a_lone_server_passes_nomad_check_and_cannot_hand_over() {
+    let world = World::new().await;
+    let stats = &world.get("/v1/agent/self").await.ok()["stats"];
+    assert_eq!((&stats["nomad"]["server"], &stats["raft"]["num_peers"]), (&json!("true"), &json!("0")));
+    world.put("/v1/operator/raft/transfer-leadership", &json!(null)).await.fails_with(400, "it is the only voter");
+    world.end().await;
+}

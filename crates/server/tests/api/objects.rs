@@ -34,7 +34,6 @@ async fn what_does_not_exist_is_said_in_the_words_that_clients_match() {
         ("/v1/allocation/nope", "alloc not found"),
         ("/v1/allocation/nope/services", "alloc not found"),
         ("/v1/evaluation/nope", "eval not found"),
-        ("/v1/evaluation/nope/allocations", "eval not found"),
         ("/v1/deployment/nope", "deployment not found"),
         ("/v1/deployment/allocations/nope", "deployment not found"),
         ("/v1/node/nope", "node not found"),
@@ -47,6 +46,7 @@ async fn what_does_not_exist_is_said_in_the_words_that_clients_match() {
         assert_eq!(world.get(&format!("/v1/job/nope/{list}")).await.ok(), json!([]), "{list}");
     }
     assert_eq!(world.get("/v1/job/nope/deployment").await.ok(), json!(null));
+    assert_eq!(world.get("/v1/evaluation/nope/allocations").await.ok(), json!([]));
     assert_eq!(world.get("/v1/node/nope/allocations").await.ok(), json!([]));
     world.end().await;
 }
@@ -112,7 +112,9 @@ async fn services_are_read_the_way_proxies_do() {
         }
         assert_eq!((&instance["Port"], &instance["Datacenter"]), (&json!(8080), &json!("dc1")));
     }
-    world.get("/v1/service/www?choose=1|x").await.fails(400, "not supported yet: query parameter choose");
+    let chosen = world.get("/v1/service/www?choose=1%7Cx").await.column("ID");
+    assert_eq!((chosen.len(), &chosen), (1, &world.get("/v1/service/www?choose=1%7Cx").await.column("ID")));
+    world.get("/v1/service/www?choose=x").await.fails_with(400, "COUNT|KEY");
     // A service that loses its last instance is an empty list, with a newer index.
     let index = world.get("/v1/service/www").await.index();
     world.delete("/v1/job/web").await.ok();

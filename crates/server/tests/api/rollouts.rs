@@ -56,7 +56,7 @@ async fn a_tagged_version_is_kept_and_can_be_reverted_to() {
     for (body, cause) in [
         (json!({}), "JobVersion"),
         (json!({"JobVersion": 8}), "already the current"),
-        (json!({"JobVersion": 0, "EnforcePriorVersion": 7}), "enforced version 7"),
+        (json!({"JobVersion": 0, "EnforcePriorVersion": 7}), "enforcing version 7"),
         (json!({"JobVersion": 0, "JobID": "other"}), "does not match"),
     ] {
         world.put("/v1/job/j/revert", &body).await.fails_with(400, cause);

@@ -57,7 +57,7 @@ async fn what_cannot_run_is_refused_at_submission() {
     ] {
         world.put("/v1/jobs", &with(field, value)).await.fails_with(400, cause);
     }
-    world.put("/v1/namespace", &json!({ "Name": "*" })).await.fails_with(400, "invalid namespace name");
+    world.put("/v1/namespace", &json!({ "Name": "*" })).await.fails_with(400, "invalid name");
     world.put("/v1/namespace/default", &json!({ "Hash": "AAAA" })).await.ok();
     world.put("/v1/namespace/apps", &json!({ "Quota": "q" })).await.fails_with(400, "Quota");
     for (rules, cause) in [

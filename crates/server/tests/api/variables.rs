@@ -80,7 +80,7 @@ async fn what_makes_no_sense_is_refused_in_words() {
         ("nomad/x", "is reserved"),
         ("a//b", "empty segment"),
         ("a.b", "characters that are not allowed"),
-        ("a?lock-acquire", "not supported yet: query parameter lock-acquire"),
+        ("a?lock-acquire&cas=1", "use only one of"),
         ("a?cas=x", "cas"),
         ("a?namespace=*", "one namespace"),
     ] {
@@ -88,11 +88,11 @@ async fn what_makes_no_sense_is_refused_in_words() {
     }
     world.put(&format!("/v1/var/{}", "x".repeat(129)), &good).await.fails_with(400, "at most 128");
     for (body, part) in [
-        (json!({}), "no items"),
+        (json!({}), "missing required Items"),
         (items(&[("", "v")]), "empty key"),
         (json!({"Items": {"k": 1}}), "Items"),
         (json!({"Items": {"k": "v"}, "Path": "b"}), "does not match the request"),
-        (json!({"Items": {"k": "v"}, "Lock": {"TTL": "15s"}}), "not supported yet: Lock"),
+        (json!({"Items": {"k": "v"}, "Lock": {"TTL": "15s"}}), "Lock has no ID"),
         (json!({"Items": {"k": "v"}, "Owner": "x"}), "Owner"),
         (items(&[("k", &"v".repeat(64 << 10))]), "at most 65536"),
     ] {

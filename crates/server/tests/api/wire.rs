@@ -27,7 +27,7 @@ async fn what_is_not_there_is_refused_in_plain_text() {
     world.get("/v1/jobs/parse").await.fails(405, "method GET not allowed on /v1/jobs/parse");
     world.delete("/v1/nodes").await.fails(405, "method DELETE not allowed on /v1/nodes");
     world.get("/v1/plugins").await.fails(501, "not supported yet: GET /v1/plugins");
-    world.put("/v1/quota/web", &json!({})).await.fails(501, "not supported yet: PUT /v1/quota/web");
+    world.put("/v1/quota/web", &json!({})).await.fails_with(501, "not supported: PUT /v1/quota/web: floe has no quotas");
     let patch = Request::patch("/v1/jobs").body(Body::empty()).unwrap();
     world.send(patch).await.fails(405, "method not allowed");
     world.get("/v1/jobs?index=abc").await.fails(400, "invalid query parameter index: \"abc\" is not a number");
@@ -50,12 +50,12 @@ async fn bodies_are_bounded() {
 }
 
 #[tokio::test]
-async fn reads_carry_their_headers_and_the_index_is_never_zero() {
+async fn reads_carry_their_headers_and_a_blocking_query_never_gets_index_zero() {
     let world = World::new().await;
     for path in
         ["/v1/jobs", "/v1/nodes", "/v1/allocations", "/v1/evaluations", "/v1/deployments", "/v1/services", "/v1/service/x", "/v1/volumes"]
     {
-        let answer = world.get(path).await;
+        let answer = world.get(&format!("{path}?index=0")).await;
         assert_eq!(answer.ok(), json!([]), "{path}: an empty list is [], never null");
         assert_eq!((answer.index(), answer.header("x-nomad-knownleader")), (1, Some("true")), "{path}");
         assert_eq!(answer.header("x-nomad-lastcontact"), Some("0"), "{path}: the leader has just heard of the leader");

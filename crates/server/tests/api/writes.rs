@@ -84,7 +84,6 @@ async fn jobs_that_make_no_sense_are_refused() {
     world.put("/v1/job/other", &json!({"Job": web()})).await.fails(400, "Job ID does not match name");
     world.put("/v1/validate/job", &json!({})).await.fails(400, "Job must be specified");
     world.put("/v1/jobs", &json!({"Job": {"ID": 7}})).await.fails_with(400, "Job.ID: ");
-    world.put("/v1/jobs", &json!({"Job": web(), "PreserveResources": true})).await.fails(400, "not supported yet: PreserveResources");
     let mut nonsense = web();
     nonsense["Priority"] = json!(1000);
     nonsense["TaskGroups"][0]["Tasks"][0]["Driver"] = json!("");
@@ -110,13 +109,11 @@ async fn writes_to_what_does_not_exist_are_refused() {
 #[tokio::test]
 async fn what_is_not_supported_is_refused_and_not_ignored() {
     let world = World::full().await;
-    for query in ["global=true", "eval_priority=70"] {
-        let name = query.split('=').next().unwrap();
-        world.delete(&format!("/v1/job/web?{query}")).await.fails(400, &format!("not supported yet: query parameter {name}"));
-    }
+    world.delete("/v1/job/web?global=true").await.fails(400, "not supported yet: query parameter global");
     let alloc = world.get("/v1/job/web/allocations").await.column("ID").remove(0);
     let stop = format!("/v1/allocation/{alloc}/stop?reschedule=true");
-    world.put(&stop, &json!({})).await.fails(400, "not supported yet: query parameter reschedule");
+    world.put(&stop, &json!({})).await.ok();
+    assert_eq!(world.get(&format!("/v1/allocation/{alloc}")).await.ok()["DesiredTransition"]["Reschedule"], true);
     let force = json!({"JobID": "web", "EvalOptions": {"ForceReschedule": true}});
     world.put("/v1/job/web/evaluate", &force).await.ok();
     world.end().await;

@@ -21,8 +21,8 @@ impl Writer<'_> {
             AclChange::Bootstrap(token) => self.create_token(token)?,
             AclChange::UpdateToken(wanted) => {
                 let old = self.state.token(&wanted.accessor).ok_or(AclRefusal::TokenNotFound)?;
-                let Token { name, kind, policies, global, .. } = wanted.clone();
-                let token = Token { name, kind, policies, global, ..(**old).clone() };
+                let Token { name, kind, policies, roles, global, .. } = wanted.clone();
+                let token = Token { name, kind, policies, roles, global, ..(**old).clone() };
                 self.check_policies_of(&token)?;
                 self.put(token);
             }
@@ -42,7 +42,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn create_token(&mut self, token: &Token) -> Result<(), AclRefusal> {
+    pub(super) fn create_token(&mut self, token: &Token) -> Result<(), AclRefusal> {
         let over = self.state.tokens().filter(|t| t.is_expired(self.now)).map(|t| t.hash.clone());
         for hash in over.collect::<Vec<_>>() {
             self.remove::<Token>(&hash);

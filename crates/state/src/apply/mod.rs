@@ -4,6 +4,7 @@
 
 mod acl;
 mod allocs;
+mod auth;
 mod authorities;
 mod children;
 mod collect;
@@ -14,6 +15,7 @@ mod evals;
 mod host_volumes;
 mod jobs;
 mod keyring;
+mod locks;
 mod nodes;
 mod plans;
 mod preemption;
@@ -110,6 +112,8 @@ impl Writer<'_> {
             Command::Drain(change) => self.drain(change),
             Command::HostVolume(change) => self.host_volume(change),
             Command::Acl(change) => self.acl(change),
+            Command::Auth(change) => self.auth(change),
+            Command::Lock(change) => self.lock(change),
             Command::LaunchChild(launch) => self.launch_child(launch),
             Command::Tenancy(change) => self.tenancy(change),
             Command::Rollout(change) => self.rollout(change),

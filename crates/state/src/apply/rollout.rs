@@ -32,6 +32,23 @@ impl Writer<'_> {
             RolloutChange::Version(key, version, action) => self.change_version(key, *version, action),
             RolloutChange::Untag(key, name) => self.untag_version(key, name),
             RolloutChange::ForceReschedule(key) => self.force_reschedule(key),
+            RolloutChange::DeregisterJob { key, purge, no_shutdown_delay, eval_priority } => {
+                let outcome = self.deregister_job(key, *purge, *no_shutdown_delay)?;
+                if let Outcome::Job { eval_id, .. } = &outcome
+                    && let Some(eval) = self.state.eval(eval_id).cloned()
+                {
+                    self.put_eval(floe_model::Evaluation { priority: *eval_priority, ..(*eval).clone() });
+                }
+                Ok(outcome)
+            }
+            RolloutChange::RescheduleAlloc { id, no_shutdown_delay } => {
+                let outcome = self.stop_alloc(id, *no_shutdown_delay)?;
+                if let Some(mut alloc) = self.state.alloc(id).map(|alloc| (**alloc).clone()) {
+                    alloc.desired_transition.reschedule = Some(true);
+                    self.put_alloc(alloc);
+                }
+                Ok(outcome)
+            }
             RolloutChange::DeleteEvals(ids) => Ok(Outcome::Evals(ids.iter().filter(|id| self.delete_eval(id)).cloned().collect())),
         }
     }

@@ -42,7 +42,7 @@ impl Writer<'_> {
     }
 
     fn live_job(&self, matches: impl Fn(&Job) -> bool) -> Option<String> {
-        self.state.jobs().any(|job| job.status != JobStatus::Dead && matches(job)).then(|| "jobs that are not dead".to_owned())
+        self.state.jobs().any(|job| job.status != JobStatus::Dead && matches(job)).then(|| "non-terminal jobs".to_owned())
     }
 
     fn delete_namespace(&mut self, name: &Namespace) -> Result<(), TenancyRefusal> {
@@ -57,7 +57,9 @@ impl Writer<'_> {
         let is_running = |alloc: &floe_model::Allocation| alloc.namespace == *name && !alloc.client_status.is_terminal();
         let user = self
             .live_job(|job| job.namespace == *name)
-            .or_else(|| state.allocs().find(|alloc| is_running(alloc)).map(|alloc| format!("allocation {}", alloc.id)))
+            .or_else(|| {
+                state.allocs().find(|alloc| is_running(alloc)).map(|alloc| format!("non-terminal allocations, such as {}", alloc.id))
+            })
             .or_else(|| state.variables().find(|v| v.key.namespace == *name).map(|v| format!("variable {:?}", v.key.path)))
             .or_else(|| state.host_volumes().find(|v| v.namespace == *name).map(|v| format!("volume {:?}", v.name)));
         if let Some(user) = user {

@@ -12,9 +12,14 @@ use std::sync::Arc;
 impl Writer<'_> {
     pub(super) fn variable(&mut self, change: &VariableChange) -> Result<Outcome, Refusal> {
         Ok(match change {
-            VariableChange::Put { key, items, check_index } => self.put_items(key, items, *check_index)?,
+            VariableChange::Put { key, items, check_index } => {
+                self.check_unlocked(key)?;
+                self.put_items(key, items, *check_index)?
+            }
             VariableChange::Delete { key, check_index } => {
                 self.check_index(key, *check_index)?;
+                self.check_unlocked(key)?;
+                self.state.variable_locks.remove(key);
                 self.remove_variable(key);
                 self.end_rekeying();
                 Outcome::Done
@@ -29,7 +34,7 @@ impl Writer<'_> {
         })
     }
 
-    fn put_items(&mut self, key: &VariableKey, items: &Sealed, check_index: Option<u64>) -> Result<Outcome, VariableRefusal> {
+    pub(super) fn put_items(&mut self, key: &VariableKey, items: &Sealed, check_index: Option<u64>) -> Result<Outcome, VariableRefusal> {
         self.check_index(key, check_index)?;
         self.check_room(key, items)?;
         let old = self.state.variable(key).cloned();

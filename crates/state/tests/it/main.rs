@@ -6,6 +6,7 @@ mod support;
 mod acl;
 mod apply;
 mod archive;
+mod auth;
 mod authorities;
 mod encode;
 mod host_volumes;

@@ -77,6 +77,7 @@ pub(super) fn document() -> String {
         paths[spec.path.replace('*', "")][spec.method.as_str().to_lowercase()] =
             operation(spec, request(&mut schemas), response(&mut schemas));
     }
+    schemas.add_node_details();
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {"title": "floe", "version": "1", "description": "POST works wherever PUT does."},

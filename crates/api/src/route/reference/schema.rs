@@ -62,6 +62,13 @@ impl Root {
 }
 
 impl Schemas {
+    /// Adds the fields that `NodeDetails` writes beside those of a node.
+    pub(super) fn add_node_details(&mut self) {
+        self.by_name.get_mut("Node").unwrap()["properties"]["SecretID"] = json!({"type": "string"});
+        let resources = &mut self.by_name.get_mut("NodeResources").unwrap()["properties"];
+        (resources["NodeNetworks"], resources["Processors"]) = (json!({"type": "array", "items": {}}), json!({}));
+    }
+
     fn of<T: Serialize + DeserializeOwned>(&mut self) -> Value {
         let root = Root {
             shape: |path| T::deserialize(Probe(path)).err().unwrap(),

@@ -39,11 +39,19 @@ routes! {
     OwnAclToken: Get "/v1/acl/token/self", Handler, Server,
         () => types::AclToken, [], acl::own_token();
 
+    /// Create a one-time token for the request's own token. Root on a server gets one for a new management token that lasts 12 hours.
+    CreateOneTimeToken: Put "/v1/acl/token/onetime", Handler, Server,
+        () => types::OneTimeTokenResponse, [], one_time::create().await;
+
+    /// Exchange a one-time token, within 10 minutes, for its ACL token.
+    ExchangeOneTimeToken: Put "/v1/acl/token/onetime/exchange", Public, Server,
+        types::OneTimeTokenExchangeRequest => types::OneTimeTokenExchangeResponse, [], one_time::exchange().await;
+
     /// Read a token.
     AclToken(accessor): Get "/v1/acl/token/{accessor}", Management, Server,
         () => types::AclToken, [blocking], acl::token(accessor).await;
 
-    /// Update a token.
+    /// Update a token, or create a client token with the given `AccessorID` and `SecretID`.
     UpdateAclToken(accessor): Put "/v1/acl/token/{accessor}", Management, Server,
         types::AclToken => types::AclToken, [], acl::update_token(accessor).await;
 

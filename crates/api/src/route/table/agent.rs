@@ -23,6 +23,22 @@ routes! {
     ReloadAgent: Put "/v1/agent/reload", Area(Area::Agent, Level::Write), Agent,
         () => types::AgentReloaded, [restricted], agent::reload().await;
 
+    /// Stream this agent's log at `log_level`, whatever its own level. `log_json` and `plain` select the format.
+    Monitor: Get "/v1/agent/monitor", Area(Area::Agent, Level::Read), Agent,
+        () => Lines<types::MonitorFrame>, [restricted, query("log_level log_json:bool plain:bool node_id server_id")], monitor::stream();
+
+    /// List this server's scheduler workers.
+    SchedulerWorkers: Get "/v1/agent/schedulers", Area(Area::Agent, Level::Read), Agent,
+        () => types::Workers, [], workers::list();
+
+    /// Read the size and job types of this server's worker pool.
+    SchedulerWorkerConfig: Get "/v1/agent/schedulers/config", Area(Area::Agent, Level::Read), Agent,
+        () => types::WorkerConfig, [], workers::config();
+
+    /// Change this server's worker pool until the agent restarts.
+    SetSchedulerWorkerConfig: Put "/v1/agent/schedulers/config", Area(Area::Agent, Level::Write), Agent,
+        types::WorkerConfig => types::WorkerConfig, [restricted], workers::configure();
+
     /// Read [metrics](metrics.md) as JSON, or as text with `format=prometheus`.
     Metrics: Get "/v1/metrics", Public, Agent,
         () => Raw, [query("format")], metrics::read().await;

@@ -15,9 +15,9 @@ routes! {
     AllocationServices(id): Get "/v1/allocation/{id}/services", Alloc(Cap::ReadJob), Server,
         () => Vec<model::ServiceRegistration>, [list], services::of_alloc(id).await;
 
-    /// Stop an allocation and schedule a replacement. Parameter: `no_shutdown_delay`.
+    /// Stop an allocation and schedule a replacement. Parameters: `no_shutdown_delay`, `reschedule`.
     StopAllocation(id): Put "/v1/allocation/{id}/stop", Alloc(Cap::AllocLifecycle), Server,
-        () => types::AllocStopResponse, [idempotent, query("no_shutdown_delay:bool")], allocs::stop(id).await;
+        () => types::AllocStopResponse, [idempotent, query("no_shutdown_delay:bool reschedule:bool")], allocs::stop(id).await;
 
     /// Restart tasks in place.
     RestartAllocation(id): Put "/v1/client/allocation/{id}/restart", Alloc(Cap::AllocLifecycle), Owner,

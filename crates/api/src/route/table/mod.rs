@@ -44,6 +44,8 @@ mod tenancy;
 #[macro_use]
 mod acl;
 #[macro_use]
+mod auth;
+#[macro_use]
 mod identity;
 #[macro_use]
 mod agent;
@@ -70,6 +72,7 @@ collect! {[
     children
     tenancy
     acl
+    auth
     identity
     agent
     raft

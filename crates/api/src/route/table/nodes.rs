@@ -9,7 +9,7 @@ routes! {
 
     /// Read a node.
     Node(id): Get "/v1/node/{id}", Area(Area::Node, Level::Read), Server,
-        () => model::Node, [blocking], nodes::read(id).await;
+        () => types::NodeDetails, [blocking], nodes::read(id).await;
 
     /// List a node's allocations.
     NodeAllocations(id): Get "/v1/node/{id}/allocations", Area(Area::Node, Level::Read), Server,

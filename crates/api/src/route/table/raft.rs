@@ -23,6 +23,10 @@ routes! {
     AutopilotHealth: Get "/v1/operator/autopilot/health", Area(Area::Operator, Level::Read), Server,
         () => types::OperatorHealthReply, [], operator::health().await;
 
+    /// Read this server's autopilot settings.
+    AutopilotConfiguration: Get "/v1/operator/autopilot/configuration", Area(Area::Operator, Level::Read), Server,
+        () => types::AutopilotConfig, [], operator::autopilot_config();
+
     /// Create a single-use join token. Body: `Role` (`server` or `client`) and `TTL`.
     JoinToken: Put "/v1/operator/join-token", Management, Server,
         types::JoinTokenRequest => types::JoinTokenResponse, [], operator::join_token().await;

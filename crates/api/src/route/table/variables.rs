@@ -11,9 +11,11 @@ routes! {
     Variable(path): Get "/v1/var/{path*}", Variable(VariableCapability::Read), Server,
         () => types::Variable, [blocking], variables::read(path).await;
 
-    /// Create or replace a variable. With `cas`, a different modify index returns 409.
+    /// Create or replace a variable. With `cas`, a different modify index returns 409. The `lock-*` parameters operate its
+    /// [lock](../guide/variables.md#locks).
     PutVariable(path): Put "/v1/var/{path*}", Variable(VariableCapability::Write), Server,
-        types::Variable => types::Variable, [idempotent, query("cas:int")], variables::put(path).await;
+        types::Variable => types::Variable,
+        [idempotent, query("cas:int lock-acquire:bool lock-renew:bool lock-release:bool")], variables::put(path).await;
 
     /// Delete a variable. Parameter: `cas`.
     DeleteVariable(path): Delete "/v1/var/{path*}", Variable(VariableCapability::Destroy), Server,

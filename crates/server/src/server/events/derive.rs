@@ -1,7 +1,7 @@
 //! Derives events by comparing the changed rows before and after an entry.
 
 use super::Event;
-use floe_api::types::{AclPolicy, AclToken};
+use floe_api::types::{AclPolicy, NodeDetails};
 use floe_model::{Allocation, Deployment, Namespace, Node, Value};
 use floe_state::{Change, State};
 use serde_json::json;
@@ -123,7 +123,12 @@ impl<'s> Entry<'s> {
                 let (node, deleted) = self.row(|state| state.node(id))?;
                 let kind = self.before.node(id).map_or("NodeRegistration", |old| node_kind(old, &node));
                 let kind = if deleted { "NodeDeregistration" } else { kind };
-                self.push(("Node", kind), &Namespace::default(), &[id.as_str()], whole("Node", &node));
+                self.push(
+                    ("Node", kind),
+                    &Namespace::default(),
+                    &[id.as_str()],
+                    Box::new(move || json!({"Node": NodeDetails((*node).clone())})),
+                );
             }
             Change::NodePool(name) => {
                 let find = |state: &State| state.node_pools().remove(name.as_str());
@@ -137,7 +142,20 @@ impl<'s> Entry<'s> {
             }
             Change::Token(accessor) => {
                 let (token, deleted) = self.row(|state| state.token(accessor))?;
-                self.upserted("ACLToken", deleted, &[accessor], Box::new(move || json!({"ACLToken": AclToken::from(&*token)})));
+                let token = Arc::new(crate::http::acl::shown(self.after, &token));
+                self.upserted("ACLToken", deleted, &[accessor], whole("ACLToken", &token));
+            }
+            Change::Role(id) => {
+                let (role, deleted) = self.row(|state| state.role(id))?;
+                self.upserted("ACLRole", deleted, &[id, &role.name], whole("ACLRole", &role));
+            }
+            Change::AuthMethod(name) => {
+                let (method, deleted) = self.row(|state| state.auth_method(name))?;
+                self.upserted("ACLAuthMethod", deleted, &[name], whole("AuthMethod", &method));
+            }
+            Change::BindingRule(id) => {
+                let (rule, deleted) = self.row(|state| state.binding_rule(id))?;
+                self.upserted("ACLBindingRule", deleted, &[id, &rule.auth_method], whole("ACLBindingRule", &rule));
             }
             _ => {}
         }

@@ -1,0 +1,51 @@
+//! A `tracing` layer that feeds `/v1/agent/monitor`, at the level that its callers ask for.
+
+use floe_server::monitor::{Line, publish, wanted};
+use std::{
+    fmt::{Debug, Write},
+    time::{SystemTime, UNIX_EPOCH},
+};
+use tracing::{Event, Metadata, Subscriber, field::Field, level_filters::LevelFilter, subscriber::Interest};
+use tracing_subscriber::{
+    Layer,
+    layer::{Context, Filter},
+    registry::LookupSpan,
+};
+
+pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>() -> impl Layer<S> {
+    Monitor.with_filter(Wanted)
+}
+
+struct Monitor;
+struct Wanted;
+
+fn is_wanted(metadata: &Metadata<'_>) -> bool {
+    metadata.is_event() && metadata.target().starts_with("floe") && wanted().is_some_and(|level| *metadata.level() <= level)
+}
+
+impl<S> Filter<S> for Wanted {
+    fn enabled(&self, metadata: &Metadata<'_>, _: &Context<'_, S>) -> bool {
+        is_wanted(metadata)
+    }
+
+    fn callsite_enabled(&self, metadata: &'static Metadata<'static>) -> Interest {
+        if is_wanted(metadata) { Interest::sometimes() } else { Interest::never() }
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(wanted().into())
+    }
+}
+
+impl<S: Subscriber> Layer<S> for Monitor {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut message = String::new();
+        event.record(&mut |field: &Field, value: &dyn Debug| {
+            // Writing to a string does not fail.
+            let _ = if field.name() == "message" { write!(message, "{value:?}") } else { write!(message, " {field}={value:?}") };
+        });
+        let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() * 1_000_000;
+        let (time, metadata) = (floe_model::Timestamp(i64::try_from(nanos).unwrap_or(i64::MAX)), event.metadata());
+        publish(Line { time, level: *metadata.level(), module: metadata.target(), message: message.replace(char::is_control, " ") });
+    }
+}

@@ -1,0 +1,31 @@
+//! A node as the API shows it.
+
+use floe_model::Node;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// A node with the fields that Nomad has beside the stored ones. They are derived, and ignored when it is read.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(transparent)]
+pub struct NodeDetails(pub Node);
+
+impl Serialize for NodeDetails {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let (node, resources) = (&self.0, &self.0.node_resources);
+        let mut value = serde_json::to_value(node).map_err(serde::ser::Error::custom)?;
+        let networks = resources.networks.iter().map(|network| {
+            let family = if network.ip.contains(':') { "ipv6" } else { "ipv4" };
+            let address = json!({"Address": network.ip, "Alias": "default", "Family": family});
+            let addresses: Vec<_> = (!network.ip.is_empty()).then_some(address).into_iter().collect();
+            json!({"Mode": network.mode, "Device": network.device, "Addresses": addresses})
+        });
+        let cores = (0..resources.cpu.total_cpu_cores).map(|id| json!({"ID": id, "BaseSpeed": node.core_mhz()}));
+        if let Some(Value::Object(fields)) = value.get_mut("NodeResources") {
+            fields.insert("NodeNetworks".to_owned(), networks.collect());
+            fields.insert("Processors".to_owned(), json!({"Topology": {"Cores": cores.collect::<Value>()}}));
+        }
+        // Nodes authenticate with certificates. Nomad always sends this field empty.
+        value.as_object_mut().map(|fields| fields.insert("SecretID".to_owned(), json!("")));
+        value.serialize(to)
+    }
+}

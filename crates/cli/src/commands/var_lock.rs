@@ -1,0 +1,126 @@
+//! `floe var lock`: runs a command while it holds a variable's lock.
+
+use crate::{args::VarLockArgs, output};
+use anyhow::Context;
+use floe_api::{
+    ApiClient, ApiError,
+    route::endpoint::PutVariable,
+    types::{Variable, VariableLock},
+};
+use floe_model::acl::TextDuration;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use std::{
+    io::IsTerminal,
+    os::unix::process::ExitStatusExt,
+    process::{ExitCode, ExitStatus},
+    time::Duration,
+};
+use tokio::{
+    process::Command,
+    signal::unix::{SignalKind, signal},
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+const RETRY: Duration = Duration::from_secs(2);
+
+struct Lock<'a> {
+    client: &'a ApiClient,
+    args: &'a VarLockArgs,
+    body: Variable,
+}
+
+fn is_conflict(error: &ApiError) -> bool {
+    matches!(error, ApiError::Refused { status: 409, .. })
+}
+
+impl Lock<'_> {
+    /// Returns a time until which the lock is certainly held after an acquisition or renewal.
+    async fn send(&self, operation: &str) -> Result<Instant, ApiError> {
+        let sent = Instant::now();
+        self.client.call(PutVariable(self.args.path.clone()), &[(operation, "true".to_owned())], &self.body).await?;
+        Ok(sent + self.args.ttl.to_std())
+    }
+
+    /// Renews the lock, and returns when it is lost.
+    async fn keep(&self, mut expires: Instant) {
+        let period = self.args.ttl.to_std() / 3;
+        let mut pause = period;
+        while let Ok(result) = timeout_at(expires, async {
+            sleep(pause).await;
+            self.send("lock-renew").await
+        })
+        .await
+        {
+            match result {
+                Ok(until) => (expires, pause) = (until, period),
+                Err(error) if is_conflict(&error) => return,
+                Err(_) => pause = RETRY / 2,
+            }
+        }
+    }
+
+    async fn run(&self, expires: Instant) -> anyhow::Result<ExitStatus> {
+        let args = self.args;
+        let words = if args.shell { vec!["/bin/sh".to_owned(), "-c".to_owned(), args.command.join(" ")] } else { args.command.clone() };
+        let (program, arguments) = words.split_first().context("the command is missing")?;
+        let mut command = Command::new(program);
+        // A process group of its own lets signals reach its children, but would cut it off from a terminal.
+        let has_group = !std::io::stdin().is_terminal();
+        if has_group {
+            command.process_group(0);
+        }
+        let (mut interrupt, mut terminate, mut hangup) =
+            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?);
+        let mut child = command.args(arguments).spawn().with_context(|| format!("run {program}"))?;
+        let pid = child.id().context("the command has no process ID")?.cast_signed();
+        // The command may just have exited.
+        let send = |signal: Signal| _ = kill(Pid::from_raw(if has_group { -pid } else { pid }), signal);
+        let mut lost = std::pin::pin!(self.keep(expires));
+        loop {
+            tokio::select! {
+                status = child.wait() => return Ok(status?),
+                _ = interrupt.recv() => send(Signal::SIGINT),
+                _ = terminate.recv() => send(Signal::SIGTERM),
+                _ = hangup.recv() => send(Signal::SIGHUP),
+                () = &mut lost => break,
+            }
+        }
+        send(Signal::SIGTERM);
+        if timeout(args.delay.to_std() / 2, child.wait()).await.is_err() || has_group {
+            send(Signal::SIGKILL);
+        }
+        anyhow::bail!("lost the lock on {:?}, and stopped the command", args.path)
+    }
+}
+
+pub(super) async fn command(client: &ApiClient, args: &VarLockArgs) -> anyhow::Result<ExitCode> {
+    let own = VariableLock { id: uuid::Uuid::new_v4().to_string(), ttl: TextDuration(args.ttl), delay: TextDuration(args.delay) };
+    let lock = Lock { client, args, body: Variable { lock: Some(serde_json::to_value(own)?), ..Variable::default() } };
+    let mut is_waiting = false;
+    let expires = loop {
+        match lock.send("lock-acquire").await {
+            // A slow response may leave too little of the lease.
+            Ok(expires) if expires < Instant::now() + args.ttl.to_std() / 2 => continue,
+            Ok(expires) => break expires,
+            Err(error) if is_conflict(&error) && args.early_return => {
+                output::note(&format!("The lock on {:?} is held; the command was not run", args.path));
+                return Ok(ExitCode::SUCCESS);
+            }
+            Err(error) if is_conflict(&error) && !is_waiting => output::note(&format!("Waiting for the lock on {:?}", args.path)),
+            Err(ApiError::Unreachable { .. } | ApiError::Refused { status: 409 | 500.., .. }) if is_waiting => {}
+            Err(error) => return Err(error.into()),
+        }
+        is_waiting = true;
+        sleep(RETRY).await;
+    };
+    let status = lock.run(expires).await;
+    if let (Err(error), Ok(_)) = (lock.send("lock-release").await, &status) {
+        output::warning(&format!("failed to release the lock, which will expire by itself: {error}"));
+    }
+    let status = status?;
+    let code = status.code().or(status.signal().map(|signal| 128 + signal)).and_then(|code| u8::try_from(code).ok());
+    Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
+}

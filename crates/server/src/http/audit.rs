@@ -1,0 +1,119 @@
+//! Decides which requests the audit log records, and what it says about them. Bodies, secrets and query strings are left out.
+
+use super::{Agent, access::Who};
+use crate::{AuditLog, serve::Peer};
+use axum::{extract::Request, http::StatusCode};
+use floe_api::{Method, Query, Route};
+use floe_model::{Timestamp, wire};
+use floe_rpc::Caller;
+use serde_json::{Map, Value, json};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The most characters of a caller's text in one field.
+const MAX_FIELD_CHARS: usize = 512;
+
+wire! {
+    /// The fields by which a request's body can name its object.
+    struct Named {
+        "ID" id: String,
+        "Name" name: String,
+        "AuthMethodName" auth_method: String,
+        "Namespace" namespace: String,
+        "Job" job: Option<Box<Named>>,
+    }
+}
+
+/// The record of one request. It is written when it is dropped, so also if the caller disconnects while its write goes on.
+#[derive(Default)]
+pub(super) struct Record {
+    log: Option<AuditLog>,
+    fields: Map<String, Value>,
+    is_wanted: bool,
+}
+
+fn is_write(route: &Route) -> bool {
+    use Route::{FuzzySearch, ParseJob, PlanJob, SaveSnapshot, Search, SelectedJobStatuses, StartOidcLogin, ValidateJob};
+    match route {
+        Search | FuzzySearch | SelectedJobStatuses | ParseJob | ValidateJob | PlanJob(_) | StartOidcLogin => false,
+        SaveSnapshot => true,
+        _ => route.spec().method != Method::Get || route.spec().options.websocket,
+    }
+}
+
+impl Record {
+    pub(super) fn begin(agent: &Agent, request: &Request) -> Self {
+        let mut record = Self { log: agent.access.audit.clone(), fields: Map::new(), is_wanted: false };
+        if record.log.is_some() {
+            record.set("method", request.method());
+            record.set("path", request.uri().path());
+            let query = Query::parse(request.uri().query().unwrap_or_default()).unwrap_or_default();
+            record.set("namespace", query.get("namespace").unwrap_or_default());
+            if let Some(peer) = request.extensions().get::<Peer>() {
+                record.set("remote", peer.0);
+            }
+            if let Some(Caller::Member(agent)) = request.extensions().get::<Caller>() {
+                record.set("via", &agent.id);
+            }
+        }
+        record
+    }
+
+    fn set(&mut self, name: &str, value: impl std::fmt::Display) {
+        let Some(text) = self.log.as_ref().map(|_| value.to_string()).filter(|text| !text.is_empty()) else { return };
+        self.fields.insert(name.to_owned(), text.chars().take(MAX_FIELD_CHARS).collect::<String>().into());
+    }
+
+    pub(super) fn route(&mut self, route: &Route) {
+        self.is_wanted = is_write(route);
+        self.set("route", route.spec().name);
+        self.set("object", route.object().unwrap_or_default());
+    }
+
+    pub(super) fn caller(&mut self, agent: &Agent, who: &Who) {
+        let Some(_) = &self.log else { return };
+        let caller = match who {
+            Who::Holder(_, Some(token)) | Who::Operator(Some(token)) => {
+                json!({"type": "token", "accessor": token.accessor, "name": token.name})
+            }
+            Who::Workload(_, task) => json!({"type": "task", "namespace": task.namespace, "job": task.job, "task": task.task}),
+            Who::Node(id) => json!({"type": "node", "id": id}),
+            Who::Operator(None) if agent.access.is_on() => json!({"type": if self.fields.contains_key("via") { "server" } else { "root" }}),
+            Who::Operator(None) | Who::Holder(_, None) => json!({"type": "anonymous"}),
+            Who::Unknown => return,
+        };
+        self.fields.insert("caller".to_owned(), caller);
+    }
+
+    pub(super) fn body(&mut self, body: &[u8]) {
+        let named = self.log.as_ref().filter(|_| self.is_wanted).and_then(|_| wire::from_slice::<Named>(body).ok());
+        let Some(mut named) = named.map(|decoded| decoded.value) else { return };
+        let job = named.job.take().unwrap_or_default();
+        self.set("namespace", named.namespace);
+        self.set("namespace", job.namespace);
+        if !self.fields.contains_key("object") {
+            self.set("object", [job.id, named.name, named.auth_method, named.id].into_iter().find(|id| !id.is_empty()).unwrap_or_default());
+        }
+    }
+
+    /// A second record of the same request, for a WebSocket whose caller authenticates after the upgrade.
+    pub(super) fn fork(&self) -> Self {
+        Self { log: self.log.clone(), fields: self.fields.clone(), is_wanted: false }
+    }
+
+    pub(super) fn finish(mut self, status: StatusCode) {
+        self.is_wanted |= matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::SWITCHING_PROTOCOLS);
+        if self.log.is_some() {
+            self.fields.insert("status".to_owned(), status.as_u16().into());
+        }
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        if let Some(log) = self.log.as_ref().filter(|_| self.is_wanted) {
+            let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+            self.fields.insert("time".to_owned(), json!(Timestamp(i64::try_from(nanos).unwrap_or(i64::MAX))));
+            log.record(std::mem::take(&mut self.fields).into());
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Auth methods and their binding rules.
+
+use super::{
+    Ctx,
+    acl::{path_id, refuse_without_control},
+    answer::{Failure, Reply},
+    page::{Key, Order, Row},
+    variables,
+};
+use crate::sso::{binding, jwt, provider};
+use floe_api::types::AuthMethodListStub;
+use floe_model::{
+    StringMap,
+    acl::{AuthMethod, BindingRule, MAX_RULES_BYTES, REDACTED_SECRET},
+};
+use floe_state::{Change, State, Table, auth::AuthChange};
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+
+const METHOD: &str = "ACL auth-method";
+const RULE: &str = "ACL binding rule";
+
+impl Row for Arc<AuthMethod> {
+    fn key(&self) -> Key<'_> {
+        Key { created: self.create_index, namespace: "", id: &self.name }
+    }
+}
+
+impl Row for Arc<BindingRule> {
+    fn key(&self) -> Key<'_> {
+        Key { created: self.create_index, namespace: "", id: &self.id }
+    }
+}
+
+/// A mistyped field would drop a restriction, so unknown fields are errors.
+fn decode<T: DeserializeOwned>(ctx: &Ctx) -> Result<T, Failure> {
+    refuse_without_control(ctx)?;
+    if ctx.body.len() > MAX_RULES_BYTES {
+        return Err(Failure::bad(format!("the body has {} bytes, and at most {MAX_RULES_BYTES} are allowed", ctx.body.len())));
+    }
+    let decoded = ctx.decode::<T>()?;
+    decoded.unknown.first().map_or(Ok(decoded.value), |field| Err(Failure::bad(format!("unknown field {field}"))))
+}
+
+fn keep<T: Clone + Default + PartialEq>(field: &mut T, old: &T) {
+    if *field == T::default() {
+        field.clone_from(old);
+    }
+}
+
+pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
+    refuse_without_control(ctx)?;
+    let rows = |state: &State| Ok(state.auth_methods().filter(|method| ctx.wants_id(&method.name)).cloned().collect());
+    ctx.list(&[Table::AuthMethods], Order::Id, rows, |_, method: &Arc<AuthMethod>| AuthMethodListStub {
+        name: method.name.clone(),
+        kind: method.kind.clone(),
+        is_default: method.is_default,
+        create_index: method.create_index,
+        modify_index: method.modify_index,
+    })
+    .await
+}
+
+pub(super) async fn read(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
+    refuse_without_control(ctx)?;
+    ctx.read(Change::AuthMethod(name.clone()), METHOD, |state| state.auth_method(&name).map(|row| (row.modify_index, row.clone()))).await
+}
+
+pub(super) async fn put(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
+    let mut method = decode::<AuthMethod>(ctx)?;
+    method.name = path_id(name, method.name)?;
+    let (server, state) = (ctx.server()?, ctx.present_state().await?);
+    if let Some(old) = state.auth_method(&method.name) {
+        keep(&mut method.kind, &old.kind);
+        keep(&mut method.token_locality, &old.token_locality);
+        keep(&mut method.token_name_format, &old.token_name_format);
+        keep(&mut method.max_token_ttl, &old.max_token_ttl);
+        keep(&mut method.config, &old.config);
+    }
+    check_method(&method).map_err(Failure::bad)?;
+    let (key, name) = (method.secret_key(), method.name.clone());
+    let secret = match method.config.client_secret.as_str() {
+        REDACTED_SECRET if state.variable(&key).is_none() => return Err(Failure::bad("OIDCClientSecret is redacted: give the real one")),
+        "" | REDACTED_SECRET => None,
+        _ => {
+            let secret = std::mem::replace(&mut method.config.client_secret, REDACTED_SECRET.to_owned());
+            Some(variables::seal(server, &key, &StringMap::from([("secret".to_owned(), secret)])).await?)
+        }
+    };
+    let (index, _) = ctx.change_auth(AuthChange::PutMethod(Box::new(method), secret)).await?;
+    Reply::written(server.view().auth_method(&name).ok_or_else(|| Failure::not_found(METHOD))?, index)
+}
+
+/// The provider is not called: it may not exist yet.
+fn check_method(method: &AuthMethod) -> Result<(), String> {
+    method.check()?;
+    let config = &method.config;
+    jwt::algorithms(config)?;
+    config.public_keys.iter().try_for_each(|pem| jwt::Key::from_pem(pem).map(drop))?;
+    [&config.jwks_url, &config.discovery_url]
+        .into_iter()
+        .filter(|url| !url.is_empty())
+        .try_for_each(|url| provider::check_url(url).map(drop))?;
+    if !config.jwks_ca.is_empty() || !config.discovery_cas.is_empty() {
+        provider::client(config)?;
+    }
+    binding::Identity::new(method, &serde_json::Value::Null).token_name(method).map(drop)
+}
+
+pub(super) async fn delete(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
+    Reply::written(&(), ctx.change_auth(AuthChange::DeleteMethod(name)).await?.0)
+}
+
+pub(super) async fn rules(ctx: &Ctx) -> Result<Reply, Failure> {
+    refuse_without_control(ctx)?;
+    let rows = |state: &State| Ok(state.binding_rules().filter(|rule| ctx.wants_id(&rule.id)).cloned().collect());
+    ctx.list(&[Table::BindingRules], Order::Id, rows, |_, rule: &Arc<BindingRule>| rule.clone()).await
+}
+
+pub(super) async fn rule(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    refuse_without_control(ctx)?;
+    ctx.read(Change::BindingRule(id.clone()), RULE, |state| state.binding_rule(&id).map(|row| (row.modify_index, row.clone()))).await
+}
+
+pub(super) async fn put_rule(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    let mut rule = decode::<BindingRule>(ctx)?;
+    rule.id = path_id(id, rule.id)?;
+    let state = ctx.present_state().await?;
+    if !rule.id.is_empty() {
+        let old = state.binding_rule(&rule.id).ok_or_else(|| Failure::not_found(RULE))?;
+        keep(&mut rule.auth_method, &old.auth_method);
+        keep(&mut rule.bind_type, &old.bind_type);
+        if rule.bind_type != "management" {
+            keep(&mut rule.bind_name, &old.bind_name);
+        }
+    }
+    rule.check().map_err(Failure::bad)?;
+    let missing = || Failure::bad(format!("there is no ACL auth method {:?}: create it first", rule.auth_method));
+    binding::check_rule(&rule, state.auth_method(&rule.auth_method).ok_or_else(missing)?).map_err(Failure::bad)?;
+    let (index, id) = ctx.change_auth(AuthChange::PutRule(rule)).await?;
+    Reply::written(ctx.server()?.view().binding_rule(&id).ok_or_else(|| Failure::not_found(RULE))?, index)
+}
+
+pub(super) async fn delete_rule(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    Reply::written(&(), ctx.change_auth(AuthChange::DeleteRule(id)).await?.0)
+}

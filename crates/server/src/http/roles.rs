@@ -1,0 +1,58 @@
+//! ACL roles.
+
+use super::{
+    Ctx,
+    acl::{path_id, refuse_without_control},
+    answer::{Failure, Reply},
+    page::{Key, Order, Row},
+};
+use floe_model::acl::AclRole;
+use floe_state::{Change, Command, Outcome, State, Table, auth::AuthChange};
+use std::sync::Arc;
+
+const ROLE: &str = "ACL role";
+
+impl Row for Arc<AclRole> {
+    fn key(&self) -> Key<'_> {
+        Key { created: self.create_index, namespace: "", id: &self.id }
+    }
+}
+
+impl Ctx {
+    /// Writes a change, and returns its index and the ID of the role or rule, if it wrote one.
+    pub(super) async fn change_auth(&self, change: AuthChange) -> Result<(u64, String), Failure> {
+        refuse_without_control(self)?;
+        Ok(match self.write(Command::Auth(Box::new(change))).await? {
+            (index, Outcome::Id(id)) => (index, id),
+            (index, _) => (index, String::new()),
+        })
+    }
+}
+
+pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
+    refuse_without_control(ctx)?;
+    let rows = |state: &State| Ok(state.roles().filter(|role| ctx.wants_id(&role.id)).cloned().collect());
+    ctx.list(&[Table::AclRoles], Order::Id, rows, |_, role: &Arc<AclRole>| role.clone()).await
+}
+
+pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    refuse_without_control(ctx)?;
+    ctx.read(Change::Role(id.clone()), ROLE, |state| state.role(&id).map(|role| (role.modify_index, role.clone()))).await
+}
+
+pub(super) async fn read_by_name(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
+    refuse_without_control(ctx)?;
+    ctx.read_across(&[Table::AclRoles], ROLE, |state| state.role_named(&name).map(|role| (role.modify_index, role.clone()))).await
+}
+
+pub(super) async fn put(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    let mut role = ctx.decode::<AclRole>()?.value;
+    role.id = path_id(id, role.id)?;
+    role.check().map_err(Failure::bad)?;
+    let (index, id) = ctx.change_auth(AuthChange::PutRole(role)).await?;
+    Reply::written(ctx.server()?.view().role(&id).ok_or_else(|| Failure::not_found(ROLE))?, index)
+}
+
+pub(super) async fn delete(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    Reply::written(&(), ctx.change_auth(AuthChange::DeleteRole(id)).await?.0)
+}

@@ -1,0 +1,144 @@
+//! Calls to an identity provider. Anyone can start a login, so discovery documents, keys and failures are cached.
+
+use super::jwt::Key;
+use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
+use bytes::Bytes;
+use floe_model::acl::{AuthMethod, AuthMethodConfig};
+use floe_state::State;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{Request, header};
+use serde::Deserialize;
+use serde_json::Value;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+use tokio::time::Instant;
+use url::{Url, form_urlencoded};
+
+/// How long keys are used before they are fetched again.
+pub(crate) const MAX_AGE: Duration = Duration::from_secs(300);
+/// How soon they may be fetched again after a failure, or for an unknown key.
+pub(crate) const MIN_AGE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+
+/// The fields of an OIDC discovery document that logins use.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Discovery {
+    pub(crate) issuer: String,
+    pub(crate) authorization_endpoint: String,
+    pub(crate) userinfo_endpoint: String,
+    token_endpoint: String,
+    token_endpoint_auth_methods_supported: Vec<String>,
+    jwks_uri: String,
+}
+
+/// What is known about an auth method's provider.
+#[derive(Default)]
+pub(crate) struct Provider {
+    pub(crate) discovery: Discovery,
+    pub(crate) keys: Vec<Key>,
+}
+
+type Fetched = Option<(Instant, Result<Arc<Provider>, String>)>;
+
+/// Providers by the name and modify index of their auth method.
+#[derive(Default)]
+pub(crate) struct Providers(Mutex<BTreeMap<(String, u64), Arc<tokio::sync::Mutex<Fetched>>>>);
+
+impl Providers {
+    /// The provider of a method, fetched at most `max_age` ago. Concurrent callers share one fetch.
+    pub(crate) async fn get(&self, state: &State, method: &AuthMethod, max_age: Duration) -> Result<Arc<Provider>, String> {
+        let slot = {
+            let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            slots.retain(|(name, index), _| state.auth_method(name).is_some_and(|current| current.modify_index <= *index));
+            slots.entry((method.name.clone(), method.modify_index)).or_default().clone()
+        };
+        let mut slot = slot.lock().await;
+        if let Some((_, result)) = slot.as_ref().filter(|(at, result)| at.elapsed() < if result.is_ok() { max_age } else { MIN_AGE }) {
+            return result.clone();
+        }
+        let result = fetch(&method.config).await.map(Arc::new);
+        *slot = Some((Instant::now(), result.clone()));
+        result
+    }
+}
+
+/// Whoever can change these responses can log in as anyone, so they need TLS unless they stay on this machine.
+pub(crate) fn check_url(text: &str) -> Result<Url, String> {
+    let url = Url::parse(text).map_err(|error| format!("URL {text:?}: {error}"))?;
+    let is_local = url.scheme() == "http" && url.host_str().is_some_and(floe_https::is_loopback);
+    if url.scheme() == "https" || is_local { Ok(url) } else { Err(format!("URL {text:?}: use https://, or http:// on loopback")) }
+}
+
+pub(crate) fn client(config: &AuthMethodConfig) -> Result<floe_https::Client, String> {
+    let pem = config.discovery_cas.iter().chain([&config.jwks_ca]).map(|pem| pem.trim()).collect::<Vec<_>>().join("\n");
+    let settings = floe_https::Settings { ca_cert: None, connect_deadline: TIMEOUT, keeps_connections: false };
+    floe_https::client_trusting(pem.trim(), settings).map_err(|error| format!("JWKSCACert or DiscoveryCaPem: {error}"))
+}
+
+/// A GET, or with a form a POST. Redirects are not followed.
+async fn call(client: &floe_https::Client, url: &str, authorization: Option<String>, form: Option<String>) -> Result<Value, String> {
+    let mut request = Request::builder().uri(check_url(url)?.as_str()).header(header::ACCEPT, "application/json");
+    request = request.header(header::USER_AGENT, "floe");
+    if let Some(value) = authorization {
+        request = request.header(header::AUTHORIZATION, value);
+    }
+    if form.is_some() {
+        request = request.method("POST").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+    }
+    let exchange = async {
+        let request = request.body(Full::new(Bytes::from(form.unwrap_or_default()))).map_err(|error| error.to_string())?;
+        let (head, body) = client.request(request).await.map_err(|error| floe_https::causes(&error))?.into_parts();
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| error.to_string())?.to_bytes();
+        let json = serde_json::from_slice::<Value>(&body).map_err(|_| "the response is not JSON".to_owned());
+        if head.status.is_success() {
+            return json;
+        }
+        let code = json.ok().and_then(|json| json.get("error")?.as_str().map(|code| format!(" ({code:.80})")));
+        Err(format!("status {}{}", head.status, code.unwrap_or_default()))
+    };
+    let late = |_| Err(format!("no response within {} s", TIMEOUT.as_secs()));
+    tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(late).map_err(|why| format!("identity provider {url}: {why}"))
+}
+
+async fn fetch(config: &AuthMethodConfig) -> Result<Provider, String> {
+    if !config.public_keys.is_empty() {
+        let keys = config.public_keys.iter().map(|pem| Key::from_pem(pem)).collect::<Result<_, _>>()?;
+        return Ok(Provider { keys, ..Provider::default() });
+    }
+    let (client, base) = (client(config)?, config.discovery_url.trim_end_matches('/'));
+    let mut discovery = Discovery { jwks_uri: config.jwks_url.clone(), ..Discovery::default() };
+    if !base.is_empty() {
+        let document = call(&client, &format!("{base}/.well-known/openid-configuration"), None, None).await?;
+        discovery = serde_json::from_value(document).map_err(|error| format!("the discovery document of {base}: {error}"))?;
+        if discovery.issuer.trim_end_matches('/') != base {
+            return Err(format!("the provider at {base} calls itself {:?}: use that as OIDCDiscoveryURL", discovery.issuer));
+        }
+    }
+    let keys = Key::from_jwks(&call(&client, &discovery.jwks_uri, None, None).await?);
+    Ok(Provider { discovery, keys })
+}
+
+impl Provider {
+    /// Exchanges an authorization code, and returns the token response.
+    pub(crate) async fn redeem(&self, config: &AuthMethodConfig, secret: &str, mut fields: Vec<(&str, String)>) -> Result<Value, String> {
+        let supported = &self.discovery.token_endpoint_auth_methods_supported;
+        let uses_basic = !secret.is_empty() && (supported.is_empty() || supported.iter().any(|name| name == "client_secret_basic"));
+        let escape = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
+        let basic = uses_basic.then(|| format!("Basic {}", BASE64.encode(format!("{}:{}", escape(&config.client_id), escape(secret)))));
+        if !uses_basic {
+            fields.push(("client_id", config.client_id.clone()));
+            fields.extend((!secret.is_empty()).then(|| ("client_secret", secret.to_owned())));
+        }
+        let form = fields.iter().map(|(name, value)| format!("{name}={}", escape(value))).collect::<Vec<_>>().join("&");
+        call(&client(config)?, &self.discovery.token_endpoint, basic, Some(form)).await
+    }
+
+    pub(crate) async fn user_info(&self, config: &AuthMethodConfig, access_token: &str) -> Result<Value, String> {
+        call(&client(config)?, &self.discovery.userinfo_endpoint, Some(format!("Bearer {access_token}")), None).await
+    }
+}
