@@ -1,5 +1,7 @@
 """The fixtures that python-nomad's tests use."""
 
+import time
+
 import nomad
 import pytest
 
@@ -18,3 +20,19 @@ def nomad_setup():
 @pytest.fixture
 def nomad_setup_with_namespace():
     return client(namespace=common.NOMAD_NAMESPACE)
+
+
+def is_settled():
+    allocations = client().job.get_allocations("example")
+    active = {(a["DesiredStatus"], a["ClientStatus"]) for a in allocations if a["ClientStatus"] in ("pending", "running")}
+    return active == {("run", "running")}
+
+
+@pytest.fixture(autouse=True)
+def settle(request):
+    """These tests start or stop an allocation, and the next ones assume that it has happened."""
+    yield
+    if request.module.__name__ == "tests.test_allocation" and request.node.name in ("test_register_job", "test_stop_allocation"):
+        deadline = time.monotonic() + 30
+        while not is_settled() and time.monotonic() < deadline:
+            time.sleep(0.1)
