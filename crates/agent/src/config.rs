@@ -228,7 +228,6 @@ impl AgentConfig {
         let retry_join = [&args.retry_join, &file.server.retry_join, &file.server.server_join.retry_join].into_iter().flatten();
         let log_level = text(&args.log_level, &file.log_level, "info");
         check_level(&log_level)?;
-        let raw_exec = file.client.raw_exec.or_else(|| file.plugin.get("raw_exec").and_then(|p| p.config.enabled)).unwrap_or(args.dev);
         check::client(&file.client)?;
         let join_token_file = args.join_token_file.clone().or_else(|| Some(PathBuf::from(&file.join_token_file)));
         let join_token_file = join_token_file.filter(|path| !path.as_os_str().is_empty());
@@ -275,7 +274,7 @@ impl AgentConfig {
             bind,
             server,
             client,
-            raw_exec,
+            raw_exec: file.client.raw_exec.or_else(|| file.plugin.get("raw_exec").and_then(|p| p.config.enabled)).unwrap_or(args.dev),
             host_namespaces: file.client.host_namespaces.unwrap_or(false),
             containers: containers::policy(&file.client)?,
             cni: containers::cni(&file.client)?,

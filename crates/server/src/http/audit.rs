@@ -52,7 +52,7 @@ impl Record {
                 record.set("remote", peer.0);
             }
             if let Some(Caller::Member(agent)) = request.extensions().get::<Caller>() {
-                record.set("via", &agent.id);
+                record.set("via", agent.id);
             }
         }
         record

@@ -44,10 +44,11 @@ pub(crate) struct Provider {
 }
 
 type Fetched = Option<(Instant, Result<Arc<Provider>, String>)>;
+type Slot = Arc<tokio::sync::Mutex<Fetched>>;
 
 /// Providers by the name and modify index of their auth method.
 #[derive(Default)]
-pub(crate) struct Providers(Mutex<BTreeMap<(String, u64), Arc<tokio::sync::Mutex<Fetched>>>>);
+pub(crate) struct Providers(Mutex<BTreeMap<(String, u64), Slot>>);
 
 impl Providers {
     /// The provider of a method, fetched at most `max_age` ago. Concurrent callers share one fetch.
