@@ -2,6 +2,7 @@
 
 mod api;
 mod artifacts;
+mod audit;
 mod autoscaler;
 mod bootstrap;
 mod check;
@@ -94,6 +95,7 @@ pub struct AgentConfig {
     pub(crate) open_bootstrap: bool,
     /// Whether the metrics of jobs and allocations may be read without a token.
     pub(crate) public_workload_metrics: bool,
+    pub(crate) audit: Option<floe_server::AuditConfig>,
     /// What lets this machine into a cluster.
     pub(crate) join_token: Option<String>,
     /// Where that is to be found.
@@ -228,7 +230,6 @@ impl AgentConfig {
         let retry_join = [&args.retry_join, &file.server.retry_join, &file.server.server_join.retry_join].into_iter().flatten();
         let log_level = text(&args.log_level, &file.log_level, "info");
         check_level(&log_level)?;
-        let raw_exec = file.client.raw_exec.or_else(|| file.plugin.get("raw_exec").and_then(|p| p.config.enabled)).unwrap_or(args.dev);
         check::client(&file.client)?;
         let join_token_file = args.join_token_file.clone().or_else(|| Some(PathBuf::from(&file.join_token_file)));
         let join_token_file = join_token_file.filter(|path| !path.as_os_str().is_empty());
@@ -261,6 +262,7 @@ impl AgentConfig {
             acl,
             open_bootstrap: file.acl.open_bootstrap.unwrap_or(args.dev && api.is_none()),
             public_workload_metrics: file.telemetry.publish_allocation_metrics == Some(true),
+            audit: audit::configured(&file.audit)?,
             api,
             join_token: join_token_file.as_deref().map(join_token).transpose()?.flatten(),
             join_token_file,
@@ -274,7 +276,7 @@ impl AgentConfig {
             bind,
             server,
             client,
-            raw_exec,
+            raw_exec: file.client.raw_exec.or_else(|| file.plugin.get("raw_exec").and_then(|p| p.config.enabled)).unwrap_or(args.dev),
             host_namespaces: file.client.host_namespaces.unwrap_or(false),
             containers: containers::policy(&file.client)?,
             cni: containers::cni(&file.client)?,
