@@ -21,6 +21,7 @@ pub mod reason;
 pub mod route;
 pub mod rpc;
 pub mod search;
+pub mod snapshot_status;
 pub mod statuses;
 pub mod types;
 

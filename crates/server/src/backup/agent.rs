@@ -32,7 +32,7 @@ pub struct SnapshotConfig {
 }
 
 /// What became of the backups.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SnapshotStatus {
     /// When the newest one was made; only the server that leads knows.
     pub(crate) last: Option<Timestamp>,
@@ -44,6 +44,8 @@ pub(crate) struct SnapshotStatus {
     pub(crate) made: u64,
     /// How often this server failed to make one.
     pub(crate) failures: u64,
+    /// Why the last attempt failed; empty if it succeeded.
+    pub(crate) error: String,
 }
 
 /// What became of the backups of one place. Where metrics find it; clones share it.
@@ -61,7 +63,7 @@ impl LatestSnapshots {
 
     /// The name of the place, and what is known.
     fn get(&self) -> (&'static str, SnapshotStatus) {
-        (self.label, *self.status.lock().unwrap_or_else(PoisonError::into_inner))
+        (self.label, self.status.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
     fn edit(&self, change: impl FnOnce(&mut SnapshotStatus)) {
@@ -145,9 +147,12 @@ async fn keep_on(server: &Server, target: &Target, schedule: &Schedule, status: 
 /// Makes a backup if one is due; returns how long to rest.
 async fn step(server: &Server, target: &Target, schedule: &Schedule, status: &LatestSnapshots) -> Duration {
     match try_step(server, target, schedule, status).await {
-        Ok(rest) => rest,
+        Ok(rest) => {
+            status.edit(|s| s.error.clear());
+            rest
+        }
         Err(error) => {
-            status.edit(|s| s.failures += 1);
+            status.edit(|s| (s.failures, s.error) = (s.failures + 1, floe_errors::chain(&error)));
             tracing::warn!(%target, error = floe_errors::chain(&error), "failed to save a snapshot");
             AFTER_FAILURE.min(schedule.interval.to_std())
         }

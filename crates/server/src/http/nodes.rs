@@ -21,8 +21,8 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
             stub.reserved_resources = Some(node.reserved_resources.clone());
         }
         if os {
-            let name = node.attributes.get_key_value("os.name");
-            stub.attributes = Some(name.map(|(k, v)| (k.clone(), v.clone())).into_iter().collect());
+            let wanted = node.attributes.iter().filter(|(key, _)| *key == "os.name" || key.starts_with("os.nixos."));
+            stub.attributes = Some(wanted.map(|(k, v)| (k.clone(), v.clone())).collect());
         }
         stub
     })

@@ -3,6 +3,7 @@
 use super::{
     Ctx,
     answer::{Failure, Reply},
+    proxy,
 };
 use crate::{
     Server,
@@ -10,15 +11,31 @@ use crate::{
 };
 use axum::{
     body::Body,
-    http::{HeaderName, HeaderValue, StatusCode, header},
+    http::{HeaderName, HeaderValue, Method, StatusCode, header},
     response::Response,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use floe_api::{DIGEST_HEADER, types::SnapshotRestoreResponse};
+use floe_api::{DIGEST_HEADER, snapshot_status::SnapshotTargetStatus, types::SnapshotRestoreResponse};
 use std::time::Duration;
 
 /// How long the root keys of a snapshot may take to be opened before a restore is answered.
 const KEYS_WITHIN: Duration = Duration::from_secs(3);
+
+/// The status of scheduled snapshots, which only the leader knows.
+pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
+    let server = ctx.server()?;
+    let raft = server.consensus().status();
+    if raft.leader.is_none_or(|leader| leader.id != raft.id) {
+        return proxy::to_leader(ctx, Method::GET, "/v1/operator/snapshot/status").await.map(Reply::Raw);
+    }
+    let targets = server.snapshots().into_iter().map(|(target, status)| SnapshotTargetStatus {
+        target: target.to_owned(),
+        last_snapshot_time: status.last,
+        retained: status.kept as u64,
+        error: status.error,
+    });
+    Reply::plain(&targets.collect::<Vec<_>>())
+}
 
 /// The state as a file: of everything that was acknowledged, or with `stale` of what this server knows.
 pub(super) async fn save(ctx: &Ctx) -> Result<Reply, Failure> {

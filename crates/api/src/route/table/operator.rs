@@ -27,6 +27,10 @@ routes! {
     SaveSnapshot: Get "/v1/operator/snapshot", Management, Server,
         () => Raw, [query("stale:bool")], snapshot::save().await;
 
+    /// Read the time of the newest scheduled snapshot, and the last error, for each storage target.
+    SnapshotStatus: Get "/v1/operator/snapshot/status", Area(Area::Operator, Level::Read), Server,
+        () => Vec<crate::snapshot_status::SnapshotTargetStatus>, [], snapshot::status().await;
+
     /// Restore the snapshot in the body. `force` allows a redacted or foreign one. `Warnings` lists the ACL tokens that it brings back.
     RestoreSnapshot: Put "/v1/operator/snapshot", Management, Server,
         Raw => types::SnapshotRestoreResponse, [max_body(crate::MAX_SNAPSHOT_BODY_BYTES), query("force:bool")], snapshot::restore().await;
