@@ -186,7 +186,7 @@ impl Agent {
             Some(server) => rpc::router(server.clone(), peers.clone(), agent.clone()),
             None => rpc::node_router(agent.clone()),
         };
-        self.servings.push(serve(rpc_listener, router, Acceptor::new(common.security.clone())));
+        self.servings.push(serve(rpc_listener, http::refuse_browsers(router), Acceptor::new(common.security.clone())));
         self.look_after(common, &peers, &servers);
         if let (Some(server), Some(autoscaler)) = (&self.server, &config.autoscaler) {
             server.scale_groups(agent.clone(), autoscaler.clone());
@@ -199,7 +199,7 @@ impl Agent {
         let known = common.rpc.parse::<SocketAddr>().ok().map(|known| known.ip());
         let users = api::acceptor(config.api.as_ref(), self.server.as_ref(), known)?;
         for port in ports.all() {
-            self.servings.push(serve(port, http::router(agent.clone()), users.clone()));
+            self.servings.push(serve(port, http::user_router(agent.clone()), users.clone()));
         }
         if let (Some(client), Some(departure)) = (self.client.clone(), self.departure()?) {
             let (terms, supervisor, usual) = (self.departs.subscribe(), around.supervisor.clone(), self.status());

@@ -11,6 +11,7 @@ use super::{
     Agent,
     access::{Who, check_exec},
     answer::Failure,
+    browser::TokenRequired,
     files::failure,
     proxy,
 };
@@ -21,7 +22,7 @@ use axum::{
         FromRequestParts, Request,
         ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code},
     },
-    http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts, uri::Authority},
+    http::{HeaderValue, Method, StatusCode, header, request::Parts},
     response::Response,
 };
 use floe_api::{
@@ -61,6 +62,7 @@ type Output = BoxStream<'static, Result<ExecOutput, String>>;
 pub(super) async fn answer(agent: Agent, request: Request, alloc: String, who: Who) -> Result<Response, Failure> {
     let query = Query::parse(request.uri().query().unwrap_or("")).map_err(Failure::bad)?;
     let handshake = query.flag("ws_handshake").map_err(Failure::bad)?;
+    let who = if request.extensions().get::<TokenRequired>().is_some() { Who::Unknown } else { who };
     if !handshake {
         check_exec(&agent, &who, &AllocId::from(alloc.as_str()))?;
     }
@@ -72,7 +74,6 @@ pub(super) async fn answer(agent: Agent, request: Request, alloc: String, who: W
         let input = lines(body).filter_map(|frame| std::future::ready(frame.ok())).boxed();
         return Ok(lines_of(own(&agent, wish, input).await?));
     }
-    refuse_other_sites(&parts.headers)?;
     let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, &()).await.map_err(|refusal| {
         let words = format!("this endpoint requires a websocket (use floe alloc exec): {}", refusal.body_text());
         Failure::text(refusal.status(), words)
@@ -100,18 +101,6 @@ fn parse(query: &Query, alloc: AllocId, asked_by: String) -> Result<ExecRequest,
 fn asked_by(parts: &Parts, passed_on: bool) -> String {
     let told = parts.headers.get(ASKED_BY).filter(|_| passed_on).and_then(|by| by.to_str().ok()).map(str::to_owned);
     told.unwrap_or_else(|| parts.extensions.get::<Peer>().map_or_else(|| "unknown".to_owned(), |peer| peer.0.to_string()))
-}
-
-/// A page of another site must not open a websocket here from the browser of somebody who may: browsers say where a page is from, and ask nobody
-/// before they open one.
-fn refuse_other_sites(headers: &HeaderMap) -> Result<(), Failure> {
-    let text = |name: header::HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
-    let Some(origin) = headers.get(header::ORIGIN) else { return Ok(()) };
-    let site = origin.to_str().ok().and_then(|o| o.split_once("://")).and_then(|(_, site)| site.parse::<Authority>().ok());
-    if site.is_some() && site.as_ref().map(Authority::as_str) == text(header::HOST) {
-        return Ok(());
-    }
-    Err(Failure::text(StatusCode::FORBIDDEN, "cross-origin exec requests are not allowed"))
 }
 
 /// Runs it where the allocation is.
@@ -309,23 +298,6 @@ async fn tell(mut to_user: impl Sink<Message> + Unpin, mut output: Output) {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-
-    fn allowed(origin: Option<&str>, host: &str) -> bool {
-        let mut headers = HeaderMap::from_iter([(header::HOST, host.parse().unwrap())]);
-        origin.map(|origin| headers.insert(header::ORIGIN, origin.parse().unwrap()));
-        refuse_other_sites(&headers).is_ok()
-    }
-
-    #[test]
-    fn pages_of_other_sites_are_refused() {
-        assert!(allowed(None, "127.0.0.1:4646"), "what is no browser says nothing");
-        assert!(allowed(Some("http://127.0.0.1:4646"), "127.0.0.1:4646"));
-        for origin in
-            ["http://evil.example", "http://127.0.0.1:80", "null", "http://127.0.0.1:4646.evil.example", "http://x@127.0.0.1:4646"]
-        {
-            assert!(!allowed(Some(origin), "127.0.0.1:4646"), "{origin}");
-        }
-    }
 
     #[tokio::test]
     async fn a_program_may_take_its_time_with_what_it_is_told() {

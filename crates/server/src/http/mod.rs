@@ -13,6 +13,7 @@ mod allocs;
 mod answer;
 mod authority;
 mod blocking;
+mod browser;
 mod builds;
 mod checks;
 mod children;
@@ -48,6 +49,7 @@ mod snapshot;
 mod statuses;
 pub(crate) mod task_api;
 mod tenancy;
+mod ui;
 mod unsupported;
 mod usage;
 mod variables;
@@ -90,8 +92,10 @@ use tower_http::compression::{
     predicate::{DefaultPredicate, NotForContentType, Predicate},
 };
 
+pub use browser::refuse_browsers;
 pub(crate) use plan::MAX_PLANS;
 pub use task_api::serve_task;
+pub use ui::{install_ui, user_router};
 pub(crate) use variables::items_of;
 pub use waiting::waiting_router;
 

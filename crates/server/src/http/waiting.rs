@@ -15,7 +15,8 @@ use tokio::sync::watch;
 pub fn waiting_router(why: watch::Receiver<String>, reloads: Reloads) -> Router {
     let answer = |State(why): State<watch::Receiver<String>>| async move { (StatusCode::SERVICE_UNAVAILABLE, why.borrow().clone()) };
     let reload = || async move { reload(&reloads).await };
-    Router::new().route("/v1/agent/reload", put(reload.clone()).post(reload)).fallback(answer).with_state(why)
+    let routes = Router::new().route("/v1/agent/reload", put(reload.clone()).post(reload));
+    super::refuse_browsers(routes).fallback(answer).with_state(why)
 }
 
 async fn reload(reloads: &Reloads) -> Response {

@@ -4,6 +4,7 @@
 mod access;
 mod agent;
 mod blocking;
+mod browser;
 mod client;
 mod events;
 mod identity;
