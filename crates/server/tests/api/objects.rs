@@ -157,3 +157,15 @@ async fn versions_differ_from_those_before_them() {
     world.get("/v1/job/web/versions?diff_version=9").await.fails_with(400, "version 9 not found");
     world.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_node_list_has_the_nixos_attributes_on_request() {
+    let world = World::new().await;
+    let attributes = [("os.name", "nixos"), ("os.nixos.generation", "42"), ("kernel.name", "linux")];
+    let attributes = attributes.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let node = floe_model::Node { id: "n1".into(), attributes, ..Default::default() };
+    world.server.propose(floe_state::Command::RegisterNode { node: Box::new(node) }).await.unwrap();
+    let listed = world.get("/v1/nodes?os=true").await.ok();
+    assert_eq!(listed[0]["Attributes"], json!({"os.name": "nixos", "os.nixos.generation": "42"}));
+    world.end().await;
+}
