@@ -115,6 +115,7 @@
             pkgs.clippy
             pkgs.deadnix
             pkgs.nixfmt
+            pkgs.nodejs
             pkgs.rust-analyzer
             pkgs.rustc
             pkgs.rustfmt

@@ -1,6 +1,7 @@
 # floe, built from this tree.
 {
   lib,
+  callPackage,
   rustPlatform,
   pkg-config,
   libseccomp,
@@ -13,6 +14,7 @@
 let
   inherit (lib.importTOML ../Cargo.toml) workspace;
   emulates = stdenv.buildPlatform.canExecute stdenv.hostPlatform;
+  ui = callPackage ./ui.nix { };
 in
 rustPlatform.buildRustPackage {
   pname = "floe";
@@ -26,6 +28,10 @@ rustPlatform.buildRustPackage {
     installShellFiles
   ];
   buildInputs = [ libseccomp ];
+  preBuild = ''
+    rm -rf ui/dist
+    cp -r ${ui} ui/dist
+  '';
   cargoBuildFlags = [
     "--package"
     "floe"
@@ -50,7 +56,7 @@ rustPlatform.buildRustPackage {
   doInstallCheck = emulates;
   nativeInstallCheckInputs = [ versionCheckHook ];
 
-  passthru = { inherit tests; };
+  passthru = { inherit tests ui; };
   meta = {
     description = "A NixOS-native cluster appliance: runs services and batch jobs on your own machines";
     homepage = workspace.package.repository;

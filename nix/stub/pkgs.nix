@@ -30,6 +30,7 @@ let
         inherit system;
         canExecute = _: true;
       };
+      buildPlatform.system = system;
       buildPlatform.canExecute = other: other.system == system;
     };
     callPackage =
@@ -59,16 +60,20 @@ let
           cargoBuildFlags ? [ ],
           doCheck ? true,
           doInstallCheck ? false,
+          preBuild ? "",
           postInstall ? "",
           buildType ? "release",
         }:
         assert builtins.pathExists cargoLock.lockFile;
         fake "${pname}-${version}" {
           inherit meta passthru;
-          inputs = map toString (nativeBuildInputs ++ buildInputs ++ nativeInstallCheckInputs);
+          inputs = map toString (nativeBuildInputs ++ buildInputs ++ nativeInstallCheckInputs) ++ [
+            preBuild
+          ];
         };
       bindgenHook = fake "bindgen-hook" { };
     };
+    fetchurl = { url, hash }: fake (baseNameOf url) { inputs = [ hash ]; };
     mkShell =
       {
         packages ? [ ],
@@ -195,6 +200,7 @@ let
     "nix"
     "nixfmt"
     "nixfmt-tree"
+    "nodejs"
     "pkg-config"
     "installShellFiles"
     "versionCheckHook"

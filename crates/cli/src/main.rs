@@ -39,6 +39,8 @@ fn main() -> ExitCode {
     {
         return floe_client::dns_standby_main(std::path::Path::new(dir));
     }
+    #[cfg(web_ui)]
+    floe_server::http::install_ui(include_str!("../../../ui/dist/bundle.json"));
     raw = argv::normalise(raw);
     let misused = if argv::is_plan(&raw) { ExitCode::from(commands::PLAN_UNKNOWN) } else { ExitCode::FAILURE };
     let matches = match args::Cli::command().try_get_matches_from(raw) {

@@ -103,6 +103,7 @@ async fn serve(args: &UpArgs, agent: &Agent, project: Project, progress: &mut Pr
     if args.once {
         return Ok(code);
     }
+    progress.say(&format!("  {} {address}/ui/", output::bold("web UI:")));
     progress.say(&output::dim("Press Ctrl-C to stop and clean up."));
     std::future::pending().await
 }

@@ -1,0 +1,98 @@
+// Turns stream events into timeline entries, which keep no payload.
+
+import type { Allocation, Deployment, Evaluation, Job, Node, Schemas, StreamEvent } from "../api/types";
+import { links } from "../state/router";
+import { millis, type Tone, toneOf } from "./format";
+
+export interface TimelineEntry {
+  serial: number;
+  index: number;
+  topic: string;
+  namespace: string;
+  /** Unknown for some events that happened before the page was opened. */
+  time?: number;
+  tone: Tone;
+  subject: string;
+  href?: string;
+  text: string;
+}
+
+interface Payload {
+  Job?: Job;
+  Allocation?: Allocation;
+  Deployment?: Deployment;
+  Evaluation?: Evaluation;
+  Node?: Node;
+  Service?: Schemas["ServiceRegistration"];
+  Volume?: Schemas["HostVolume"];
+  Metadata?: Schemas["VariableMetadata"];
+  Deleted?: boolean;
+}
+
+function details(event: StreamEvent): Partial<TimelineEntry> {
+  const { Job: job, Allocation: alloc, Deployment: deployment, Evaluation: evaluation, Node: node, ...other } = event.Payload as Payload;
+  if (job) {
+    const subject = { subject: job.ID, href: links.job(job.ID, job.Namespace) };
+    if (event.Type === "JobRegistered")
+      return { ...subject, text: `version ${job.Version} submitted`, tone: "info", time: millis(job.SubmitTime) };
+    return { ...subject, text: other.Deleted ? "purged" : job.Stop ? "stopped" : `is ${job.Status}` };
+  }
+  if (alloc) {
+    const isStopping = alloc.DesiredStatus !== "run" && ["pending", "running"].includes(alloc.ClientStatus);
+    const status = isStopping ? "stopping" : alloc.ClientStatus;
+    const text = `${status === "pending" && !Object.values(alloc.TaskStates ?? {}).some((task) => task.Restarts) ? "placed" : status} on ${alloc.NodeName}`;
+    return { subject: alloc.Name, href: links.alloc(alloc.ID), text, tone: toneOf(status), time: millis(alloc.ModifyTime) };
+  }
+  if (deployment) {
+    const { JobID, Namespace, JobVersion, Status, ModifyTime } = deployment;
+    const tone = Status === "running" ? "info" : toneOf(Status);
+    return {
+      subject: JobID,
+      href: links.job(JobID, Namespace),
+      text: `deployment of version ${JobVersion} ${Status}`,
+      tone,
+      time: millis(ModifyTime),
+    };
+  }
+  if (evaluation) {
+    const { JobID, Namespace, Status, TriggeredBy, ModifyTime } = evaluation;
+    const href = `${links.job(JobID, Namespace)}/evaluations`;
+    return { subject: JobID, href, text: `evaluation ${Status} (${TriggeredBy})`, tone: toneOf(Status), time: millis(ModifyTime) };
+  }
+  if (node) {
+    const status = event.Type === "NodeDeregistration" ? "removed" : nodeState(node);
+    return { subject: node.Name, href: links.node(node.ID), text: `is ${status}`, tone: toneOf(status) };
+  }
+  if (other.Service) {
+    const { ServiceName, Namespace, Address, Port, Status } = other.Service;
+    const status = event.Type === "ServiceDeregistration" ? "deregistered" : (Status ?? "registered");
+    return {
+      subject: ServiceName,
+      href: links.service(ServiceName, Namespace),
+      text: `${Address}:${Port} ${status}`,
+      tone: toneOf(status),
+    };
+  }
+  if (other.Volume) return { subject: other.Volume.Name, href: "/ui/volumes" };
+  if (other.Metadata && !other.Deleted) {
+    return { href: links.variable(event.Key, event.Namespace), text: "written", time: millis(other.Metadata.ModifyTime) };
+  }
+  return other.Deleted ? { text: "deleted" } : {};
+}
+
+export function nodeState(node: Pick<Node, "Status" | "Drain" | "SchedulingEligibility">): string {
+  if (node.Status !== "ready") return node.Status;
+  return node.Drain ? "draining" : node.SchedulingEligibility === "ineligible" ? "ineligible" : "ready";
+}
+
+let serial = 0;
+
+/** Without an event, describes a gap in the stream. */
+export function describe(event: StreamEvent | undefined, receivedAt: number | undefined): TimelineEntry {
+  const gap = { index: 0, topic: "", namespace: "", subject: "", text: "Some events were missed here." };
+  if (!event) return { ...gap, serial: serial++, tone: "warn", time: receivedAt };
+  const { Index: index, Topic: topic, Namespace: namespace, Key: subject } = event;
+  const text = event.Type.replace(topic, "").toLowerCase();
+  const entry: TimelineEntry = { serial: serial++, index, topic, namespace, subject, text, tone: "idle", ...details(event) };
+  return { ...entry, time: entry.time ?? receivedAt };
+}

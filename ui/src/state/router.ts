@@ -1,0 +1,65 @@
+// The URL as state: pages, filters and the namespace.
+
+import type { JobKey } from "../api/types";
+import { Store, useStore } from "./store";
+
+export const route = new Store(new URL(location.href));
+/** The namespace that lists show, or `*`. */
+export const namespace = new Store(route.value.searchParams.get("namespace") ?? sessionStorage.getItem("floe.namespace") ?? "*");
+
+export function selectNamespace(name: string): void {
+  sessionStorage.setItem("floe.namespace", name);
+  namespace.set(name);
+  setParameter("namespace", name === "*" ? "" : name);
+}
+
+export function navigate(href: string): void {
+  history.pushState(null, "", href);
+  route.set(new URL(location.href));
+}
+
+function setParameter(name: string, value: string): void {
+  const next = new URL(location.href);
+  if (value) next.searchParams.set(name, value);
+  else next.searchParams.delete(name);
+  history.replaceState(null, "", next);
+  route.set(next);
+}
+
+/** A query parameter, so that a filter survives a reload and can be shared. */
+export function useParameter(name: string): [string, (value: string) => void] {
+  return [useStore(route).searchParams.get(name) ?? "", (value) => setParameter(name, value)];
+}
+
+/** The decoded parts of the path below /ui/. */
+export function segments(url: URL): string[] {
+  try {
+    return url.pathname.split("/").slice(2).filter(Boolean).map(decodeURIComponent);
+  } catch {
+    return [url.pathname];
+  }
+}
+
+/** Splits `NAME@NAMESPACE`. */
+export function parseKey(text: string): JobKey {
+  const at = text.lastIndexOf("@");
+  return at < 0 ? { ID: text, Namespace: "default" } : { ID: text.slice(0, at), Namespace: text.slice(at + 1) };
+}
+
+const escaped = encodeURIComponent;
+export const links = {
+  job: (id: string, space: string): string => `/ui/jobs/${escaped(id)}@${escaped(space)}`,
+  alloc: (id: string): string => `/ui/allocations/${escaped(id)}`,
+  node: (id: string): string => `/ui/nodes/${escaped(id)}`,
+  service: (name: string, space: string): string => `/ui/services/${escaped(name)}@${escaped(space)}`,
+  variable: (path: string, space: string): string => `/ui/variables/${escaped(path)}@${escaped(space)}`,
+};
+
+addEventListener("popstate", () => route.set(new URL(location.href)));
+document.addEventListener("click", (event) => {
+  const link = event.target instanceof Element ? event.target.closest("a") : null;
+  const href = link?.getAttribute("href");
+  if (!href?.startsWith("/ui/") || link?.target || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
+  event.preventDefault();
+  navigate(href);
+});

@@ -1,0 +1,122 @@
+import { expect } from "@playwright/test";
+import { job } from "./agent";
+import { confirm, heading, test } from "./fixtures";
+
+test("the capacity map shows GPUs and NixOS, and a node is drained", async ({ page, start }) => {
+  const server = await start("server", { client: false });
+  await start("gpu", { server: { enabled: false }, client: { servers: [server.rpc] }, gpus: 2 });
+  server.run(job("train", { memory: 1024, resources: 'device "acme/gpu" {}' }));
+  await server.running("train");
+  // The test machine is not NixOS.
+  await page.route("**/v1/nodes?*", async (route) => {
+    const nodes = await (await route.fetch()).json();
+    const Attributes = { "os.nixos.generation": "42", "os.nixos.version": "26.05", "os.nixos.reboot_required": "true" };
+    await route.fulfill({ json: nodes.map((node) => ({ ...node, Attributes })) });
+  });
+  await page.goto(`${server.url}/ui/nodes`);
+  const card = page.getByRole("article", { name: "gpu" });
+  await expect(card).toContainText(/Memory1 GiB of .*GPU A11 of 2/);
+  await expect(card).toContainText(/reboot required.*NixOS 26.05, generation 42/);
+  await page.unrouteAll({ behavior: "wait" });
+  await card.getByRole("link").click();
+  await expect(page.getByRole("img", { name: /^Memory: [1-9]/ })).toBeVisible();
+  await confirm(page, "Drain", { "Deadline in minutes": "5" });
+  await expect(heading(page)).toContainText("draining");
+  await start("spare", { server: { enabled: false }, client: { servers: [server.rpc] }, gpus: 1 });
+  await expect(page.getByRole("row", { name: "train" })).toContainText("complete");
+  await confirm(page, "Make eligible");
+  await expect(heading(page)).toContainText("ready");
+});
+
+test("a follower reports the leader's snapshots, an unhealthy server and a lost quorum", async ({ page, start }) => {
+  const snapshot = { local_storage: { path: "/run/snapshots" } };
+  const first = await start("s1", { client: false, tls: {}, acl: { enabled: false }, snapshot });
+  const join = (name) => {
+    const { Token } = JSON.parse(first.cli("server", "token", "-server", "-json"));
+    const server = { enabled: true, retry_join: [first.rpc] };
+    return start(name, { client: false, tls: {}, acl: { enabled: false }, snapshot, server, join_token_file: first.file(name, Token) });
+  };
+  const [second, third] = [await join("s2"), await join("s3")];
+  await page.goto(`${second.url}/ui/`);
+  await expect(page.getByRole("link", { name: "Last snapshot" })).toContainText(/ago|just now/);
+  await expect(page.getByRole("link", { name: "Quorum" })).toContainText("3 of 3Tolerates 1 failure");
+  await third.kill();
+  await expect(page.getByRole("article", { name: "Server s3 is unhealthy" })).toContainText("One more failure loses quorum");
+  await first.kill();
+  await expect(page.getByRole("article", { name: "The cluster has no leader" })).toContainText("floe operator recover");
+  await expect(page.getByRole("alert")).toContainText("last known state");
+  await page.getByRole("link", { name: "Servers" }).click();
+  await expect(page.getByRole("region", { name: "Raft" })).toContainText("2 of 3 voters");
+});
+
+test("a failing snapshot target is a problem", async ({ page, start }) => {
+  const server = await start("server", { client: false, snapshot: { local_storage: { path: "/dev/null/snapshots" } } });
+  await page.goto(`${server.url}/ui/`);
+  await expect(page.getByRole("article", { name: "Scheduled snapshots fail" })).toContainText("Not a directory");
+});
+
+test("variables stay hidden until asked for, and are not overwritten", async ({ page, agent }) => {
+  await page.goto(`${agent.url}/ui/variables/new`);
+  await page.getByLabel("Path").fill("shop/db");
+  await page.getByLabel("Key").fill("password");
+  await page.getByLabel("Value").fill("hunter2");
+  await page.getByRole("button", { name: "Save" }).click();
+  await expect(page.getByRole("row", { name: "password" })).toBeVisible();
+  expect(await page.content()).not.toContain("hunter2");
+  await page.getByRole("button", { name: "Show password" }).click();
+  await expect(page.getByText("hunter2")).toBeVisible();
+  await page.getByRole("button", { name: "Show and edit" }).click();
+  await agent.api("PUT", "/v1/var/shop/db", { Items: { password: "newer" } });
+  await page.getByRole("button", { name: "Save" }).click();
+  await expect(page.getByRole("alert")).toContainText("changed in the meantime");
+  expect((await agent.api("GET", "/v1/var/shop/db")).Items).toEqual({ password: "newer" });
+  await page.getByRole("button", { name: "Cancel" }).click();
+  await page.getByRole("button", { name: "Show password" }).click();
+  await expect(page.getByText("newer")).toBeVisible();
+  await confirm(page, "Delete");
+  await expect(page.getByText("There are no variables")).toBeVisible();
+});
+
+test("namespaces, search, volumes and events", async ({ page, agent }) => {
+  await page.goto(`${agent.url}/ui/events`);
+  await expect(page.getByText("Live", { exact: true })).toBeVisible();
+  agent.cli("namespace", "apply", "shop");
+  agent.run(job("checkout", { top: 'namespace = "shop"', count: 0 }));
+  agent.run(job("blog", { count: 0 }));
+  await agent.api("PUT", "/v1/volume/host/create", { Volume: { Name: "uploads", PluginID: "mkdir" } });
+  await expect(page.getByRole("listitem").filter({ hasText: "checkout version 0 submitted" })).toBeVisible();
+  await page.getByRole("link", { name: "Volumes" }).click();
+  await expect(page.getByRole("row", { name: "uploads" })).toContainText("ready");
+
+  await page.getByRole("link", { name: "Jobs" }).click();
+  await expect(page.locator("td.name")).toHaveText(["blog", "checkout"]);
+  await page.getByLabel("Namespace").selectOption("shop");
+  await expect(page.locator("td.name")).toHaveText(["checkout"]);
+  await page.keyboard.press("Control+k");
+  await expect(page.getByRole("combobox", { name: "Search" })).toBeFocused();
+  await page.keyboard.type("blo");
+  await expect(page.getByRole("option", { name: "job blog" })).toBeVisible();
+  await page.keyboard.press("Enter");
+  await expect(page).toHaveURL(/\/ui\/jobs\/blog@default$/);
+});
+
+test("a lost connection is shown, and the page recovers", async ({ page, start }) => {
+  const server = await start("server", { client: false });
+  server.run(job("web", { count: 0 }));
+  await page.goto(`${server.url}/ui/jobs/web`);
+  await expect(page.getByRole("button", { name: "Stop" })).toBeEnabled();
+  await server.kill();
+  await expect(page.getByRole("alert")).toContainText("Connection lost");
+  await expect(page.getByRole("button", { name: "Stop" })).toBeDisabled();
+  await server.start();
+  server.cli("job", "stop", "-detach", "web");
+  await expect(heading(page)).toContainText("stopped");
+  await expect(page.getByRole("alert")).toBeHidden();
+
+  // A frozen agent closes no connection.
+  server.process.kill("SIGSTOP");
+  await expect(page.getByRole("alert"))
+    .toContainText("Connection lost")
+    .finally(() => server.process.kill("SIGCONT"));
+  await expect(page.getByRole("alert")).toBeHidden();
+});

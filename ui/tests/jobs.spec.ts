@@ -1,0 +1,116 @@
+import { mkdirSync } from "node:fs";
+import { expect } from "@playwright/test";
+import { HTTPD, job, NO_RETRY, service } from "./agent";
+import { confirm, heading, tab, test } from "./fixtures";
+
+test("the overview gives each problem its cause and next step", async ({ page, agent }) => {
+  agent.run(job("fine"));
+  agent.run(job("crash", { script: "echo no database >&2; exit 3", group: NO_RETRY }));
+  agent.run(job("huge", { memory: 100_000 }));
+  agent.run(job("picky", { top: `constraint {\n attribute = "\${attr.kernel.name}"\n value = "plan9"\n}` }));
+  agent.run(job("sick", { script: HTTPD, group: service("sick") }));
+  await page.goto(`${agent.url}/ui/`);
+  const problem = (name) => page.getByRole("article", { name });
+  await expect(problem("Job huge cannot be placed")).toContainText(/Not enough memory on 1 node.*Next: Request less/);
+  await expect(problem("Job picky cannot be placed")).toContainText("= plan9");
+  await expect(problem("Job crash is failing")).toContainText("Exit Code: 3no database");
+  await agent.stable("sick");
+  agent.cli("alloc", "exec", await agent.running("sick"), "rm", "/local/www/index.html");
+  await expect(problem("Job sick is failing")).toContainText("Check alive of service sick fails");
+  await expect(page).toHaveTitle("(4) Overview · floe");
+  agent.cli("job", "stop", "-detach", "huge");
+  await expect(problem("Job huge cannot be placed")).toBeHidden();
+  await problem("Job crash is failing").getByRole("link", { name: "Logs" }).click();
+  await expect(page.getByRole("log")).toContainText("no database");
+
+  await page.goto(`${agent.url}/ui/services`);
+  await expect(page.getByRole("row", { name: "sick" })).toContainText("0 of 1 passing");
+  await page.getByRole("link", { name: "sick" }).click();
+  await expect(page.getByRole("region", { name: "Instances" })).toContainText("critical");
+
+  await page.keyboard.type("gj");
+  await expect(page.getByRole("row")).toHaveCount(6);
+  await page.keyboard.type("/pic");
+  await expect(page.getByRole("row")).toHaveCount(2);
+  await page.reload();
+  await expect(page.getByRole("row", { name: "picky" })).toContainText("blocked");
+  await expect(page.getByRole("row")).toHaveCount(2);
+});
+
+test("a job is edited, promoted, failed, reverted, scaled and stopped", async ({ page, agent }) => {
+  const version = (release) => job("web", { update: "canary = 1", task: `env {\n RELEASE = "${release}"\n}` });
+  const release = async () => (await agent.api("GET", "/v1/job/web")).TaskGroups[0].Tasks[0].Env.RELEASE;
+  agent.run(version("one"));
+  await agent.stable("web");
+  await page.goto(`${agent.url}/ui/jobs/web@default/definition`);
+  await page.getByRole("button", { name: "Edit" }).click();
+  const editor = page.getByLabel("Job specification");
+  await expect(editor).toHaveValue(version("one"));
+  await editor.fill('job "web" { nonsense = 1 }');
+  await page.getByRole("button", { name: "Plan" }).click();
+  await expect(page.getByRole("alert")).toContainText("nonsense");
+  await editor.fill(version("two"));
+  await expect(page.getByRole("button", { name: "Run" })).toBeDisabled();
+  await page.getByRole("button", { name: "Plan" }).click();
+  await expect(page.getByText("+ Env[RELEASE]: two")).toBeVisible();
+  await page.getByRole("button", { name: "Run" }).click();
+  await expect(heading(page)).toContainText("needs promotion");
+  await confirm(page, "Promote");
+  await expect(heading(page)).toContainText("healthy");
+
+  agent.run(version("three"));
+  await expect(heading(page)).toContainText("needs promotion");
+  await confirm(page, "Fail");
+  await expect(page.getByText("The deployment of version 2 failed")).toBeVisible();
+  await confirm(page, "Revert to version 1");
+  expect(await release()).toBe("two");
+  await tab(page, "Versions");
+  await expect(page.getByRole("region", { name: "Version 3" })).toContainText("- Env[RELEASE]: three");
+
+  await tab(page, "Overview");
+  await confirm(page, "Scale", { Count: "3" });
+  expect((await agent.api("GET", "/v1/job/web")).TaskGroups[0].Count).toBe(3);
+  await confirm(page, "Stop");
+  await expect(heading(page)).toContainText("stopped");
+  await confirm(page, "Start");
+  await expect(heading(page)).not.toContainText("stopped");
+});
+
+test("a plan is not applied over a newer change", async ({ page, agent }) => {
+  agent.run(job("web", { count: 0 }));
+  await page.goto(`${agent.url}/ui/jobs/web/definition`);
+  await page.getByRole("button", { name: "Edit" }).click();
+  await page.getByRole("button", { name: "Plan" }).click();
+  await expect(page.getByText("unchanged")).toBeVisible();
+  agent.run(job("web", { count: 0, memory: 64 }));
+  await page.getByRole("button", { name: "Run" }).click();
+  await expect(page.getByRole("alert")).toContainText(/index/i);
+  expect((await agent.api("GET", "/v1/job/web")).Version).toBe(1);
+});
+
+test("a job declared in Nix says so before it is edited", async ({ page, agent }) => {
+  const task = '{ driver = "exec"; config.command = "/bin/true"; env.EMPTY = ""; }';
+  const directory = `${agent.directory}/jobs`;
+  mkdirSync(directory);
+  agent.file("jobs/db.nix", `{ job.db.group.g = { count = 0; task.t = ${task}; }; }`);
+  agent.cli("job", "reconcile", "-owner", "nixos", directory);
+  await page.goto(`${agent.url}/ui/jobs/db/definition`);
+  await expect(page.getByText("This job is declared by “nixos”")).toBeVisible();
+  await page.getByRole("button", { name: /^Edit/ }).click();
+  await page.getByRole("button", { name: "Plan" }).click();
+  await expect(page.getByText("The job specification is unchanged.")).toBeVisible();
+  await page.getByRole("button", { name: "Stop" }).click();
+  await expect(page.getByRole("dialog")).toContainText("declared by “nixos”");
+});
+
+test("a parameterized job is dispatched", async ({ page, agent }) => {
+  const top = 'type = "batch"\nparameterized {\n meta_required = ["month"]\n}';
+  agent.run(job("report", { top, task: 'dispatch_payload {\n file = "in"\n}', script: "echo $NOMAD_META_month; cat /local/in" }));
+  await page.goto(`${agent.url}/ui/jobs/report`);
+  await confirm(page, "Dispatch", { month: "May", Payload: "größer" });
+  await expect(heading(page)).toContainText("complete");
+  await page.getByRole("link", { name: "Logs" }).click();
+  await expect(page.getByRole("log")).toHaveText("Maygrößer");
+  await page.goto(`${agent.url}/ui/jobs/report`);
+  await expect(page.getByRole("region", { name: "Runs" })).toContainText("report/dispatch-");
+});
