@@ -15,6 +15,7 @@ pub(crate) mod rollout;
 mod scaling;
 mod snapshot;
 pub(crate) mod tenancy;
+pub(crate) mod ui;
 mod var;
 mod volume;
 
@@ -122,6 +123,8 @@ pub(crate) enum Command {
     Status(JobStatusArgs),
     /// Follow changes to jobs, allocations, nodes and other objects
     Events(events::EventsArgs),
+    /// Open the web UI in a browser, signed in
+    Ui(ui::UiArgs),
     /// Copy namespaces, node pools, ACL policies, variables and jobs from a running Nomad cluster
     Import(import::ImportArgs),
     /// Query service discovery

@@ -28,6 +28,7 @@ mod service;
 mod source;
 mod status;
 mod tenancy;
+mod ui;
 mod up;
 mod usage;
 mod var;
@@ -62,6 +63,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Events(args) => wait(events::follow(&client(global)?, &args)),
         Command::Import(args) => wait(import::command(&client_from(global, Variables::Floe)?, &args)),
         Command::Fmt(args) => fmt::command(&args),
+        Command::Ui(args) => wait(ui::command(global, &args)),
         Command::Up(args) => up::command(&args),
         Command::Job { command } => match command {
             JobCommand::Init(args) => init::command(&args),

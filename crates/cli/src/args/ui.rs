@@ -1,0 +1,13 @@
+//! Arguments of `floe ui`.
+
+use clap::Args;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct UiArgs {
+    /// ID or prefix of the job, allocation or node to show; omit for the overview
+    #[arg(value_name = "ID")]
+    pub(crate) id: Option<String>,
+    /// Print the URL instead of opening a browser
+    #[arg(long)]
+    pub(crate) show_url: bool,
+}

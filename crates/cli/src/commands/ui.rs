@@ -1,0 +1,54 @@
+//! `floe ui`: opens the web UI in a browser.
+
+use crate::{
+    args::{Global, ui::UiArgs},
+    output,
+};
+use anyhow::bail;
+use floe_api::{ApiClient, client::escape, route::endpoint, search::SearchRequest};
+use floe_model::ids::DEFAULT_NAMESPACE;
+use std::process::{Command, ExitCode, Stdio};
+
+pub(super) async fn command(global: &Global, args: &UiArgs) -> anyhow::Result<ExitCode> {
+    let client = super::client(global)?;
+    let page = match &args.id {
+        Some(prefix) => page_of(&client, prefix).await?,
+        None => client.namespace().map(|namespace| format!("?namespace={}", escape(namespace))).unwrap_or_default(),
+    };
+    let url = format!("{}/ui/{page}", client.address());
+    if !args.show_url && open(&url) {
+        output::note("Opening the web UI in your browser. If nothing happens, visit:");
+    }
+    output::line(url);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The page of the one job, allocation or node with this ID prefix. Jobs take precedence.
+async fn page_of(client: &ApiClient, prefix: &str) -> anyhow::Result<String> {
+    let namespace = client.namespace().unwrap_or(DEFAULT_NAMESPACE);
+    let request = SearchRequest { prefix: prefix.to_owned(), context: "all".to_owned() };
+    let matches = client.call(endpoint::Search, &[], &request).await?.value.matches;
+    for (context, page) in [("jobs", "jobs"), ("allocs", "allocations"), ("nodes", "nodes")] {
+        let ids = matches.get(context).map_or(&[][..], Vec::as_slice);
+        let id = match (ids.iter().find(|id| *id == prefix), ids) {
+            (Some(id), _) | (None, [id]) => escape(id),
+            (None, []) => continue,
+            (None, _) => bail!("{prefix:?} matches several {page}; use a longer prefix:\n  {}", ids.join("\n  ")),
+        };
+        return Ok(match context {
+            "jobs" if namespace == "*" => format!("jobs?namespace=*&q={id}"),
+            "jobs" => format!("jobs/{id}@{}", escape(namespace)),
+            _ => format!("{page}/{id}"),
+        });
+    }
+    bail!("no job, allocation or node with ID prefix {prefix:?}")
+}
+
+/// Starts `$BROWSER`, or the desktop's default browser if there is a display.
+fn open(url: &str) -> bool {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    let desktop = || variable("WAYLAND_DISPLAY").or_else(|| variable("DISPLAY")).map(|_| "xdg-open".into());
+    let Some(program) = variable("BROWSER").or_else(desktop) else { return false };
+    let started = Command::new(&program).arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    started.inspect_err(|error| output::warning(&format!("cannot start {}: {error}", program.display()))).is_ok()
+}
