@@ -22,6 +22,9 @@ test("an allocation shows events, checks, charts, logs, files and a terminal", a
   await page.getByRole("searchbox").fill("/^tock [12]$/");
   await expect(lines).toHaveText(["tock 1", "tock 2"]);
 
+  const [log] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "Download" }).click()]);
+  expect(readFileSync(await log.path(), "utf8")).toMatch(/^tick 1\ntock 1\n/);
+
   await tab(page, "Files");
   for (const name of ["app", "local", "www", "index.html"]) await page.getByRole("table").getByRole("link", { name, exact: true }).click();
   await expect(page.locator("pre")).toHaveText("ok");

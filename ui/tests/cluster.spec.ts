@@ -22,6 +22,8 @@ test("the capacity map shows GPUs and NixOS, and a node is drained", async ({ pa
   await expect(page.getByRole("img", { name: /^Memory: [1-9]/ })).toBeVisible();
   await confirm(page, "Drain", { "Deadline in minutes": "5" });
   await expect(heading(page)).toContainText("draining");
+  await confirm(page, "Cancel drain");
+  await confirm(page, "Drain");
   await start("spare", { server: { enabled: false }, client: { servers: [server.rpc] }, gpus: 1 });
   await expect(page.getByRole("row", { name: "train" })).toContainText("complete");
   await confirm(page, "Make eligible");
@@ -98,6 +100,10 @@ test("namespaces, search, volumes and events", async ({ page, agent }) => {
   await expect(page.getByRole("option", { name: "job blog" })).toBeVisible();
   await page.keyboard.press("Enter");
   await expect(page).toHaveURL(/\/ui\/jobs\/blog@default$/);
+
+  await page.getByLabel("Theme").selectOption("dark");
+  await page.reload();
+  await expect(page.locator("html")).toHaveCSS("color-scheme", "dark");
 });
 
 test("a lost connection is shown, and the page recovers", async ({ page, start }) => {

@@ -55,6 +55,9 @@ test("a job is edited, promoted, failed, reverted, scaled and stopped", async ({
   await expect(page.getByText("+ Env[RELEASE]: two")).toBeVisible();
   await page.getByRole("button", { name: "Run" }).click();
   await expect(heading(page)).toContainText("needs promotion");
+  await confirm(page, "Pause");
+  await expect(heading(page)).toContainText("paused");
+  await confirm(page, "Resume");
   await confirm(page, "Promote");
   await expect(heading(page)).toContainText("healthy");
 
@@ -74,6 +77,9 @@ test("a job is edited, promoted, failed, reverted, scaled and stopped", async ({
   await expect(heading(page)).toContainText("stopped");
   await confirm(page, "Start");
   await expect(heading(page)).not.toContainText("stopped");
+  await confirm(page, "Stop");
+  await confirm(page, "Purge");
+  await expect(page.getByText("There are no jobs yet.")).toBeVisible();
 });
 
 test("a plan is not applied over a newer change", async ({ page, agent }) => {
@@ -113,4 +119,28 @@ test("a parameterized job is dispatched", async ({ page, agent }) => {
   await expect(page.getByRole("log")).toHaveText("Maygrößer");
   await page.goto(`${agent.url}/ui/jobs/report`);
   await expect(page.getByRole("region", { name: "Runs" })).toContainText("report/dispatch-");
+});
+
+test("a failed run of a periodic job is a problem", async ({ page, agent }) => {
+  agent.run(job("backup", { top: 'type = "batch"\nperiodic {\n crons = ["0 3 1 1 *"]\n}', script: "exit 1", group: NO_RETRY }));
+  await page.goto(`${agent.url}/ui/jobs/backup`);
+  await confirm(page, "Launch now");
+  await expect(page.getByRole("region", { name: "Runs" })).toContainText("failing");
+  await expect(page).toHaveTitle("(1) backup · floe");
+});
+
+test("a background tab closes its stream, and catches up when it is shown", async ({ page, start }) => {
+  const server = await start("server", { client: false });
+  const setHidden = (hidden) =>
+    page.evaluate((value) => {
+      Object.defineProperty(document, "hidden", { value, configurable: true });
+      document.dispatchEvent(new Event("visibilitychange"));
+    }, hidden);
+  await page.goto(`${server.url}/ui/jobs`);
+  await expect(page.getByText("Live", { exact: true })).toBeVisible();
+  await Promise.all([page.waitForEvent("requestfailed", (request) => request.url().includes("/event/stream")), setHidden(true)]);
+  server.run(job("web", { count: 0 }));
+  await setHidden(false);
+  await expect(page.getByRole("link", { name: "web" })).toBeVisible({ timeout: 10_000 });
+  await expect(page.getByText("Live", { exact: true })).toBeVisible();
 });

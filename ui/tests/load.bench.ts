@@ -32,7 +32,7 @@ test("size and job list", async ({ browser }) => {
     const placed = async () => (await server.api("GET", "/v1/jobs/statuses")).flatMap((job) => job.Allocs).length;
     await expect.poll(placed, { timeout: 400_000, intervals: [3000] }).toBe(JOBS * COUNT);
 
-    const times = [];
+    const [times, requests] = [[], []];
     for (let run = 0; run < RUNS; run++) {
       const page = await browser.newPage();
       // Timed in the page, from the start of a navigation with an empty cache until typing has filtered the rows and they are painted.
@@ -50,6 +50,8 @@ test("size and job list", async ({ browser }) => {
       });
       await page.goto(`${server.url}/ui/jobs`);
       times.push(Math.round(await page.evaluate(() => window.usable)));
+      const waited = () => performance.getEntries().find(({ name }) => name.includes("/jobs/statuses")).duration;
+      requests.push(Math.round(await page.evaluate(waited)));
       if (run === 0) {
         const entries = await page.evaluate(() => performance.getEntries().map((entry) => entry.toJSON()));
         const bytes = entries.filter(({ name }) => name.includes("/ui/")).reduce((total, entry) => total + entry.encodedBodySize, 0);
@@ -61,6 +63,7 @@ test("size and job list", async ({ browser }) => {
     console.log(
       `Job list with ${JOBS * COUNT} allocations: median ${times[RUNS >> 1]} ms (target: 1000 ms); all runs: ${times.join(", ")}`,
     );
+    console.log(`Of that, the request for the list: median ${requests.sort((a, b) => a - b)[RUNS >> 1]} ms`);
   } finally {
     await server.remove();
   }

@@ -17,6 +17,7 @@ export function openTerminal(element: HTMLElement, target: string, signal: Abort
     theme: { background: backgroundColor, foreground: color },
     fontFamily,
     fontSize: 13,
+    minimumContrastRatio: 4.5,
     scrollback: 5000,
   });
   const fit = new FitAddon();

@@ -11,10 +11,12 @@ use axum::{
 };
 use tower::ServiceExt;
 
+type Headers<'a> = &'a [(&'a str, &'a str)];
+
 const LANGUAGE: (&str, &str) = ("accept-language", "en");
 const WEBSOCKET: (&str, &str) = ("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==");
 
-async fn get(world: &World, host: &str, path: &str, headers: &[(&str, &str)]) -> Answer {
+async fn get(world: &World, host: &str, path: &str, headers: Headers<'_>) -> Answer {
     let request = headers.iter().fold(Request::get(path).header("host", host), |request, (name, value)| request.header(*name, *value));
     world.send(request.body(Body::empty()).unwrap()).await
 }
@@ -22,7 +24,7 @@ async fn get(world: &World, host: &str, path: &str, headers: &[(&str, &str)]) ->
 #[tokio::test(flavor = "multi_thread")]
 async fn without_acls_only_programs_and_the_ui_reach_the_api() {
     let world = World::new().await;
-    let cases: &[(&str, &[(&str, &str)], u16)] = &[
+    let cases: &[(&str, Headers<'_>, u16)] = &[
         // curl, Node.js and PowerShell, under any name.
         ("floe.test", &[], 200),
         ("floe.test", &[("accept-language", "*"), ("sec-fetch-mode", "cors")], 200),
