@@ -1,5 +1,6 @@
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
+import { chmodSync, existsSync, readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { expect } from "@playwright/test";
 import { job } from "./agent";
@@ -110,4 +111,26 @@ test("floe ui opens the page of an object", async ({ page, agent }) => {
   expect(() => agent.cli("ui", "nothing")).toThrow('no job, allocation or node with ID prefix "nothing"');
   await page.goto(agent.cli("ui", "we"));
   await expect(page.getByRole("heading", { level: 1 })).toHaveText("web");
+});
+
+test("floe ui signs in with a link that works once", async ({ page, browser, start }) => {
+  const agent = await guarded(start);
+  const opened = `${agent.directory}/opened`;
+  agent.env = { BROWSER: agent.file("browser", `#!/bin/sh\necho "$1" >${opened}\n`) };
+  chmodSync(agent.env.BROWSER, 0o755);
+  const link = agent.cli("ui");
+  await expect.poll(() => existsSync(opened) && readFileSync(opened, "utf8")).toBe(`${link}\n`);
+  await page.goto(link);
+  await expect(page.getByText("Management token")).toBeVisible();
+  await expect(page).toHaveURL(`${agent.url}/ui/`);
+  await page.reload();
+  await expect(page.getByText("Management token")).toBeVisible();
+
+  const other = await browser.newPage();
+  await other.goto(link);
+  await expect(other.getByText("The sign-in link did not work")).toBeVisible();
+  await other.goto(agent.cli("ui", "-show-url", "-token", agent.token));
+  await expect(other.getByText("Bootstrap Token")).toBeVisible();
+  await other.close();
+  expect(agent.cli("ui", "-show-url", "-authenticate=false")).toBe(`${agent.url}/ui/`);
 });

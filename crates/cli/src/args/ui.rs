@@ -10,4 +10,7 @@ pub(crate) struct UiArgs {
     /// Print the URL instead of opening a browser
     #[arg(long)]
     pub(crate) show_url: bool,
+    /// Sign in with a one-time token, if ACLs are enabled
+    #[arg(long, value_name = "BOOL", default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true, action = clap::ArgAction::Set)]
+    pub(crate) authenticate: bool,
 }

@@ -1,11 +1,11 @@
-//! `floe ui`: opens the web UI in a browser.
+//! `floe ui`: opens the web UI in a browser, signed in by a one-time token.
 
 use crate::{
     args::{Global, ui::UiArgs},
     output,
 };
-use anyhow::bail;
-use floe_api::{ApiClient, client::escape, route::endpoint, search::SearchRequest};
+use anyhow::{Context, bail};
+use floe_api::{ApiClient, ApiError, client::escape, route::endpoint, search::SearchRequest};
 use floe_model::ids::DEFAULT_NAMESPACE;
 use std::process::{Command, ExitCode, Stdio};
 
@@ -15,7 +15,9 @@ pub(super) async fn command(global: &Global, args: &UiArgs) -> anyhow::Result<Ex
         Some(prefix) => page_of(&client, prefix).await?,
         None => client.namespace().map(|namespace| format!("?namespace={}", escape(namespace))).unwrap_or_default(),
     };
-    let url = format!("{}/ui/{page}", client.address());
+    let secret = if args.authenticate { one_time_token(&client).await? } else { None };
+    // Browsers do not send the fragment, so the token reaches no proxy log.
+    let url = format!("{}/ui/{page}{}", client.address(), secret.map(|secret| format!("#ott={secret}")).unwrap_or_default());
     if !args.show_url && open(&url) {
         output::note("Opening the web UI in your browser. If nothing happens, visit:");
     }
@@ -42,6 +44,15 @@ async fn page_of(client: &ApiClient, prefix: &str) -> anyhow::Result<String> {
         });
     }
     bail!("no job, allocation or node with ID prefix {prefix:?}")
+}
+
+/// A one-time token for the caller's ACL token, or `None` if ACLs are disabled.
+async fn one_time_token(client: &ApiClient) -> anyhow::Result<Option<String>> {
+    match client.call(endpoint::CreateOneTimeToken, &[], &()).await {
+        Ok(created) => Ok(Some(created.value.token.secret)),
+        Err(ApiError::Refused { status: 400, message, .. }) if message.starts_with("ACL support disabled") => Ok(None),
+        Err(error) => Err(error).context("create a one-time token (-authenticate=false opens the UI without one)"),
+    }
 }
 
 /// Starts `$BROWSER`, or the desktop's default browser if there is a display.
