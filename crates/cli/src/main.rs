@@ -40,6 +40,8 @@ fn main() -> ExitCode {
     {
         return floe_client::dns_standby_main(std::path::Path::new(dir));
     }
+    #[cfg(web_ui)]
+    floe_server::http::install_ui(include_str!("../../../ui/dist/bundle.json"));
     raw = argv::normalise(raw);
     if let Some(reason) = unsupported::reason(&raw) {
         output::error(&anyhow::anyhow!(reason));

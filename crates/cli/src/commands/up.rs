@@ -112,6 +112,7 @@ async fn serve(
     if args.once {
         return Ok(code);
     }
+    progress.say(&format!("  {} {address}/ui/", output::bold("web UI:")));
     progress.say(&output::dim("Press Ctrl-C to stop and clean up."));
     std::future::pending().await
 }

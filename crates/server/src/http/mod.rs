@@ -15,6 +15,7 @@ mod audit;
 mod auth_methods;
 mod authority;
 mod blocking;
+mod browser;
 mod builds;
 mod checks;
 mod children;
@@ -55,6 +56,7 @@ mod snapshot;
 mod statuses;
 pub(crate) mod task_api;
 mod tenancy;
+mod ui;
 mod unsupported;
 mod usage;
 mod variables;
@@ -98,9 +100,11 @@ use tower_http::compression::{
     predicate::{DefaultPredicate, NotForContentType, Predicate},
 };
 
+pub use browser::refuse_browsers;
 pub(crate) use plan::MAX_PLANS;
 pub use task_api::serve_task;
 pub(crate) use variables::{items_of, store_items};
+pub use ui::{install_ui, user_router};
 pub use waiting::waiting_router;
 
 /// The parts of an agent that answer requests.

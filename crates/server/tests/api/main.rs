@@ -6,6 +6,7 @@ mod agent;
 mod audit;
 mod auth;
 mod blocking;
+mod browser;
 mod client;
 mod events;
 mod identity;
