@@ -40,8 +40,8 @@
       };
       welcomeText = ''
         1. In `flake.nix`, set `floe.url` to your clone of floe or to its Git URL.
-        2. Put your SSH key in `common.nix` and your hosts in `hosts.nix`.
-        3. Follow `floe cluster plan -fresh hosts.nix`.
+        2. Put your SSH key and your hosts in `hosts.nix`.
+        3. Run `floe cluster apply`.
       '';
       stubbed = import ./nix/tests/stubbed.nix;
     in

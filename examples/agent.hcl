@@ -14,6 +14,8 @@ data_dir = "/var/lib/floe"
 
 # The output of floe server token. Only needed until the machine has joined.
 # join_token_file = "/etc/floe/token"
+# Instead of a token: the secret that floe cluster secrets created for this host.
+# host_secret_file = "/etc/floe/host-secret"
 
 # tls {
 #   rpc = true # false: plaintext RPC, allowed on loopback only; the default with -dev
@@ -54,6 +56,7 @@ server {
   enabled = true
   # bootstrap_expect = 1 # number of initial servers, at most 7; with 1, other servers join with tokens
   # bootstrap_secret_file = "" # shared by the initial servers: floe server bootstrap-secret
+  # hosts = {} # may join with their host secrets, such as { web-1 = "client" }
 
   # Other servers, as host or host:port. Used to join, and after address changes.
   # retry_join = ["192.0.2.1", "192.0.2.2:4647"]

@@ -8,6 +8,7 @@ let
   inherit (cfg.snapshots) bucket;
   keys = lib.importJSON ./keys.json;
   expect = if server.bootstrapExpect == null then 1 else server.bootstrapExpect;
+  canJoin = cfg.joinTokenFile != null || cfg.hostSecretFile != null;
   check = assertion: option: words: {
     inherit assertion;
     message = "services.floe.${option}: ${words}";
@@ -49,18 +50,36 @@ let
   isSecret =
     leaf: leaf.path != [ ] && builtins.match ".*(_file|token|secret)" (lib.last leaf.path) != null;
   isInline = job: builtins.isAttrs job && job.type or "" != "derivation";
-  jobs = builtins.attrNames cfg.jobs;
-  named = words: names: "${builtins.concatStringsSep ", " names} ${words}";
-  misnamed = builtins.filter (name: builtins.match "[a-zA-Z0-9._-]+" name == null) jobs;
-  wrapped = builtins.filter (name: isInline cfg.jobs.${name} && cfg.jobs.${name} ? job) jobs;
-  strange = builtins.filter (
-    name:
-    !(isInline cfg.jobs.${name})
-    && builtins.match ".*\\.(nix|hcl|nomad|json)" (toString cfg.jobs.${name}) == null
-  ) jobs;
-  outside = builtins.filter (
-    name: builtins.isString cfg.jobs.${name} && !(inStore cfg.jobs.${name})
-  ) jobs;
+  jobChecks =
+    option: declared:
+    let
+      jobs = builtins.attrNames declared;
+      named = words: names: "${builtins.concatStringsSep ", " names} ${words}";
+      misnamed = builtins.filter (name: builtins.match "[a-zA-Z0-9._-]+" name == null) jobs;
+      wrapped = builtins.filter (name: isInline declared.${name} && declared.${name} ? job) jobs;
+      strange = builtins.filter (
+        name:
+        !(isInline declared.${name})
+        && builtins.match ".*\\.(nix|hcl|nomad|json)" (toString declared.${name}) == null
+      ) jobs;
+      outside = builtins.filter (
+        name: builtins.isString declared.${name} && !(inStore declared.${name})
+      ) jobs;
+    in
+    [
+      (check (misnamed == [ ]) option (
+        named "is not a valid file name: use letters, digits, '.', '_' and '-'; for any other job ID, use a job file" misnamed
+      ))
+      (check (wrapped == [ ]) option (
+        named "has a nested job attribute: give only the contents of job.NAME, or a file path" wrapped
+      ))
+      (check (strange == [ ]) option (
+        named "is not a .nix, .hcl, .nomad or .json file, so its format is unknown" strange
+      ))
+      (check (outside == [ ]) option (
+        named "is a quoted path, which is not available at build time: write it without quotes, as ./web.hcl" outside
+      ))
+    ];
   stored = builtins.filter (
     leaf: isSecret leaf && builtins.isString leaf.value && inStore leaf.value
   ) settings;
@@ -90,7 +109,7 @@ in
       )
       (check (cfg.jobs != { } && cfg.acl.enable -> server.enable || cfg.jobsTokenFile != null)
         "jobsTokenFile"
-        "is missing: a client-only host needs an ACL token to submit services.floe.jobs. Declare the jobs on one server instead (hosts.NAME.modules in the inventory), or create a token (floe acl token create) and set its file here"
+        "is missing: a client-only host needs an ACL token to submit services.floe.jobs. Declare the jobs for the cluster instead (mkCluster { jobs = ...; }), or create a token (floe acl token create) and set its file here"
       )
       (check (client.hostVolumes != { } -> client.enable) "client.hostVolumes"
         "is set, but services.floe.client.enable is not: enable the client, or remove the volumes"
@@ -121,7 +140,10 @@ in
       )
       (check
         (
-          server.retryJoin != [ ] || server.bootstrapSecretFile != null || server.bootstrapExpect != null
+          server.retryJoin != [ ]
+          || server.bootstrapSecretFile != null
+          || server.bootstrapExpect != null
+          || server.hosts != { }
           -> server.enable
         )
         "server.enable"
@@ -130,8 +152,12 @@ in
       (check (expect > 1 -> server.bootstrapSecretFile != null) "server.bootstrapSecretFile"
         "is missing: ${toString expect} servers bootstrap the cluster together and authenticate with a shared secret; create one (floe server bootstrap-secret) and set its file on all of them"
       )
-      (check (server.bootstrapSecretFile != null -> expect > 1) "server.bootstrapExpect"
+      (check (server.bootstrapSecretFile != null -> expect > 1 || server.hosts != { })
+        "server.bootstrapExpect"
         "is ${toString expect}, so no other server shares services.floe.server.bootstrapSecretFile: set the number of initial servers, or remove the secret"
+      )
+      (check (server.hosts != { } -> server.bootstrapSecretFile != null) "server.hosts"
+        "needs services.floe.server.bootstrapSecretFile, from which host secrets are derived: set it, or remove the hosts"
       )
       (check (expect > 1 -> builtins.length server.retryJoin >= expect) "server.retryJoin"
         "names ${toString (builtins.length server.retryJoin)} servers, but services.floe.server.bootstrapExpect is ${toString expect}: list all servers on every server"
@@ -139,11 +165,10 @@ in
       (check (expect > 1 -> !lib.hasPrefix "127." bindAddress) "bindAddress"
         "is ${bindAddress}, where the other servers cannot reach this one: set an address that they can reach"
       )
-      (check (server.enable && expect == 1 && server.retryJoin != [ ] -> cfg.joinTokenFile != null)
-        "joinTokenFile"
+      (check (server.enable && expect == 1 && server.retryJoin != [ ] -> canJoin) "joinTokenFile"
         "is missing: services.floe.server.retryJoin names servers to join, which requires a join token (floe server token); to bootstrap a new cluster with this server, remove retryJoin"
       )
-      (check (client.enable && !server.enable -> cfg.joinTokenFile != null) "joinTokenFile"
+      (check (client.enable && !server.enable -> canJoin) "joinTokenFile"
         "is missing: a client needs a join token; set the file that contains the output of floe server token (it may be removed after the host has joined)"
       )
       (check
@@ -211,24 +236,14 @@ in
       (check (unknown == [ ]) "settings"
         "unknown key ${builtins.concatStringsSep ", " unknown}; valid keys are ${builtins.concatStringsSep ", " keys.known}"
       )
-      (check (misnamed == [ ]) "jobs" (
-        named "is not a valid file name: use letters, digits, '.', '_' and '-'; for any other job ID, use a job file" misnamed
-      ))
-      (check (wrapped == [ ]) "jobs" (
-        named "has a nested job attribute: give only the contents of job.NAME, or a file path" wrapped
-      ))
-      (check (strange == [ ]) "jobs" (
-        named "is not a .nix, .hcl, .nomad or .json file, so its format is unknown" strange
-      ))
-      (check (outside == [ ]) "jobs" (
-        named "is a quoted path, which is not available at build time: write it without quotes, as ./web.hcl" outside
-      ))
       (check (stored == [ ]) "settings"
         "${
           builtins.concatStringsSep ", " (map (leaf: dotted leaf.path) stored)
         } is in the world-readable Nix store: use a path that exists only at run time"
       )
     ]
+    ++ jobChecks "jobs" cfg.jobs
+    ++ lib.optionals (cfg.cluster.jobs != null) (jobChecks "cluster.jobs" cfg.cluster.jobs)
     ++ builtins.concatLists (lib.mapAttrsToList hostNetworkChecks client.hostNetworks);
 
     warnings =

@@ -8,6 +8,8 @@
     ./settings.nix
     ./unit.nix
     ./jobs.nix
+    ./cluster-jobs.nix
+    ./rollback.nix
     ./network.nix
     ./checks.nix
     ./gpu.nix

@@ -34,6 +34,21 @@ in
       default = "enp1s0 ens3 eth0";
       description = "Possible names of a cloud server's public interface, separated by spaces. It gets the `ipv6` address.";
     };
+    interface = mkOption {
+      type = types.nullOr types.nonEmptyStr;
+      default = null;
+      example = "enp7s0";
+      description = "The port of a dedicated server that is plugged in. Set it if there are several, so that the VLAN is created on that one. If null, all ports are configured.";
+    };
+    disks = mkOption {
+      type = types.listOf types.nonEmptyStr;
+      default = [ ];
+      example = [
+        "/dev/disk/by-id/nvme-FIRST"
+        "/dev/disk/by-id/nvme-SECOND"
+      ];
+      description = "The two disks of a dedicated server, which the template's `dedicated.nix` mirrors.";
+    };
     vlan = mkOption {
       type = types.nullOr (types.ints.between 4000 4091);
       default = null;
@@ -109,7 +124,7 @@ in
       # Dedicated servers often have a second, unplugged port, which would delay network-online.target until it times out.
       wait-online.anyInterface = lib.mkIf (!isCloud) (lib.mkDefault true);
       networks."10-uplink" = dhcp // {
-        matchConfig.Name = "en* eth0";
+        matchConfig.Name = if cfg.interface == null then "en* eth0" else cfg.interface;
         address = lib.optional (!isCloud && cfg.ipv6 != null) cfg.ipv6;
         gateway = lib.optional (!isCloud) "fe80::1";
         vlan = lib.optional hasVlan "vswitch";

@@ -130,6 +130,10 @@ in
       maybe runtimeFile "/run/secrets/floe-join-token"
         "File containing this host's join token (`floe server token`). It may be emptied or removed after the host has joined.";
 
+    hostSecretFile =
+      maybe runtimeFile "/run/secrets/floe-host-secret"
+        "File containing this host's secret (`floe cluster secrets`), with which it joins by itself if the servers declare it. A join token takes precedence. It may be removed after the host has joined.";
+
     logLevel = mkOption {
       type = types.enum [
         "error"
@@ -149,7 +153,18 @@ in
           "Number of servers that bootstrap the cluster together. Ignored once this server is a cluster member.";
       bootstrapSecretFile =
         maybe runtimeFile "/run/secrets/floe-bootstrap"
-          "File containing the bootstrap secret (`floe server bootstrap-secret`), the same on all initial servers. It may be emptied or removed after bootstrap.";
+          "File containing the bootstrap secret (`floe server bootstrap-secret`), the same on all initial servers. It may be emptied or removed after bootstrap, unless `hosts` is set.";
+      hosts = mkOption {
+        type = types.attrsOf (
+          types.enum [
+            "server"
+            "client"
+          ]
+        );
+        default = { };
+        example.web-1 = "client";
+        description = "The hosts that may join with a host secret, with their roles. A host that is both server and client counts as a server. Requires `bootstrapSecretFile`.";
+      };
       retryJoin = mkOption {
         type = types.listOf address;
         default = [ ];

@@ -25,6 +25,7 @@ let
       enabled = true;
       bootstrap_expect = server.bootstrapExpect;
       bootstrap_secret_file = credential "bootstrap-secret" server.bootstrapSecretFile;
+      inherit (server) hosts;
       retry_join = given server.retryJoin;
       oidc_issuer = server.oidcIssuer;
     };
@@ -134,6 +135,7 @@ let
     acl.enabled = if cfg.acl.enable then null else false;
     log_level = cfg.logLevel;
     join_token_file = credential "join-token" cfg.joinTokenFile;
+    host_secret_file = credential "host-secret" cfg.hostSecretFile;
   };
 in
 {

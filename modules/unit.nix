@@ -33,6 +33,7 @@ let
   optional = name: path: lib.optional (path != null) { inherit name path; };
   loseable =
     optional "join-token" cfg.joinTokenFile
+    ++ optional "host-secret" cfg.hostSecretFile
     ++ lib.optionals cfg.server.enable (optional "bootstrap-secret" cfg.server.bootstrapSecretFile);
   needed = lib.optionals cfg.server.enable (
     optional "keyring-key" cfg.server.keyringKeyFile

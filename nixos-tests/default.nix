@@ -18,6 +18,7 @@ let
         // inventory.cluster or { };
         inherit (inventory) hosts;
       };
+      jobs = inventory.jobs or null;
       modules = [ ./common.nix ];
     }).nodes;
   # One machine, a server and a client in one.
@@ -31,8 +32,17 @@ let
   scenario = name: {
     inherit name;
     nodes = import (./. + "/${name}.nix") { inherit cluster alone; };
-    testScript = builtins.readFile ./common.py + builtins.readFile (./. + "/${name}.py");
+    testScript =
+      builtins.readFile ./common.py
+      + (if builtins.elem name deployed then builtins.readFile ./deployed.py else "")
+      + builtins.readFile (./. + "/${name}.py");
   };
+  # The scenarios of `floe cluster apply`.
+  deployed = [
+    "apply"
+    "rollback"
+    "upgrade"
+  ];
 in
 builtins.listToAttrs (
   map
@@ -41,6 +51,7 @@ builtins.listToAttrs (
       value = scenario name;
     })
     [
+      "apply"
       "bridge-network"
       "firewall"
       "gpu-cdi"
@@ -49,10 +60,12 @@ builtins.listToAttrs (
       "quorum-loss"
       "raft"
       "reboot"
+      "rollback"
       "secrets"
       "single"
       "snapshot-restore"
       "switch-keeps-tasks"
+      "upgrade"
       "wireguard"
     ]
 )

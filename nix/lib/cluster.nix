@@ -10,6 +10,8 @@
   root ? (if builtins.isAttrs inventory then null else builtins.dirOf inventory),
   # Modules for every host.
   modules ? [ ],
+  # The cluster's jobs by name; or a function of `{ pkgs, lib, ... }` that returns them; or a file with either.
+  jobs ? null,
   # The nixpkgs of the hosts.
   nixpkgs' ? nixpkgs,
   # For those modules.
@@ -44,6 +46,22 @@ let
   place = address: port: "${if isIpv6 address then "[${address}]" else address}:${toString port}";
   serverList = map (address: place address cluster.rpcPort) addresses;
 
+  hasHostSecrets = cluster.secrets != null;
+  isEncrypted = hasHostSecrets && cluster.secrets != "files";
+
+  # Evaluated once, so that all hosts declare the same jobs whatever their own architecture and overlays are.
+  clusterJobs =
+    let
+      given = if builtins.isPath jobs then import jobs else jobs;
+      all = builtins.attrValues hosts;
+      inherit (builtins.head (builtins.filter (host: host.isClient) all ++ all)) system;
+      arguments = specialArgs // {
+        inherit lib;
+        pkgs = nixpkgs'.legacyPackages.${system};
+      };
+    in
+    if builtins.isFunction given then given arguments else given;
+
   # The host's end of the tunnels, one to each other host; floe's addresses are those within them.
   wireguard =
     host:
@@ -73,7 +91,14 @@ let
     imports = [
       self.nixosModules.default
     ]
-    ++ lib.optional (host.hetzner != null) self.nixosModules.hetzner;
+    ++ lib.optional (host.hetzner != null) self.nixosModules.hetzner
+    ++ lib.optional isEncrypted (
+      import ./secrets.nix {
+        inherit host;
+        tool = cluster.secrets;
+        find = hostFile host "recipient (floe cluster secrets creates the encrypted files)";
+      }
+    );
     config = {
       system.stateVersion = lib.mkDefault cluster.stateVersion;
       networking.hostName = host.name;
@@ -98,6 +123,9 @@ let
         }) (builtins.attrNames hosts)
       );
       services.openssh.enable = lib.mkDefault true;
+      users.users = lib.mkIf (cluster.sshKeys != [ ]) {
+        root.openssh.authorizedKeys.keys = cluster.sshKeys;
+      };
       services.floe = lib.mkMerge [
         {
           enable = true;
@@ -123,6 +151,19 @@ let
             bootstrapExpect = count;
             bootstrapSecretFile = lib.mkDefault cluster.bootstrapSecretFile;
             retryJoin = serverList;
+          };
+        })
+        (lib.mkIf hasHostSecrets { hostSecretFile = lib.mkDefault cluster.hostSecretFile; })
+        (lib.mkIf (hasHostSecrets && host.isServer) {
+          server = {
+            bootstrapSecretFile = lib.mkDefault cluster.bootstrapSecretFile;
+            hosts = builtins.mapAttrs (_: other: if other.isServer then "server" else "client") hosts;
+          };
+        })
+        (lib.mkIf (jobs != null) {
+          cluster = {
+            jobs = clusterJobs;
+            owner = builtins.substring 0 64 "cluster.${cluster.name}";
           };
         })
         (lib.mkIf host.isClient {
@@ -154,6 +195,8 @@ let
         ipv6 = host.hetzner.ipv6 or null;
         vlan = host.hetzner.vlan or null;
         privateGateway = host.hetzner.gateway or null;
+        interface = host.hetzner.interface or null;
+        disks = lib.mkIf (host.hetzner.disks or null != null) host.hetzner.disks;
         privateAddress = host.outerAddress;
       };
     };

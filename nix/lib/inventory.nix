@@ -33,6 +33,8 @@ let
     bootstrapSecretFile = "/etc/floe/bootstrap-secret";
     joinTokenFile = "/etc/floe/join-token";
     keyringKeyFile = null;
+    secrets = null;
+    sshKeys = [ ];
     stateVersion = "26.05";
     bindWildcardDefaultHostNetwork = null;
     hostNetworks = { };
@@ -55,6 +57,7 @@ let
     hostNetworks = { };
     targetHost = null;
     targetUser = "root";
+    recipient = null;
     hetzner = null;
     wireguard = null;
   };
@@ -69,6 +72,8 @@ let
     ipv6 = null;
     vlan = null;
     gateway = null;
+    interface = null;
+    disks = null;
   };
   wireguardKeys = {
     port = 51820;
@@ -111,12 +116,46 @@ let
   isName = text: match "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?" text != null;
   isFile = text: isString text && match "/.*" text != null && match "/nix/store/.*" text == null;
 
+  isMirror =
+    disks:
+    isList disks
+    && length disks == 2
+    && all (disk: isString disk && match "/dev/disk/by-id/.+" disk != null) disks
+    && builtins.elemAt disks 0 != builtins.elemAt disks 1;
+
   given = if isAttrs inventory then inventory else { };
   givenCluster = if isAttrs (given.cluster or null) then given.cluster else { };
   givenHosts = if isAttrs (given.hosts or null) then given.hosts else { };
   names = attrNames givenHosts;
 
-  cluster = clusterKeys // givenCluster;
+  # Where a host finds its secrets, by the value of cluster.secrets.
+  secretPrefixes = {
+    files = "/etc/floe/";
+    agenix = "/run/agenix/floe-";
+    sops-nix = "/run/secrets/floe-";
+  };
+  secrets = givenCluster.secrets or null;
+  secretPrefix = if isString secrets then secretPrefixes.${secrets} or null else null;
+  isEncrypted = secretPrefix != null && secrets != "files";
+  secretFiles =
+    if secretPrefix == null then
+      { hostSecretFile = null; }
+    else
+      {
+        hostSecretFile = "${secretPrefix}host-secret";
+        bootstrapSecretFile = "${secretPrefix}bootstrap-secret";
+        keyringKeyFile = "${secretPrefix}keyring-key";
+      };
+  # sops-nix converts the SSH host key to an age key, so it cannot decrypt what was encrypted for the SSH key itself.
+  isRecipient =
+    text:
+    isString text
+    && (
+      match "age1[a-z0-9]{58}" text != null
+      || secrets == "agenix" && match "ssh-(ed25519|rsa) [A-Za-z0-9+/=]+( [^\n]*)?" text != null
+    );
+
+  cluster = clusterKeys // secretFiles // givenCluster;
   givenWireguard = if isAttrs cluster.wireguard then cluster.wireguard else { };
   wireguard = wireguardKeys // givenWireguard;
   # A host outside of the tunnel would reach nobody in it, so it is for all or for none.
@@ -357,6 +396,14 @@ let
         ++
           when (host.hostNetworks or { } != { } && host.role or null == "server")
             "${at}.hostNetworks: is for hosts that run tasks, but this one is server-only; remove it, or set the role to both"
+        ++
+          when (isEncrypted && !(isRecipient (host.recipient or null)))
+            "${at}.recipient: is missing or invalid; ${secrets} needs the public key that this host decrypts with: ssh-keyscan -t ed25519 HOST | ${
+              if secrets == "agenix" then "cut -d' ' -f2-" else "ssh-to-age"
+            }"
+        ++
+          when (!isEncrypted && has host "recipient")
+            "${at}.recipient: is for encrypted secrets; remove it, or set cluster.secrets to agenix or sops-nix"
         ++ tunnelErrors at host
         ++ when (
           host ? hetzner && host.hetzner != null && !(isAttrs host.hetzner)
@@ -388,7 +435,15 @@ let
                 [
                   "vlan"
                   "gateway"
+                  "interface"
+                  "disks"
                 ]
+            ++ when (
+              has host.hetzner "interface" && !(isString host.hetzner.interface && host.hetzner.interface != "")
+            ) "${at}.hetzner.interface: must be the name of the port that is plugged in, such as enp7s0"
+            ++
+              when (has host.hetzner "disks" && !(isMirror host.hetzner.disks))
+                "${at}.hetzner.disks: must be two different paths under /dev/disk/by-id/; names such as /dev/nvme0n1 can change between boots"
           else
             [ ]
         )
@@ -423,6 +478,30 @@ let
     ++ when (
       has cluster "bindWildcardDefaultHostNetwork" && !(isBool cluster.bindWildcardDefaultHostNetwork)
     ) "cluster.bindWildcardDefaultHostNetwork: must be true or false"
+    ++ when (
+      secrets != null && secretPrefix == null
+    ) "cluster.secrets: ${show secrets} is not one of ${list (attrNames secretPrefixes)}"
+    ++
+      concatMap
+        (
+          key:
+          when (
+            isEncrypted && givenCluster ? ${key}
+          ) "cluster.${key}: ${secrets} chooses this path; remove it"
+          ++ when (
+            secrets == "files" && cluster.${key} == null
+          ) "cluster.${key}: cannot be null with cluster.secrets; remove it"
+        )
+        [
+          "bootstrapSecretFile"
+          "keyringKeyFile"
+        ]
+    ++ when (
+      !(
+        isList cluster.sshKeys
+        && all (key: isString key && match "[^\n]+ [^\n]+" key != null) cluster.sshKeys
+      )
+    ) "cluster.sshKeys: must be a list of public keys, each a line as in ~/.ssh/id_ed25519.pub"
     ++ hostNetworksErrors "cluster.hostNetworks" cluster.hostNetworks
     ++ wireguardErrors
     ++ when (

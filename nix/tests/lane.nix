@@ -99,10 +99,23 @@ let
       ) cfg.jobTexts;
     };
 
+  clusterJobs =
+    config:
+    let
+      files = import ../../modules/job-files.nix { inherit config lib pkgs; };
+      inherit (config.services.floe.cluster) jobs;
+    in
+    folders {
+      inherit jobs;
+      jobTexts = files.texts jobs;
+      jobsFolder = files.directory jobs;
+    };
+
   system =
     config:
     assert config.networking.firewall.enable;
     let
+      inherit (config.services) openssh;
       tunnels = config.networking.wireguard.interfaces;
       isTunnel =
         name: builtins.elem name (map (tunnel: "wireguard-${tunnel}") (builtins.attrNames tunnels));
@@ -124,11 +137,24 @@ let
         // lib.mapAttrs' (tunnel config) tunnels;
       users = builtins.attrNames config.users.users;
       tmpfiles = config.systemd.tmpfiles.rules;
-      firewall = firewall config.networking.firewall;
+      firewall = firewall (
+        config.networking.firewall
+        // {
+          allowedTCPPorts =
+            config.networking.firewall.allowedTCPPorts
+            ++ lib.optional (openssh.enable && openssh.openFirewall) 22;
+        }
+      );
+      sshd = openssh.enable;
+      # What the initrd is built from.
+      initrd = builtins.toJSON config.boot.initrd;
       folders =
         lib.optionalAttrs (config.systemd.services ? floe-jobs) (folders config.services.floe)
+        // lib.optionalAttrs (config.services.floe.cluster.jobs != null) (clusterJobs config)
         // builtins.listToAttrs (
-          map (directory: lib.nameValuePair (plain directory) directory.files) config.system.extraDependencies
+          map (directory: lib.nameValuePair (plain directory) directory.files) (
+            builtins.filter (directory: directory ? files) config.system.extraDependencies
+          )
         );
       # What is in everybody's path.
       path = map plain config.environment.systemPackages;

@@ -13,6 +13,7 @@
     let
       cluster = floe.lib.mkCluster {
         inventory = ./hosts.nix;
+        jobs = ./jobs.nix;
         modules = [ ./common.nix ];
       };
     in

@@ -2,10 +2,13 @@
 {
   cluster = {
     name = "mine";
-    # Paths on the hosts. `floe cluster plan -fresh hosts.nix` shows how to create and install the secrets.
-    # Never keep them in this directory: Nix copies it into the world-readable store.
-    bootstrapSecretFile = "/etc/floe/bootstrap-secret";
-    keyringKeyFile = "/etc/floe/keyring-key";
+    # May log in as root on every host. Password logins are disabled.
+    sshKeys = [
+      "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIExampleExampleExampleExampleExampleExampleExam you@example"
+    ];
+    # How secrets reach the hosts: "files" (copied over SSH), "agenix" or "sops-nix".
+    # Never keep an unencrypted secret in this directory: Nix copies it into the world-readable store.
+    secrets = "files";
     # Mapped ports listen only on each host's `address`. To publish one, set `host_network = "public"` on the port in the job.
     bindWildcardDefaultHostNetwork = false;
     hostNetworks.public.defaultRoute = true;

@@ -1,4 +1,4 @@
-# Configuration shared by all hosts. For a single host, such as the server that declares jobs, use `modules` in hosts.nix.
+# Configuration shared by all hosts. For a single host, use `modules` in hosts.nix.
 {
   config,
   lib,
@@ -6,10 +6,6 @@
   ...
 }:
 {
-  users.users.root.openssh.authorizedKeys.keys = [
-    # Replace this with your public key, or you will be locked out.
-    "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIExampleExampleExampleExampleExampleExampleExam you@example"
-  ];
   services.openssh.settings = {
     PasswordAuthentication = false;
     KbdInteractiveAuthentication = false;

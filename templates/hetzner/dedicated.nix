@@ -1,6 +1,13 @@
 # A dedicated server with two disks in RAID 1, for BIOS or UEFI. Test booting with one disk missing before you rely on it.
-{ first, second }:
+{ config, ... }:
 let
+  inherit (config.floe.hetzner) disks;
+  nth =
+    n:
+    if builtins.length disks == 2 then
+      builtins.elemAt disks n
+    else
+      throw "hosts.${config.networking.hostName}.hetzner.disks: is missing; list the two disks from `ls -l /dev/disk/by-id`";
   member = name: {
     type = "mdraid";
     inherit name;
@@ -49,8 +56,8 @@ in
     cpu.intel.updateMicrocode = true;
   };
   disko.devices = {
-    disk.first = disk first;
-    disk.second = disk second;
+    disk.first = disk (nth 0);
+    disk.second = disk (nth 1);
     # Metadata 1.0 is at the end of the partition, so the firmware sees a plain FAT file system.
     mdadm.boot = mirror "vfat" "/boot" // {
       metadata = "1.0";

@@ -15,6 +15,7 @@
     let
       cluster = floe.lib.mkCluster {
         inventory = ./hosts.nix;
+        jobs = ./jobs.nix;
         modules = [
           disko.nixosModules.disko
           ./common.nix

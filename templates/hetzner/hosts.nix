@@ -4,10 +4,13 @@
   cluster = {
     name = "mine";
     datacenter = "fsn1";
-    # Paths on the hosts. Never keep secrets in this directory: Nix copies it into the world-readable store.
-    bootstrapSecretFile = "/etc/floe/bootstrap-secret";
-    joinTokenFile = "/etc/floe/join-token";
-    keyringKeyFile = "/etc/floe/keyring-key";
+    # May log in as root on every host. Password logins are disabled.
+    sshKeys = [
+      "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIExampleExampleExampleExampleExampleExampleExam you@example"
+    ];
+    # How secrets reach the hosts: "files" (copied over SSH), "agenix" or "sops-nix".
+    # Never keep an unencrypted secret in this directory: Nix copies it into the world-readable store.
+    secrets = "files";
     # Mapped ports listen only on each host's `address`. To publish one, set `host_network = "public"` on the port in the job.
     bindWildcardDefaultHostNetwork = false;
     hostNetworks.public.defaultRoute = true;
@@ -48,12 +51,17 @@
       address = "10.0.1.2";
       publicAddress = "198.51.100.10";
       role = "client";
-      hardware = "worker-1.nix";
+      hardware = "dedicated.nix";
       hetzner = {
         kind = "dedicated";
         ipv6 = "2001:db8:1::1/64";
         vlan = 4000;
         gateway = "10.0.1.1";
+        # From `ls -l /dev/disk/by-id` in the rescue system. The installation erases both.
+        disks = [
+          "/dev/disk/by-id/nvme-REPLACE-WITH-FIRST-DISK"
+          "/dev/disk/by-id/nvme-REPLACE-WITH-SECOND-DISK"
+        ];
       };
     };
   };

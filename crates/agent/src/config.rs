@@ -40,7 +40,7 @@ use floe_control::{autopilot, garbage::Thresholds, heartbeat::Timing, keyring as
 use floe_keyring::{KekConfig, Keks};
 use floe_model::Nanos;
 use floe_network::{NetworkConfig, Subnet};
-use floe_pki::BootstrapSecret;
+use floe_pki::{BootstrapSecret, HostSecret, Role};
 use floe_server::SnapshotConfig;
 use place::Machine;
 use std::{
@@ -101,6 +101,10 @@ pub struct AgentConfig {
     pub(crate) bootstrap_expect: u16,
     /// What those servers share.
     pub(crate) bootstrap_secret: Option<BootstrapSecret>,
+    /// Lets this machine join without a token.
+    pub(crate) host_secret: Option<HostSecret>,
+    /// The hosts that this server admits with their host secrets.
+    pub(crate) hosts: BTreeMap<String, Role>,
     /// What wraps the root keys.
     pub(crate) keks: Vec<KekConfig>,
     /// Started by `-dev` or `floe up`.
@@ -264,6 +268,8 @@ impl AgentConfig {
             join_token_file,
             bootstrap_expect: file.server.bootstrap_expect.unwrap_or(1),
             bootstrap_secret: bootstrap::secret(&file.server)?,
+            host_secret: bootstrap::read_secret("host secret", &file.host_secret_file)?,
+            hosts: bootstrap::hosts(&file.server)?,
             keks: keyring::configs(&file.keyring, server)?,
             retry_join: retry_join.map(|address| with_port(address)).collect(),
             is_dev: args.dev,

@@ -19,7 +19,7 @@ mod waiting;
 
 pub use args::AgentArgs;
 pub use config::{AgentConfig, Mode};
-pub use identity::{Heir, reset};
+pub use identity::{Heir, certificate_validity, reset};
 pub use logging::{LogLevel, start_logging};
 pub use reload::words as reloaded_words;
 pub use run::{Agent, Ending, Interrupts};

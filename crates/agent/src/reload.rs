@@ -27,6 +27,7 @@ pub(super) const RELOADABLE: &[&str] = &[
     "client.servers",
     "keyring",
     "log_level",
+    "server.hosts",
     "server.retry_join",
     "server.server_join",
     "snapshot",

@@ -162,6 +162,7 @@ impl Agent {
             let secret = || config.bootstrap_secret.clone();
             let door = common.identity.as_ref().and_then(|i| Some(Doorkeeper::new(i.signers.clone()?, i.credentials.clone(), secret())));
             let server = Server::start(ServerConfig { keks, ..server_config(config) }, consensus, door);
+            server.declare_hosts(config.hosts.clone());
             self.server = Some(server.clone());
             if let Some(identity) = &common.identity {
                 identity.name_founders(&server).await?;
@@ -265,6 +266,7 @@ impl Agent {
                 server.use_keks(keks.map(Arc::new));
             }
             server.keep_snapshots(config.snapshots());
+            server.declare_hosts(config.hosts.clone());
         }
         self.retry_join.send_replace(config.retry_join.clone());
         if let (Some(servers), None) = (&self.servers, &self.server) {

@@ -15,6 +15,7 @@
 pub mod client;
 pub mod events;
 pub mod filter;
+pub mod nixos;
 pub mod node;
 pub mod query;
 pub mod reason;
@@ -45,6 +46,11 @@ pub fn operator_token_file(port: u16) -> PathBuf {
 
 /// The attribute of a node that says where its agent listens for RPC, as `host:port`.
 pub const RPC_ADDRESS_ATTRIBUTE: &str = "unique.floe.rpc_address";
+/// The member tag with a server's clock, in nanoseconds since 1970.
+pub const CLOCK_TAG: &str = "clock";
+/// The member tag with the time of the newest scheduled snapshot in the destination that is furthest behind, in nanoseconds since 1970. It is 0 if
+/// there is none or the server is not the leader, and absent if the server schedules no snapshots.
+pub const SNAPSHOT_TAG: &str = "last_snapshot";
 
 /// Largest body of a request in bytes.
 pub const MAX_BODY_BYTES: usize = 1 << 20;

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | [`JOIN`] | [`Join`], by a machine without a certificate | [`Joined`] |
 //! | [`BOOTSTRAP`] | [`Bootstrap`], by a server that waits to begin a cluster with others | [`Bootstrap`], in it a [`Standing`] |
+//! | [`ENROLL`] | [`Enroll`], by a machine with a host secret | [`Bootstrap`], in it a [`Standing`] |
 //! | [`RENEW`] | [`Renew`] | [`Renewed`] |
 //! | [`AUTHORITIES`] | [`AskAuthorities`] | [`Authorities`] |
 //! | [`AUTHORITY_KEY`] | [`AskAuthorityKey`], by a server | [`AuthorityKey`] |
@@ -27,12 +28,14 @@
 //! A frame is its length as four bytes, most significant first, and that many bytes of MessagePack; an empty frame is a sign of life.
 
 mod catalog;
+mod enroll;
 mod identity;
 mod values;
 
 use crate::node::MadeHostVolume;
 use bytes::{Buf, Bytes, BytesMut};
 pub use catalog::{CATALOG, WatchCatalog};
+pub use enroll::{ENROLL, Enroll};
 use floe_model::{AllocId, Allocation, HostVolume, Node, NodeId, alloc::AllocUpdate};
 pub use identity::{AUTHENTICATE, SIGN_IDENTITY, SignIdentity, SignedIdentity};
 use serde::{Deserialize, Serialize};

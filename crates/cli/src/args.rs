@@ -4,6 +4,7 @@ mod acl;
 pub(crate) mod authoring;
 pub(crate) mod batch;
 mod cluster;
+mod doctor;
 pub(crate) mod events;
 mod exec;
 mod fs;
@@ -19,7 +20,10 @@ mod var;
 mod volume;
 
 pub(crate) use acl::{AclCommand, PolicyCommand, TokenArgs, TokenCommand, TokenCreateArgs};
-pub(crate) use cluster::{ClusterCommand, InventoryArgs};
+pub(crate) use cluster::{
+    ApplyArgs, ClusterCommand, ClusterInitArgs, ClusterJobsArgs, ClusterTemplate, InventoryArgs, ProjectArgs, SecretsArgs, SecretsTool,
+};
+pub(crate) use doctor::DoctorArgs;
 pub(crate) use exec::{AllocExecArgs, Escape, JobActionArgs, TalkArgs};
 pub(crate) use floe_agent::AgentArgs;
 pub(crate) use fs::AllocFsArgs;
@@ -154,11 +158,13 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: ServerCommand,
     },
-    /// Check an inventory (hosts.nix), compare it with the cluster, and plan changes
+    /// Create, deploy and upgrade a NixOS cluster from an inventory (hosts.nix)
     Cluster {
         #[command(subcommand)]
         command: ClusterCommand,
     },
+    /// Check this machine and its cluster, and name the fix for each finding
+    Doctor(DoctorArgs),
     /// Administer the cluster: Raft peers, autopilot, CA, root keys, snapshots and recovery
     Operator {
         #[command(subcommand)]

@@ -284,6 +284,7 @@ impl Client {
         let folders = shared.volume_maker.folders.clone();
         let external = (shared.config.external_drivers.clone(), shared.paths.shims().to_owned());
         tasks.spawn(drivers::keep_looking(external, drivers, node_in.clone(), stop.clone()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(fingerprint::nixos::follow(node_in.clone())));
         tasks.spawn(volumes::keep_looking(shared.host_volumes.subscribe(), folders, volumes, node_in.clone(), stop.clone()));
         tasks.spawn(devices::keep_looking(
             (shared.config.cdi_folders.clone(), shared.nvidia.clone()),

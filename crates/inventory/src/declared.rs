@@ -66,6 +66,24 @@ pub struct Cluster {
     pub join_token_file: Option<String>,
     /// The file of the key that wraps the root keys.
     pub keyring_key_file: Option<String>,
+    /// How secrets reach the hosts; `None` if the operator installs them, and hosts join with tokens.
+    pub secrets: Option<SecretDelivery>,
+    /// The file of a host's own secret; set together with `secrets`.
+    pub host_secret_file: Option<String>,
+    /// The public keys that may log in as root.
+    pub ssh_keys: Vec<String>,
+}
+
+/// How secrets reach the hosts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SecretDelivery {
+    /// Copied over SSH.
+    Files,
+    /// Encrypted in the flake, and decrypted by agenix.
+    Agenix,
+    /// Encrypted in the flake, and decrypted by sops-nix.
+    SopsNix,
 }
 
 /// One machine.
@@ -96,6 +114,8 @@ pub struct Host {
     pub target_user: String,
     /// Its end of the tunnels, where the hosts speak through WireGuard.
     pub wireguard: Option<Tunnel>,
+    /// The public key that its secrets are encrypted for, with agenix or sops-nix.
+    pub recipient: Option<String>,
 }
 
 /// A host's end of the tunnels to the others.

@@ -73,6 +73,14 @@ impl BootstrapSecret {
         Self(random::bytes())
     }
 
+    pub(crate) fn from_bytes(bytes: Zeroizing<[u8; SECRET_BYTES]>) -> Self {
+        Self(bytes)
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8; SECRET_BYTES] {
+        &self.0
+    }
+
     /// The text to carry, zeroed when dropped.
     pub fn text(&self) -> Zeroizing<String> {
         let mut bytes = Zeroizing::new(self.0.to_vec());
@@ -130,7 +138,7 @@ impl BootstrapSecret {
         aead::LessSafeKey::new(key.expect("invariant: a key of ChaCha20 has 32 bytes"))
     }
 
-    fn derive(&self, salt: &[u8; 32], context: &[&[u8]], into: &mut [u8]) {
+    pub(crate) fn derive(&self, salt: &[u8; 32], context: &[&[u8]], into: &mut [u8]) {
         let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(self.0.as_slice());
         let expanded = extracted.expand(context, Length(into.len())).and_then(|key| key.fill(into));
         expanded.expect("invariant: at most 32 bytes are asked of a hash that gives 8160");

@@ -11,6 +11,7 @@
 //! | [`pinned`] | the configuration of a joining agent, which knows no more than a fingerprint |
 //! | [`token`] | [`JoinToken`]: what brings a new agent in |
 //! | [`bootstrap`] | [`BootstrapSecret`]: how the first servers speak before there is an authority |
+//! | [`host_secret`] | [`HostSecret`]: lets a declared host join without a token |
 //! | [`validity`] | [`Validity`] and when to renew |
 //! | [`lag`] | [`Lag`]: what certificates of others say of this machine's clock |
 //!
@@ -27,6 +28,7 @@ pub mod bootstrap;
 mod certificate;
 pub mod credentials;
 mod fingerprint;
+pub mod host_secret;
 pub mod identity;
 pub mod key;
 pub mod lag;
@@ -44,6 +46,7 @@ pub use authority::{Authority, AuthorityError};
 pub use bootstrap::BootstrapSecret;
 pub use credentials::{Credentials, CredentialsError};
 pub use fingerprint::Fingerprint;
+pub use host_secret::HostSecret;
 pub use identity::{AgentId, ClusterId, IdentityError, Name, Role};
 pub use key::{KeyError, Keypair};
 pub use lag::Lag;

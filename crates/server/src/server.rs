@@ -229,6 +229,13 @@ impl Server {
         }
     }
 
+    /// Replaces the list of hosts that may join with a host secret.
+    pub fn declare_hosts(&self, hosts: std::collections::BTreeMap<String, floe_pki::Role>) {
+        if let Some(door) = self.door() {
+            door.declare_hosts(hosts);
+        }
+    }
+
     /// Says which servers began the cluster together, by their ids: those are let in by the secret that they share, for a day.
     ///
     /// # Errors

@@ -131,6 +131,7 @@ in
     system.extraDependencies = option (types.listOf types.package) [ ];
     documentation.enable = option types.bool true;
     virtualisation.diskSize = option types.ints.positive 1024;
+    virtualisation.useBootLoader = option types.bool false;
     boot = {
       kernelModules = strings;
       kernelParams = strings;
@@ -143,6 +144,7 @@ in
         ]
       )) { };
       swraid.mdadmConf = option types.lines "";
+      loader.systemd-boot.configurationLimit = option (types.nullOr types.int) null;
       loader.grub = {
         enable = option types.bool true;
         device = option types.str "";
@@ -207,6 +209,7 @@ in
     nix.gc.options = option types.str "";
     nix.package = option types.package pkgs.nix;
     services.openssh.enable = option types.bool false;
+    services.openssh.openFirewall = option types.bool true;
     services.openssh.settings = section;
     services.prometheus.scrapeConfigs = option (types.listOf (types.attrsOf types.anything)) [ ];
     services.qemuGuest.enable = option types.bool false;

@@ -1,6 +1,6 @@
 """Runs inside a machine of the lane, and makes it what a configuration of NixOS says: files of /etc, units, users, firewall, programs.
 
-usage: guest.py boot            at boot, before anything of it starts: the machine's base configuration
+usage: guest.py boot            at boot, before anything of it starts: the configuration that the boot loader names, or else the base one
        guest.py switch SYSTEM   while it runs: another one of its configurations
        guest.py tunnel NAME     what NixOS' unit of an interface of WireGuard does
 
@@ -22,6 +22,7 @@ UNITS = Path("/etc/systemd/system")
 PROGRAMS = Path("/usr/local/bin")
 # What this program put there, to be taken away when a configuration does not have it any more.
 WRITTEN = Path("/var/lib/lane-written")
+BOOT_DEFAULT = Path("/boot/lane-default")
 FAILED_UNITS = 4
 # How long switch-to-configuration waits for systemd before it looks for failed units.
 SETTLE_SECONDS = 0.25
@@ -71,6 +72,10 @@ def contents(system):
         files[UNITS / name] = unit["text"]
         for target in unit["wantedBy"]:
             files[UNITS / f"{target}.wants" / name] = UNITS / name
+    files[Path("/etc/NIXOS")] = ""
+    files[PROGRAMS / "nix-env"] = HERE / "nix-env"
+    if system["sshd"]:
+        files[UNITS / "multi-user.target.wants/ssh.service"] = Path("/lib/systemd/system/ssh.service")
     for package in system["path"]:
         for program in Path(package, "bin").iterdir():
             files[PROGRAMS / program.name] = program
@@ -107,7 +112,11 @@ def activate(name, system):
     must("nft", "--file", str(rules))
     current = Path("/run/current-system")
     current.unlink(missing_ok=True)
-    current.symlink_to(HERE / name_of_machine() if name == "base" else HERE / name_of_machine() / "specialisation" / name)
+    current.symlink_to(toplevel(name))
+
+
+def toplevel(name):
+    return HERE / name_of_machine() if name == "base" else HERE / name_of_machine() / "specialisation" / name
 
 
 def name_of_machine():
@@ -117,8 +126,9 @@ def name_of_machine():
 def boot(systems):
     Path("/nix/store").mkdir(parents=True, exist_ok=True)
     must("mount", "--bind", str(HERE / "store"), "/nix/store")
-    Path("/run/booted-system").symlink_to(HERE / name_of_machine())
-    activate("base", systems["base"])
+    name = BOOT_DEFAULT.read_text().strip() if BOOT_DEFAULT.exists() else "base"
+    Path("/run/booted-system").symlink_to(toplevel(name))
+    activate(name, systems[name])
     must("systemctl", "daemon-reload")
     # The targets that are about to be started have more in them now.
     must("systemctl", "--no-block", "start", "default.target")

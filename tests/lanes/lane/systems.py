@@ -1,10 +1,12 @@
 """What configurations of NixOS make, as the machines of a run see it: a folder of the host that each of them mounts when it boots.
 
     store/           what is /nix/store there: our own program, mounted from where it was built; for other packages a link to Debian's program; folders of files
-    NAME/            the machine NAME, its /run/booted-system: systems.json, bin/switch-to-configuration, specialisation/OTHER/bin/...
+    NAME/            the base system of the machine NAME: systems.json, bin/switch-to-configuration, etc/, initrd, specialisation/OTHER/...
+    nix-env          sets the system profile
     guest.py         the program that puts all of it where NixOS would
 """
 
+import hashlib
 import json
 import shutil
 from pathlib import Path
@@ -13,9 +15,11 @@ from .network import command
 
 HERE = Path(__file__).resolve().parent
 SWITCH = """#!/bin/sh
-# As NixOS' program of this name: `test` is what it does here, for nothing here chooses what is booted.
-[ "$*" = test ] || {{ echo "usage: $0 test" >&2; exit 1; }}
-exec python3 /run/lane-system/guest.py switch {name}
+# As NixOS' program of this name. The boot loader is one file that names the configuration to boot.
+case "$*" in test | boot | switch) ;; *) echo "usage: $0 test|boot|switch" >&2; exit 1 ;; esac
+[ -f /etc/NIXOS ] || {{ echo "This is not a NixOS installation!" >&2; exit 1; }}
+[ "$1" = test ] || {{ echo {name} >/boot/lane-default && sync; }} || exit 1
+[ "$1" = boot ] || exec python3 /run/lane-system/guest.py switch {name}
 """
 
 
@@ -23,6 +27,7 @@ def prepare(folder, description, program):
     """Makes the folder for a test that nix/tests/lane.nix described. `program` is our own binary on this machine."""
     folder.mkdir()
     shutil.copy(HERE / "guest.py", folder)
+    shutil.copy(HERE / "nix-env", folder)
     for name, machine in description["machines"].items():
         _machine(folder / name, machine["systems"])
     systems = [system for machine in description["machines"].values() for system in machine["systems"].values()]
@@ -39,12 +44,18 @@ def prepare(folder, description, program):
 def _machine(folder, systems):
     folder.mkdir()
     (folder / "systems.json").write_text(json.dumps(systems))
-    for name in systems:
+    for name, system in systems.items():
         inside = folder if name == "base" else folder / "specialisation" / name
         (inside / "bin").mkdir(parents=True)
         script = inside / "bin/switch-to-configuration"
         script.write_text(SWITCH.format(name=name))
         script.chmod(0o755)
+        (inside / "nixos-version").write_text("test")
+        (inside / "initrd").symlink_to(f"/nix/store/{hashlib.sha256(system['initrd'].encode()).hexdigest()[:32]}-initrd")
+        units = {f"systemd/system/{unit}": given["text"] for unit, given in system["units"].items()}
+        for path, text in (system["etc"] | units).items():
+            (inside / "etc" / path).parent.mkdir(parents=True, exist_ok=True)
+            (inside / "etc" / path).write_text(text)
 
 
 def _package(folder, name, program):

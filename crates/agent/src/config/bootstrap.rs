@@ -3,8 +3,8 @@
 use super::{ServerBlock, snapshot::CREDENTIALS_DIRECTORY};
 use anyhow::{Context, bail};
 use floe_control::bootstrap::MAX_EXPECT;
-use floe_pki::BootstrapSecret;
-use std::{os::unix::fs::MetadataExt, path::Path};
+use floe_pki::{BootstrapSecret, Role};
+use std::{collections::BTreeMap, os::unix::fs::MetadataExt, path::Path, str::FromStr};
 use zeroize::Zeroizing;
 
 /// The largest file of a secret in bytes.
@@ -14,7 +14,7 @@ const MAX_SECRET_BYTES: usize = 4096;
 pub(super) fn check(server: &ServerBlock) -> anyhow::Result<()> {
     match server.bootstrap_expect.unwrap_or(1) {
         0 => bail!("server.bootstrap_expect is 0: use 1 to {MAX_EXPECT}, or omit it to join an existing cluster"),
-        1 if !server.bootstrap_secret_file.is_empty() => {
+        1 if !server.bootstrap_secret_file.is_empty() && server.hosts.is_empty() => {
             bail!(
                 "server.bootstrap_secret_file is for servers that bootstrap a cluster together: set bootstrap_expect to 2 or more on all \
                  of them"
@@ -30,12 +30,32 @@ pub(super) fn check(server: &ServerBlock) -> anyhow::Result<()> {
     }
 }
 
-/// What the secret's file holds. A server that is in a cluster does not need it any more, so it may be gone, or be empty, as a credential of the
+/// What the secret's file holds. A server that is in a cluster needs it only to check host secrets, so it may be gone, or be empty, as a credential of the
 /// unit is whose source is gone.
 pub(super) fn secret(server: &ServerBlock) -> anyhow::Result<Option<BootstrapSecret>> {
-    let path = Path::new(&server.bootstrap_secret_file);
-    let what = || format!("bootstrap secret file {}", path.display());
-    if server.bootstrap_secret_file.is_empty() || !path.exists() {
+    read_secret("bootstrap secret", &server.bootstrap_secret_file)
+}
+
+/// The roles in `server.hosts`.
+pub(super) fn hosts(server: &ServerBlock) -> anyhow::Result<BTreeMap<String, Role>> {
+    if !server.hosts.is_empty() && server.bootstrap_secret_file.is_empty() {
+        bail!("server.hosts needs server.bootstrap_secret_file, from which host secrets are derived: set it, or remove the hosts");
+    }
+    let role = |(name, role): (&String, &String)| {
+        let role = role.parse::<Role>().ok().with_context(|| format!("server.hosts.{name} is {role:?}: use \"server\" or \"client\""))?;
+        anyhow::Ok((name.clone(), role))
+    };
+    server.hosts.iter().map(role).collect()
+}
+
+/// Reads a secret that only its owner may read; `None` if the file is not set, missing or empty.
+pub(super) fn read_secret<T>(kind: &str, file: &str) -> anyhow::Result<Option<T>>
+where
+    T: FromStr<Err: std::error::Error + Send + Sync + 'static>,
+{
+    let path = Path::new(file);
+    let what = || format!("{kind} file {}", path.display());
+    if file.is_empty() || !path.exists() {
         return Ok(None);
     }
     // systemd lets a unit's user read its credentials by an access list, and the mode then shows that list's mask as the group's.
@@ -48,5 +68,5 @@ pub(super) fn secret(server: &ServerBlock) -> anyhow::Result<Option<BootstrapSec
     if bytes.trim_ascii().is_empty() {
         return Ok(None);
     }
-    std::str::from_utf8(&bytes).with_context(what)?.parse().map(Some).with_context(what)
+    std::str::from_utf8(&bytes).with_context(what)?.parse::<T>().map(Some).with_context(what)
 }

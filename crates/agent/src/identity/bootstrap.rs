@@ -10,7 +10,9 @@ use floe_control::{
     autopilot::warn_of_even,
     bootstrap::{Founder, Obstacle, Seen, Step},
 };
-use floe_pki::{AgentId, Authority, BootstrapSecret, Clock, ClusterId, Credentials, Keypair, Request, Role, Trust, unpinned_client_config};
+use floe_pki::{
+    AgentId, Authority, BootstrapSecret, Clock, ClusterId, Credentials, HostSecret, Keypair, Request, Role, Trust, unpinned_client_config,
+};
 use floe_rpc::{Acceptor, CallError, Channels, Security, read_body};
 use floe_server::{
     Serving,
@@ -39,12 +41,15 @@ pub(super) enum Outcome {
     First(BTreeSet<AgentId>),
     /// This server lets this one in, with this token.
     LetIn { token: String, server: String },
+    /// The cluster exists already, and this server joins it with its host secret.
+    Enroll(HostSecret),
 }
 
 /// A server that waits.
 struct Waiting<'a> {
     file: &'a IdentityFile,
     secret: BootstrapSecret,
+    host_secret: Option<HostSecret>,
     own: watch::Sender<Founder<AgentId>>,
     others: Vec<String>,
     channels: Channels,
@@ -84,7 +89,7 @@ pub(super) async fn wait(
         tracing::warn!("bootstrap_expect: {warning}");
     }
     let channels = Channels::with_config(unpinned_client_config(&Clock::new(now)));
-    let waiting = Waiting { file, secret, own, others, channels, notice: Notice::new(meanwhile) };
+    let waiting = Waiting { file, secret, host_secret: config.host_secret.clone(), own, others, channels, notice: Notice::new(meanwhile) };
     let outcome = waiting.run().await;
     serving.stop().await;
     outcome
@@ -111,6 +116,10 @@ impl Waiting<'_> {
         loop {
             let own = self.own.borrow().clone();
             let answers = futures::future::join_all(self.others.iter().map(|other| self.ask(other, own.id))).await;
+            let is_too_late = answers.iter().any(|answer| matches!(answer, Ok((_, Standing::Refused { .. }))));
+            if let Some(secret) = self.host_secret.take_if(|_| is_too_late) {
+                return Ok(Outcome::Enroll(secret));
+            }
             let mut tokens = BTreeMap::new();
             let mut seen = BTreeMap::new();
             for (address, answer) in self.others.iter().zip(answers) {

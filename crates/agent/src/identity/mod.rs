@@ -1,10 +1,11 @@
 //! Who this machine is in the cluster: its key, its certificate, whom it believes; made or asked for at the first start, renewed in time.
 //!
 //! A machine has one identity, whatever parts run on it. The first server of a cluster makes the cluster's authority; everybody else joins with
-//! a token. Servers that begin a cluster together agree first on which of them is the first.
+//! a token or a host secret. Servers that begin a cluster together agree first on which of them is the first.
 
 mod again;
 mod bootstrap;
+mod enroll;
 mod file;
 mod join;
 mod renew;
@@ -105,7 +106,18 @@ async fn make(
                     Ok((Record { founders, ..found(config, &key)? }, Vec::new()))
                 }
                 bootstrap::Outcome::LetIn { token, server } => join::join(config, &token, &key, &[server], meanwhile).await,
+                bootstrap::Outcome::Enroll(secret) => enroll::join(config, &secret, &key, meanwhile).await,
             }
+        }
+        None if !config.file.host_secret_file.is_empty() && (!config.server || !config.retry_join.is_empty()) => {
+            let secret = config.host_secret.as_ref().with_context(|| {
+                format!(
+                    "this machine has not joined a cluster yet, and the host secret file {} is missing or empty: install its secret \
+                     (floe cluster apply, or floe cluster secrets), or a join token",
+                    config.file.host_secret_file
+                )
+            })?;
+            enroll::join(config, secret, &begin()?.key, meanwhile).await
         }
         None if let Some(path) = &config.join_token_file => bail!(
             "this machine has not joined a cluster yet, and the join token file {} is missing or empty: create a token on a server (floe \
@@ -190,4 +202,13 @@ impl Identity {
 
 fn name(config: &AgentConfig) -> anyhow::Result<Name> {
     config.name.parse().with_context(|| format!("name {:?} of this machine", config.name))
+}
+
+/// The validity of the certificate in the data directory `data`; `None` if the machine has not joined a cluster.
+///
+/// # Errors
+/// When the identity file cannot be read.
+pub fn certificate_validity(data: &Path) -> anyhow::Result<Option<floe_pki::Validity>> {
+    let record = IdentityFile::at(data).load()?.filter(|record| !record.certificate.is_empty());
+    record.map(|record| Ok(record.credentials(Clock::new(now))?.validity())).transpose()
 }

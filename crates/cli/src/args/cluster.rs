@@ -1,10 +1,21 @@
 //! `floe cluster ...`
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
+use floe_model::Nanos;
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
+    /// Create a flake with an inventory and a first job, and the cluster's secrets outside it
+    Init(ClusterInitArgs),
+    /// Install, upgrade, add and remove hosts over SSH until the cluster matches its flake
+    #[command(after_help = "Exit code: 0 on success, 2 if -dry-run found changes, 1 on error.\n\
+        After an interruption, run it again. NIX_SSHOPTS adds options for ssh.")]
+    Apply(ApplyArgs),
+    /// Create the secrets that an inventory's hosts lack; apply does this by itself
+    Secrets(SecretsArgs),
+    /// Reconcile the jobs that all servers declare, unless the cluster has had them before; the NixOS module runs this
+    Jobs(ClusterJobsArgs),
     /// Validate an inventory and summarize it; needs neither Nix nor an agent
     #[command(after_help = "Exit code: 0 if all inventories are valid, 1 otherwise.")]
     Check(InventoryArgs),
@@ -32,4 +43,104 @@ pub(crate) struct InventoryArgs {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+/// A cluster's flake and secrets.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ProjectArgs {
+    /// Inventory file, or the directory that contains hosts.nix
+    #[arg(value_name = "PATH", default_value = ".")]
+    pub(crate) path: PathBuf,
+    /// Directory of the unencrypted secrets, outside the flake [default: ~/.floe-secrets/CLUSTER]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) secrets_dir: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ClusterTemplate {
+    Default,
+    Hetzner,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum SecretsTool {
+    Files,
+    Agenix,
+    SopsNix,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ClusterInitArgs {
+    /// Directory of the new flake
+    #[arg(value_name = "DIR", default_value = ".")]
+    pub(crate) dir: PathBuf,
+    /// Flake URL of floe, such as git+file:///home/me/floe
+    #[arg(long, value_name = "URL")]
+    pub(crate) floe: String,
+    /// Template for machines that already run NixOS, or for empty ones at Hetzner
+    #[arg(long, value_name = "NAME", default_value = "default")]
+    pub(crate) template: ClusterTemplate,
+    /// Name of the cluster [default: the directory's name]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) name: Option<String>,
+    /// Public key that may log in as root; may be repeated [default: ~/.ssh/id_*.pub]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) ssh_key: Vec<PathBuf>,
+    /// How secrets reach the hosts: copied over SSH, or encrypted in the flake
+    #[arg(long, value_name = "TOOL", default_value = "files")]
+    pub(crate) secrets: SecretsTool,
+    /// Directory for the unencrypted secrets, outside the flake [default: ~/.floe-secrets/NAME]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) secrets_dir: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SecretsArgs {
+    #[command(flatten)]
+    pub(crate) project: ProjectArgs,
+    /// Replace the secrets of these hosts, so that they can join again
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
+    pub(crate) renew: Vec<String>,
+    /// Also copy each host's secrets to it over SSH
+    #[arg(long)]
+    pub(crate) copy: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ApplyArgs {
+    #[command(flatten)]
+    pub(crate) project: ProjectArgs,
+    /// Build and show the plan, but change no host
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask for confirmation; this does not confirm erasing disks
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Confirm erasing these hosts if they do not run NixOS
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
+    pub(crate) erase: Vec<String>,
+    /// Leave these hosts as they are, and do not contact them
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
+    pub(crate) skip: Vec<String>,
+    /// How long a host may take to become healthy before it rolls back
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = Nanos::parse)]
+    pub(crate) timeout: Nanos,
+    /// How long a host and the services must stay healthy before the next step
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = Nanos::parse)]
+    pub(crate) min_healthy_time: Nanos,
+    /// When allocations that have not left a draining node are stopped
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = Nanos::parse)]
+    pub(crate) drain_deadline: Nanos,
+    /// Print the plan and the progress as JSON, one event per line
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ClusterJobsArgs {
+    #[command(flatten)]
+    pub(crate) jobs: super::JobReconcileArgs,
+    /// Submit the jobs even if the cluster has had them before
+    #[arg(long)]
+    pub(crate) force: bool,
 }

@@ -5,6 +5,7 @@ mod alloc;
 mod batch;
 mod ca;
 mod cluster;
+mod doctor;
 mod drain;
 mod events;
 mod fmt;
@@ -116,6 +117,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             ServerCommand::Token(args) => wait(server::token(&client(global)?, &args)),
         },
         Command::Cluster { command } => cluster::command(global, &command),
+        Command::Doctor(args) => wait(doctor::command(&client(global)?, &args)),
         Command::Operator { command } => operate(global, command),
         Command::System { command: SystemCommand::Gc } => wait(collect_garbage(&client(global)?)),
         Command::Config { command: ConfigCommand::Validate { paths } } => {

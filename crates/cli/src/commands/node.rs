@@ -6,7 +6,7 @@ use crate::{
     output::{self, columns, pairs},
 };
 use anyhow::{Context, bail};
-use floe_api::{ApiClient, Rows, types::AllocationListStub};
+use floe_api::{ApiClient, Rows, nixos, types::AllocationListStub};
 use floe_model::{
     Allocation, Node,
     node::{HostVolumeInfo, NodeDevice, NodeDeviceResource},
@@ -145,7 +145,7 @@ fn head(node: &Node, verbose: bool) {
         .filter(|(_, d)| d.detected || verbose)
         .map(|(name, d)| if d.healthy { name.clone() } else { format!("{name} ({})", d.health_description) })
         .collect();
-    output::line(pairs(&[
+    let mut rows = vec![
         ("ID", node.id.to_string()),
         ("Name", node.name.clone()),
         ("Node Pool", node.node_pool.clone()),
@@ -156,7 +156,16 @@ fn head(node: &Node, verbose: bool) {
         ("Drain", drain(node)),
         ("Status", output::status(node.status.as_str())),
         ("Drivers", drivers.join(", ")),
-    ]));
+    ];
+    if let Some(version) = node.attributes.get(nixos::VERSION) {
+        let value = |name: &str| node.attributes.get(name).cloned().unwrap_or_else(|| "-".to_owned());
+        rows.extend([
+            ("NixOS", version.clone()),
+            ("Generation", value(nixos::GENERATION)),
+            ("Reboot Required", value(nixos::REBOOT_REQUIRED)),
+        ]);
+    }
+    output::line(pairs(&rows));
 }
 
 /// Where the present drain stands, or the last one.

@@ -117,7 +117,7 @@ pub(super) fn command(global: &Global, args: &JobReconcileArgs) -> ExitCode {
     })
 }
 
-async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> anyhow::Result<ExitCode> {
     let owner = Owner::new(&args.owner)?;
     let mut tally = Tally::default();
     let chosen = client.namespace().filter(|name| *name != "*");
@@ -178,7 +178,7 @@ fn read(path: &Path, owner: &Owner, default_namespace: &str, tally: &mut Tally) 
     Ok(folders)
 }
 
-fn job_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+pub(super) fn job_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let what = || format!("read the directory {}", folder.display());
     let mut files = Vec::new();
     for entry in std::fs::read_dir(folder).with_context(what)? {

@@ -2,6 +2,7 @@
 
 mod cpu;
 pub(crate) mod network;
+pub(crate) mod nixos;
 mod system;
 
 use crate::{config::ClientConfig, disk::quota, packages::Packages, paths::NodePaths};
@@ -100,6 +101,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, found: &Found<'_>) -> Nod
         node.drivers.insert(name.to_owned(), info);
     }
     node.attributes = attributes;
+    node.attributes.extend(floe_api::nixos::attributes());
     config.containers.write_into(&mut node);
     resources(&mut node, config, &cpu, memory_bytes, disk.free_bytes, address);
     node

@@ -16,6 +16,7 @@ mod words;
 
 pub use first::first_start;
 pub use step::{Action, Step};
+pub(crate) use words::host_of;
 
 use crate::{
     declared::{Declared, Host, is_same_place, majority, may_fail},
@@ -109,7 +110,7 @@ fn sorted(names: impl Iterator<Item = String>) -> Vec<String> {
     names
 }
 
-fn check(declared: &Declared, running: &Running) -> Result<(), PlanError> {
+pub(crate) fn check(declared: &Declared, running: &Running) -> Result<(), PlanError> {
     if let Some(region) = running.region.as_ref().filter(|r| **r != declared.cluster.region) {
         return Err(PlanError::Region { declared: declared.cluster.region.clone(), running: region.clone() });
     }

@@ -20,7 +20,7 @@ const HEALTHY: &str = "`floe operator autopilot health` reports that all servers
 const MEMBERS: &str = "floe operator raft list-peers";
 
 /// The address of a `host:port`, without brackets.
-pub(super) fn host_of(place: &str) -> String {
+pub(crate) fn host_of(place: &str) -> String {
     place.rsplit_once(':').map_or(place, |(host, _)| host).trim_matches(['[', ']']).to_owned()
 }
 

@@ -3,6 +3,7 @@
 
 mod support;
 
+mod deployments;
 mod plans;
 mod rules;
 mod words;

@@ -46,11 +46,13 @@ pub(super) async fn members(ctx: &Ctx) -> Result<Reply, Failure> {
     if other_leads && !ctx.passed_on {
         return proxy::to_leader(ctx, Method::GET, "/v1/agent/members").await.map(Reply::Raw);
     }
-    let builds = builds::of(ctx, &status.peers, &status.id).await;
+    let reported = builds::tags_of(ctx, &status.peers, &status.id).await;
     let members = status.peers.iter().map(|p| {
-        let build = builds.get(&p.server.id);
-        let status = liveness(&p.server, health.as_ref(), build.is_some()).to_owned();
-        AgentMember { status, ..member(server, &p.server, build.map_or("", String::as_str)) }
+        let own = reported.get(&p.server.id);
+        let status = liveness(&p.server, health.as_ref(), own.is_some()).to_owned();
+        let mut member = member(server, &p.server, own.and_then(|tags| tags.get("build")).map_or("", String::as_str));
+        member.tags = own.cloned().into_iter().flatten().chain(member.tags).collect();
+        AgentMember { status, ..member }
     });
     let members = members.collect();
     Reply::plain(&ServerMembers {
@@ -155,6 +157,7 @@ pub(super) async fn about(ctx: &Ctx) -> Result<Reply, Failure> {
         let status = server.consensus().status();
         if let Some(me) = status.peers.iter().find(|p| p.server.id == status.id) {
             about.member = member(server, &me.server, ctx.agent.version);
+            about.member.tags.extend(builds::own_tags(ctx).await);
         }
         stats.insert(
             "raft".to_owned(),

@@ -1,8 +1,9 @@
 //! Which build each server runs: during an upgrade they differ, and only the server itself knows its own.
 
 use super::{Ctx, proxy};
-use floe_api::types::AgentSelf;
+use floe_api::{CLOCK_TAG, SNAPSHOT_TAG, types::AgentSelf};
 use floe_consensus::{Peer, ServerId};
+use floe_model::StringMap;
 use floe_rpc::Channels;
 use futures::future::join_all;
 use http_body_util::{BodyExt, Limited};
@@ -15,20 +16,37 @@ const MAX_ANSWER: usize = 4 << 20;
 
 /// The builds of these servers; none of one that does not say it.
 pub(super) async fn of(ctx: &Ctx, peers: &[Peer], own: &ServerId) -> BTreeMap<ServerId, String> {
+    tags_of(ctx, peers, own).await.into_iter().filter_map(|(id, mut tags)| Some((id, tags.remove("build")?))).collect()
+}
+
+/// The member tags that each of these servers reports about itself; none for one that does not respond.
+pub(super) async fn tags_of(ctx: &Ctx, peers: &[Peer], own: &ServerId) -> BTreeMap<ServerId, StringMap> {
     let channels = ctx.agent.servers.channels();
     let ask = async |peer: &Peer| {
-        let build = if peer.server.id == *own { Some(ctx.agent.version.to_owned()) } else { ask(channels, &peer.server.address.rpc).await };
-        Some((peer.server.id.clone(), build?))
+        let tags = if peer.server.id == *own { Some(own_tags(ctx).await) } else { ask(channels, &peer.server.address.rpc).await };
+        Some((peer.server.id.clone(), tags?))
     };
     join_all(peers.iter().map(ask)).await.into_iter().flatten().collect()
 }
 
-async fn ask(channels: &Channels, address: &str) -> Option<String> {
+/// What only this server knows: its build, its NixOS generation, its clock, and as the leader its newest scheduled snapshot.
+pub(super) async fn own_tags(ctx: &Ctx) -> StringMap {
+    let mut tags = tokio::task::spawn_blocking(floe_api::nixos::attributes).await.unwrap_or_default();
+    tags.insert("build".to_owned(), ctx.agent.version.to_owned());
+    if let Some(server) = &ctx.agent.server {
+        tags.insert(CLOCK_TAG.to_owned(), server.now().0.to_string());
+        let oldest = server.snapshots().into_iter().map(|(_, status)| status.last.map_or(0, |last| last.0)).min();
+        tags.extend(oldest.map(|time| (SNAPSHOT_TAG.to_owned(), time.to_string())));
+    }
+    tags
+}
+
+async fn ask(channels: &Channels, address: &str) -> Option<StringMap> {
     let answer = async {
         let response = proxy::read(channels, address, "/v1/agent/self", WITHIN).await.ok()?;
         let body = Limited::new(response.into_body(), MAX_ANSWER).collect().await.ok()?.to_bytes();
         let about: AgentSelf = serde_json::from_slice(&body).ok()?;
-        about.member.tags.get("build").cloned()
+        Some(about.member.tags).filter(|tags| tags.contains_key("build"))
     };
     tokio::time::timeout(WITHIN, answer).await.ok().flatten()
 }
@@ -48,7 +66,7 @@ mod tests {
         let server = Router::new().route("/v1/agent/self", get(async move || about));
         tokio::spawn(async move { axum::serve(listener, server).await });
         let channels = Channels::new(Security::Plain);
-        assert_eq!(ask(&channels, &address).await.as_deref(), Some("0.0.9"));
+        assert_eq!(ask(&channels, &address).await, Some(StringMap::from([("build".to_owned(), "0.0.9".to_owned())])));
         assert_eq!(ask(&channels, "127.0.0.1:1").await, None);
     }
 }

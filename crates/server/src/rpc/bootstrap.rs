@@ -61,13 +61,13 @@ fn read(message: &[u8]) -> Result<Sealed, Failure> {
     Ok(Sealed { from, salt, sealed: message.sealed })
 }
 
-fn hear(secret: &BootstrapSecret, body: &[u8]) -> Result<Sealed, Failure> {
+pub(super) fn hear(secret: &BootstrapSecret, body: &[u8]) -> Result<Sealed, Failure> {
     let question = read(body)?;
     secret.hear(&question).map_err(|e| (StatusCode::FORBIDDEN, format!("cannot decode the request: {e}")))?;
     Ok(question)
 }
 
-fn reply(secret: &BootstrapSecret, own: AgentId, question: &Sealed, standing: &Standing) -> Result<Response, Failure> {
+pub(super) fn reply(secret: &BootstrapSecret, own: AgentId, question: &Sealed, standing: &Standing) -> Result<Response, Failure> {
     Ok(write(&secret.answer(own, question, &encode(standing)?))?.into_response())
 }
 

@@ -14,7 +14,10 @@ use floe_model::{Nanos, Timestamp};
 use floe_pki::{AgentId, Authority, BootstrapSecret, Credentials, JoinToken, Role, TokenHash};
 use floe_rpc::Caller;
 use floe_state::{Command, State, tokens::JoinRole};
-use std::sync::Arc;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, PoisonError, RwLock},
+};
 
 /// How long a certificate counts. Members renew theirs after two thirds of it.
 pub const CERTIFICATE_LIFETIME: Nanos = Nanos::from_mins(30 * 24 * 60);
@@ -28,12 +31,22 @@ pub struct Doorkeeper {
     pub(super) signers: Signers,
     pub(super) credentials: Credentials,
     pub(super) secret: Option<BootstrapSecret>,
+    /// The hosts that may join with a host secret, by name.
+    hosts: Arc<RwLock<BTreeMap<String, Role>>>,
 }
 
 impl Doorkeeper {
     /// A doorkeeper with the cluster's authorities. `secret` is that of the servers that begin the cluster together, for as long as it is configured.
     pub fn new(signers: Signers, credentials: Credentials, secret: Option<BootstrapSecret>) -> Self {
-        Self { signers, credentials, secret }
+        Self { signers, credentials, secret, hosts: Arc::default() }
+    }
+
+    pub(crate) fn declare_hosts(&self, hosts: BTreeMap<String, Role>) {
+        *self.hosts.write().unwrap_or_else(PoisonError::into_inner) = hosts;
+    }
+
+    pub(super) fn declares(&self, name: &str, role: Role) -> bool {
+        self.hosts.read().unwrap_or_else(PoisonError::into_inner).get(name) == Some(&role)
     }
 
     /// A new token, and what the cluster is to know it by.

@@ -1,12 +1,13 @@
 //! The RPC port: what nodes and other servers ask. The API is served here too, so that an agent without a server part can pass requests on.
 //!
-//! Who calls is known from its certificate ([`Caller`]). A stranger can only ask to join, by a token or by the secret of the first servers;
+//! Who calls is known from its certificate ([`Caller`]). A stranger can only ask to join, by a token, a host secret or the bootstrap secret;
 //! what is for servers is refused to clients; a node speaks for itself only.
 
 mod authorities;
 mod bootstrap;
 mod catalog;
 mod disks;
+mod enroll;
 mod identity;
 mod join;
 mod nodes;
@@ -100,6 +101,7 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
     Router::new()
         .route(rpc::JOIN, post(join::join))
         .route(rpc::BOOTSTRAP, post(bootstrap::member))
+        .route(rpc::ENROLL, post(enroll::enroll))
         .fallback_service(of_members.with_state(members.clone()))
         .layer(DefaultBodyLimit::max(floe_api::MAX_RPC_FRAME_BYTES))
         .with_state(members)

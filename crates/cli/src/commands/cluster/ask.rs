@@ -2,17 +2,33 @@
 
 use crate::commands::operator;
 use anyhow::Context;
-use floe_api::{ApiClient, ApiError, RPC_ADDRESS_ATTRIBUTE, Rows, types::NodeListStub};
+use floe_api::{
+    ApiClient, ApiError, RPC_ADDRESS_ATTRIBUTE, Rows,
+    types::{NodeListStub, ServerHealth},
+};
 use floe_inventory::{Node, Running, Server};
+use floe_model::StringMap;
 use futures::{StreamExt, TryStreamExt};
+use std::collections::BTreeMap;
 
 /// How many nodes are asked for at a time.
 const AT_A_TIME: usize = 16;
 
-/// Asks an agent of it, one that is a server.
-pub(super) async fn running(client: &ApiClient) -> anyhow::Result<Running> {
+/// Asks an agent of it, one that is a server. Also returns the attributes of each live node, by name.
+pub(super) async fn running(client: &ApiClient) -> anyhow::Result<(Running, BTreeMap<String, StringMap>)> {
     let health = operator::health_of(client).await.context("query server health (requires a server agent and a cluster leader)")?;
-    let servers = health.servers.into_iter().map(|s| Server {
+    let servers = health.servers.into_iter().map(server).collect();
+    let regions: Vec<String> = client.get("/v1/regions", &[]).await?.value;
+    let stubs = client.nodes(Rows::default()).await?;
+    let asked = futures::stream::iter(stubs).map(|stub| node(client, stub)).buffered(AT_A_TIME);
+    let found: Vec<Option<(Node, StringMap)>> = asked.try_collect().await?;
+    let (nodes, attributes): (Vec<Node>, Vec<StringMap>) = found.into_iter().flatten().unzip();
+    let attributes = nodes.iter().zip(attributes).filter(|(node, _)| node.is_live()).map(|(node, all)| (node.name.clone(), all)).collect();
+    Ok((Running { region: regions.into_iter().next(), servers, nodes }, attributes))
+}
+
+pub(super) fn server(s: ServerHealth) -> Server {
+    Server {
         version: Some(s.version).filter(|version| !version.is_empty()),
         id: s.id,
         name: s.name,
@@ -20,31 +36,28 @@ pub(super) async fn running(client: &ApiClient) -> anyhow::Result<Running> {
         is_voter: s.voter,
         is_leader: s.leader,
         is_healthy: s.healthy,
-    });
-    let servers = servers.collect();
-    let regions: Vec<String> = client.get("/v1/regions", &[]).await?.value;
-    let stubs = client.nodes(Rows::default()).await?;
-    let asked = futures::stream::iter(stubs).map(|stub| node(client, stub)).buffered(AT_A_TIME);
-    let nodes: Vec<Option<Node>> = asked.try_collect().await?;
-    Ok(Running { region: regions.into_iter().next(), servers, nodes: nodes.into_iter().flatten().collect() })
+    }
 }
 
 /// All of a node. Nothing when it was forgotten meanwhile.
-async fn node(client: &ApiClient, stub: NodeListStub) -> Result<Option<Node>, ApiError> {
-    let node = match client.node(stub.id.as_str()).await {
-        Ok(node) => node,
-        Err(error) if error.is_not_found() => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    Ok(Some(Node {
+async fn node(client: &ApiClient, stub: NodeListStub) -> Result<Option<(Node, StringMap)>, ApiError> {
+    match client.node(stub.id.as_str()).await {
+        Ok(node) => Ok(Some((node_of(stub, &node), node.attributes))),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+pub(super) fn node_of(stub: NodeListStub, node: &floe_model::Node) -> Node {
+    Node {
         id: stub.id.to_string(),
         name: stub.name,
         address: node.attributes.get(RPC_ADDRESS_ATTRIBUTE).filter(|a| !a.is_empty()).cloned(),
         datacenter: stub.datacenter,
         pool: stub.node_pool,
         class: stub.node_class,
-        meta: node.meta.into_iter().collect(),
+        meta: node.meta.clone(),
         version: stub.version,
         status: stub.status,
-    }))
+    }
 }

@@ -1,8 +1,15 @@
 //! `floe cluster ...`: inventories, and the cluster that they declare.
 
+mod apply;
 mod ask;
 mod files;
+mod generations;
+mod init;
+mod jobs;
 mod nix;
+mod project;
+mod remote;
+mod secrets;
 mod show;
 
 use crate::{
@@ -13,20 +20,24 @@ use anyhow::{Context, bail};
 use files::Inventory;
 use floe_api::ApiError;
 use floe_inventory::{Checked, Declared, Plan};
-use std::process::ExitCode;
+use std::{path::Path, process::ExitCode};
 
 /// What `diff` returns when something differs.
 const DIFFERENT: u8 = 2;
 
 pub(super) fn command(global: &Global, command: &ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
+        ClusterCommand::Init(args) => init::command(args),
+        ClusterCommand::Apply(args) => apply::command(args),
+        ClusterCommand::Secrets(args) => secrets::command(args),
+        ClusterCommand::Jobs(args) => super::wait(jobs::command(super::client(global)?, args)),
         ClusterCommand::Check(args) => check(args),
         ClusterCommand::Diff(args) => {
-            let (file, declared) = one(args)?;
+            let (file, declared) = one(&args.path)?;
             super::wait(diff(global, args.json, &file, &declared))
         }
         ClusterCommand::Plan { inventory, fresh } => {
-            let (file, declared) = one(inventory)?;
+            let (file, declared) = one(&inventory.path)?;
             super::wait(plan(global, inventory.json, *fresh, &file, &declared))
         }
     }
@@ -49,13 +60,13 @@ fn check(args: &InventoryArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// The one inventory that is compared with one cluster, without mistakes.
-fn one(args: &InventoryArgs) -> anyhow::Result<(String, Declared)> {
-    let mut inventories = files::read(&args.path)?;
+fn one(path: &Path) -> anyhow::Result<(String, Declared)> {
+    let mut inventories = files::read(path)?;
     if inventories.len() > 1 {
         let names: Vec<&str> = inventories.iter().map(|i| i.file.as_str()).collect();
-        bail!("{} contains {} inventories: specify one ({})", args.path.display(), names.len(), names.join(", "));
+        bail!("{} contains {} inventories: specify one ({})", path.display(), names.len(), names.join(", "));
     }
-    let Some(Inventory { file, checked }) = inventories.pop() else { bail!("{}: no inventory", args.path.display()) };
+    let Some(Inventory { file, checked }) = inventories.pop() else { bail!("{}: no inventory", path.display()) };
     match checked {
         Ok(Checked { declared: Some(declared), warnings, .. }) => {
             warnings.iter().for_each(|w| output::warning(&format!("{file}: {w}")));
@@ -66,13 +77,26 @@ fn one(args: &InventoryArgs) -> anyhow::Result<(String, Declared)> {
     }
 }
 
+/// Fails if a flag names a host that is not declared.
+fn check_names(declared: &Declared, flag: &str, names: &[String]) -> anyhow::Result<()> {
+    match names.iter().find(|name| !declared.hosts.contains_key(*name)) {
+        Some(name) => bail!("{flag} {name}: the inventory has no such host"),
+        None => Ok(()),
+    }
+}
+
 async fn diff(global: &Global, json: bool, file: &str, declared: &Declared) -> anyhow::Result<ExitCode> {
     let client = super::client(global)?;
-    let running = ask::running(&client).await.with_context(|| format!("compare {file} with the cluster"))?;
+    let what = || format!("compare {file} with the cluster");
+    let (running, attributes) = ask::running(&client).await.with_context(what)?;
+    let generations = generations::read(&client, &running, attributes).await.with_context(what)?;
     let differences = floe_inventory::diff(declared, &running);
     match json {
-        true => output::json(&show::diff_json(file, client.address(), &differences))?,
-        false => show::diff(file, client.address(), declared, &differences),
+        true => output::json(&show::diff_json(file, client.address(), &differences, &generations))?,
+        false => {
+            show::diff(file, client.address(), declared, &differences);
+            generations::show(&generations);
+        }
     }
     Ok(if differences.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(DIFFERENT) })
 }
@@ -92,7 +116,7 @@ async fn plan(global: &Global, json: bool, fresh: bool, file: &str, declared: &D
 async fn from_running(global: &Global, file: &str, declared: &Declared) -> anyhow::Result<Option<Plan>> {
     let client = super::client(global)?;
     match ask::running(&client).await {
-        Ok(running) => Ok(Some(floe_inventory::plan(declared, &running).with_context(|| format!("plan from the cluster to {file}"))?)),
+        Ok((running, _)) => Ok(Some(floe_inventory::plan(declared, &running).with_context(|| format!("plan from the cluster to {file}"))?)),
         Err(error) if error.downcast_ref::<ApiError>().is_some_and(ApiError::is_nobody_there) => {
             output::warning(&format!(
                 "no agent is reachable at {}: this plan is for a NEW cluster. If the cluster is already running, do not follow it: query \

@@ -1,6 +1,6 @@
 //! What people and programs see of inventories, differences and plans.
 
-use super::files::Inventory;
+use super::{files::Inventory, generations::Generation};
 use crate::output::{self, columns};
 use floe_inventory::{Declared, Difference, Host, Plan, Step, diff::NONE};
 use serde::Serialize;
@@ -108,8 +108,8 @@ pub(super) fn diff(file: &str, address: &str, declared: &Declared, differences: 
     output::note(&format!("{count} between {file} and the cluster at {address}; floe cluster plan shows the steps to apply"));
 }
 
-pub(super) fn diff_json(file: &str, address: &str, differences: &[Difference]) -> Value {
-    json!({ "File": file, "Address": address, "Equal": differences.is_empty(), "Differences": differences })
+pub(super) fn diff_json(file: &str, address: &str, differences: &[Difference], generations: &[Generation]) -> Value {
+    json!({ "File": file, "Address": address, "Equal": differences.is_empty(), "Differences": differences, "Generations": generations })
 }
 
 pub(super) fn plan(file: &str, is_first: bool, plan: &Plan) {

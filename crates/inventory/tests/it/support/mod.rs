@@ -13,6 +13,9 @@ pub(crate) fn declared(hosts: impl IntoIterator<Item = Host>) -> Declared {
         bootstrap_secret_file: Some("/etc/floe/bootstrap-secret".to_owned()),
         join_token_file: Some("/etc/floe/join-token".to_owned()),
         keyring_key_file: None,
+        secrets: None,
+        host_secret_file: None,
+        ssh_keys: Vec::new(),
     };
     Declared { cluster, hosts: hosts.into_iter().map(|h| (h.name.clone(), h)).collect() }
 }
@@ -32,6 +35,7 @@ pub(crate) fn host(name: &str, number: u8, role: Role, datacenter: &str) -> Host
         meta: std::collections::BTreeMap::new(),
         target_user: "root".to_owned(),
         wireguard: None,
+        recipient: None,
     }
 }
 

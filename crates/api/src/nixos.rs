@@ -1,0 +1,87 @@
+//! The NixOS generation of this machine, as nodes and servers report it.
+
+use floe_model::StringMap;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// The prefix of all these attributes.
+pub const PREFIX: &str = "os.nixos.";
+/// The number of the running generation. Absent if the running system is not in the system profile, as after `nixos-rebuild test`.
+pub const GENERATION: &str = "os.nixos.generation";
+/// The NixOS version of the running system.
+pub const VERSION: &str = "os.nixos.version";
+/// `true` if the running system, or the one that boots next, has another kernel, initrd or set of kernel modules than the booted one.
+pub const REBOOT_REQUIRED: &str = "os.nixos.reboot_required";
+/// The store path of the running system.
+pub const SYSTEM: &str = "os.nixos.system";
+/// The parts of a system that only a reboot replaces.
+pub const BOOT_PARTS: [&str; 3] = ["kernel", "initrd", "kernel-modules"];
+
+const PROFILES: &str = "nix/var/nix/profiles";
+
+/// The systems of a NixOS machine.
+#[derive(Clone, Debug)]
+pub struct Systems {
+    current: PathBuf,
+    booted: Option<PathBuf>,
+    default: Option<PathBuf>,
+    profiles: PathBuf,
+}
+
+impl Systems {
+    /// Those of the machine whose file system is at `root`; `None` if it does not run NixOS.
+    pub fn read(root: &Path) -> Option<Self> {
+        let resolve = |path: &str| root.join(path).canonicalize().ok();
+        let current = resolve("run/current-system").filter(|system| system.join("nixos-version").exists())?;
+        let profiles = root.join(PROFILES);
+        Some(Self { current, booted: resolve("run/booted-system"), default: profiles.join("system").canonicalize().ok(), profiles })
+    }
+
+    /// The node attributes.
+    pub fn attributes(&self) -> StringMap {
+        let version = fs::read_to_string(self.current.join("nixos-version")).unwrap_or_default();
+        let values = [
+            (GENERATION, self.generation().map(|number| number.to_string())),
+            (VERSION, Some(version.trim().to_owned())),
+            (REBOOT_REQUIRED, Some(self.is_reboot_required().to_string())),
+            (SYSTEM, Some(self.current.display().to_string())),
+        ];
+        values.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+    }
+
+    /// Whether the running system was activated after the boot, and is the newest generation: a deployment, and not a rollback.
+    pub fn is_newly_switched(&self) -> bool {
+        let newest = self.generations().max();
+        self.booted.as_ref() != Some(&self.current) && newest.is_some_and(|number| self.is_running(number))
+    }
+
+    fn generation(&self) -> Option<u64> {
+        let selected = fs::read_link(self.profiles.join("system")).ok().and_then(|link| generation_of(&link));
+        selected.filter(|number| self.is_running(*number)).or_else(|| self.generations().filter(|number| self.is_running(*number)).max())
+    }
+
+    fn generations(&self) -> impl Iterator<Item = u64> {
+        fs::read_dir(&self.profiles).into_iter().flatten().flatten().filter_map(|entry| generation_of(&entry.path()))
+    }
+
+    fn is_running(&self, generation: u64) -> bool {
+        self.profiles.join(format!("system-{generation}-link")).canonicalize().is_ok_and(|system| system == self.current)
+    }
+
+    fn is_reboot_required(&self) -> bool {
+        let parts = |system: &PathBuf| BOOT_PARTS.map(|part| fs::read_link(system.join(part)).ok());
+        let Some(booted) = self.booted.as_ref().map(parts) else { return false };
+        self.default.iter().chain([&self.current]).any(|system| parts(system) != booted)
+    }
+}
+
+fn generation_of(link: &Path) -> Option<u64> {
+    link.file_name()?.to_str()?.strip_prefix("system-")?.strip_suffix("-link")?.parse().ok()
+}
+
+/// This machine's attributes; none if it does not run NixOS.
+pub fn attributes() -> StringMap {
+    Systems::read(Path::new("/")).map(|systems| systems.attributes()).unwrap_or_default()
+}

@@ -1,0 +1,167 @@
+//! Activates a system on one host. `guard.sh` does it there, and rolls back by itself unless this side confirms that the host is healthy.
+
+use super::{
+    POLL,
+    health::{Services, member_problem},
+    run::{REBOOT, Run, journal},
+};
+use crate::commands::cluster::{
+    remote::{GUARD_SCRIPT, Remote, Trial},
+    secrets,
+};
+use anyhow::{Context, anyhow, bail, ensure};
+use floe_api::nixos;
+use floe_inventory::{
+    Host,
+    deploy::{Activation, Machine, may_stop},
+};
+use floe_model::node::SchedulingEligibility;
+use std::time::{Duration, Instant};
+
+/// How much longer than this side the host waits, so that a verdict at the last moment arrives.
+const GUARD_GRACE: Duration = Duration::from_secs(10);
+
+/// Rolls back a host's trial, and waits for that.
+pub(super) fn abandon(remote: Remote<'_>) -> anyhow::Result<()> {
+    remote.run(&["verdict", "roll-back"])?;
+    let began = Instant::now();
+    while !Trial::read(remote).is_ok_and(|trial| trial.is_over) {
+        ensure!(began.elapsed() < REBOOT, "{}: its rollback did not finish: check its console", remote.0.name);
+        std::thread::sleep(POLL);
+    }
+    Ok(())
+}
+
+impl Run<'_> {
+    pub(super) fn activate(&self, activation: &Activation) -> anyhow::Result<()> {
+        let (host, machine) = self.host(&activation.host)?;
+        let (remote, name) = (Remote(host), &host.name);
+        let before = if activation.id.is_some() { Services::of(&self.view()?) } else { Services::default() };
+        let is_resumed = machine.facts.on_trial.is_some();
+        let mut is_drained = machine.facts.is_drained;
+        if !is_resumed {
+            if let Some(id) = &activation.id {
+                is_drained |= self.make_way(host, id, activation).with_context(|| format!("{name}: it was not changed"))?;
+            }
+            self.arm(host, machine, activation)?;
+        }
+        // Services may need this node to recover, so it accepts allocations as soon as it is a healthy member.
+        let mut drained = activation.id.as_deref().filter(|_| is_drained && host.role.is_client());
+        let is_healthy = || {
+            let Some(id) = &activation.id else { return Ok(()) };
+            self.check_member(host, id, &machine.target.system.path)?;
+            if let Some(id) = drained {
+                self.undrain(host, id)?;
+                drained = None;
+            }
+            Services::of(&self.apply.api.view()?).worse_than(&before).map_or(Ok(()), |problem| Err(anyhow!(problem)))
+        };
+        let (status, problem) = self.supervise(remote, is_healthy)?;
+        let undrained = drained.map_or(Ok(()), |id| self.undrain(host, id));
+        match status.as_str() {
+            "done" => undrained,
+            "rolled-back" | "rebooting-back" => bail!(
+                "{name}: the new generation failed, and the host returned to its previous one: {problem}. The rollout has stopped; fix the \
+                 configuration and apply again{}",
+                journal(remote)
+            ),
+            _ => bail!(
+                "{name}: the new generation failed ({problem}), and the rollback is not confirmed: check the host, and run there if \
+                 needed: /var/lib/floe-apply/previous/bin/switch-to-configuration switch{}",
+                journal(remote)
+            ),
+        }
+    }
+
+    /// Drains the node and waits until the cluster can spare the server. Returns whether the node must be made eligible afterwards.
+    fn make_way(&self, host: &Host, id: &str, activation: &Activation) -> anyhow::Result<bool> {
+        let mut was_eligible = false;
+        if activation.drain {
+            was_eligible = self.apply.api.node(id)?.scheduling_eligibility == SchedulingEligibility::Eligible && host.role.is_client();
+            if was_eligible {
+                Remote(host).run(&["drained", "yes"])?;
+            }
+            self.drain(id)?;
+        }
+        if activation.restarts_agent && host.role.is_server() {
+            self.wait(self.timeout(), || {
+                ensure!(may_stop(&self.apply.api.view()?.servers(), id), "stopping it would lose quorum: repair the unhealthy servers");
+                Ok(())
+            })?;
+            self.transfer_leadership(id)?;
+        }
+        Ok(was_eligible)
+    }
+
+    fn arm(&self, host: &Host, Machine { facts, target }: &Machine, activation: &Activation) -> anyhow::Result<()> {
+        secrets::copy(&self.apply.store, host, self.uploads(host)?)?;
+        let mode = if activation.reboot { "boot" } else { "switch" };
+        let seconds = (self.timeout() + GUARD_GRACE).as_secs().to_string();
+        // An agent reads its secrets only when it starts.
+        let restart = if activation.restarts_agent && !facts.restarts_agent(target) { "yes" } else { "no" };
+        let keep_open = match self.prepared.deployment.keep_open.as_slice() {
+            [] => String::new(),
+            addresses => format!("{} {}", self.apply.project.declared.cluster.rpc_port, addresses.join(" ")),
+        };
+        Remote(host).run(&["arm", GUARD_SCRIPT, mode, &target.system.path, &seconds, restart, &keep_open]).map(drop)
+    }
+
+    fn check_member(&self, host: &Host, id: &str, system: &str) -> anyhow::Result<()> {
+        Remote(host).healthy_agent()?;
+        if let Some(problem) = member_problem(&self.apply.api.view()?, id, host.role) {
+            bail!(problem);
+        }
+        // A node counts as ready for a while after it was cut off. Its new attribute proves that it still reaches the servers.
+        let reported =
+            host.role.is_client().then(|| self.apply.api.node(id)).transpose()?.and_then(|mut n| n.attributes.remove(nixos::SYSTEM));
+        ensure!(reported.is_none_or(|reported| reported == system), "its node has not reached the servers since the activation");
+        Ok(())
+    }
+
+    /// Follows a trial to its end, and gives the verdict. Returns the guard's last status, and the last problem.
+    fn supervise(&self, remote: Remote<'_>, mut is_healthy: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<(String, String)> {
+        let (required, name) = (self.apply.args.min_healthy_time.to_std(), &remote.0.name);
+        let mut problem = "the activation failed".to_owned();
+        let (mut reached, mut waiting_since, mut healthy_since, mut has_verdict) = (Instant::now(), None, None, false);
+        loop {
+            std::thread::sleep(POLL);
+            let trial = match Trial::read(remote) {
+                Ok(trial) if trial.is_over => return Ok((trial.status, problem)),
+                Ok(trial) => trial,
+                Err(error) => {
+                    ensure!(reached.elapsed() < REBOOT + self.timeout(), "{name}: it did not come back; check its console: {error:#}");
+                    if !has_verdict {
+                        "it was unreachable over SSH".clone_into(&mut problem);
+                    }
+                    healthy_since = None;
+                    self.apply.report.waiting("unreachable over SSH; it rolls back by itself unless it is confirmed");
+                    continue;
+                }
+            };
+            reached = Instant::now();
+            if trial.status != "waiting" || has_verdict {
+                self.apply.report.waiting(&trial.status);
+                continue;
+            }
+            let waited = waiting_since.get_or_insert_with(Instant::now).elapsed();
+            match check_units(&trial).and_then(|()| is_healthy()) {
+                Ok(()) => self.apply.report.waiting("healthy"),
+                Err(error) => {
+                    (problem, healthy_since) = (format!("{error:#}"), None);
+                    self.apply.report.waiting(&problem);
+                    has_verdict = waited >= self.timeout() && remote.run(&["verdict", "roll-back"]).is_ok();
+                    continue;
+                }
+            }
+            if healthy_since.get_or_insert_with(Instant::now).elapsed() >= required && remote.run(&["verdict", "keep"]).is_ok() {
+                (problem, has_verdict) = ("it was confirmed too late, or the boot loader could not be updated".to_owned(), true);
+            }
+        }
+    }
+}
+
+fn check_units(trial: &Trial) -> anyhow::Result<()> {
+    ensure!(trial.failed_units.is_empty(), "these units failed: {}", trial.failed_units.join(", "));
+    ensure!(trial.agent == "active", "floe.service is {}", trial.agent);
+    Ok(())
+}

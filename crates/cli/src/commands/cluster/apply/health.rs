@@ -1,0 +1,119 @@
+//! Whether a host and the cluster's services are healthy, from one view of the cluster.
+
+use crate::commands::cluster::remote::View;
+use floe_api::types::{AllocationListStub, JobListStub};
+use floe_inventory::Role;
+use floe_model::{AllocClientStatus, AllocDesiredStatus, JobType, NodeStatus, declared::owner_of, service::CheckStatus};
+use std::collections::BTreeMap;
+
+/// A task group: namespace, job and name.
+type Group = (String, String, String);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Count {
+    healthy: i64,
+    /// Allocations that should run, and those that are not placed yet.
+    wanted: i64,
+}
+
+/// The groups of all running services and system jobs.
+#[derive(Debug, Default)]
+pub(super) struct Services(BTreeMap<Group, Count>);
+
+impl Services {
+    pub(super) fn of(view: &View) -> Self {
+        Self::count(view, |_| true, |_, _| true)
+    }
+
+    /// Only the jobs of `owner`, and only their current version counts as healthy.
+    pub(super) fn declared_by(view: &View, owner: &str) -> Self {
+        Self::count(view, |job| job.meta.as_ref().and_then(owner_of) == Some(owner), |job, alloc| alloc.job_version == job.version)
+    }
+
+    fn count(view: &View, is_wanted: impl Fn(&JobListStub) -> bool, counts: impl Fn(&JobListStub, &AllocationListStub) -> bool) -> Self {
+        let runs = |job: &&JobListStub| !job.stop && matches!(job.job_type, JobType::Service | JobType::System) && is_wanted(job);
+        let jobs: BTreeMap<_, _> = view.jobs.iter().filter(runs).map(|job| ((&job.namespace, &job.id), job)).collect();
+        let key = |job: &JobListStub, group: &str| (job.namespace.to_string(), job.id.to_string(), group.to_owned());
+        let mut groups: BTreeMap<Group, Count> = BTreeMap::new();
+        for job in jobs.values() {
+            for (name, summary) in job.job_summary.iter().flat_map(|summary| &summary.summary) {
+                groups.entry(key(job, name)).or_default().wanted += summary.queued;
+            }
+        }
+        for alloc in view.allocs.iter().filter(|alloc| should_run(alloc)) {
+            let Some(job) = jobs.get(&(&alloc.namespace, &alloc.job_id)) else { continue };
+            let count = groups.entry(key(job, &alloc.task_group)).or_default();
+            count.wanted += 1;
+            count.healthy += i64::from(is_healthy(alloc) && counts(job, alloc));
+        }
+        Self(groups)
+    }
+
+    /// The first group that has fewer healthy allocations than it had `before`, and than it should have. What was broken already does not count.
+    pub(super) fn worse_than(&self, before: &Services) -> Option<String> {
+        self.first_below(|group, count| before.0.get(group).map_or(0, |old| old.healthy).min(count.wanted))
+    }
+
+    /// The first group that has fewer healthy allocations than it should have.
+    pub(super) fn incomplete(&self) -> Option<String> {
+        self.first_below(|_, count| count.wanted)
+    }
+
+    fn first_below(&self, required: impl Fn(&Group, &Count) -> i64) -> Option<String> {
+        let (group, count) = self.0.iter().find(|(group, count)| count.healthy < required(group, count))?;
+        let (_, job, name) = group;
+        Some(format!("group {name} of job {job} has {} of {} healthy allocations", count.healthy, required(group, count)))
+    }
+}
+
+fn should_run(alloc: &AllocationListStub) -> bool {
+    let is_replaced = !alloc.next_allocation.is_empty() && alloc.client_status != AllocClientStatus::Running;
+    alloc.desired_status == AllocDesiredStatus::Run && alloc.client_status != AllocClientStatus::Complete && !is_replaced
+}
+
+fn is_healthy(alloc: &AllocationListStub) -> bool {
+    alloc.client_status == AllocClientStatus::Running && alloc.checks.values().all(|check| check.status != CheckStatus::Critical)
+}
+
+/// Why the agent `id` is not a healthy member in its role.
+pub(super) fn member_problem(view: &View, id: &str, role: Role) -> Option<String> {
+    let server = view.health.servers.iter().find(|server| server.id == id);
+    let node = view.nodes.iter().find(|node| node.id.as_str() == id);
+    let problem = match (role.is_server().then_some(server), role.is_client().then_some(node)) {
+        (Some(None), _) => "it is not a Raft member".to_owned(),
+        (Some(Some(server)), _) if !server.healthy => "the leader reports its server as unhealthy".to_owned(),
+        (Some(Some(server)), _) if !server.voter => "it is not a voter yet".to_owned(),
+        (_, Some(None)) => "its node is not registered".to_owned(),
+        (_, Some(Some(node))) if node.status != NodeStatus::Ready => format!("its node is {}", node.status),
+        _ => return None,
+    };
+    Some(problem)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// A job with allocations in these states; `critical` is one that runs and fails its check.
+    fn services(states: &[&str], queued: i64) -> Services {
+        let alloc = |state: &&str| {
+            let (status, check) = if *state == "critical" { ("running", "critical") } else { (*state, "passing") };
+            json!({ "JobID": "web", "TaskGroup": "g", "DesiredStatus": "run", "ClientStatus": status, "Checks": { "c": { "Status": check } } })
+        };
+        let job = json!([{ "ID": "web", "Type": "service", "JobSummary": { "Summary": { "g": { "Queued": queued } } } }]);
+        let allocs = serde_json::from_value(states.iter().map(alloc).collect()).expect("allocations");
+        Services::of(&View { allocs, jobs: serde_json::from_value(job).expect("jobs"), ..View::default() })
+    }
+
+    #[test]
+    fn only_what_got_worse_counts() {
+        let before = services(&["running", "running", "failed"], 0);
+        assert_eq!(services(&["running", "running", "failed"], 0).worse_than(&before), None);
+        assert_eq!(services(&["running"], 0).worse_than(&before), None, "it was scaled down");
+        for worse in [services(&["running", "critical"], 0), services(&["running", "pending"], 0), services(&["running"], 1)] {
+            assert_eq!(worse.worse_than(&before).as_deref(), Some("group g of job web has 1 of 2 healthy allocations"));
+        }
+        assert!(before.incomplete().is_some() && services(&["running"], 0).incomplete().is_none());
+    }
+}

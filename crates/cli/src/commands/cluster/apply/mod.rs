@@ -1,0 +1,193 @@
+//! `floe cluster apply`. Everything that can fail without harm comes first: reaching the hosts, building, planning and copying. `floe_inventory::deploy`
+//! chooses the steps, and `run` performs them.
+
+mod activate;
+mod health;
+mod report;
+mod run;
+mod tools;
+
+use super::{
+    init::EXAMPLE_KEY,
+    project::Project,
+    remote::{Api, Locks, Probe, Remote, probe_all},
+    secrets::{self, Store, Upload},
+};
+use crate::args::ApplyArgs;
+use anyhow::{Context, ensure};
+use floe_inventory::{
+    Declared, Host, Running,
+    deploy::{DeployError, Deployment, Machine, Step, Target, deploy},
+};
+use report::Report;
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    process::ExitCode,
+    time::{Duration, Instant},
+};
+use tools::Nix;
+
+/// How long the servers may be without a leader before there is no plan.
+const ELECTION: Duration = Duration::from_secs(15);
+/// The pause between two looks at a host or the cluster.
+const POLL: Duration = Duration::from_secs(1);
+
+/// A plan, and what its steps need.
+struct Prepared {
+    deployment: Deployment,
+    machines: BTreeMap<String, Machine>,
+    uploads: BTreeMap<String, Vec<Upload>>,
+    /// The disko script of each host that is installed.
+    partitioners: BTreeMap<String, String>,
+    is_first_start: bool,
+}
+
+/// One invocation.
+struct Apply<'a> {
+    args: &'a ApplyArgs,
+    project: &'a Project,
+    store: Store,
+    /// The declared hosts that are not skipped.
+    hosts: Vec<&'a Host>,
+    api: Api<'a>,
+    report: &'a Report,
+}
+
+pub(super) fn command(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
+    let report = Report::new(args.json);
+    apply(args, &report).inspect_err(|error| report.error(error))
+}
+
+fn apply(args: &ApplyArgs, report: &Report) -> anyhow::Result<ExitCode> {
+    let project = Project::open(&args.project)?;
+    let (declared, store) = (&project.declared, Store::of(&project, &args.project)?);
+    check_arguments(declared, args)?;
+    let hosts: Vec<&Host> = declared.hosts.values().filter(|host| !args.skip.contains(&host.name)).collect();
+    let servers: Vec<&Host> = hosts.iter().copied().filter(|host| host.role.is_server()).collect();
+    let apply = Apply { args, project: &project, store, hosts, api: Api::new(servers.clone()), report };
+
+    let probes = apply.probe()?;
+    let mut locks = Locks::take(servers.into_iter().filter(|_| !args.dry_run))?;
+    if !args.dry_run {
+        apply.create_secrets(&probes)?;
+    }
+    let nix = Nix::new(&project.flake)?;
+    let build = |host: &&Host| {
+        report.preparing(&host.name, "building");
+        Ok((host.name.clone(), nix.build_system(host)?))
+    };
+    let targets = apply.hosts.iter().map(build).collect::<anyhow::Result<BTreeMap<_, _>>>()?;
+    let prepared = apply.prepare(&nix, &targets)?;
+    let steps = &prepared.deployment.steps;
+    report.plan(&prepared.machines, steps, prepared.is_first_start);
+    if args.dry_run || steps.is_empty() {
+        return Ok(if steps.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(super::DIFFERENT) });
+    }
+    report::confirm(steps, args.yes, &args.erase)?;
+    apply.copy_systems(&prepared)?;
+    run::Run { apply: &apply, prepared: &prepared }.all(&mut locks)?;
+    report.finished(&declared.cluster.name);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn check_arguments(declared: &Declared, args: &ApplyArgs) -> anyhow::Result<()> {
+    super::check_names(declared, "-skip", &args.skip)?;
+    super::check_names(declared, "-erase", &args.erase)?;
+    ensure!(args.timeout > args.min_healthy_time, "-timeout must be longer than -min-healthy-time, or every host would be rolled back");
+    ensure!(args.drain_deadline > floe_model::Nanos::ZERO, "-drain-deadline must be above zero");
+    let has_example = declared.cluster.ssh_keys.iter().any(|key| key.contains(EXAMPLE_KEY));
+    ensure!(!has_example, "cluster.sshKeys has the template's placeholder, which would lock you out: replace it with your public key");
+    Ok(())
+}
+
+impl Apply<'_> {
+    fn probe(&self) -> anyhow::Result<BTreeMap<String, Probe>> {
+        let declared = &self.project.declared;
+        probe_all(&self.hosts, |host| secrets::paths(declared, host))
+    }
+
+    /// Shared secrets are created only for a cluster that has none anywhere.
+    fn create_secrets(&self, probes: &BTreeMap<String, Probe>) -> anyhow::Result<()> {
+        let is_new =
+            probes.values().all(|probe| !probe.facts.has_joined && probe.digests.is_empty()) && !secrets::has_encrypted(self.project);
+        let mut written = if is_new { self.store.create_shared()? } else { Vec::new() };
+        written.extend(self.store.complete_encrypted(self.project)?);
+        written.iter().for_each(|path| self.report.preparing("secrets", &format!("wrote {}", path.display())));
+        Ok(())
+    }
+
+    fn prepare(&self, nix: &Nix<'_>, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared> {
+        let declared = &self.project.declared;
+        let (mut machines, mut uploads) = (BTreeMap::new(), BTreeMap::new());
+        // All three are in the order of the hosts' names.
+        for ((host, probe), target) in self.hosts.iter().zip(self.settled_probes(targets)?.into_values()).zip(targets.values()) {
+            let missing = self.store.missing_on(declared, host, &probe)?;
+            let facts = floe_inventory::deploy::Facts { lacks_secrets: !missing.is_empty(), ..probe.facts };
+            machines.insert(host.name.clone(), Machine { facts, target: target.clone() });
+            uploads.insert(host.name.clone(), missing);
+        }
+        let (mut deployment, is_first_start) = self.plan(&machines)?;
+        if !(self.args.dry_run && is_first_start) {
+            self.hosts.iter().zip(uploads.values()).try_for_each(|(host, uploads)| self.store.check_available(host, uploads))?;
+        }
+        let has_jobs = targets.values().any(|target| Path::new(&target.system.path).join("etc/floe/cluster-jobs").exists());
+        if has_jobs && (!deployment.steps.is_empty() || !self.run_jobs("-dry-run")?.0) {
+            deployment.steps.push(Step::Jobs);
+        }
+        let installed = self.hosts.iter().filter(|host| deployment.steps.contains(&Step::Install { host: host.name.clone() }));
+        let partitioners = installed.map(|host| Ok((host.name.clone(), nix.build_partitioner(host)?))).collect::<anyhow::Result<_>>()?;
+        Ok(Prepared { deployment, machines, uploads, partitioners, is_first_start })
+    }
+
+    /// Probes the hosts, after rolling back what an interrupted run left on trial and is no longer wanted.
+    fn settled_probes(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<BTreeMap<String, Probe>> {
+        let probes = self.probe()?;
+        let mut is_changed = false;
+        for ((host, probe), target) in self.hosts.iter().zip(probes.values()).zip(targets.values()) {
+            if !self.args.dry_run && probe.facts.on_trial.as_ref().is_some_and(|system| *system != target.system.path) {
+                self.report.preparing(&host.name, "rolling back an unconfirmed generation");
+                activate::abandon(Remote(host))?;
+                is_changed = true;
+            }
+        }
+        if is_changed { self.probe() } else { Ok(probes) }
+    }
+
+    /// The steps, and whether they start a new cluster.
+    fn plan(&self, machines: &BTreeMap<String, Machine>) -> anyhow::Result<(Deployment, bool)> {
+        let members: Vec<&Host> = self
+            .hosts
+            .iter()
+            .copied()
+            .filter(|h| h.role.is_server() && machines.get(&h.name).is_some_and(|m| m.facts.has_joined))
+            .collect();
+        let (is_first_start, api, began) = (members.is_empty(), Api::new(members), Instant::now());
+        loop {
+            let running: Option<Running> = api.running().ok();
+            match deploy(&self.project.declared, running.as_ref(), machines) {
+                Err(DeployError::NoCluster { .. } | DeployError::Cluster(_)) if !is_first_start && began.elapsed() < ELECTION => {
+                    std::thread::sleep(POLL);
+                }
+                planned => return Ok((planned?, is_first_start)),
+            }
+        }
+    }
+
+    /// Runs a server's `floe cluster jobs`; returns whether it succeeded, and its output.
+    fn run_jobs(&self, flag: &str) -> anyhow::Result<(bool, String)> {
+        let text = self.api.any(|host| Remote(host).run(&["cluster_jobs", flag])).context("submit the declared jobs")?;
+        let (output, code) = text.trim_end().rsplit_once('\n').unwrap_or(("", text.trim_end()));
+        Ok((code == "0", output.to_owned()))
+    }
+
+    fn copy_systems(&self, prepared: &Prepared) -> anyhow::Result<()> {
+        for (host, Machine { facts, target }) in self.hosts.iter().zip(prepared.machines.values()) {
+            if facts.is_installed && facts.current.path != target.system.path {
+                self.report.preparing(&host.name, "copying its system");
+                tools::copy(host, &target.system.path)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,123 @@
+//! What `floe cluster apply` prints and asks: text, or one JSON object per line.
+
+use crate::output::{self, Progress, columns};
+use anyhow::{bail, ensure};
+use floe_inventory::deploy::{Machine, Step};
+use serde_json::json;
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    io::{IsTerminal, Write},
+};
+
+pub(super) struct Report {
+    is_json: bool,
+    /// The current step's spinner, and what it waited for last.
+    current: RefCell<Option<(Progress, String)>>,
+}
+
+impl Report {
+    pub(super) fn new(is_json: bool) -> Self {
+        Self { is_json, current: RefCell::default() }
+    }
+
+    /// A deployment goes on when nobody reads its output any more.
+    fn print(&self, event: &serde_json::Value, text: &str) {
+        let _ = writeln!(anstream::stdout(), "{}", if self.is_json { event.to_string() } else { text.to_owned() });
+    }
+
+    /// Work before the first step, such as `building`.
+    pub(super) fn preparing(&self, host: &str, what: &str) {
+        self.print(&json!({ "Event": "preparing", "Host": host, "Message": what }), &format!("{host}: {what}"));
+    }
+
+    pub(super) fn plan(&self, machines: &BTreeMap<String, Machine>, steps: &[Step], is_first_start: bool) {
+        let mut rows = vec![["Host", "Generation", "System", "Reboot"].map(output::bold).to_vec()];
+        let mut hosts = Vec::new();
+        for (name, Machine { facts, target }) in machines {
+            let reboot = facts.is_installed && facts.needs_reboot(target);
+            let state = match facts.is_installed {
+                true if facts.runs(target) => "current",
+                true => "outdated",
+                false => "not NixOS",
+            };
+            let generation = facts.generation.map_or_else(|| "-".to_owned(), |number| number.to_string());
+            rows.push(vec![name.clone(), generation, state.to_owned(), if reboot { "required" } else { "-" }.to_owned()]);
+            let target = &target.system.path;
+            hosts
+                .push(json!({ "Name": name, "Generation": facts.generation, "System": state, "Target": target, "RebootRequired": reboot }));
+        }
+        let title = match (steps.is_empty(), is_first_start) {
+            (true, _) => "The cluster matches the inventory: there is nothing to do",
+            (false, true) => "Plan for a new cluster:",
+            (false, false) => "Plan:",
+        };
+        let list: String = steps.iter().zip(1..).map(|(step, n)| format!("\n{n:>3}. {step}")).collect();
+        let event = json!({ "Event": "plan", "FirstStart": is_first_start, "Hosts": hosts, "Steps": steps });
+        self.print(&event, &format!("\n{}\n\n{}{list}\n", columns(&rows), output::bold(title)));
+    }
+
+    pub(super) fn begin(&self, step: &Step, number: usize, total: usize) {
+        self.print(&json!({ "Event": "started", "Step": step }), &format!("[{number}/{total}] {step}"));
+        self.current.replace(Some((Progress::new(), String::new())));
+    }
+
+    /// What the current step waits for. Repetitions are not printed.
+    pub(super) fn waiting(&self, what: &str) {
+        let mut current = self.current.borrow_mut();
+        let Some((progress, last)) = current.as_mut().filter(|(_, last)| last != what) else { return };
+        what.clone_into(last);
+        if output::is_terminal() && !self.is_json {
+            progress.waiting(what);
+        } else {
+            self.print(&json!({ "Event": "waiting", "Message": what }), &format!("      {what}"));
+        }
+    }
+
+    pub(super) fn end(&self, step: &Step, is_done: bool) {
+        let Some((mut progress, _)) = self.current.take() else { return };
+        let name = step.host().unwrap_or("jobs");
+        match (self.is_json, is_done) {
+            (true, _) => self.print(&json!({ "Event": if is_done { "done" } else { "failed" }, "Step": step }), ""),
+            (false, true) => progress.done(name),
+            (false, false) => progress.failed(name),
+        }
+    }
+
+    pub(super) fn finished(&self, cluster: &str) {
+        self.print(&json!({ "Event": "finished" }), &format!("\nThe cluster {cluster} matches the inventory"));
+    }
+
+    /// The error as an event; it is printed as text in any case.
+    pub(super) fn error(&self, error: &anyhow::Error) {
+        if self.is_json {
+            self.print(&json!({ "Event": "error", "Message": format!("{error:#}") }), "");
+        }
+    }
+}
+
+fn ask(question: &str) -> anyhow::Result<String> {
+    let mut answer = String::new();
+    write!(anstream::stderr(), "{question}")?;
+    std::io::stdin().read_line(&mut answer)?;
+    Ok(answer.trim().to_owned())
+}
+
+/// Asks for the plan as a whole, unless `yes`, and for each machine to be erased that is not in `erasable`.
+pub(super) fn confirm(steps: &[Step], yes: bool, erasable: &[String]) -> anyhow::Result<()> {
+    let is_interactive = std::io::stdin().is_terminal();
+    let installs = steps.iter().filter(|step| matches!(step, Step::Install { .. })).filter_map(Step::host);
+    let unconfirmed: Vec<&str> = installs.filter(|host| !erasable.iter().any(|name| name == host)).collect();
+    if !unconfirmed.is_empty() && (yes || !is_interactive) {
+        let list = unconfirmed.join(",");
+        bail!("installing NixOS erases the disks of {list}, which -yes does not confirm: add -erase {list}");
+    }
+    if !yes {
+        ensure!(is_interactive, "no host was changed: use -yes to confirm the plan without a terminal");
+        ensure!(matches!(ask("Apply this plan? [y/N] ")?.as_str(), "y" | "Y" | "yes"), "cancelled; no host was changed");
+    }
+    for host in unconfirmed {
+        ensure!(ask(&format!("All data on {host} will be erased. Type its name to confirm: "))? == host, "cancelled; no host was changed");
+    }
+    Ok(())
+}

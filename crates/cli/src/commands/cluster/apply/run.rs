@@ -1,0 +1,211 @@
+//! Performs the steps of a deployment.
+
+use super::{
+    Apply, POLL, Prepared,
+    health::{Services, member_problem},
+    tools,
+};
+use crate::commands::cluster::{
+    remote::{Locks, Remote, View, probe_all},
+    secrets::{self, Kind, Upload},
+};
+use anyhow::{Context, anyhow, bail, ensure};
+use floe_api::types::{DrainSpec, NodeDrainRequest};
+use floe_inventory::{
+    Host,
+    deploy::{Machine, Step},
+};
+use floe_model::{StringMap, declared::MAX_OWNER_BYTES};
+use std::time::{Duration, Instant};
+
+/// How long a machine may take to reboot. Dedicated servers take minutes.
+pub(super) const REBOOT: Duration = Duration::from_secs(15 * 60);
+/// How long a new server may take to become a voter, beyond `-timeout`.
+const PROMOTION: Duration = Duration::from_secs(30);
+
+pub(super) struct Run<'a> {
+    pub(super) apply: &'a Apply<'a>,
+    pub(super) prepared: &'a Prepared,
+}
+
+impl Run<'_> {
+    pub(super) fn all(&self, locks: &mut Locks<'_>) -> anyhow::Result<()> {
+        let steps = &self.prepared.deployment.steps;
+        for (step, number) in steps.iter().zip(1..) {
+            locks.renew()?;
+            self.apply.report.begin(step, number, steps.len());
+            let result = self.step(step);
+            self.apply.report.end(step, result.is_ok());
+            result?;
+        }
+        if !self.prepared.deployment.keep_open.is_empty() {
+            self.apply.hosts.iter().try_for_each(|host| Remote(host).run(&["close"]).map(drop))?;
+        }
+        Ok(())
+    }
+
+    fn step(&self, step: &Step) -> anyhow::Result<()> {
+        match step {
+            Step::Install { host } => self.install(host),
+            Step::Activate(activation) => self.activate(activation),
+            Step::Join { host } => self.join(self.host(host)?.0),
+            Step::Undrain { host, id } => self.undrain(self.host(host)?.0, id),
+            Step::Remove { host, id, is_server, drain } => {
+                self.remove(id, *is_server, *drain).with_context(|| format!("{host}: remove it"))
+            }
+            Step::Jobs => self.jobs(),
+        }
+    }
+
+    pub(super) fn host(&self, name: &str) -> anyhow::Result<(&Host, &Machine)> {
+        let found = self.apply.project.declared.hosts.get(name).zip(self.prepared.machines.get(name));
+        found.with_context(|| format!("invariant: {name} is planned, so it was probed"))
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        self.apply.args.timeout.to_std()
+    }
+
+    /// Repeats `look` until it succeeds. Its errors are shown as progress, and the last one is returned.
+    pub(super) fn wait<T>(&self, limit: Duration, mut look: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let began = Instant::now();
+        loop {
+            match look() {
+                Err(error) if began.elapsed() < limit => self.apply.report.waiting(&format!("{error:#}")),
+                result => return result,
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
+    /// Wraps `look` so that it succeeds only after it has for `-min-healthy-time` without a break.
+    pub(super) fn steadily(&self, mut look: impl FnMut() -> anyhow::Result<()>) -> impl FnMut() -> anyhow::Result<()> {
+        let (required, mut since) = (self.apply.args.min_healthy_time.to_std(), None);
+        move || {
+            look().inspect_err(|_| since = None)?;
+            ensure!(since.get_or_insert_with(Instant::now).elapsed() >= required, "healthy, but not yet for -min-healthy-time");
+            Ok(())
+        }
+    }
+
+    pub(super) fn view(&self) -> anyhow::Result<View> {
+        self.wait(self.timeout(), || self.apply.api.view()).context("query the cluster")
+    }
+
+    /// The secrets to copy to a host. One that joins an existing cluster gets a new host secret, because it may have used its last one.
+    pub(super) fn uploads(&self, host: &Host) -> anyhow::Result<&[Upload]> {
+        let uploads = self.prepared.uploads.get(&host.name).map_or([].as_slice(), Vec::as_slice);
+        if uploads.iter().any(|upload| upload.kind == Kind::Host) {
+            self.apply.store.issue(host, !self.prepared.is_first_start)?;
+        }
+        Ok(uploads)
+    }
+
+    fn install(&self, name: &str) -> anyhow::Result<()> {
+        let (host, machine) = self.host(name)?;
+        let probe = || probe_all(&[host], |_| Vec::new())?.remove(name).map(|probe| probe.facts).context("invariant: it was probed");
+        // The plan may be old by now, and nixos-anywhere does not check the host key.
+        let facts = probe()?;
+        ensure!(!facts.is_installed && !facts.has_joined, "{name}: it is no longer empty, and was not erased: run this command again");
+        let partitioner = self.prepared.partitioners.get(name).context("invariant: an installation has a disk layout")?;
+        let extra = secrets::stage(&self.apply.store, host, self.uploads(host)?)?;
+        tools::install(&self.apply.project.flake, host, partitioner, &machine.target.system.path, extra.path())?;
+        let has_booted = || match probe() {
+            Ok(facts) if facts.is_installed => Ok(()),
+            Ok(_) => bail!("it still runs the installer or a rescue system"),
+            Err(error) if error.to_string().contains("is unreachable") => bail!("it is rebooting"),
+            Err(error) => Err(error),
+        };
+        self.wait(REBOOT, has_booted).with_context(|| format!("{name}: it did not boot the installed system; check its console"))
+    }
+
+    fn join(&self, host: &Host) -> anyhow::Result<()> {
+        let has_joined = || {
+            let id = Remote(host).healthy_agent()?;
+            member_problem(&self.apply.api.view()?, &id, host.role).map_or(Ok(()), |problem| Err(anyhow!(problem)))
+        };
+        self.wait(self.timeout() + PROMOTION, has_joined).map_err(|error| {
+            anyhow!("{}: it did not join: {error:#}. Check that it reaches the servers' addresses{}", host.name, journal(Remote(host)))
+        })
+    }
+
+    pub(super) fn drain(&self, id: &str) -> anyhow::Result<()> {
+        let deadline = self.apply.args.drain_deadline;
+        let request = NodeDrainRequest {
+            drain_spec: Some(DrainSpec { deadline, ignore_system_jobs: false }),
+            meta: StringMap::from([("message".to_owned(), "floe cluster apply".to_owned())]),
+            ..NodeDrainRequest::default()
+        };
+        self.wait(self.timeout(), || self.apply.api.write("PUT", &format!("/v1/node/{id}/drain"), &request))?;
+        self.wait(deadline.to_std() + self.timeout(), || {
+            let view = self.apply.api.view()?;
+            let left = view.allocs.iter().filter(|alloc| alloc.node_id.as_str() == id && !alloc.client_status.is_terminal()).count();
+            ensure!(!view.nodes.iter().any(|node| node.id.as_str() == id && node.drain), "draining: {left} allocations are left");
+            Ok(())
+        })
+    }
+
+    pub(super) fn undrain(&self, host: &Host, id: &str) -> anyhow::Result<()> {
+        let request = NodeDrainRequest { mark_eligible: true, ..NodeDrainRequest::default() };
+        self.wait(self.timeout(), || self.apply.api.write("PUT", &format!("/v1/node/{id}/drain"), &request))?;
+        Remote(host).run(&["drained", "no"]).map(drop)
+    }
+
+    /// Makes another server the leader, if `id` is and another can be.
+    pub(super) fn transfer_leadership(&self, id: &str) -> anyhow::Result<()> {
+        self.wait(self.timeout(), || {
+            let servers = self.apply.api.view()?.health.servers;
+            let candidates = servers.iter().filter(|server| server.id != id && server.voter && server.healthy);
+            let successor = candidates.max_by_key(|server| self.prepared.machines.contains_key(&server.name));
+            let Some(successor) = successor.filter(|_| servers.iter().any(|server| server.id == id && server.leader)) else {
+                return Ok(());
+            };
+            self.apply.api.write("PUT", &format!("/v1/operator/raft/transfer-leadership?id={}", successor.id), &())?;
+            bail!("transferring leadership to {}", successor.name)
+        })
+    }
+
+    fn remove(&self, id: &str, is_server: bool, drain: bool) -> anyhow::Result<()> {
+        let api = &self.apply.api;
+        if drain {
+            self.drain(id)?;
+        }
+        if is_server {
+            self.transfer_leadership(id)?;
+            // The leader refuses a removal that would lose quorum.
+            self.wait(self.timeout(), || match api.view()?.health.servers.iter().any(|server| server.id == id) {
+                true => api.write("DELETE", &format!("/v1/operator/raft/peer?id={id}"), &()),
+                false => Ok(()),
+            })?;
+        }
+        // A node that is only revoked would stay listed, and be planned for removal again.
+        self.wait(self.timeout(), || {
+            if api.view()?.nodes.iter().any(|node| node.id.as_str() == id) {
+                if !is_server {
+                    api.write("PUT", &format!("/v1/operator/node/{id}/revoke"), &())?;
+                }
+                api.write("PUT", &format!("/v1/node/{id}/purge"), &())?;
+            }
+            Ok(())
+        })
+    }
+
+    fn jobs(&self) -> anyhow::Result<()> {
+        let (is_submitted, output) = self.apply.run_jobs("-force")?;
+        ensure!(is_submitted, "the hosts are up to date, but the declared jobs were not all accepted:\n{output}");
+        self.apply.report.waiting(output.lines().last().unwrap_or_default());
+        // As nix/lib/cluster.nix names it.
+        let owner: &String = &format!("cluster.{}", self.apply.project.declared.cluster.name).chars().take(MAX_OWNER_BYTES).collect();
+        let are_healthy =
+            || Services::declared_by(&self.apply.api.view()?, owner).incomplete().map_or(Ok(()), |problem| Err(anyhow!(problem)));
+        self.wait(self.timeout(), self.steadily(are_healthy))
+            .map_err(|error| anyhow!("the hosts are up to date and the jobs are submitted, but {error:#}: see floe job status on a server"))
+    }
+}
+
+/// The end of a host's activation log and of its agent's journal, to append to an error.
+pub(super) fn journal(remote: Remote<'_>) -> String {
+    let text = remote.run(&["journal"]).unwrap_or_default();
+    // The host chooses this text, so it must not control the terminal.
+    text.lines().map(|line| format!("\n  | {}", line.replace(char::is_control, " "))).collect()
+}

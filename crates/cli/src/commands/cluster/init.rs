@@ -1,0 +1,129 @@
+//! `floe cluster init`: one of the flake's templates, filled in.
+
+use super::{
+    project::Project,
+    secrets::{Kind, Store},
+};
+use crate::{
+    args::{ClusterInitArgs, ClusterTemplate, ProjectArgs, SecretsTool},
+    files, output,
+};
+use anyhow::{Context, bail, ensure};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+/// Part of the placeholder key in the templates.
+pub(super) const EXAMPLE_KEY: &str = "ExampleExampleExample";
+const MAX_KEY_FILE_BYTES: usize = 64 << 10;
+
+macro_rules! template {
+    ($name:literal: $($file:literal),*) => {
+        &[$(($file, include_str!(concat!("../../../../../templates/", $name, "/", $file)))),*]
+    };
+}
+
+type Template = &'static [(&'static str, &'static str)];
+const DEFAULT: Template =
+    template!("default": "flake.nix", "hosts.nix", "common.nix", "jobs.nix", "hardware/one.nix", "hardware/two.nix", "hardware/three.nix");
+const HETZNER: Template = template!("hetzner": "flake.nix", "hosts.nix", "common.nix", "jobs.nix", "cloud.nix", "dedicated.nix");
+
+pub(super) fn command(args: &ClusterInitArgs) -> anyhow::Result<ExitCode> {
+    let dir = std::path::absolute(&args.dir).with_context(|| format!("resolve {}", args.dir.display()))?;
+    let name = name(args, &dir)?;
+    let template = if args.template == ClusterTemplate::Hetzner { HETZNER } else { DEFAULT };
+    if let Some(path) = template.iter().map(|(file, _)| dir.join(file)).find(|path| path.symlink_metadata().is_ok()) {
+        bail!("{} already exists: choose an empty directory", path.display());
+    }
+    let store = Store::locate(args.secrets_dir.as_deref(), &name, &dir)?;
+    if [Kind::Bootstrap, Kind::Keyring].into_iter().any(|kind| store.path(kind, "").exists()) {
+        bail!("{} has the secrets of another cluster: choose another -name or -secrets-dir", store.dir.display());
+    }
+    let keys = ssh_keys(&args.ssh_key)?;
+    for (file, text) in template {
+        let path = dir.join(file);
+        let written = fs::create_dir_all(path.parent().unwrap_or(&dir)).and_then(|()| fs::write(&path, fill(text, args, &name, &keys)));
+        written.with_context(|| format!("write {}", path.display()))?;
+    }
+    store.create_shared()?;
+    // With encryption, the inventory is incomplete until it has the hosts' public keys.
+    if args.secrets == SecretsTool::Files {
+        let project = Project::open(&ProjectArgs { path: dir.clone(), secrets_dir: None })?;
+        project.declared.hosts.values().try_for_each(|host| store.issue(host, false).map(drop))?;
+    }
+    let recipients = if args.secrets == SecretsTool::Files { "" } else { ", each with its recipient" };
+    let secrets_flag = if args.secrets_dir.is_some() { format!("-secrets-dir {} ", store.dir.display()) } else { String::new() };
+    output::line(format!(
+        "Created the cluster {name} in {dir}.\nIts secrets are in {secrets}. Back them up: snapshots cannot be restored without keyring-key.\n\n\
+         1. List your machines in {dir}/hosts.nix{recipients}.\n2. Run: floe cluster apply {secrets_flag}{dir}",
+        dir = args.dir.display(),
+        secrets = store.dir.display()
+    ));
+    Ok(ExitCode::SUCCESS)
+}
+
+fn name(args: &ClusterInitArgs, dir: &Path) -> anyhow::Result<String> {
+    let name = args.name.clone().unwrap_or_else(|| dir.file_name().unwrap_or_default().to_string_lossy().into_owned());
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
+    let is_valid = is_plain && (1..=63).contains(&name.len()) && !name.starts_with('-') && !name.ends_with('-');
+    ensure!(is_valid, "{name:?} is not a cluster name: set -name to at most 63 lowercase letters, digits and inner dashes");
+    Ok(name)
+}
+
+/// The keys in the given files, or else in `~/.ssh/id_*.pub`.
+fn ssh_keys(given: &[PathBuf]) -> anyhow::Result<Vec<String>> {
+    let mut paths = given.to_vec();
+    if paths.is_empty() {
+        let entries = std::env::home_dir().and_then(|home| fs::read_dir(home.join(".ssh")).ok()).into_iter().flatten().flatten();
+        let is_key = |name: &str| name.starts_with("id_") && name.ends_with(".pub") && !name.ends_with("-cert.pub");
+        paths.extend(entries.filter(|entry| is_key(&entry.file_name().to_string_lossy())).map(|entry| entry.path()));
+        paths.sort();
+    }
+    let mut keys = Vec::new();
+    for path in &paths {
+        let bytes = files::read_bounded(path, MAX_KEY_FILE_BYTES).with_context(|| format!("read {}", path.display()))?;
+        for line in String::from_utf8_lossy(&bytes).lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            let is_public = ["ssh-", "ecdsa-", "sk-"].iter().any(|kind| line.starts_with(kind)) && line.contains(' ');
+            ensure!(is_public, "{} is not an SSH public key: use the file that ends in .pub", path.display());
+            keys.push(line.to_owned());
+        }
+    }
+    ensure!(!keys.is_empty(), "found no SSH public key, and hosts without one would lock you out: set -ssh-key FILE, or run ssh-keygen");
+    Ok(keys)
+}
+
+/// Replaces the placeholders in a template's file.
+fn fill(text: &str, args: &ClusterInitArgs, name: &str, keys: &[String]) -> String {
+    let tool = match args.secrets {
+        SecretsTool::Files => None,
+        SecretsTool::Agenix => Some(("agenix", "github:ryantm/agenix", "default")),
+        SecretsTool::SopsNix => Some(("sops-nix", "github:Mic92/sops-nix", "sops")),
+    };
+    let mut lines = Vec::new();
+    for line in text.lines() {
+        let indent = line.strip_suffix(line.trim_start()).unwrap_or_default();
+        let replaced = match (line.trim_start(), tool) {
+            ("name = \"mine\";", _) => vec![format!("name = {};", string(name))],
+            ("floe.url = \"git+file:///path/to/floe\";", _) => vec![format!("floe.url = {};", string(&args.floe))],
+            (key, _) if key.contains(EXAMPLE_KEY) => keys.iter().map(|key| string(key)).collect(),
+            ("secrets = \"files\";", Some((tool, ..))) => vec![format!("secrets = \"{tool}\";")],
+            (last @ "floe.inputs.nixpkgs.follows = \"nixpkgs\";", Some((tool, url, _))) => {
+                vec![last.to_owned(), format!("{tool}.url = \"{url}\";"), format!("{tool}.inputs.nixpkgs.follows = \"nixpkgs\";")]
+            }
+            (inputs, Some((tool, ..))) if inputs.starts_with("{ floe, ") => vec![inputs.replacen("floe,", &format!("floe, {tool},"), 1)],
+            (modules, Some((tool, _, module))) if modules.contains("./common.nix") => {
+                vec![modules.replace("./common.nix", &format!("{tool}.nixosModules.{module} ./common.nix"))]
+            }
+            (other, _) => vec![other.to_owned()],
+        };
+        lines.extend(replaced.into_iter().map(|line| format!("{indent}{line}\n")));
+    }
+    lines.concat()
+}
+
+/// A Nix string literal.
+fn string(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$"))
+}

@@ -1,0 +1,93 @@
+//! `floe cluster jobs`: reconciles the jobs that all servers declare, unless that would undo a newer deployment.
+//!
+//! The cluster remembers the revisions that it has had. A server that boots an older generation finds its revision among them, and does nothing.
+
+use crate::{
+    args::{ClusterJobsArgs, JobReconcileArgs},
+    commands::reconcile,
+    output,
+};
+use anyhow::Context;
+use floe_api::{ApiClient, nixos::Systems, types::Variable};
+use floe_model::{StringMap, declared::Owner};
+use floe_pki::Fingerprint;
+use std::{
+    path::Path,
+    process::ExitCode,
+    time::{Duration, Instant},
+};
+
+/// Exists while `floe cluster apply` has a generation on trial on this host.
+const TRIAL_MARKER: &str = "/var/lib/floe-apply/trial";
+/// How many revisions are remembered.
+const MAX_REVISIONS: usize = 1000;
+/// The variable's item that lists them, oldest first.
+const ITEM: &str = "revisions";
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) async fn command(client: ApiClient, args: &ClusterJobsArgs) -> anyhow::Result<ExitCode> {
+    let jobs = &args.jobs;
+    let path = format!("floe/declared-jobs/{}", Owner::new(&jobs.owner)?.name().replace('.', "~"));
+    if !args.force && !jobs.dry_run && Path::new(TRIAL_MARKER).exists() {
+        output::line("floe cluster apply is in progress, and submits the jobs when all hosts have their packages");
+        return Ok(ExitCode::SUCCESS);
+    }
+    let revision = revision(jobs)?;
+    let history = patiently(jobs, async || read_history(&client, &path).await).await?;
+    let is_deployment = || Systems::read(Path::new("/")).is_some_and(|systems| systems.is_newly_switched());
+    if !args.force && !jobs.dry_run && history.0.contains(&revision) && !is_deployment() {
+        let is_current = history.0.last() == Some(&revision);
+        output::line(if is_current {
+            "the cluster has these jobs already"
+        } else {
+            "the cluster has newer jobs than this generation, and keeps them"
+        });
+        return Ok(ExitCode::SUCCESS);
+    }
+    let code = reconcile::reconcile(client.clone(), jobs).await?;
+    // A unit retries after a failure, and must not find its revision then. floe cluster apply does not, and has changed some jobs.
+    if !jobs.dry_run && (code == ExitCode::SUCCESS || args.force) {
+        patiently(jobs, async || record(&client, &path, &revision).await).await.context("record the revision of the jobs")?;
+    }
+    Ok(code)
+}
+
+/// A digest of the job files.
+fn revision(jobs: &JobReconcileArgs) -> anyhow::Result<String> {
+    let digest = |file: &std::path::PathBuf| {
+        std::fs::read(file).map(|bytes| Fingerprint::of(&bytes).to_string()).with_context(|| format!("read {}", file.display()))
+    };
+    let digests = reconcile::job_files(&jobs.folder)?.iter().map(digest).collect::<anyhow::Result<String>>()?;
+    Ok(Fingerprint::of(digests.as_bytes()).to_string().chars().take(16).collect())
+}
+
+/// The revisions, and the index of their variable.
+async fn read_history(client: &ApiClient, path: &str) -> anyhow::Result<(Vec<String>, u64)> {
+    match client.variable(path).await {
+        Ok(found) => {
+            Ok((found.items.get(ITEM).into_iter().flat_map(|list| list.split(' ')).map(str::to_owned).collect(), found.modify_index))
+        }
+        Err(error) if error.is_not_found() => Ok((Vec::new(), 0)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn record(client: &ApiClient, path: &str, revision: &str) -> anyhow::Result<()> {
+    let (mut revisions, index) = read_history(client, path).await?;
+    revisions.retain(|known| known != revision);
+    revisions.push(revision.to_owned());
+    let kept = revisions.split_off(revisions.len().saturating_sub(MAX_REVISIONS));
+    let variable = Variable { path: path.to_owned(), items: StringMap::from([(ITEM.to_owned(), kept.join(" "))]), ..Variable::default() };
+    Ok(client.put_variable(&variable, Some(index)).await.map(drop)?)
+}
+
+/// Retries for as long as `-wait` allows: a new cluster has no leader or root key at first, and its servers all write at once.
+async fn patiently<T>(jobs: &JobReconcileArgs, attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let began = Instant::now();
+    loop {
+        match attempt().await {
+            Err(_) if began.elapsed() < jobs.wait.to_std() => tokio::time::sleep(RETRY_PAUSE).await,
+            result => return result,
+        }
+    }
+}

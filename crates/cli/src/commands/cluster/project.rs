@@ -1,0 +1,68 @@
+//! The flake of a cluster, and the check that no secret is in it.
+
+use crate::args::ProjectArgs;
+use anyhow::{Context, bail};
+use floe_inventory::Declared;
+use floe_pki::{BootstrapSecret, HostSecret, JoinToken};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// Larger files are not searched for secrets.
+const MAX_SEARCHED_BYTES: usize = 1 << 20;
+
+/// An inventory and the flake that it is in.
+pub(super) struct Project {
+    /// The directory of `flake.nix`.
+    pub(super) flake: PathBuf,
+    /// The directory of the inventory.
+    pub(super) root: PathBuf,
+    pub(super) declared: Declared,
+}
+
+impl Project {
+    pub(super) fn open(args: &ProjectArgs) -> anyhow::Result<Self> {
+        let file = if args.path.is_dir() { args.path.join("hosts.nix") } else { args.path.clone() };
+        let (_, declared) = super::one(&file)?;
+        let file = file.canonicalize().with_context(|| format!("find {}", file.display()))?;
+        let flake = file.ancestors().skip(1).find(|dir| dir.join("flake.nix").is_file());
+        let flake = flake.with_context(|| format!("{} is not in a flake: create one with floe cluster init", file.display()))?;
+        Ok(Self { flake: flake.to_owned(), root: file.parent().unwrap_or(flake).to_owned(), declared })
+    }
+
+    /// Fails if the flake has a floe secret, or one of the `known` texts. Nix would copy it into the world-readable store.
+    pub(super) fn refuse_secrets(&self, known: &[&str]) -> anyhow::Result<()> {
+        let mut directories = vec![self.flake.clone()];
+        while let Some(directory) = directories.pop() {
+            let what = || format!("search {} for secrets", directory.display());
+            for entry in fs::read_dir(&directory).with_context(what)? {
+                let entry = entry.with_context(what)?;
+                let (path, kind) = (entry.path(), entry.file_type().with_context(what)?);
+                if kind.is_dir() && entry.file_name() != ".git" {
+                    directories.push(path);
+                } else if kind.is_file() && has_secret(&path, known) {
+                    bail!(
+                        "{} contains an unencrypted secret, and Nix copies the flake into the world-readable store: move it out of {}. If \
+                         the flake was evaluated or committed with it, replace the secret",
+                        path.display(),
+                        self.flake.display()
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn has_secret(path: &Path, known: &[&str]) -> bool {
+    let Ok(bytes) = crate::files::read_bounded(path, MAX_SEARCHED_BYTES) else { return false };
+    let text = String::from_utf8_lossy(&bytes);
+    let is_secret =
+        |word: &str| word.parse::<BootstrapSecret>().is_ok() || word.parse::<HostSecret>().is_ok() || word.parse::<JoinToken>().is_ok();
+    let is_named_as_key =
+        path.file_name().and_then(|name| name.to_str()).is_some_and(|n| n == "keyring-key" || n.ends_with("wireguard-key"));
+    is_named_as_key
+        || known.iter().any(|secret| text.contains(secret))
+        || text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_').any(is_secret)
+}

@@ -1,0 +1,147 @@
+//! The HTTP API, through `curl` on a host. It listens on loopback, and the host's local token never leaves the host.
+
+use super::Remote;
+use crate::commands::cluster::ask;
+use anyhow::{Context, anyhow, bail};
+use floe_api::types::{AgentHealth, AgentSelf, AllocationListStub, JobListStub, NodeListStub, OperatorHealthReply};
+use floe_inventory::{Host, Running};
+use floe_model::Node;
+use serde::{Serialize, de::DeserializeOwned};
+use std::cell::Cell;
+
+struct Response {
+    status: u16,
+    body: String,
+}
+
+impl Response {
+    /// Health routes report an unhealthy state with an error status and their usual body.
+    fn json<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
+        match (self.status, serde_json::from_str(&self.body)) {
+            (200 | 429 | 500, Ok(value)) => Ok(value),
+            (200, Err(error)) => Err(error).context("decode the agent's response"),
+            _ => Err(self.error()),
+        }
+    }
+
+    fn error(&self) -> anyhow::Error {
+        if self.status == 0 { anyhow!("the agent does not respond") } else { anyhow!("{}", self.body.trim()) }
+    }
+}
+
+fn parse(text: &str) -> Vec<Response> {
+    let (mut responses, mut body) = (Vec::new(), String::new());
+    for line in text.lines() {
+        match line.strip_prefix("@@ ").and_then(|status| status.parse().ok()) {
+            Some(status) => responses.push(Response { status, body: std::mem::take(&mut body) }),
+            None => body.extend([line, "\n"]),
+        }
+    }
+    responses
+}
+
+fn get<const N: usize>(host: &Host, paths: [&str; N]) -> anyhow::Result<[Response; N]> {
+    let text = Remote(host).run(&[&["request"], paths.as_slice()].concat())?;
+    parse(&text).try_into().map_err(|_| anyhow!("{}: curl gave no response: is it installed?", host.name))
+}
+
+impl Remote<'_> {
+    /// The ID of this host's agent, if it is healthy.
+    pub(crate) fn healthy_agent(self) -> anyhow::Result<String> {
+        let [health, about] = get(self.0, ["/v1/agent/health", "/v1/agent/self"])?;
+        let about: AgentSelf = about.json()?;
+        let AgentHealth { client, server } = health.json()?;
+        if let Some(part) = client.into_iter().chain(server).find(|part| !part.ok) {
+            bail!("{}", part.message);
+        }
+        let id = about.stats.get("client").and_then(|client| client.get("node_id")).or(about.member.tags.get("id"));
+        id.cloned().context("the agent is not a member yet")
+    }
+}
+
+/// The cluster at one moment.
+#[derive(Default)]
+pub(crate) struct View {
+    pub(crate) health: OperatorHealthReply,
+    pub(crate) nodes: Vec<NodeListStub>,
+    pub(crate) allocs: Vec<AllocationListStub>,
+    pub(crate) jobs: Vec<JobListStub>,
+}
+
+impl View {
+    /// The servers, without the nodes.
+    pub(crate) fn servers(&self) -> Running {
+        Running { servers: self.health.servers.iter().cloned().map(ask::server).collect(), ..Running::default() }
+    }
+}
+
+/// The cluster, through whichever declared server responds.
+pub(crate) struct Api<'a> {
+    servers: Vec<&'a Host>,
+    /// The one that responded last.
+    preferred: Cell<usize>,
+}
+
+impl<'a> Api<'a> {
+    pub(crate) fn new(servers: Vec<&'a Host>) -> Self {
+        Self { servers, preferred: Cell::new(0) }
+    }
+
+    /// The result from the first server that gives one.
+    pub(crate) fn any<T>(&self, attempt: impl Fn(&Host) -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let mut last = anyhow!("no server is available");
+        for (n, host) in self.servers.iter().enumerate().cycle().skip(self.preferred.get()).take(self.servers.len()) {
+            match attempt(host) {
+                Ok(value) => {
+                    self.preferred.set(n);
+                    return Ok(value);
+                }
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+
+    pub(crate) fn view(&self) -> anyhow::Result<View> {
+        let paths = [
+            "/v1/operator/autopilot/health",
+            "/v1/nodes",
+            "/v1/allocations?namespace=*&task_states=false",
+            "/v1/jobs?namespace=*&meta=true",
+        ];
+        self.any(|host| {
+            let [health, nodes, allocs, jobs] = get(host, paths)?;
+            Ok(View { health: health.json()?, nodes: nodes.json()?, allocs: allocs.json()?, jobs: jobs.json()? })
+        })
+    }
+
+    pub(crate) fn node(&self, id: &str) -> anyhow::Result<Node> {
+        self.any(|host| get(host, [format!("/v1/node/{id}").as_str()]).and_then(|[node]| node.json()))
+    }
+
+    /// The servers and all nodes.
+    pub(crate) fn running(&self) -> anyhow::Result<Running> {
+        self.any(|host| {
+            let [health, regions, stubs] = get(host, ["/v1/operator/autopilot/health", "/v1/regions", "/v1/nodes"])?;
+            let view = View { health: health.json()?, nodes: stubs.json()?, ..View::default() };
+            let paths: Vec<String> = view.nodes.iter().map(|stub| format!("/v1/node/{}", stub.id)).collect();
+            let operation: Vec<&str> = ["request"].into_iter().chain(paths.iter().map(String::as_str)).collect();
+            let full = if paths.is_empty() { Vec::new() } else { parse(&Remote(host).run(&operation)?) };
+            let node = |(stub, full): (&NodeListStub, &Response)| anyhow::Ok(ask::node_of(stub.clone(), &full.json()?));
+            anyhow::ensure!(full.len() == view.nodes.len(), "{}: the list of nodes is incomplete", host.name);
+            let nodes = view.nodes.iter().zip(&full).map(node).collect::<anyhow::Result<_>>()?;
+            Ok(Running { region: regions.json::<Vec<String>>()?.pop(), nodes, ..view.servers() })
+        })
+    }
+
+    /// Sends a write that is safe to repeat.
+    pub(crate) fn write(&self, method: &str, path: &str, body: &impl Serialize) -> anyhow::Result<()> {
+        let body = serde_json::to_string(body)?;
+        let send = |host: &Host| match parse(&Remote(host).run(&["request", "--request", method, "--data-raw", &body, path])?).pop() {
+            Some(response) if response.status == 200 => Ok(()),
+            Some(response) => Err(response.error()),
+            None => bail!("curl gave no response"),
+        };
+        self.any(send).with_context(|| format!("{method} {path}"))
+    }
+}

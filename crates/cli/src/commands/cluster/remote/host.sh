@@ -1,0 +1,169 @@
+# shellcheck shell=sh
+# What `floe cluster` does on a host. It arrives on the standard input of `sh -s`, after a `set --` line with the operation and its arguments, so that
+# no secret is in a command line. It must also work in a rescue system, and on hosts with an older floe.
+set -eu
+PATH=/run/wrappers/bin:/run/current-system/sw/bin:$PATH:/usr/local/bin:/usr/sbin:/sbin
+state=/var/lib/floe-apply
+profile=/nix/var/nix/profiles/system
+
+section() { printf '\n@@ %s\n' "$1"; }
+
+describe() {
+  section "$1.path"
+  readlink -e "$2" || true
+  section "$1.parts"
+  for part in kernel initrd kernel-modules; do readlink "$2/$part" || echo -; done
+  section "$1.unit"
+  cat "$2/etc/systemd/system/floe.service" 2>/dev/null || true
+  section "$1.inhibitors"
+  cat "$2/switch-inhibitors" 2>/dev/null || true
+}
+
+# The marker alone is not enough: a power cut leaves it behind.
+is_on_trial() {
+  [ -e $state/trial ] || return 1
+  systemctl is-active --quiet floe-apply-guard.service floe-apply-boot.service && return
+  case $(cat $state/status) in
+    rebooting) [ "$(cat $state/boot-id)" = "$(cat /proc/sys/kernel/random/boot_id)" ] || [ "$(systemctl is-system-running)" = starting ] ;;
+    rebooting-back) [ "$(cat $state/boot-id)" = "$(cat /proc/sys/kernel/random/boot_id)" ] ;;
+    *) return 1 ;;
+  esac
+}
+
+failed_units() { systemctl list-units --state=failed,auto-restart --plain --no-legend | cut -d' ' -f1; }
+
+# probe SECRET_FILE...
+probe() {
+  section installed
+  if [ -e /etc/NIXOS ] && ! grep -Eq '^VARIANT_ID="?installer' /etc/os-release; then echo yes; fi
+  section joined
+  if [ -e /var/lib/floe/server/raft.redb ] || [ -e /var/lib/floe/client/state.redb ]; then echo yes; fi
+  section config
+  cat /etc/floe/agent.json 2>/dev/null || true
+  describe current /run/current-system
+  describe booted /run/booted-system
+  describe default $profile
+  section generation
+  readlink $profile || true
+  section boot-free
+  df -Pk /boot 2>/dev/null || true
+  section trial
+  if is_on_trial; then readlink $state/target; fi
+  section drained
+  if [ -e $state/drained ]; then echo yes; fi
+  section digests
+  sha256sum /dev/null "$@" 2>/dev/null || true
+}
+
+# request CURL_ARGUMENT... PATH...: each response ends with a line that has its status.
+request() {
+  port=$(tr -d ' \n' </etc/floe/agent.json | sed -n 's/.*"ports":{[^}]*"http":\([0-9]*\).*/\1/p')
+  port=${port:-4646}
+  for argument; do
+    shift
+    case $argument in /*) set -- "$@" "http://127.0.0.1:$port$argument" ;; *) set -- "$@" "$argument" ;; esac
+  done
+  token=$(cat "/run/floe/tokens/$port" 2>/dev/null) || true
+  printf 'header = "X-Nomad-Token: %s"\n' "$token" |
+    curl --disable --config - --silent --noproxy '*' --globoff --max-time 20 --write-out '\n@@ %{http_code}\n' "$@" || true
+}
+
+status() {
+  section status
+  cat $state/status 2>/dev/null || true
+  section trial
+  if is_on_trial; then echo yes; fi
+  section agent
+  systemctl is-active floe.service || true
+  section failed
+  failed_units | grep -vxFf $state/failed-before 2>/dev/null || true
+}
+
+journal() {
+  tail -n 20 $state/log 2>/dev/null || true
+  journalctl --no-pager --quiet --output cat --lines 5 --unit floe.service || true
+}
+
+# put PATH CONTENT_AS_PRINTF_ESCAPES...
+put() {
+  while [ $# -gt 0 ]; do
+    (umask 022 && mkdir -p "$(dirname "$1")")
+    (umask 077 && rm -f "$1.new" && printf %b "$2" >"$1.new")
+    mv "$1.new" "$1"
+    shift 2
+  done
+  sync
+}
+
+make_state() { (umask 022 && mkdir -p $state); }
+
+drained() {
+  make_state
+  if [ "$1" = yes ]; then touch $state/drained; else rm -f $state/drained; fi
+  sync
+}
+
+# arm GUARD_SCRIPT switch|boot SYSTEM SECONDS RESTART_AGENT '[RPC_PORT ADDRESS...]'
+arm() {
+  if is_on_trial; then
+    echo "another activation is in progress" >&2
+    exit 1
+  fi
+  [ -e "$3/nixos-version" ] || {
+    echo "$3 is missing, or is not a NixOS system" >&2
+    exit 1
+  }
+  make_state
+  cd $state
+  rm -f verdict log
+  printf %s "$1" >guard.sh
+  ln -sfn "$3" target
+  ln -sfn "$(readlink -e /run/current-system)" previous
+  mkdir -p /nix/var/nix/gcroots
+  ln -sfn "$3" /nix/var/nix/gcroots/floe-apply-target
+  readlink $profile >previous-generation || true
+  ls -d $profile-*-link >generations-before 2>/dev/null || true
+  echo "$4" >timeout
+  echo "$5" >restart-agent
+  echo "$6" >keep-open
+  cat /proc/sys/kernel/random/boot_id >boot-id
+  failed_units >failed-before
+  echo activating >status
+  touch trial
+  sync
+  systemd-run --quiet --collect --unit floe-apply-guard --description "floe cluster apply: activation" /bin/sh $state/guard.sh "$2"
+}
+
+verdict() {
+  echo "$1" >$state/verdict.new
+  mv $state/verdict.new $state/verdict
+}
+
+# Removes the firewall rules that guard.sh added.
+close() {
+  nft --handle list chain inet nixos-fw input 2>/dev/null | sed -n 's/.*comment "floe-apply" # handle //p' | while read -r handle; do
+    nft delete rule inet nixos-fw input handle "$handle"
+  done
+}
+
+# lock HOLDER: held for as long as lines arrive, so it ends with the connection, or a minute after the holder went silent.
+lock() {
+  umask 077
+  exec 9>>/run/floe-apply.lock
+  if ! flock --wait 2 9; then
+    echo "held by $(cat /run/floe-apply.lock)"
+    return
+  fi
+  echo "$1" >/run/floe-apply.lock
+  echo locked
+  while timeout 60 sh -c 'read -r _' <&3; do :; done
+}
+
+# cluster_jobs FLAG: the last line has the exit status.
+cluster_jobs() {
+  code=0
+  sh /etc/floe/cluster-jobs "$1" 2>&1 || code=$?
+  echo "$code"
+}
+
+"$@" 3<&0 </dev/null

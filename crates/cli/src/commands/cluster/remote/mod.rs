@@ -1,0 +1,104 @@
+//! A host as seen over SSH. `host.sh` has the operations.
+
+mod api;
+mod lock;
+mod probe;
+
+pub(super) use api::{Api, View};
+pub(super) use lock::Locks;
+pub(super) use probe::{Probe, Trial, probe_all};
+
+use anyhow::{Context, anyhow};
+use floe_inventory::Host;
+use std::{
+    io::Write,
+    process::{Child, Command, Stdio},
+};
+use zeroize::Zeroizing;
+
+const HOST_SCRIPT: &str = include_str!("host.sh");
+pub(super) const GUARD_SCRIPT: &str = include_str!("guard.sh");
+
+/// Every operation is a new connection, which proves that logins still work. Unknown host keys are accepted, and changed ones refused.
+const SSH_OPTIONS: &str = "-o BatchMode=yes -o StrictHostKeyChecking=accept-new -o ControlPath=none -o ConnectTimeout=10 \
+    -o ServerAliveInterval=5 -o ServerAliveCountMax=3";
+/// The exit status of ssh when it fails itself.
+const SSH_FAILED: i32 = 255;
+
+/// The options for ssh. The user's come first, because ssh takes the first value of each.
+pub(super) fn ssh_options() -> String {
+    format!("{} {SSH_OPTIONS}", std::env::var("NIX_SSHOPTS").unwrap_or_default())
+}
+
+/// A declared host.
+#[derive(Clone, Copy)]
+pub(crate) struct Remote<'a>(pub(super) &'a Host);
+
+impl Remote<'_> {
+    /// `user@host`.
+    pub(super) fn destination(self) -> String {
+        format!("{}@{}", self.0.target_user, self.0.target_host)
+    }
+
+    /// Runs an operation of `host.sh`, and returns its output.
+    pub(super) fn run(self, operation: &[&str]) -> anyhow::Result<String> {
+        let output = self.start(operation)?.wait_with_output().context("wait for ssh")?;
+        if !output.status.success() {
+            return Err(self.failure(output.status.code(), &String::from_utf8_lossy(&output.stderr)));
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Starts an operation, and leaves its standard input open.
+    fn start(self, operation: &[&str]) -> anyhow::Result<Child> {
+        let mut ssh = Command::new("ssh");
+        ssh.args(ssh_options().split_whitespace()).args(["-T", "-l", &self.0.target_user, "--", &self.0.target_host]);
+        ssh.arg(if self.0.target_user == "root" { "sh -s" } else { "sudo -n sh -s" });
+        let spawned = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let mut child = spawned.context("run ssh (is OpenSSH installed?)")?;
+        let words = Zeroizing::new(operation.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" "));
+        // The braces make the shell read everything first, so a connection that breaks runs nothing.
+        let script = Zeroizing::new(format!("{{\nset -- {}\n{HOST_SCRIPT}\nexit\n}}\n", *words));
+        if let Some(stdin) = &mut child.stdin {
+            // If ssh has ended already, its exit status says why.
+            let _ = stdin.write_all(script.as_bytes());
+        }
+        Ok(child)
+    }
+
+    fn failure(self, code: Option<i32>, stderr: &str) -> anyhow::Error {
+        let (name, target, destination) = (&self.0.name, &self.0.target_host, self.destination());
+        let last = stderr.lines().map(str::trim).rfind(|line| !line.is_empty()).unwrap_or("no message");
+        match code {
+            Some(SSH_FAILED) if stderr.contains("REMOTE HOST IDENTIFICATION HAS CHANGED") => anyhow!(
+                "{name}: the SSH host key of {target} has changed. If you reinstalled or replaced the machine, run `ssh-keygen -R {target}`; \
+                 otherwise the connection may be intercepted"
+            ),
+            Some(SSH_FAILED) if stderr.contains("Permission denied") => {
+                anyhow!("{name}: {destination} rejected the login: authorize your SSH key there, and load it with ssh-add ({last})")
+            }
+            Some(SSH_FAILED) => anyhow!(
+                "{name}: {destination} is unreachable ({last}): start the machine, correct its address, or remove it from the inventory; \
+                 -skip {name} continues without it"
+            ),
+            _ => anyhow!("{name}: a command on {destination} failed: {last}"),
+        }
+    }
+}
+
+/// One word of a POSIX shell.
+fn quote(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_reach_the_script_as_text() {
+        let word = "a 'b' \"c\" $(d) `e` \\ \n; f";
+        let output = Command::new("sh").args(["-c", &format!("printf %s {}", quote(word))]).output().expect("sh");
+        assert_eq!(String::from_utf8_lossy(&output.stdout), word);
+    }
+}

@@ -1,0 +1,67 @@
+//! Secrets that are encrypted into the flake, each for one host: `secrets/HOST/NAME.age` or `NAME.json`. nix/lib/secrets.nix refers to them.
+
+use super::{Kind, Store, of_host};
+use crate::{commands::cluster::project::Project, files};
+use anyhow::{Context, ensure};
+use floe_inventory::{Host, SecretDelivery};
+use std::{
+    fs,
+    path::PathBuf,
+    process::{Command, Stdio},
+};
+
+fn directory(project: &Project, host: &Host) -> PathBuf {
+    project.root.join("secrets").join(&host.name)
+}
+
+/// A host's encrypted files; none if the cluster uses neither tool.
+fn encrypted_files(project: &Project, host: &Host) -> Vec<(Kind, PathBuf)> {
+    let extension = match project.declared.cluster.secrets {
+        Some(SecretDelivery::Agenix) => "age",
+        Some(SecretDelivery::SopsNix) => "json",
+        Some(SecretDelivery::Files) | None => return Vec::new(),
+    };
+    let kinds = of_host(&project.declared, host).into_iter().map(|(kind, _)| kind).filter(|kind| *kind != Kind::Wireguard);
+    kinds.map(|kind| (kind, directory(project, host).join(kind.name()).with_extension(extension))).collect()
+}
+
+/// What the files were made for. It is written last.
+fn stamp(project: &Project, host: &Host) -> (PathBuf, String) {
+    let role = if host.role.is_server() { "server" } else { "client" };
+    (directory(project, host).join("encrypted-for"), format!("{role} {}\n", host.recipient.as_deref().unwrap_or_default()))
+}
+
+pub(super) fn exists(project: &Project, host: &Host) -> bool {
+    encrypted_files(project, host).iter().any(|(_, path)| path.exists())
+}
+
+/// Whether a file is missing, or the host's key or role has changed.
+pub(super) fn is_outdated(project: &Project, host: &Host) -> bool {
+    let (files, (path, text)) = (encrypted_files(project, host), stamp(project, host));
+    !files.is_empty() && (files.iter().any(|(_, path)| !path.exists()) || fs::read_to_string(path).ok() != Some(text))
+}
+
+/// Encrypts all secrets of a host; returns the files.
+pub(super) fn write(store: &Store, project: &Project, host: &Host) -> anyhow::Result<Vec<PathBuf>> {
+    let encrypted = encrypted_files(project, host);
+    let Some(recipient) = host.recipient.as_deref().filter(|_| !encrypted.is_empty()) else { return Ok(Vec::new()) };
+    let (program, flags) = match project.declared.cluster.secrets {
+        Some(SecretDelivery::SopsNix) => {
+            ("sops", ["--config", "/dev/null", "--encrypt", "--input-type=binary", "--output-type=json", "--age"].as_slice())
+        }
+        _ => ("age", ["--armor", "--recipient"].as_slice()),
+    };
+    let (stamp, text) = stamp(project, host);
+    fs::create_dir_all(directory(project, host)).with_context(|| format!("create {}", directory(project, host).display()))?;
+    files::write_whole(&stamp, b"", true)?;
+    for (kind, path) in &encrypted {
+        store.require(*kind, &host.name)?;
+        let output = Command::new(program).args(flags).arg(recipient).arg(store.path(*kind, &host.name)).stdin(Stdio::null()).output();
+        let output = output.with_context(|| format!("run {program} to encrypt the secrets (nix shell nixpkgs#{program})"))?;
+        let why = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{}: {program} failed; check hosts.{}.recipient: {}", host.name, host.name, why.trim());
+        files::write_whole(path, &output.stdout, true)?;
+    }
+    files::write_whole(&stamp, text.as_bytes(), true)?;
+    Ok(encrypted.into_iter().map(|(_, path)| path).collect())
+}

@@ -1,0 +1,217 @@
+//! The operator's copy of a cluster's secrets, and which host gets which.
+//!
+//! ```text
+//! ~/.floe-secrets/CLUSTER/bootstrap-secret    servers; host secrets are derived from it
+//!                         keyring-key         servers
+//!                         HOST.host-secret    that host
+//!                         HOST.wireguard-key  that host; created by the operator
+//! ```
+
+mod encrypt;
+mod upload;
+
+pub(super) use upload::{Upload, copy, paths, stage};
+
+use super::{project::Project, remote::probe_all};
+use crate::{
+    args::{ProjectArgs, SecretsArgs},
+    files, output,
+};
+use anyhow::{Context, bail};
+use floe_inventory::{Declared, Host, SecretDelivery};
+use floe_pki::{BootstrapSecret, HostSecret, Role};
+use std::{
+    fs,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+use zeroize::Zeroizing;
+
+const MAX_SECRET_BYTES: usize = 4096;
+
+/// A kind of secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Host,
+    Bootstrap,
+    Keyring,
+    Wireguard,
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Kind::Host => "host-secret",
+            Kind::Bootstrap => "bootstrap-secret",
+            Kind::Keyring => "keyring-key",
+            Kind::Wireguard => "wireguard-key",
+        }
+    }
+}
+
+/// The secrets that a host gets, with their paths on it. Only servers get the shared ones.
+pub(super) fn of_host<'a>(declared: &'a Declared, host: &'a Host) -> Vec<(Kind, &'a str)> {
+    let (cluster, is_server) = (&declared.cluster, host.role.is_server());
+    let uses_bootstrap = cluster.secrets.is_some() || declared.servers().count() > 1;
+    let paths = [
+        (Kind::Host, cluster.host_secret_file.as_deref()),
+        (Kind::Bootstrap, cluster.bootstrap_secret_file.as_deref().filter(|_| is_server && uses_bootstrap)),
+        (Kind::Keyring, cluster.keyring_key_file.as_deref().filter(|_| is_server)),
+        (Kind::Wireguard, host.wireguard.as_ref().map(|tunnel| tunnel.private_key_file.as_str())),
+    ];
+    paths.into_iter().filter_map(|(kind, path)| Some((kind, path?))).collect()
+}
+
+/// The directory of secrets.
+pub(crate) struct Store {
+    pub(super) dir: PathBuf,
+}
+
+impl Store {
+    /// The store of the cluster `name`, which need not exist. It must be outside `flake`.
+    pub(super) fn locate(given: Option<&Path>, name: &str, flake: &Path) -> anyhow::Result<Self> {
+        let default = || std::env::home_dir().map(|home| home.join(".floe-secrets").join(name));
+        let dir = given.map(Path::to_owned).or_else(default).context("there is no home directory: set -secrets-dir")?;
+        let (dir, flake) = (resolve(&dir)?, resolve(flake)?);
+        if dir.starts_with(&flake) {
+            bail!(
+                "the secrets directory {} is inside the flake {}, which Nix copies into the world-readable store: choose another with \
+                 -secrets-dir",
+                dir.display(),
+                flake.display()
+            );
+        }
+        Ok(Self { dir })
+    }
+
+    /// The store of a project that has no secret in its flake.
+    pub(super) fn of(project: &Project, args: &ProjectArgs) -> anyhow::Result<Self> {
+        let store = Self::locate(args.secrets_dir.as_deref(), &project.declared.cluster.name, &project.flake)?;
+        let key = store.read(Kind::Keyring, "")?;
+        let text = key.as_ref().and_then(|key| std::str::from_utf8(key).ok()).map(str::trim).filter(|text| !text.is_empty());
+        project.refuse_secrets(text.as_slice())?;
+        Ok(store)
+    }
+
+    pub(super) fn path(&self, kind: Kind, host: &str) -> PathBuf {
+        match kind {
+            Kind::Host | Kind::Wireguard => self.dir.join(format!("{host}.{}", kind.name())),
+            Kind::Bootstrap | Kind::Keyring => self.dir.join(kind.name()),
+        }
+    }
+
+    fn read(&self, kind: Kind, host: &str) -> anyhow::Result<Option<Zeroizing<Vec<u8>>>> {
+        let path = self.path(kind, host);
+        let read = || files::read_bounded(&path, MAX_SECRET_BYTES).map(Zeroizing::new).with_context(|| format!("read {}", path.display()));
+        path.exists().then(read).transpose()
+    }
+
+    fn require(&self, kind: Kind, host: &str) -> anyhow::Result<Zeroizing<Vec<u8>>> {
+        let remedy = match kind {
+            Kind::Wireguard => "put the private key (wg genkey) there",
+            _ => "restore it from your backup or from a server, or set -secrets-dir; floe cluster secrets creates it for a new cluster",
+        };
+        self.read(kind, host)?.with_context(|| format!("{host} needs {}, which does not exist: {remedy}", self.path(kind, host).display()))
+    }
+
+    fn write(&self, kind: Kind, host: &str, text: &str) -> anyhow::Result<()> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).with_context(|| format!("create {}", self.dir.display()))?;
+        // Only a host secret can be replaced without loss.
+        files::write_whole(&self.path(kind, host), Zeroizing::new(format!("{text}\n")).as_bytes(), kind == Kind::Host)
+    }
+
+    /// Creates the servers' secrets that do not exist; returns their paths.
+    pub(super) fn create_shared(&self) -> anyhow::Result<Vec<PathBuf>> {
+        let key = floe_keyring::draw_key_file().context("generate random numbers")?;
+        let mut created = Vec::new();
+        for (kind, text) in [(Kind::Bootstrap, BootstrapSecret::draw().text()), (Kind::Keyring, key)] {
+            if !self.path(kind, "").exists() {
+                self.write(kind, "", &text)?;
+                created.push(self.path(kind, ""));
+            }
+        }
+        Ok(created)
+    }
+
+    /// Issues a host's secret, unless it has a valid one and `renew` is false. Returns whether it did.
+    pub(super) fn issue(&self, host: &Host, renew: bool) -> anyhow::Result<bool> {
+        let what = || format!("read {}", self.path(Kind::Bootstrap, "").display());
+        let bytes = self.require(Kind::Bootstrap, &host.name)?;
+        let cluster: BootstrapSecret = std::str::from_utf8(&bytes).with_context(what)?.parse().with_context(what)?;
+        let role = if host.role.is_server() { Role::Server } else { Role::Client };
+        let present = self.read(Kind::Host, &host.name)?.and_then(|bytes| std::str::from_utf8(&bytes).ok()?.parse::<HostSecret>().ok());
+        if !renew && present.is_some_and(|secret| secret.is_for(&cluster, &host.name, role)) {
+            return Ok(false);
+        }
+        self.write(Kind::Host, &host.name, &HostSecret::issue(&cluster, &host.name, role).text()).map(|()| true)
+    }
+
+    /// Writes the encrypted secrets that the flake lacks. Needs the store only if there are any.
+    pub(super) fn complete_encrypted(&self, project: &Project) -> anyhow::Result<Vec<PathBuf>> {
+        let mut written = Vec::new();
+        for host in project.declared.hosts.values().filter(|host| encrypt::is_outdated(project, host)) {
+            self.issue(host, false)?;
+            written.extend(encrypt::write(self, project, host)?);
+        }
+        Ok(written)
+    }
+}
+
+/// The absolute form of a path that need not exist, without links.
+fn resolve(path: &Path) -> anyhow::Result<PathBuf> {
+    let absolute = std::path::absolute(path).with_context(|| format!("resolve {}", path.display()))?;
+    let mut resolved = PathBuf::new();
+    for component in absolute.components() {
+        if component == std::path::Component::ParentDir {
+            resolved.pop();
+        } else {
+            resolved.push(component);
+            resolved = resolved.canonicalize().unwrap_or(resolved);
+        }
+    }
+    Ok(resolved)
+}
+
+/// Whether new shared secrets would contradict encrypted ones in the flake.
+pub(super) fn has_encrypted(project: &Project) -> bool {
+    project.declared.servers().any(|host| encrypt::exists(project, host))
+}
+
+/// `floe cluster secrets`.
+pub(super) fn command(args: &SecretsArgs) -> anyhow::Result<ExitCode> {
+    let project = Project::open(&args.project)?;
+    let (store, declared) = (Store::of(&project, &args.project)?, &project.declared);
+    let delivery =
+        declared.cluster.secrets.context("the inventory has no host secrets: set cluster.secrets to files, agenix or sops-nix")?;
+    super::check_names(declared, "-renew", &args.renew)?;
+    let mut written = if has_encrypted(&project) { Vec::new() } else { store.create_shared()? };
+    for host in declared.hosts.values() {
+        if store.issue(host, args.renew.contains(&host.name))? {
+            written.push(store.path(Kind::Host, &host.name));
+            written.extend(encrypt::write(&store, &project, host)?);
+        }
+    }
+    written.extend(store.complete_encrypted(&project)?);
+    written.iter().for_each(|path| output::line(format!("Wrote {}", path.display())));
+    if args.copy {
+        copy_all(&store, declared)?;
+    } else if written.is_empty() {
+        output::line(format!("All secrets exist in {}", store.dir.display()));
+    } else if delivery != SecretDelivery::Files {
+        output::note("if the flake is a Git repository, git add the encrypted files");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn copy_all(store: &Store, declared: &Declared) -> anyhow::Result<()> {
+    let hosts: Vec<&Host> = declared.hosts.values().collect();
+    let probes = probe_all(&hosts, |host| paths(declared, host))?;
+    let missing = |(host, probe)| anyhow::Ok((host, store.missing_on(declared, host, probe)?));
+    let missing: Vec<(&Host, Vec<Upload>)> = hosts.iter().copied().zip(probes.values()).map(missing).collect::<anyhow::Result<_>>()?;
+    for (host, uploads) in missing {
+        copy(store, host, &uploads)?;
+        uploads.iter().for_each(|upload| output::line(format!("Copied {} to {}", upload.path, host.name)));
+    }
+    Ok(())
+}

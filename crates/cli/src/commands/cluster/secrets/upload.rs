@@ -1,0 +1,88 @@
+//! Secrets that are copied to hosts as files.
+
+use super::{Kind, Store, of_host};
+use crate::commands::cluster::remote::{Probe, Remote};
+use anyhow::{Context, bail};
+use floe_inventory::{Declared, Host};
+use floe_pki::Fingerprint;
+use std::{fs, os::unix::fs::PermissionsExt, path::Path};
+use zeroize::Zeroizing;
+
+/// A secret that a host lacks.
+pub(crate) struct Upload {
+    pub(crate) kind: Kind,
+    /// Its path on the host.
+    pub(crate) path: String,
+}
+
+/// Secrets under `/run` would not survive a reboot, so agenix, sops-nix or a similar tool must put them there.
+fn copied<'a>(declared: &'a Declared, host: &'a Host) -> impl Iterator<Item = (Kind, &'a str)> {
+    of_host(declared, host).into_iter().filter(|(_, path)| !path.starts_with("/run/"))
+}
+
+/// The paths of the secrets that are copied to a host.
+pub(crate) fn paths(declared: &Declared, host: &Host) -> Vec<String> {
+    copied(declared, host).map(|(_, path)| path.to_owned()).collect()
+}
+
+impl Store {
+    /// What must be copied to a host. A key is never replaced: that would lose what it encrypts.
+    pub(crate) fn missing_on(&self, declared: &Declared, host: &Host, probe: &Probe) -> anyhow::Result<Vec<Upload>> {
+        let mut uploads = Vec::new();
+        for (kind, path) in copied(declared, host) {
+            let local = self.read(kind, &host.name)?.map(|bytes| Fingerprint::of(&bytes).to_string());
+            let remote = probe.digests.get(path).filter(|_| probe.facts.is_installed);
+            let is_missing = match (kind, local, remote) {
+                (Kind::Host, ..) => !probe.facts.has_joined,
+                (Kind::Keyring | Kind::Wireguard, Some(local), Some(remote)) if local != *remote => bail!(
+                    "{}: its {path} differs from {}, and is not replaced. If the host's key is the right one, copy it over the local file, \
+                     or set -secrets-dir",
+                    host.name,
+                    self.path(kind, &host.name).display()
+                ),
+                (Kind::Bootstrap, Some(local), Some(remote)) => local != *remote,
+                // Without host secrets it is not needed after the bootstrap.
+                (Kind::Bootstrap, _, None) => declared.cluster.secrets.is_some() || !probe.facts.has_joined,
+                (_, _, remote) => remote.is_none(),
+            };
+            uploads.extend(is_missing.then(|| Upload { kind, path: path.to_owned() }));
+        }
+        Ok(uploads)
+    }
+
+    /// Fails unless these secrets exist or can be issued.
+    pub(crate) fn check_available(&self, host: &Host, uploads: &[Upload]) -> anyhow::Result<()> {
+        let source = |upload: &Upload| if upload.kind == Kind::Host { Kind::Bootstrap } else { upload.kind };
+        uploads.iter().try_for_each(|upload| self.require(source(upload), &host.name).map(drop))
+    }
+}
+
+/// Installs secrets on a host, readable only by root.
+pub(crate) fn copy(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Result<()> {
+    if uploads.is_empty() {
+        return Ok(());
+    }
+    let mut words = Zeroizing::new(vec!["put".to_owned()]);
+    for upload in uploads {
+        let escaped = store.require(upload.kind, &host.name)?.iter().map(|byte| format!("\\0{byte:03o}")).collect();
+        words.extend([upload.path.clone(), escaped]);
+    }
+    Remote(host).run(&words.iter().map(String::as_str).collect::<Vec<_>>()).map(drop)
+}
+
+/// A temporary file tree with a host's secrets, for `nixos-anywhere --extra-files`.
+pub(crate) fn stage(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Result<tempfile::TempDir> {
+    let what = || format!("prepare the secrets of {}", host.name);
+    let root =
+        tempfile::Builder::new().prefix("floe-install-").permissions(fs::Permissions::from_mode(0o700)).tempdir().with_context(what)?;
+    for upload in uploads {
+        let relative = Path::new(upload.path.trim_start_matches('/'));
+        fs::create_dir_all(root.path().join(relative.parent().unwrap_or(relative))).with_context(what)?;
+        // These become /etc and others on the host, whatever the umask is here.
+        for directory in relative.ancestors().skip(1).filter(|directory| !directory.as_os_str().is_empty()) {
+            fs::set_permissions(root.path().join(directory), fs::Permissions::from_mode(0o755)).with_context(what)?;
+        }
+        crate::files::write_whole(&root.path().join(relative), &store.require(upload.kind, &host.name)?, false)?;
+    }
+    Ok(root)
+}

@@ -1,0 +1,191 @@
+//! The checks that need only the API.
+
+use super::{Finding, Outcome, finding, shared};
+use crate::{commands::operator, output};
+use floe_api::{
+    ApiClient, ApiError, CLOCK_TAG, Rows, SNAPSHOT_TAG, nixos,
+    types::{AgentHealth, AgentMember, OperatorHealthReply, ServerMembers},
+};
+use floe_model::{Allocation, Nanos, Node, NodeStatus, container_network::mapped_protocols, host_network};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
+
+/// How many nodes are queried at once.
+const AT_A_TIME: usize = 16;
+/// How far a clock may differ from this machine's.
+const MAX_SKEW: Nanos = Nanos::from_secs(2);
+
+/// What several checks read.
+pub(super) struct Cluster {
+    pub(super) members: anyhow::Result<Vec<AgentMember>>,
+    /// This machine's clock before and after the members were read.
+    asked: RangeInclusive<i64>,
+    pub(super) nodes: anyhow::Result<Vec<Node>>,
+}
+
+fn explain(error: ApiError) -> anyhow::Error {
+    match error {
+        ApiError::Refused { status: 403, .. } => anyhow::anyhow!("permission denied: run this as root on a server, or set -token"),
+        error if error.is_nobody_there() => anyhow::anyhow!("the agent is unreachable"),
+        error => error.into(),
+    }
+}
+
+pub(super) async fn agent(client: &ApiClient) -> Outcome {
+    let logs = "see systemctl status floe and journalctl -u floe";
+    Ok(match client.agent_health().await {
+        Ok(AgentHealth { client, server }) => {
+            let parts = [("client", client), ("server", server)].into_iter().filter_map(|(name, part)| Some((name, part?)));
+            parts.filter(|(_, part)| part.message != "ok").map(|(name, part)| finding(format!("{name}: {}", part.message), logs)).collect()
+        }
+        Err(error) => vec![finding(error.to_string(), logs)],
+    })
+}
+
+pub(super) async fn quorum(client: &ApiClient) -> Outcome {
+    match operator::health_of(client).await.map_err(|error| error.downcast::<ApiError>()) {
+        Ok(health) => Ok(judge_quorum(&health)),
+        Err(Ok(error @ ApiError::Refused { status: 500.., .. })) => Ok(vec![finding(
+            format!("the servers have no quorum: {error}"),
+            "start the stopped servers; if most are lost for good, run floe operator recover",
+        )]),
+        Err(Ok(error)) => Err(explain(error)),
+        Err(Err(error)) => Err(error),
+    }
+}
+
+fn judge_quorum(health: &OperatorHealthReply) -> Vec<Finding> {
+    let unhealthy = health.servers.iter().filter(|server| !server.healthy).map(|server| {
+        finding(
+            format!("server {} is unhealthy; {} more may fail", server.name, health.failure_tolerance),
+            format!("start its agent, or remove it: floe operator raft remove-peer -peer-id {}", server.id),
+        )
+    });
+    let even = floe_control::autopilot::warn_of_even(health.voters.len()).map(|warning| finding(warning, "add or remove a server"));
+    unhealthy.chain(even).collect()
+}
+
+impl Cluster {
+    pub(super) async fn read(client: &ApiClient) -> Self {
+        let before = output::now_nanos();
+        let members = client.get::<ServerMembers>("/v1/agent/members", &[]).await.map(|answer| answer.value.members).map_err(explain);
+        let asked = before..=output::now_nanos();
+        let nodes = async {
+            let stubs = client.nodes(Rows::default()).await?;
+            stream::iter(stubs).map(async |stub| client.node(stub.id.as_str()).await).buffered(AT_A_TIME).try_collect::<Vec<_>>().await
+        };
+        Self { members, asked, nodes: nodes.await.map_err(explain) }
+    }
+
+    pub(super) fn ready_nodes(&self) -> anyhow::Result<impl Iterator<Item = &Node>> {
+        Ok(shared(&self.nodes)?.iter().filter(|node| node.status == NodeStatus::Ready))
+    }
+
+    pub(super) fn nodes(&self) -> Outcome {
+        let absent = shared(&self.nodes)?.iter().filter(|node| node.status != NodeStatus::Ready);
+        let fix = |node: &Node| format!("run floe doctor there; if it is gone for good: floe node revoke {} && floe system gc", node.id);
+        Ok(absent.map(|node| finding(format!("node {} is {}", node.name, node.status), fix(node))).collect())
+    }
+
+    pub(super) async fn clocks(&self, client: &ApiClient) -> Outcome {
+        let members = shared(&self.members)?;
+        let of_server = |member: &AgentMember| skew(name_of(member), member.tags.get(CLOCK_TAG)?.parse().ok()?, &self.asked);
+        let is_server = |node: &Node| members.iter().any(|member| member.tags.get("id").is_some_and(|id| id == node.id.as_str()));
+        let of_node = async |node: &Node| {
+            let before = output::now_nanos();
+            // A node that does not respond is a finding of other checks.
+            let stats = client.host_usage(node.id.as_str()).await.ok()?;
+            skew(&node.name, stats.timestamp, &(before..=output::now_nanos()))
+        };
+        let of_nodes: Vec<_> =
+            stream::iter(self.ready_nodes()?.filter(|node| !is_server(node))).map(of_node).buffered(AT_A_TIME).collect().await;
+        Ok(members.iter().filter_map(of_server).chain(of_nodes.into_iter().flatten()).collect())
+    }
+
+    pub(super) async fn exposed_ports(&self, client: &ApiClient) -> Outcome {
+        let of_node = async |node: &Node| client.node_allocations(node.id.as_str()).await.map(|allocs| exposed(node, &allocs));
+        let found: Vec<_> = stream::iter(self.ready_nodes()?).map(of_node).buffered(AT_A_TIME).try_collect().await.map_err(explain)?;
+        Ok(found.into_iter().flatten().collect())
+    }
+
+    pub(super) fn snapshots(&self, max_age: Nanos) -> Outcome {
+        let newest = shared(&self.members)?.iter().filter_map(|member| member.tags.get(SNAPSHOT_TAG)?.parse::<i64>().ok()).max();
+        let (now, failing) = (*self.asked.end(), "see the leader's journal for the error, or shorten snapshot.interval");
+        Ok(Vec::from_iter(match newest {
+            None => Some(finding("no snapshots are scheduled", "set services.floe.snapshots, or a snapshot block, on the servers")),
+            Some(0) => Some(finding("the leader has not saved a snapshot yet", failing)),
+            Some(time) => {
+                (now - time > max_age.0).then(|| finding(format!("the last snapshot was saved {}", output::ago(time, now)), failing))
+            }
+        }))
+    }
+
+    pub(super) fn reboots(&self) -> Outcome {
+        let servers = shared(&self.members)?.iter().map(|member| (name_of(member), &member.tags));
+        let hosts = servers.chain(self.ready_nodes()?.map(|node| (node.name.as_str(), &node.attributes)));
+        let names: BTreeSet<&str> = hosts
+            .filter(|(_, values)| values.get(nixos::REBOOT_REQUIRED).is_some_and(|value| value == "true"))
+            .map(|(name, _)| name)
+            .collect();
+        let fix = "floe cluster apply drains and reboots it";
+        Ok(names.into_iter().map(|name| finding(format!("{name} has a new kernel or initrd that it has not booted"), fix)).collect())
+    }
+}
+
+/// A member's name without its region.
+pub(super) fn name_of(member: &AgentMember) -> &str {
+    member.tags.get("region").and_then(|region| member.name.strip_suffix(region)?.strip_suffix('.')).unwrap_or(&member.name)
+}
+
+/// A finding if `time`, which a host read while this machine's clock was in `asked`, is too far outside it.
+fn skew(host: &str, time: i64, asked: &RangeInclusive<i64>) -> Option<Finding> {
+    let (ahead, behind) = (time.saturating_sub(*asked.end()), asked.start().saturating_sub(time));
+    let (nanos, direction) = if ahead > behind { (ahead, "ahead of") } else { (behind, "behind") };
+    (nanos > MAX_SKEW.0).then(|| {
+        let problem = format!("the clock of {host} is {} s {direction} this machine's", nanos / 1_000_000_000);
+        finding(problem, "enable NTP on both (services.timesyncd), and check timedatectl")
+    })
+}
+
+/// Mapped ports that are reachable beyond the private network although their job did not ask for that.
+fn exposed(node: &Node, allocs: &[Allocation]) -> Option<Finding> {
+    let mut ports = Vec::new();
+    for alloc in allocs.iter().filter(|alloc| !alloc.is_terminal()) {
+        for (port, protocols) in mapped_protocols(alloc) {
+            let is_open = host_network::mapped_address(alloc, node, port).is_none_or(is_public);
+            if is_open && !protocols.is_empty() && host_network::is_default(host_network::name_of(alloc, port)) {
+                ports.push(format!("{} (job {})", port.value, alloc.job_id));
+            }
+        }
+    }
+    let place = if host_network::binds_wildcard(node) { "on all addresses" } else { "on a public address" };
+    let fix = "set bindWildcardDefaultHostNetwork = false, give the node a private address, and publish ports with host_network";
+    (!ports.is_empty()).then(|| finding(format!("{} maps ports {place}, past the firewall: {}", node.name, ports.join(", ")), fix))
+}
+
+fn is_public(address: &str) -> bool {
+    match address.parse() {
+        Ok(IpAddr::V4(ip)) => !(ip.is_private() || ip.is_loopback() || ip.is_link_local() || matches!(ip.octets(), [100, 64..=127, ..])),
+        Ok(IpAddr::V6(ip)) => !(ip.is_unique_local() || ip.is_loopback() || ip.is_unicast_link_local()),
+        Err(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_response_is_not_skew() {
+        let second = 1_000_000_000;
+        let at = |seconds: i64| skew("a", seconds * second, &(100 * second..=110 * second)).map(|found| found.problem);
+        assert_eq!([at(98), at(105), at(112)], [None, None, None]);
+        assert_eq!(at(97).as_deref(), Some("the clock of a is 3 s behind this machine's"));
+        assert_eq!(at(140).as_deref(), Some("the clock of a is 30 s ahead of this machine's"));
+    }
+
+    #[test]
+    fn private_and_shared_ranges_are_not_public() {
+        assert_eq!(["10.0.0.1", "100.64.0.1", "fd00::1", "203.0.113.2", "2001:db8::1"].map(is_public), [false, false, false, true, true]);
+    }
+}

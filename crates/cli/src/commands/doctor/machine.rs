@@ -1,0 +1,88 @@
+//! The checks of this machine's disks and certificate.
+
+use super::{Finding, Outcome, finding, shared};
+use crate::output;
+use anyhow::{Context, ensure};
+use floe_api::{ApiClient, types::AuthorityReply};
+use floe_model::{Nanos, Timestamp};
+use floe_pki::Validity;
+use std::path::{Path, PathBuf};
+
+/// The share of a file system that may be used, in percent.
+const MAX_USED_PERCENT: u64 = 90;
+/// How long before its end a CA should be rotated.
+const CA_NOTICE: Nanos = Nanos::from_hours(90 * 24);
+/// How long a renewal may be overdue.
+const RENEWAL_GRACE: Nanos = Nanos::from_hours(24);
+
+/// The agent on this machine.
+pub(super) struct Local {
+    data: PathBuf,
+    /// Only servers call nodes.
+    pub(super) is_server: bool,
+}
+
+impl Local {
+    /// An agent that does not respond, or does not tell, is taken to be that of the NixOS module.
+    pub(super) async fn find(client: &ApiClient) -> anyhow::Result<Self> {
+        let is_here = ["://127.", "://localhost", "://[::1]"].iter().any(|host| client.address().contains(host));
+        ensure!(is_here, "the agent is on another machine: run floe doctor there");
+        let config = client.agent_self().await.map(|about| about.config).unwrap_or_default();
+        let data = config.get("DataDir").and_then(|dir| dir.as_str()).unwrap_or("/var/lib/floe").into();
+        Ok(Self { data, is_server: config.pointer("/Server/Enabled").is_some_and(|enabled| *enabled == true) })
+    }
+}
+
+pub(super) fn disk(local: &anyhow::Result<Local>) -> Outcome {
+    let places = [
+        (shared(local)?.data.as_path(), "run floe system gc, remove unused volumes, or enlarge the disk"),
+        (Path::new("/nix/store"), "run nix-collect-garbage --delete-older-than 7d"),
+        (Path::new("/boot"), "run nix-collect-garbage --delete-older-than 7d, then /run/current-system/bin/switch-to-configuration boot"),
+    ];
+    let check = |(path, fix): (&Path, &str)| {
+        let stat = nix::sys::statvfs::statvfs(path).ok()?;
+        let used = |free: u64, total: u64| 100u64.saturating_sub(free.saturating_mul(100).checked_div(total).unwrap_or(100));
+        let (blocks, inodes) = (used(stat.blocks_available(), stat.blocks()), used(stat.files_available(), stat.files()));
+        let (percent, what) = if inodes > blocks { (inodes, "inodes") } else { (blocks, "space") };
+        (percent > MAX_USED_PERCENT).then(|| finding(format!("{} has used {percent}% of its {what}", path.display()), fix))
+    };
+    Ok(places.into_iter().filter_map(check).collect())
+}
+
+pub(super) async fn certificates(client: &ApiClient, local: &anyhow::Result<Local>) -> Outcome {
+    let now = Timestamp(output::now_nanos());
+    let own = floe_agent::certificate_validity(&shared(local)?.data)?.context("this machine has no certificate")?;
+    let mut findings = Vec::from_iter(judge_certificate(own, now));
+    // A client may not read the CA, and an expired certificate keeps any agent from it.
+    if let Ok(reply) = client.get::<AuthorityReply>("/v1/operator/ca", &[]).await {
+        let ending = reply.value.authorities.iter().filter(|ca| ca.signs && ca.not_after < now.plus(CA_NOTICE));
+        findings.extend(ending.map(|ca| finding(format!("the CA expires at {}", ca.not_after), "run floe operator ca rotate")));
+    }
+    Ok(findings)
+}
+
+fn judge_certificate(validity: Validity, now: Timestamp) -> Option<Finding> {
+    let Validity { not_before, not_after } = validity;
+    if now < not_before {
+        Some(finding(format!("this machine's certificate is not valid before {not_before}"), "correct this machine's clock"))
+    } else if now > not_after {
+        let fix = "check the clock; if it is right, stop the agent, run floe operator reset, and join again";
+        Some(finding(format!("this machine's certificate expired at {not_after}"), fix))
+    } else {
+        let problem = format!("this machine's certificate was not renewed, and expires at {not_after}");
+        (now > validity.renew_at().plus(RENEWAL_GRACE)).then(|| finding(problem, "restore its connection to the servers; it then renews"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_reported_once_its_renewal_is_overdue() {
+        let day = |n: i64| Timestamp(Nanos::from_hours(24 * n).0);
+        let on = |n| judge_certificate(Validity { not_before: day(10), not_after: day(40) }, day(n)).map(|f| f.problem).unwrap_or_default();
+        assert_eq!([on(10), on(31)], ["", ""]);
+        assert!(on(9).contains("not valid before") && on(32).contains("not renewed") && on(41).contains("expired"));
+    }
+}

@@ -1,0 +1,92 @@
+//! `floe doctor`: checks this machine and its cluster, and names the fix for each finding. It changes nothing.
+
+mod cluster;
+mod machine;
+mod network;
+
+use crate::{
+    args::DoctorArgs,
+    output::{self, columns},
+};
+use floe_api::ApiClient;
+use serde::Serialize;
+use std::process::ExitCode;
+
+/// The exit code when there are findings.
+const FOUND: u8 = 2;
+
+/// Something that is wrong.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Finding {
+    problem: String,
+    fix: String,
+}
+
+fn finding(problem: impl Into<String>, fix: impl Into<String>) -> Finding {
+    Finding { problem: problem.into(), fix: fix.into() }
+}
+
+/// A check's findings, or why it could not run.
+type Outcome = anyhow::Result<Vec<Finding>>;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Check {
+    name: &'static str,
+    /// `passing`, `failed` or `skipped`.
+    status: &'static str,
+    findings: Vec<Finding>,
+    /// Why it was skipped.
+    reason: String,
+}
+
+impl Check {
+    fn new((name, outcome): (&'static str, Outcome)) -> Self {
+        match outcome {
+            Ok(findings) => Self { name, status: if findings.is_empty() { "passing" } else { "failed" }, findings, reason: String::new() },
+            Err(error) => Self { name, status: "skipped", findings: Vec::new(), reason: format!("{error:#}") },
+        }
+    }
+}
+
+pub(super) async fn command(client: &ApiClient, args: &DoctorArgs) -> anyhow::Result<ExitCode> {
+    let cluster = cluster::Cluster::read(client).await;
+    let local = machine::Local::find(client).await;
+    let peers = network::peers(&cluster, &local);
+    let outcomes = [
+        ("agent", cluster::agent(client).await),
+        ("quorum", cluster::quorum(client).await),
+        ("nodes", cluster.nodes()),
+        ("clocks", cluster.clocks(client).await),
+        ("firewall", network::firewall(&cluster, &peers).await),
+        ("mtu", network::mtu(&peers).await),
+        ("ports", cluster.exposed_ports(client).await),
+        ("disk", machine::disk(&local)),
+        ("certificates", machine::certificates(client, &local).await),
+        ("snapshots", cluster.snapshots(args.max_snapshot_age)),
+        ("generations", cluster.reboots()),
+    ];
+    let checks = outcomes.map(Check::new);
+    if args.json {
+        output::json(&serde_json::json!({ "Checks": checks }))?;
+    } else {
+        show(&checks);
+    }
+    Ok(if checks.iter().all(|check| check.findings.is_empty()) { ExitCode::SUCCESS } else { ExitCode::from(FOUND) })
+}
+
+fn show(checks: &[Check]) {
+    let rows: Vec<_> = checks.iter().map(|check| vec![check.name.to_owned(), output::status(check.status), check.reason.clone()]).collect();
+    output::line(columns(&rows));
+    for check in checks {
+        for Finding { problem, fix } in &check.findings {
+            output::line(format!("\n{}: {problem}\n  Fix: {fix}", output::bold(check.name)));
+        }
+    }
+}
+
+/// A result that several checks share.
+fn shared<T>(result: &anyhow::Result<T>) -> anyhow::Result<&T> {
+    result.as_ref().map_err(|error| anyhow::anyhow!("{error:#}"))
+}

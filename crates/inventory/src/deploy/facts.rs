@@ -1,0 +1,84 @@
+//! What is known about a machine and about the system that was built for it.
+
+use std::collections::BTreeMap;
+
+/// A NixOS system.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct System {
+    /// Its store path.
+    pub path: String,
+    /// The store paths of its kernel, initrd and kernel modules.
+    pub boot_parts: Vec<String>,
+    /// The text of its `floe.service`; empty if it has none.
+    pub agent_unit: String,
+    /// Its `system.switch.inhibitors`. NixOS refuses to switch between systems that disagree on one.
+    pub inhibitors: BTreeMap<String, serde_json::Value>,
+}
+
+/// The system that a host should run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Target {
+    /// The system.
+    pub system: System,
+    /// The size of its kernel and initrd.
+    pub boot_bytes: u64,
+}
+
+/// The state of a machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Facts {
+    /// Whether NixOS is installed. An installer or a rescue system does not count.
+    pub is_installed: bool,
+    /// Whether its agent has the state of a cluster member.
+    pub has_joined: bool,
+    /// The name in its agent's configuration.
+    pub agent_name: Option<String>,
+    /// Its agent's `server.hosts`.
+    pub admits: BTreeMap<String, String>,
+    /// The running system.
+    pub current: System,
+    /// The system that boots next.
+    pub default: System,
+    /// The system that was booted.
+    pub booted: System,
+    /// The number of the generation that boots next.
+    pub generation: Option<u64>,
+    /// The free space in `/boot`.
+    pub boot_free_bytes: Option<u64>,
+    /// The system that an earlier run activated, and that is neither confirmed nor rolled back yet.
+    pub on_trial: Option<String>,
+    /// Whether an earlier run drained its node and has not made it eligible again.
+    pub is_drained: bool,
+    /// Whether secrets must be copied to it.
+    pub lacks_secrets: bool,
+}
+
+/// Space for the boot loader's own files.
+const BOOT_MARGIN_BYTES: u64 = 1 << 20;
+
+impl Facts {
+    /// Whether it runs `target` and boots into it.
+    pub fn runs(&self, target: &Target) -> bool {
+        let path = &target.system.path;
+        self.current.path == *path && self.default.path == *path && !self.needs_reboot(target) && self.on_trial.is_none()
+    }
+
+    /// Whether only a reboot can bring it to `target`.
+    pub fn needs_reboot(&self, target: &Target) -> bool {
+        let inhibits = |(name, new)| self.current.inhibitors.get::<String>(name).is_some_and(|old| old != new);
+        self.booted.boot_parts != target.system.boot_parts || target.system.inhibitors.iter().any(inhibits)
+    }
+
+    /// Whether a switch to `target` restarts the agent, and does not just reload it.
+    pub fn restarts_agent(&self, target: &Target) -> bool {
+        fn fixed(unit: &str) -> impl Iterator<Item = &str> {
+            unit.lines().filter(|line| !line.is_empty() && !line.starts_with("X-Reload-Triggers="))
+        }
+        !fixed(&self.current.agent_unit).eq(fixed(&target.system.agent_unit))
+    }
+
+    /// The space that `target` needs in `/boot`.
+    pub fn boot_bytes_needed(&self, target: &Target) -> u64 {
+        BOOT_MARGIN_BYTES + if self.default.boot_parts == target.system.boot_parts { 0 } else { target.boot_bytes }
+    }
+}

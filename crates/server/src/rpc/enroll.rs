@@ -1,0 +1,72 @@
+//! Exchanges the secret of a declared host for a join token that only that machine can use.
+//!
+//! The token is stored without an expiry, together with the agent ID that used it. That is what makes a host secret valid for one machine: a
+//! revoked host cannot come back under a new ID, even on a server whose configuration still declares it.
+
+use super::{
+    Failure, Members,
+    bootstrap::{hear, reply},
+    decode, join,
+};
+use crate::server::{Server, ServerError};
+use axum::{body::Bytes, extract::State as Shared, http::StatusCode, response::Response};
+use floe_api::rpc::{Enroll, Standing};
+use floe_model::Timestamp;
+use floe_pki::{AgentId, HostSecret, Role};
+use floe_state::{Command, command::Refusal, digest::Digest, requests::RequestId, tokens::JoinRole};
+
+pub(super) async fn enroll(Shared(members): Shared<Members>, body: Bytes) -> Result<Response, Failure> {
+    let door = join::door(&members)?;
+    let no_secret = "this server has no bootstrap secret, so it cannot check host secrets: set server.bootstrap_secret_file on it";
+    let cluster = door.secret.as_ref().ok_or_else(|| (StatusCode::NOT_FOUND, no_secret.to_owned()))?;
+    let Enroll { name, server, serial, question } = decode(&body)?;
+    let serial = serial.try_into().map_err(|_| (StatusCode::BAD_REQUEST, "the host secret's serial number is malformed".to_owned()))?;
+    let role = if server { Role::Server } else { Role::Client };
+    let secret = HostSecret::derive(cluster, &name, role, serial);
+    let question = hear(secret.key(), &question).map_err(|_| {
+        let why = "the host secret was issued for another cluster, host name or role: create a new one (floe cluster secrets), install it \
+            and restart the agent";
+        (StatusCode::FORBIDDEN, why.to_owned())
+    })?;
+    let standing = match door.declares(&name, role) {
+        true => admit(&members.server, door, &secret, (&name, role), question.from).await,
+        false => Standing::NotNow {
+            why: format!("its server.hosts does not declare {name} as a {role}: add the host to the inventory, and switch the servers"),
+        },
+    };
+    reply(secret.key(), door.credentials.me().id, &question, &standing)
+}
+
+async fn admit(server: &Server, door: &join::Doorkeeper, secret: &HostSecret, (name, role): (&str, Role), id: AgentId) -> Standing {
+    let state = match server.consensus().linearizable().await {
+        Ok(state) => state,
+        Err(error) => return Standing::NotNow { why: error.to_string() },
+    };
+    let token = match door.signer(&state) {
+        Ok(signer) => secret.join_token(signer.fingerprint()),
+        Err((_, why)) => return Standing::NotNow { why },
+    };
+    let hash = join::hex(token.hash());
+    let is_stored = state.join_token(&hash).is_some();
+    match claim(server, hash, is_stored, if role == Role::Server { JoinRole::Server } else { JoinRole::Client }, id).await {
+        Ok(()) => Standing::Member { token: token.text().to_string() },
+        Err(ServerError::Refused(Refusal::JoinTokenUsed(other))) => Standing::Refused {
+            why: format!(
+                "this host secret was already used by {other}: create a new one (floe cluster secrets -renew {name}) and install it"
+            ),
+        },
+        Err(ServerError::Refused(why)) => Standing::Refused { why: why.to_string() },
+        Err(ServerError::Propose(error)) => Standing::NotNow { why: error.to_string() },
+    }
+}
+
+/// Binds the token to `id`, unless another machine has used it.
+async fn claim(server: &Server, hash: String, is_stored: bool, role: JoinRole, id: AgentId) -> Result<(), ServerError> {
+    if !is_stored {
+        // Storing it twice would clear its user, so two machines that race share one write.
+        let request = RequestId { id: format!("enroll-{hash}"), digest: Digest::of_bytes(hash.as_bytes()) };
+        let create = Command::CreateJoinToken { hash: hash.clone(), role, expires: Timestamp(i64::MAX) };
+        server.propose(Command::Once { request, command: Box::new(create) }).await?;
+    }
+    server.propose(Command::UseJoinToken { hash, role, id: id.to_string() }).await.map(drop)
+}

@@ -1,0 +1,57 @@
+# Jobs that belong to the cluster. Every host declares the same ones: clients keep their packages, and any server submits them (`floe cluster jobs`).
+{
+  config,
+  lib,
+  pkgs,
+  ...
+}:
+let
+  inherit (lib) mkOption types;
+  cfg = config.services.floe;
+  inherit (cfg.cluster) jobs owner;
+  files = import ./job-files.nix { inherit config lib pkgs; };
+  directory = files.directory jobs;
+  command =
+    wait:
+    "${lib.getExe cfg.package} cluster jobs -address http://127.0.0.1:${toString cfg.ports.http} -owner ${owner} -prune -wait ${wait} ${directory}";
+in
+{
+  options.services.floe.cluster = {
+    jobs = mkOption {
+      type = types.nullOr (types.attrsOf (types.either types.path (types.attrsOf types.anything)));
+      default = null;
+      example = lib.literalExpression "{ web = ./web.hcl; }";
+      description = ''
+        Jobs that belong to the cluster, in the same forms as {option}`services.floe.jobs`. `mkCluster { jobs = ...; }` sets this on every host.
+        Clients keep the packages that the jobs refer to. Servers submit the jobs and stop removed ones, but not when they boot an older generation.
+      '';
+    };
+    owner = mkOption {
+      type = types.strMatching "[a-zA-Z0-9._-]{1,64}";
+      default = "cluster";
+      example = "production";
+      description = "Owner recorded in each of {option}`services.floe.cluster.jobs`. `mkCluster` sets it to `cluster.` and the cluster's name.";
+    };
+  };
+
+  config = lib.mkIf (cfg.enable && jobs != null) {
+    assertions = [
+      {
+        assertion = cfg.server.enable -> cfg.configuration ? keyring;
+        message = "services.floe.cluster.jobs: needs a keyring, because the servers record the jobs' revisions in a variable: set services.floe.server.keyringKeyFile (in an inventory: cluster.secrets)";
+      }
+      {
+        assertion = owner != cfg.jobsOwner;
+        message = "services.floe.cluster.owner: is the same as services.floe.jobsOwner, so each would stop the other's jobs: change one";
+      }
+    ];
+    system.extraDependencies = lib.optional cfg.client.enable directory;
+    systemd.services.floe-cluster-jobs = lib.mkIf cfg.server.enable (
+      files.service "floe's cluster jobs" (command "10m")
+    );
+    # `floe cluster apply` runs this after the last host.
+    environment.etc."floe/cluster-jobs" = lib.mkIf cfg.server.enable {
+      text = "exec ${command "1m"} \"$@\"\n";
+    };
+  };
+}

@@ -1,0 +1,48 @@
+set_up()
+
+with subtest("an empty machine is erased only when that is confirmed"):
+    one.succeed("rm /etc/NIXOS")
+    declare("first")
+    t.assertIn("one: ERASE its disks", apply("-dry-run", status=2))
+    t.assertIn("add -erase one", apply("-yes", status=1))
+    one.fail("test -e /etc/floe/keyring-key")
+
+with subtest("the first start ends with a served page"):
+    apply("-yes -erase one")
+    t.assertEqual(page(admin, "192.168.1.3"), "hello")
+    t.assertEqual(one.succeed("stat --format %a /etc /etc/floe/keyring-key /etc/floe/host-secret").split(), ["755", "600", "600"])
+    one.succeed("floe var put app/db password=x >&2")
+    t.assertIn("nothing to do", apply("-dry-run"))
+    pid = task(one)
+
+with subtest("one server grows to three, although the first run is killed"):
+    declare("grown")
+    start_apply()
+    wait_for_event("a host is on trial", lambda event: event.get("Message") == "healthy")
+    t.assertIn("another floe cluster apply is running", apply(status=1))
+    admin.succeed("systemctl kill --signal KILL apply || true")
+    apply()
+    t.assertEqual(voters(one), ["one", "three", "two"])
+    t.assertEqual(task(one), pid)
+
+with subtest("a server is replaced, and the old one leaves last"):
+    declare("replaced")
+    output = apply()
+    t.assertLess(output.index("four: join"), output.index("three: drain, remove server"))
+    t.assertEqual((voters(one), ready(one)), (["four", "one", "two"], ["one"]))
+    t.assertNotIn("floe-apply", one.succeed("nft list ruleset"))
+
+with subtest("a removed host comes back only after a reset, and as a client keeps no server secret"):
+    declare("shrunk")
+    t.assertIn("three has the state of a member, but is not in this cluster", apply(status=1))
+    three.succeed("systemctl stop floe && floe operator reset -data-dir /var/lib/floe -confirm >&2")
+    apply()
+    t.assertEqual((voters(one), ready(one)), (["one"], ["one", "three"]))
+    three.fail("test -e /etc/floe/keyring-key || test -e /etc/floe/bootstrap-secret")
+
+with subtest("a client is removed"):
+    declare("first")
+    apply()
+    t.assertEqual([node["Name"] for node in ask(one, "/v1/nodes")], ["one"])
+    t.assertEqual((page(admin, "192.168.1.3"), task(one)), ("hello", pid))
+    t.assertIn("nothing to do", apply())

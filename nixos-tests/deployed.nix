@@ -1,0 +1,49 @@
+# The machines of a scenario for `floe cluster apply`: hosts that start without floe, and `admin`, the operator's machine. Each host has a specialisation
+# for each generation, which deployed.py hands out in place of a build.
+{
+  cluster,
+  # By name: `hosts` as in an inventory, and optionally `jobs`.
+  generations,
+  # For all hosts. `config.declaration` is the name of the generation.
+  module ? { },
+}:
+let
+  inventory = generation: {
+    cluster = {
+      name = "test";
+      secrets = "files";
+      bindWildcardDefaultHostNetwork = false;
+      bootstrapSecretFile = "/etc/floe/bootstrap-secret";
+      keyringKeyFile = "/etc/floe/keyring-key";
+    };
+    inherit (generation) hosts;
+  };
+  hosts = import ./declarations.nix {
+    first = "empty";
+    inventories = {
+      empty = { };
+    }
+    // builtins.mapAttrs (
+      _: generation: cluster (inventory generation // { jobs = generation.jobs or null; })
+    ) generations;
+  };
+in
+builtins.mapAttrs (_: host: {
+  imports = [
+    host
+    module
+  ];
+  services.openssh.enable = true;
+}) hosts
+// {
+  admin =
+    { config, lib, ... }:
+    {
+      imports = (builtins.head (builtins.attrValues (cluster (inventory generations.first)))).imports;
+      environment.systemPackages = [ config.services.floe.package ];
+      environment.etc = lib.mapAttrs' (
+        name: generation:
+        lib.nameValuePair "inventories/${name}.json" { text = builtins.toJSON (inventory generation); }
+      ) generations;
+    };
+}
