@@ -32,13 +32,14 @@ with subtest("a server is replaced, and the old one leaves last"):
     t.assertEqual((voters(one), ready(one)), (["four", "one", "two"], ["one"]))
     t.assertNotIn("floe-apply", one.succeed("nft list ruleset"))
 
-with subtest("a removed host comes back only after a reset, and as a client keeps no server secret"):
+with subtest("a removed host comes back only after a reset, and as a client only without the servers' secrets"):
     declare("shrunk")
     t.assertIn("three has the state of a member, but is not in this cluster", apply(status=1))
     three.succeed("systemctl stop floe && floe operator reset -data-dir /var/lib/floe -confirm >&2")
+    t.assertIn("three: it is declared as a client, but holds secrets of a server", apply(status=1))
+    three.succeed("rm -rf /etc/floe/bootstrap-secret /etc/floe/keyring-key /var/lib/floe/before-reset.*")
     apply()
     t.assertEqual((voters(one), ready(one)), (["one"], ["one", "three"]))
-    three.fail("test -e /etc/floe/keyring-key || test -e /etc/floe/bootstrap-secret")
 
 with subtest("a client is removed"):
     declare("first")

@@ -6,7 +6,8 @@ while :; do
     listed=$(curl -ksf -m 1 -H "X-Nomad-Token: $1" https://192.168.1.$server:4646/v1/service/web?stale) && break
   done
   addresses=$(echo "$listed" | tr '}' '\\n' | grep '"passing"' | grep -o '"Address":"[0-9.]*"' | cut -d'"' -f4)
-  for address in ${addresses:-none.invalid}; do
+  [ -n "$addresses" ] || echo "no instance: $listed"
+  for address in $addresses; do
     echo "$address $(curl -sS -m 10 http://$address:8080/ 2>&1)"
   done
   sleep 0.3

@@ -677,6 +677,21 @@ in
       module = both server { jobs.web = "/etc/web.hcl"; };
       says = "services.floe.jobs: web is a quoted path";
     };
+    hosts-without-a-bootstrap-secret = {
+      module = both server { server.hosts.web = "client"; };
+      says = "services.floe.server.hosts: needs services.floe.server.bootstrapSecretFile";
+    };
+    cluster-jobs-without-a-keyring = {
+      module = both server {
+        cluster.jobs = { };
+        server.keyringKeyFile = lib.mkForce null;
+      };
+      says = "services.floe.cluster.jobs: needs a keyring";
+    };
+    a-cluster-job-outside-of-the-store = {
+      module = both client { cluster.jobs.web = "/etc/web.hcl"; };
+      says = "services.floe.cluster.jobs: web is a quoted path";
+    };
     a-secret-for-no-server = {
       module = both client { server.retryJoin = [ "10.0.0.1" ]; };
       says = "services.floe.server.enable: is not set, but other options of services.floe.server are";

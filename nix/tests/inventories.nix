@@ -41,7 +41,105 @@ let
   three = trio.nixosConfigurations.three.config;
   worker = hetzner.nixosConfigurations.worker-1.config;
   solo = single.nixosConfigurations.solo.config;
+  template = self.lib.mkCluster {
+    inventory = ../../templates/hetzner/hosts.nix;
+    jobs = ../../templates/hetzner/jobs.nix;
+    modules = [ { options.disko.devices = lib.mkOption { type = lib.types.anything; }; } ];
+  };
+  ofTemplate =
+    look:
+    map (name: look template.nixosConfigurations.${name}.config) [
+      "control-1"
+      "worker-1"
+    ];
   expected = {
+    only-servers-get-the-shared-secrets = {
+      found = ofTemplate (config: config.systemd.services.floe.serviceConfig.LoadCredential);
+      is = [
+        [
+          "join-token:/etc/floe/join-token"
+          "host-secret:/etc/floe/host-secret"
+          "bootstrap-secret:/etc/floe/bootstrap-secret"
+          "keyring-key:/etc/floe/keyring-key"
+        ]
+        [
+          "join-token:/etc/floe/join-token"
+          "host-secret:/etc/floe/host-secret"
+        ]
+      ];
+    };
+    servers-admit-the-declared-hosts = {
+      found = ofTemplate (config: config.services.floe.configuration.server.hosts.worker-1 or null);
+      is = [
+        "client"
+        null
+      ];
+    };
+    servers-submit-jobs-and-clients-keep-their-packages = {
+      found = ofTemplate (config: [
+        (config.systemd.services ? floe-cluster-jobs)
+        (builtins.any (path: path.name or "" == "floe-jobs") config.system.extraDependencies)
+      ]);
+      is = [
+        [
+          true
+          false
+        ]
+        [
+          false
+          true
+        ]
+      ];
+    };
+    disks-come-from-the-inventory = {
+      found = template.nixosConfigurations.worker-1.config.disko.devices.disk.second.device;
+      is = "/dev/disk/by-id/nvme-REPLACE-WITH-SECOND-DISK";
+    };
+    encrypted-secrets-are-where-the-agent-reads-them = {
+      found =
+        map
+          (
+            tool:
+            let
+              inventory = self.lib.readInventory {
+                cluster = {
+                  name = "test";
+                  secrets = tool;
+                };
+                hosts.w = host "10.0.0.1" // {
+                  role = "client";
+                };
+              };
+            in
+            [
+              inventory.cluster.hostSecretFile
+              (import ../lib/secrets.nix {
+                inherit tool;
+                host = inventory.hosts.w;
+                find = file: file;
+              })
+            ]
+          )
+          [
+            "agenix"
+            "sops-nix"
+          ];
+      is = [
+        [
+          "/run/agenix/floe-host-secret"
+          { age.secrets.floe-host-secret.file = "secrets/w/host-secret.age"; }
+        ]
+        [
+          "/run/secrets/floe-host-secret"
+          {
+            sops.secrets.floe-host-secret = {
+              sopsFile = "secrets/w/host-secret.json";
+              format = "binary";
+            };
+          }
+        ]
+      ];
+    };
     trio-names = {
       found = builtins.attrNames trio.nixosConfigurations;
       is = [

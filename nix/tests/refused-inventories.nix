@@ -272,6 +272,56 @@ in
     inventory = with' { cluster.datacenter = 1; };
     says = "cluster.datacenter: must be a string";
   };
+  an-unknown-secrets-tool = {
+    inventory = with' { cluster.secrets = "vault"; };
+    says = "cluster.secrets: \"vault\" is not one of agenix, files, sops-nix";
+  };
+  an-ssh-key-for-sops = {
+    inventory = {
+      cluster = {
+        name = "test";
+        secrets = "sops-nix";
+      };
+      hosts.a = host "10.0.0.1" // {
+        recipient = "ssh-ed25519 AAAA";
+      };
+    };
+    says = "hosts.a.recipient: is missing or invalid";
+  };
+  a-path-that-agenix-chooses = {
+    inventory = {
+      cluster = {
+        name = "test";
+        secrets = "agenix";
+        keyringKeyFile = "/etc/key";
+      };
+      hosts.a = host "10.0.0.1" // {
+        recipient = "ssh-ed25519 AAAA root@a";
+      };
+    };
+    says = "cluster.keyringKeyFile: agenix chooses this path";
+  };
+  a-recipient-without-encryption = {
+    inventory = with' { hosts.a.recipient = "ssh-ed25519 AAAA"; };
+    says = "hosts.a.recipient: is for encrypted secrets";
+  };
+  an-ssh-key-of-two-lines = {
+    inventory = with' { cluster.sshKeys = [ "ssh-ed25519 AAAA\nssh-rsa BBBB" ]; };
+    says = "cluster.sshKeys: must be a list of public keys";
+  };
+  disks-by-unstable-names = {
+    inventory = with' {
+      hosts.a.hetzner = {
+        kind = "dedicated";
+        ipv6 = "2001:db8::1/64";
+        disks = [
+          "/dev/nvme0n1"
+          "/dev/nvme1n1"
+        ];
+      };
+    };
+    says = "hosts.a.hetzner.disks: must be two different paths under /dev/disk/by-id/";
+  };
   a-path-for-hardware = {
     inventory = with' { hosts.a.hardware = [ "one.nix" ]; };
     says = "hosts.a.hardware: must be a string";

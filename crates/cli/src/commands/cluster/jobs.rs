@@ -73,12 +73,16 @@ async fn read_history(client: &ApiClient, path: &str) -> anyhow::Result<(Vec<Str
 }
 
 async fn record(client: &ApiClient, path: &str, revision: &str) -> anyhow::Result<()> {
-    let (mut revisions, index) = read_history(client, path).await?;
-    revisions.retain(|known| known != revision);
-    revisions.push(revision.to_owned());
-    let kept = revisions.split_off(revisions.len().saturating_sub(MAX_REVISIONS));
+    let (revisions, index) = read_history(client, path).await?;
+    let kept = with_newest(revisions, revision);
     let variable = Variable { path: path.to_owned(), items: StringMap::from([(ITEM.to_owned(), kept.join(" "))]), ..Variable::default() };
     Ok(client.put_variable(&variable, Some(index)).await.map(drop)?)
+}
+
+fn with_newest(mut revisions: Vec<String>, revision: &str) -> Vec<String> {
+    revisions.retain(|known| known != revision);
+    revisions.push(revision.to_owned());
+    revisions.split_off(revisions.len().saturating_sub(MAX_REVISIONS))
 }
 
 /// Retries for as long as `-wait` allows: a new cluster has no leader or root key at first, and its servers all write at once.
@@ -89,5 +93,18 @@ async fn patiently<T>(jobs: &JobReconcileArgs, attempt: impl AsyncFn() -> anyhow
             Err(_) if began.elapsed() < jobs.wait.to_std() => tokio::time::sleep(RETRY_PAUSE).await,
             result => return result,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_revision_is_dropped_at_the_limit() {
+        let full: Vec<String> = (0..MAX_REVISIONS).map(|n| n.to_string()).collect();
+        let ends = |list: Vec<String>| format!("{} {:?} {:?}", list.len(), list.first(), list.last());
+        assert_eq!(ends(with_newest(full.clone(), "5")), r#"1000 Some("0") Some("5")"#);
+        assert_eq!(ends(with_newest(full, "new")), r#"1000 Some("1") Some("new")"#);
     }
 }

@@ -109,6 +109,9 @@ async fn plan(global: &Global, json: bool, fresh: bool, file: &str, declared: &D
         true => output::json(&show::plan_json(file, is_first, &plan))?,
         false => show::plan(file, is_first, &plan),
     }
+    if !json && declared.cluster.secrets.is_some() && !plan.steps.is_empty() {
+        output::note("\nfloe cluster apply makes these changes for you, without join tokens");
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -66,3 +66,18 @@ fn has_secret(path: &Path, known: &[&str]) -> bool {
         || known.iter().any(|secret| text.contains(secret))
         || text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_').any(is_secret)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_searched_up_to_the_limit() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let is_found = |bytes: usize| {
+            fs::write(file.path(), " ".repeat(bytes - 3) + "key").expect("write it");
+            has_secret(file.path(), &["key"])
+        };
+        assert!(is_found(MAX_SEARCHED_BYTES) && !is_found(MAX_SEARCHED_BYTES + 1));
+    }
+}

@@ -6,7 +6,7 @@ use super::{
     run::{REBOOT, Run, journal},
 };
 use crate::commands::cluster::{
-    remote::{GUARD_SCRIPT, Remote, Trial},
+    remote::{GUARD_SCRIPT, Remote, Trial, View},
     secrets,
 };
 use anyhow::{Context, anyhow, bail, ensure};
@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 
 /// How much longer than this side the host waits, so that a verdict at the last moment arrives.
 const GUARD_GRACE: Duration = Duration::from_secs(10);
+const UNREACHABLE: &str = "it was unreachable over SSH";
 
 /// Rolls back a host's trial, and waits for that.
 pub(super) fn abandon(remote: Remote<'_>) -> anyhow::Result<()> {
@@ -49,12 +50,12 @@ impl Run<'_> {
         let mut drained = activation.id.as_deref().filter(|_| is_drained && host.role.is_client());
         let is_healthy = || {
             let Some(id) = &activation.id else { return Ok(()) };
-            self.check_member(host, id, &machine.target.system.path)?;
+            let mut view = self.check_member(host, id, &machine.target.system.path)?;
             if let Some(id) = drained {
                 self.undrain(host, id)?;
-                drained = None;
+                (drained, view) = (None, self.apply.api.view()?);
             }
-            Services::of(&self.apply.api.view()?).worse_than(&before).map_or(Ok(()), |problem| Err(anyhow!(problem)))
+            Services::of(&view).worse_than(&before).map_or(Ok(()), |problem| Err(anyhow!(problem)))
         };
         let (status, problem) = self.supervise(remote, is_healthy)?;
         let undrained = drained.map_or(Ok(()), |id| self.undrain(host, id));
@@ -106,16 +107,17 @@ impl Run<'_> {
         Remote(host).run(&["arm", GUARD_SCRIPT, mode, &target.system.path, &seconds, restart, &keep_open]).map(drop)
     }
 
-    fn check_member(&self, host: &Host, id: &str, system: &str) -> anyhow::Result<()> {
+    fn check_member(&self, host: &Host, id: &str, system: &str) -> anyhow::Result<View> {
         Remote(host).healthy_agent()?;
-        if let Some(problem) = member_problem(&self.apply.api.view()?, id, host.role) {
+        let view = self.apply.api.view()?;
+        if let Some(problem) = member_problem(&view, id, host.role) {
             bail!(problem);
         }
         // A node counts as ready for a while after it was cut off. Its new attribute proves that it still reaches the servers.
         let reported =
             host.role.is_client().then(|| self.apply.api.node(id)).transpose()?.and_then(|mut n| n.attributes.remove(nixos::SYSTEM));
         ensure!(reported.is_none_or(|reported| reported == system), "its node has not reached the servers since the activation");
-        Ok(())
+        Ok(view)
     }
 
     /// Follows a trial to its end, and gives the verdict. Returns the guard's last status, and the last problem.
@@ -126,12 +128,15 @@ impl Run<'_> {
         loop {
             std::thread::sleep(POLL);
             let trial = match Trial::read(remote) {
+                Ok(trial) if trial.is_over && trial.has_expired && waiting_since.is_none() => {
+                    return Ok((trial.status, UNREACHABLE.to_owned()));
+                }
                 Ok(trial) if trial.is_over => return Ok((trial.status, problem)),
                 Ok(trial) => trial,
                 Err(error) => {
                     ensure!(reached.elapsed() < REBOOT + self.timeout(), "{name}: it did not come back; check its console: {error:#}");
-                    if !has_verdict {
-                        "it was unreachable over SSH".clone_into(&mut problem);
+                    if !has_verdict && waiting_since.is_some() {
+                        UNREACHABLE.clone_into(&mut problem);
                     }
                     healthy_since = None;
                     self.apply.report.waiting("unreachable over SSH; it rolls back by itself unless it is confirmed");

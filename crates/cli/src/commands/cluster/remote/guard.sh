@@ -25,7 +25,8 @@ report() {
 
 finish() {
   report "$1"
-  rm -f trial /nix/var/nix/gcroots/floe-apply-target
+  rm -f trial
+  [ "$1" = stuck ] || rm -rf /nix/var/nix/gcroots/floe-apply
   sync
   exit 0
 }
@@ -102,6 +103,8 @@ booted() {
     [ "$(readlink -e $profile)" != "$target" ] || restore_default
     finish rolled-back
   fi
+  # Another attempt would reboot for ever.
+  ! grep -qx rebooting-back status || finish stuck
   # The firewall may start later than this unit.
   [ -z "$(cat keep-open)" ] || { systemctl start nftables.service; keep_open; }
   is_confirmed && finish "done"

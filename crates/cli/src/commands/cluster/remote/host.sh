@@ -68,11 +68,14 @@ request() {
     curl --disable --config - --silent --noproxy '*' --globoff --max-time 20 --write-out '\n@@ %{http_code}\n' "$@" || true
 }
 
+# In this order, the status of a trial that is over is final.
 status() {
-  section status
-  cat $state/status 2>/dev/null || true
   section trial
   if is_on_trial; then echo yes; fi
+  section status
+  cat $state/status 2>/dev/null || true
+  section expired
+  grep -s 'floe: not confirmed in time' $state/log || true
   section agent
   systemctl is-active floe.service || true
   section failed
@@ -118,10 +121,16 @@ arm() {
   rm -f verdict log
   printf %s "$1" >guard.sh
   ln -sfn "$3" target
-  ln -sfn "$(readlink -e /run/current-system)" previous
-  mkdir -p /nix/var/nix/gcroots
-  ln -sfn "$3" /nix/var/nix/gcroots/floe-apply-target
+  previous=/run/current-system
   readlink $profile >previous-generation || true
+  # If only the reboot is left to do, the way back is the system that was booted.
+  if [ "$2" = boot ] && [ "$(readlink -e $profile)" = "$3" ]; then
+    previous=/run/booted-system
+    : >previous-generation
+  fi
+  ln -sfn "$(readlink -e $previous)" previous
+  mkdir -p /nix/var/nix/gcroots/floe-apply
+  cp -Pf target previous /nix/var/nix/gcroots/floe-apply
   ls -d $profile-*-link >generations-before 2>/dev/null || true
   echo "$4" >timeout
   echo "$5" >restart-agent

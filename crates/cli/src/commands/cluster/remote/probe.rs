@@ -103,6 +103,8 @@ pub(crate) struct Trial {
     /// One of the words that `guard.sh` lists.
     pub(crate) status: String,
     pub(crate) is_over: bool,
+    /// Whether the host gave up waiting for a verdict.
+    pub(crate) has_expired: bool,
     /// The state of `floe.service`.
     pub(crate) agent: String,
     /// The units that have failed since the activation began.
@@ -116,6 +118,7 @@ impl Trial {
         Ok(Self {
             status: sections.text("status").to_owned(),
             is_over: !sections.has("trial"),
+            has_expired: sections.has("expired"),
             agent: sections.text("agent").to_owned(),
             failed_units: sections.text("failed").lines().map(str::to_owned).collect(),
         })

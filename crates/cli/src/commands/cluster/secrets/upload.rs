@@ -2,7 +2,7 @@
 
 use super::{Kind, Store, of_host};
 use crate::commands::cluster::remote::{Probe, Remote};
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use floe_inventory::{Declared, Host};
 use floe_pki::Fingerprint;
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
@@ -20,14 +20,28 @@ fn copied<'a>(declared: &'a Declared, host: &'a Host) -> impl Iterator<Item = (K
     of_host(declared, host).into_iter().filter(|(_, path)| !path.starts_with("/run/"))
 }
 
-/// The paths of the secrets that are copied to a host.
+/// The servers' secrets, if the host is not a server.
+fn forbidden<'a>(declared: &'a Declared, host: &Host) -> impl Iterator<Item = &'a str> {
+    let (cluster, is_server) = (&declared.cluster, host.role.is_server());
+    [&cluster.bootstrap_secret_file, &cluster.keyring_key_file].into_iter().flatten().map(String::as_str).filter(move |_| !is_server)
+}
+
+/// The paths of the secrets that a host must have as files, or must not have.
 pub(crate) fn paths(declared: &Declared, host: &Host) -> Vec<String> {
-    copied(declared, host).map(|(_, path)| path.to_owned()).collect()
+    copied(declared, host).map(|(_, path)| path).chain(forbidden(declared, host)).map(str::to_owned).collect()
 }
 
 impl Store {
     /// What must be copied to a host. A key is never replaced: that would lose what it encrypts.
     pub(crate) fn missing_on(&self, declared: &Declared, host: &Host, probe: &Probe) -> anyhow::Result<Vec<Upload>> {
+        let held: Vec<&str> = forbidden(declared, host).filter(|path| probe.digests.contains_key(*path)).collect();
+        // A member that still is a server is refused by the plan, with its own remedy.
+        ensure!(
+            held.is_empty() || (probe.facts.has_joined && !probe.facts.admits.is_empty()),
+            "{}: it is declared as a client, but holds secrets of a server. Remove them there: rm -rf {} /var/lib/floe/before-reset.*",
+            host.name,
+            held.join(" ")
+        );
         let mut uploads = Vec::new();
         for (kind, path) in copied(declared, host) {
             let local = self.read(kind, &host.name)?.map(|bytes| Fingerprint::of(&bytes).to_string());
@@ -73,8 +87,13 @@ pub(crate) fn copy(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Re
 /// A temporary file tree with a host's secrets, for `nixos-anywhere --extra-files`.
 pub(crate) fn stage(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Result<tempfile::TempDir> {
     let what = || format!("prepare the secrets of {}", host.name);
-    let root =
-        tempfile::Builder::new().prefix("floe-install-").permissions(fs::Permissions::from_mode(0o700)).tempdir().with_context(what)?;
+    // An interruption leaves it behind, so it is beside the secrets.
+    let parent = if uploads.is_empty() { std::env::temp_dir() } else { store.dir.clone() };
+    let root = tempfile::Builder::new()
+        .prefix("floe-install-")
+        .permissions(fs::Permissions::from_mode(0o700))
+        .tempdir_in(parent)
+        .with_context(what)?;
     for upload in uploads {
         let relative = Path::new(upload.path.trim_start_matches('/'));
         fs::create_dir_all(root.path().join(relative.parent().unwrap_or(relative))).with_context(what)?;

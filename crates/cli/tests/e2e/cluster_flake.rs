@@ -1,0 +1,137 @@
+//! `floe cluster init`, `secrets` and `jobs`, and what `apply` refuses before it contacts a host. nixos-tests has the rest of `apply`.
+
+use crate::{
+    command::{Outcome, run},
+    world::{World, world},
+};
+use serde_json::json;
+use std::{fs, os::unix::fs::PermissionsExt, path::Path};
+
+const KEY: &str = r#"ssh-ed25519 AAAAC3Nza me "${x}"@home"#;
+
+/// `floe cluster` in the world's directory, which is also the home directory.
+fn cluster(world: &World, words: &[&str]) -> Outcome {
+    let mut command = world.command(&[&["cluster"], words].concat());
+    command.current_dir(world.dir()).env("HOME", world.dir());
+    run(command)
+}
+
+fn init(world: &World, words: &[&str]) -> Outcome {
+    cluster(world, &[&["init", "-floe", "git+file:///src/floe"], words].concat())
+}
+
+fn read(world: &World, path: &str) -> String {
+    fs::read_to_string(world.dir().join(path)).unwrap()
+}
+
+fn names(dir: &Path) -> Vec<String> {
+    let mut names: Vec<String> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn init_writes_the_whole_template_and_keeps_the_secrets_outside() {
+    world(|world| {
+        init(world, &["default"]).fails(1, &["found no SSH public key"]);
+        let private = world.file(".ssh/id_ed25519", "-----BEGIN OPENSSH PRIVATE KEY-----\n");
+        init(world, &["default", "-ssh-key", private.to_str().unwrap()]).fails(1, &["is not an SSH public key"]);
+        world.file(".ssh/id_ed25519.pub", KEY);
+        init(world, &["My Cluster"]).fails(1, &["is not a cluster name"]);
+        init(world, &["default", "-secrets-dir", "other/../default/secrets"]).fails(1, &["is inside the flake"]);
+        assert!(!world.dir().join("default").exists());
+        for template in ["default", "hetzner"] {
+            init(world, &[template, "-template", template]).ok();
+            assert_eq!(
+                names(&world.dir().join(template)),
+                names(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../templates").join(template))
+            );
+            assert!(cluster(world, &["check", template]).ok().contains(&format!("cluster {template}")));
+            assert!(read(world, &format!("{template}/flake.nix")).contains(r#"floe.url = "git+file:///src/floe";"#));
+        }
+        assert!(read(world, "default/hosts.nix").contains(r#""ssh-ed25519 AAAAC3Nza me \"\${x}\"@home""#));
+        let secrets = world.dir().join(".floe-secrets/default");
+        assert_eq!(names(&secrets), ["bootstrap-secret", "keyring-key", "one.host-secret", "three.host-secret", "two.host-secret"]);
+        assert_eq!(
+            [&secrets, &secrets.join("keyring-key")].map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777),
+            [0o700, 0o600]
+        );
+        init(world, &["default"]).fails(1, &["flake.nix already exists"]);
+        init(world, &["second", "-name", "default"]).fails(1, &["has the secrets of another cluster"]);
+    });
+}
+
+#[test]
+fn a_secret_in_the_flake_stops_everything_before_nix_or_ssh_run() {
+    world(|world| {
+        world.file(".ssh/id_ed25519.pub", KEY);
+        init(world, &["site"]).ok();
+        let refuses = |words: &[&str], message: &str| {
+            let mut command = world.command(&[&["cluster", "apply", "site"], words].concat());
+            command.current_dir(world.dir()).env("HOME", world.dir()).env("PATH", "/nonexistent");
+            run(command).fails(1, &[message]);
+        };
+        for name in ["keyring-key", "bootstrap-secret", "one.host-secret"] {
+            let copy =
+                world.file("site/notes/x.nix", format!("{{ a = \"{}\"; }}", read(world, &format!(".floe-secrets/site/{name}")).trim()));
+            refuses(&[], "notes/x.nix contains an unencrypted secret");
+            fs::remove_file(copy).unwrap();
+        }
+        refuses(&["-secrets-dir", "site/secrets"], "is inside the flake");
+        refuses(&["-skip", "four"], "-skip four: the inventory has no such host");
+        refuses(&["-timeout", "5s"], "-timeout must be longer than -min-healthy-time");
+        world.file("site/hosts.nix", include_str!("../../../../templates/default/hosts.nix"));
+        refuses(&[], "would lock you out");
+    });
+}
+
+#[test]
+fn each_host_can_decrypt_only_its_own_secrets() {
+    world(|world| {
+        world.file(".ssh/id_ed25519.pub", KEY);
+        init(world, &["site", "-secrets", "agenix"]).ok();
+        assert!(read(world, "site/flake.nix").contains("agenix.nixosModules.default ./common.nix"));
+        cluster(world, &["secrets", "site"]).fails(1, &["hosts.one.recipient: is missing"]);
+        let key = |name: &str| world.dir().join(name).to_str().unwrap().to_owned();
+        let host = |name: &str, role: &str, number: u8| {
+            run(world.program("age-keygen", &["-o", &key(name)])).ok();
+            let recipient = run(world.program("age-keygen", &["-y", &key(name)])).ok();
+            format!("{name} = {{ role = \"{role}\"; address = \"10.0.0.{number}\"; recipient = \"{}\"; }};", recipient.trim())
+        };
+        let hosts = host("s", "server", 1) + &host("w", "client", 2);
+        world.file("site/hosts.nix", format!("{{ cluster = {{ name = \"site\"; secrets = \"agenix\"; }}; hosts = {{ {hosts} }}; }}"));
+        cluster(world, &["secrets", "site"]).ok();
+        let decrypt =
+            |host: &str, file: &str| run(world.program("age", &["-d", "-i", &key(host), &key(&format!("site/secrets/{file}.age"))]));
+        assert_eq!(names(&world.dir().join("site/secrets/w")), ["encrypted-for", "host-secret.age"]);
+        assert_eq!(decrypt("s", "s/keyring-key").ok(), read(world, ".floe-secrets/site/keyring-key"));
+        decrypt("w", "s/keyring-key").fails(1, &["no identity matched"]);
+        let first = decrypt("w", "w/host-secret").ok();
+        assert!(cluster(world, &["secrets", "site"]).ok().contains("All secrets exist"));
+        cluster(world, &["secrets", "site", "-renew", "w"]).ok();
+        assert_ne!(decrypt("w", "w/host-secret").ok(), first);
+        fs::remove_dir_all(world.dir().join(".floe-secrets")).unwrap();
+        cluster(world, &["secrets", "site"]).fails(1, &["bootstrap-secret, which does not exist"]);
+    });
+}
+
+#[test]
+fn older_jobs_do_not_replace_newer_ones_and_doctor_names_what_is_missing() {
+    world(|world| {
+        let key = world.dir().join("kek");
+        world.floe(&["server", "keyring-key", "-out", key.to_str().unwrap()]).ok();
+        let doctor = || world.floe(&["doctor"]);
+        assert!(doctor().code == Some(2) && doctor().stdout.contains("Fix: see systemctl status floe"));
+        let agent = world.agent("n1").server_only().set(|c| c["keyring"] = json!({ "file": { "path": key } })).start();
+        let submit = |priority: u64, flags: &[&str]| {
+            let group = json!({ "g": { "count": 0, "task": { "t": { "driver": "exec", "config": { "command": "true" } } } } });
+            world.file("jobs/a.json", json!({ "job": { "a": { "priority": priority, "group": group } } }).to_string());
+            cluster(world, &[&["jobs", "-owner", "cluster.site", "-wait", "1m", "jobs"], flags].concat()).ok();
+            agent.api().get("/v1/job/a")["Priority"].as_u64().unwrap()
+        };
+        assert_eq!([submit(10, &[]), submit(20, &[]), submit(10, &[]), submit(10, &["-force"]), submit(20, &[])], [10, 20, 20, 10, 10]);
+        let found = doctor();
+        assert!(found.code == Some(2) && found.stdout.contains("snapshots: no snapshots are scheduled"), "{found:#?}");
+        assert!(!found.stdout.contains("skipped") && !found.stdout.contains("agent:"), "{found:#?}");
+    });
+}
