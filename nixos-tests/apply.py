@@ -27,6 +27,7 @@ with subtest("one server grows to three, although the first run is killed"):
 
 with subtest("a server is replaced, and the old one leaves last"):
     declare("replaced")
+    one.succeed("floe operator raft transfer-leadership -peer-address 192.168.1.4:4647 >&2")
     output = apply()
     t.assertLess(output.index("four: join"), output.index("three: drain, remove server"))
     t.assertEqual((voters(one), ready(one)), (["four", "one", "two"], ["one"]))

@@ -1,19 +1,19 @@
 # The cluster's jobs. Every client gets the packages that they refer to.
 { pkgs, ... }:
 {
-  # A page on port 8080 of every client's public address.
-  hello = {
+  # A page on port 8000 of every client's public address.
+  welcome = {
     type = "system";
     group.web = {
       network = {
         mode = "bridge";
         port.http = {
-          static = 8080;
+          static = 8000;
           host_network = "public";
         };
       };
       service = {
-        name = "hello";
+        name = "welcome";
         provider = "nomad";
         port = "http";
         check = {
@@ -31,7 +31,7 @@
             "httpd"
             "-f"
             "-p"
-            "8080"
+            "8000"
             "-h"
             "/local"
           ];

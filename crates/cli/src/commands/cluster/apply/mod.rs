@@ -16,20 +16,15 @@ use super::{
 use crate::args::ApplyArgs;
 use anyhow::{Context, ensure};
 use floe_inventory::{
-    Declared, Host, Running,
-    deploy::{DeployError, Deployment, Machine, Step, Target, deploy},
+    Declared, Host,
+    deploy::{DeployError, Deployment, Facts, Machine, Step, Target, deploy},
 };
 use report::Report;
-use std::{
-    collections::BTreeMap,
-    path::Path,
-    process::ExitCode,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
 use tools::Nix;
 
-/// How long the servers may be without a leader before there is no plan.
-const ELECTION: Duration = Duration::from_secs(15);
+/// How often the cluster is observed before a refusal that may be temporary is reported.
+const PLAN_ATTEMPTS: u32 = 3;
 /// The pause between two looks at a host or the cluster.
 const POLL: Duration = Duration::from_secs(1);
 
@@ -118,26 +113,19 @@ impl Apply<'_> {
     }
 
     fn prepare(&self, nix: &Nix<'_>, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared> {
-        let declared = &self.project.declared;
-        let (mut machines, mut uploads) = (BTreeMap::new(), BTreeMap::new());
-        // All three are in the order of the hosts' names.
-        for ((host, probe), target) in self.hosts.iter().zip(self.settled_probes(targets)?.into_values()).zip(targets.values()) {
-            let missing = self.store.missing_on(declared, host, &probe)?;
-            let facts = floe_inventory::deploy::Facts { lacks_secrets: !missing.is_empty(), ..probe.facts };
-            machines.insert(host.name.clone(), Machine { facts, target: target.clone() });
-            uploads.insert(host.name.clone(), missing);
-        }
-        let (mut deployment, is_first_start) = self.plan(&machines)?;
-        if !(self.args.dry_run && is_first_start) {
-            self.hosts.iter().zip(uploads.values()).try_for_each(|(host, uploads)| self.store.check_available(host, uploads))?;
+        let mut prepared = self.plan(targets)?;
+        let steps = &mut prepared.deployment.steps;
+        if !(self.args.dry_run && prepared.is_first_start) {
+            self.hosts.iter().zip(prepared.uploads.values()).try_for_each(|(host, uploads)| self.store.check_available(host, uploads))?;
         }
         let has_jobs = targets.values().any(|target| Path::new(&target.system.path).join("etc/floe/cluster-jobs").exists());
-        if has_jobs && (!deployment.steps.is_empty() || !self.run_jobs("-dry-run")?.0) {
-            deployment.steps.push(Step::Jobs);
+        if has_jobs && (!steps.is_empty() || !self.run_jobs("-dry-run")?.0) {
+            steps.push(Step::Jobs);
         }
-        let installed = self.hosts.iter().filter(|host| deployment.steps.contains(&Step::Install { host: host.name.clone() }));
-        let partitioners = installed.map(|host| Ok((host.name.clone(), nix.build_partitioner(host)?))).collect::<anyhow::Result<_>>()?;
-        Ok(Prepared { deployment, machines, uploads, partitioners, is_first_start })
+        for host in self.hosts.iter().filter(|host| steps.contains(&Step::Install { host: host.name.clone() })) {
+            prepared.partitioners.insert(host.name.clone(), nix.build_partitioner(host)?);
+        }
+        Ok(prepared)
     }
 
     /// Probes the hosts, after rolling back what an interrupted run left on trial and is no longer wanted.
@@ -154,24 +142,35 @@ impl Apply<'_> {
         if is_changed { self.probe() } else { Ok(probes) }
     }
 
-    /// The steps, and whether they start a new cluster.
-    fn plan(&self, machines: &BTreeMap<String, Machine>) -> anyhow::Result<(Deployment, bool)> {
-        let members: Vec<&Host> = self
-            .hosts
-            .iter()
-            .copied()
-            .filter(|h| h.role.is_server() && machines.get(&h.name).is_some_and(|m| m.facts.has_joined))
-            .collect();
-        let (is_first_start, api, began) = (members.is_empty(), Api::new(members), Instant::now());
+    /// Plans again while a refusal may be due to an election, or to a host that is joining at this moment.
+    fn plan(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared> {
+        use DeployError::{Cluster, NoCluster, NotAMember, StillAlive};
+        let mut attempt = 1;
         loop {
-            let running: Option<Running> = api.running().ok();
-            match deploy(&self.project.declared, running.as_ref(), machines) {
-                Err(DeployError::NoCluster { .. } | DeployError::Cluster(_)) if !is_first_start && began.elapsed() < ELECTION => {
-                    std::thread::sleep(POLL);
-                }
-                planned => return Ok((planned?, is_first_start)),
+            let planned = self.observe_and_plan(targets);
+            let refusal = planned.as_ref().err().and_then(|error| error.downcast_ref());
+            if attempt == PLAN_ATTEMPTS || !matches!(refusal, Some(Cluster(_) | NoCluster { .. } | NotAMember { .. } | StillAlive { .. })) {
+                return planned;
             }
+            attempt += 1;
+            std::thread::sleep(2 * POLL);
         }
+    }
+
+    fn observe_and_plan(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared> {
+        let declared = &self.project.declared;
+        let (mut machines, mut uploads, mut members) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        // All three are in the order of the hosts' names.
+        for ((host, probe), target) in self.hosts.iter().zip(self.settled_probes(targets)?.into_values()).zip(targets.values()) {
+            let missing = self.store.missing_on(declared, host, &probe)?;
+            members.extend((host.role.is_server() && probe.facts.has_joined).then_some(*host));
+            let facts = Facts { lacks_secrets: !missing.is_empty(), ..probe.facts };
+            machines.insert(host.name.clone(), Machine { facts, target: target.clone() });
+            uploads.insert(host.name.clone(), missing);
+        }
+        let is_first_start = members.is_empty();
+        let deployment = deploy(declared, Api::new(members).running().ok().as_ref(), &machines)?;
+        Ok(Prepared { deployment, machines, uploads, partitioners: BTreeMap::new(), is_first_start })
     }
 
     /// Runs a server's `floe cluster jobs`; returns whether it succeeded, and its output.

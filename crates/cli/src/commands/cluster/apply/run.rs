@@ -38,7 +38,8 @@ impl Run<'_> {
             self.apply.report.end(step, result.is_ok());
             result?;
         }
-        if !self.prepared.deployment.keep_open.is_empty() {
+        // An interrupted run may have opened the firewalls, even if this one has not.
+        if steps.iter().any(|step| matches!(step, Step::Remove { .. })) {
             self.apply.hosts.iter().try_for_each(|host| Remote(host).run(&["close"]).map(drop))?;
         }
         Ok(())
@@ -120,6 +121,12 @@ impl Run<'_> {
     }
 
     fn join(&self, host: &Host) -> anyhow::Result<()> {
+        if !self.prepared.is_first_start {
+            // A leader that is skipped or about to leave was not switched, so its firewall does not admit the new host.
+            let servers = self.view()?.health.servers;
+            let outdated = servers.iter().find(|server| server.leader && !self.prepared.machines.contains_key(&server.name));
+            outdated.map_or(Ok(()), |leader| self.transfer_leadership(&leader.id))?;
+        }
         let has_joined = || {
             let id = Remote(host).healthy_agent()?;
             member_problem(&self.apply.api.view()?, &id, host.role).map_or(Ok(()), |problem| Err(anyhow!(problem)))
@@ -178,13 +185,13 @@ impl Run<'_> {
                 false => Ok(()),
             })?;
         }
-        // A node that is only revoked would stay listed, and be planned for removal again.
         self.wait(self.timeout(), || {
             if api.view()?.nodes.iter().any(|node| node.id.as_str() == id) {
                 if !is_server {
                     api.write("PUT", &format!("/v1/operator/node/{id}/revoke"), &())?;
                 }
-                api.write("PUT", &format!("/v1/node/{id}/purge"), &())?;
+                // Older servers cannot purge. The node then stays listed as down, and the next run removes it again.
+                let _ = api.write("PUT", &format!("/v1/node/{id}/purge"), &());
             }
             Ok(())
         })
