@@ -7,10 +7,13 @@ use std::{
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
-static START: LazyLock<(Timestamp, Instant)> = LazyLock::new(|| {
+static START: LazyLock<(Timestamp, Instant)> = LazyLock::new(|| (wall(), Instant::now()));
+
+/// The machine's wall clock, which `floe doctor` compares between machines. Not for deadlines.
+pub(crate) fn wall() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    (Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)), Instant::now())
-});
+    Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
+}
 
 /// Now.
 pub(crate) fn now() -> Timestamp {

@@ -94,7 +94,7 @@ impl Looks {
         };
         let measured = tokio::task::spawn_blocking(move || {
             let now = host::processors();
-            (host::usage(&before, &now, core_mhz(&node), paths.allocs(), clock::now()), now)
+            (host::usage(&before, &now, core_mhz(&node), paths.allocs(), clock::wall()), now)
         });
         let (usage, now) = measured.await.map_err(|e| NodeError::Failed(format!("measure the machine: {e}")))?;
         self.0.lock().unwrap_or_else(PoisonError::into_inner).host = Some((clock::now(), now));

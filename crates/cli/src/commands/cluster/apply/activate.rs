@@ -113,10 +113,11 @@ impl Run<'_> {
         if let Some(problem) = member_problem(&view, id, host.role) {
             bail!(problem);
         }
-        // A node counts as ready for a while after it was cut off. Its new attribute proves that it still reaches the servers.
-        let reported =
-            host.role.is_client().then(|| self.apply.api.node(id)).transpose()?.and_then(|mut n| n.attributes.remove(nixos::SYSTEM));
-        ensure!(reported.is_none_or(|reported| reported == system), "its node has not reached the servers since the activation");
+        if host.role.is_client() {
+            // An older floe does not report its system.
+            let reported = self.apply.api.responding_node(id)?.attributes.remove(nixos::SYSTEM);
+            ensure!(reported.is_none_or(|reported| reported == system), "its node has not reached the servers since the activation");
+        }
         Ok(view)
     }
 

@@ -119,6 +119,15 @@ impl<'a> Api<'a> {
         self.any(|host| get(host, [format!("/v1/node/{id}").as_str()]).and_then(|[node]| node.json()))
     }
 
+    /// A node, if a server can call it now. Its status alone stays `ready` for a while after it was cut off.
+    pub(crate) fn responding_node(&self, id: &str) -> anyhow::Result<Node> {
+        let paths = [format!("/v1/node/{id}"), format!("/v1/client/metadata?node_id={id}")];
+        let (node, call) =
+            self.any(|host| get(host, paths.each_ref().map(String::as_str)).and_then(|[node, call]| Ok((node.json()?, call))))?;
+        anyhow::ensure!(call.status == 200, "the servers cannot reach its node: {}", call.error());
+        Ok(node)
+    }
+
     /// The servers and all nodes.
     pub(crate) fn running(&self) -> anyhow::Result<Running> {
         self.any(|host| {
