@@ -36,7 +36,14 @@ let
   jobUnits = builtins.mapAttrs (
     _: config: import ./unit.nix { inherit lib; } config.systemd.services.floe-jobs
   ) (lib.filterAttrs (_: config: config.systemd.services ? floe-jobs) all);
-  jobTexts = builtins.foldl' (found: config: found // config.services.floe.jobTexts) { } (
+  templateJobs =
+    assert
+      builtins.readFile ../../templates/default/jobs.nix
+      == builtins.readFile ../../templates/hetzner/jobs.nix;
+    builtins.mapAttrs (name: job: builtins.toJSON { job.${name} = job; }) (
+      import ../../templates/default/jobs.nix { inherit pkgs; }
+    );
+  jobTexts = builtins.foldl' (found: config: found // config.services.floe.jobTexts) templateJobs (
     builtins.attrValues all
   );
   # What a unit's command is given, without the store's paths at both ends.

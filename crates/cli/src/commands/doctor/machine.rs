@@ -41,12 +41,15 @@ pub(super) fn disk(local: &anyhow::Result<Local>) -> Outcome {
     ];
     let check = |(path, fix): (&Path, &str)| {
         let stat = nix::sys::statvfs::statvfs(path).ok()?;
-        let used = |free: u64, total: u64| 100u64.saturating_sub(free.saturating_mul(100).checked_div(total).unwrap_or(100));
-        let (blocks, inodes) = (used(stat.blocks_available(), stat.blocks()), used(stat.files_available(), stat.files()));
+        // As df computes it: what is reserved for root counts neither as used nor as available.
+        let percent = |used: u64, available: u64| used.saturating_mul(100).checked_div(used.saturating_add(available)).unwrap_or(0);
+        let blocks = percent(stat.blocks().saturating_sub(stat.blocks_free()), stat.blocks_available());
+        let inodes = percent(stat.files().saturating_sub(stat.files_free()), stat.files_available());
         let (percent, what) = if inodes > blocks { (inodes, "inodes") } else { (blocks, "space") };
         (percent > MAX_USED_PERCENT).then(|| finding(format!("{} has used {percent}% of its {what}", path.display()), fix))
     };
-    Ok(places.into_iter().filter_map(check).collect())
+    let is_nixos = Path::new("/etc/NIXOS").exists();
+    Ok(places.into_iter().filter(|(path, _)| is_nixos || *path != Path::new("/boot")).filter_map(check).collect())
 }
 
 pub(super) async fn certificates(client: &ApiClient, local: &anyhow::Result<Local>) -> Outcome {
