@@ -201,10 +201,7 @@ impl AgentConfig {
         if !server && file.client.servers.is_empty() {
             bail!("client.servers is missing: set the RPC address (host:port) of one or more servers");
         }
-        let data_dir = args.data_dir.clone().or_else(|| Some(PathBuf::from(&file.data_dir)).filter(|d| !d.as_os_str().is_empty()));
-        if data_dir.is_none() && !args.dev {
-            bail!("data_dir is missing: set the directory for the agent's state (-data-dir, or data_dir in a configuration file)");
-        }
+        let data_dir = data_dir(args, &file)?;
         let bind = machine.address("bind address", &text(&args.bind, &file.bind_addr, "127.0.0.1"))?;
         // Others may know this agent by a name, and by another port.
         file.advertise.rpc = advertised_rpc(&file.advertise.rpc, bind, machine)?;
@@ -403,6 +400,14 @@ fn with_port(address: &str) -> String {
         Err(_) if address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) => address.to_owned(),
         Err(_) => format!("{address}:{}", floe_api::RPC_PORT),
     }
+}
+
+fn data_dir(args: &AgentArgs, file: &ConfigFile) -> anyhow::Result<Option<PathBuf>> {
+    let data_dir = args.data_dir.clone().or_else(|| Some(PathBuf::from(&file.data_dir)).filter(|d| !d.as_os_str().is_empty()));
+    if data_dir.is_none() && !args.dev {
+        bail!("data_dir is missing: set the directory for the agent's state (-data-dir, or data_dir in a configuration file)");
+    }
+    Ok(data_dir)
 }
 
 fn join_token(path: &Path) -> anyhow::Result<Option<String>> {
