@@ -42,7 +42,7 @@ use floe_control::{autopilot, garbage::Thresholds, heartbeat::Timing, keyring as
 use floe_keyring::{KekConfig, Keks};
 use floe_model::Nanos;
 use floe_network::{NetworkConfig, Subnet};
-use floe_pki::BootstrapSecret;
+use floe_pki::{BootstrapSecret, HostSecret, Role};
 use floe_server::SnapshotConfig;
 use place::Machine;
 use std::{
@@ -104,6 +104,10 @@ pub struct AgentConfig {
     pub(crate) bootstrap_expect: u16,
     /// What those servers share.
     pub(crate) bootstrap_secret: Option<BootstrapSecret>,
+    /// Lets this machine join without a token.
+    pub(crate) host_secret: Option<HostSecret>,
+    /// The hosts that this server admits with their host secrets.
+    pub(crate) hosts: BTreeMap<String, Role>,
     /// What wraps the root keys.
     pub(crate) keks: Vec<KekConfig>,
     /// Started by `-dev` or `floe up`.
@@ -201,10 +205,7 @@ impl AgentConfig {
         if !server && file.client.servers.is_empty() {
             bail!("client.servers is missing: set the RPC address (host:port) of one or more servers");
         }
-        let data_dir = args.data_dir.clone().or_else(|| Some(PathBuf::from(&file.data_dir)).filter(|d| !d.as_os_str().is_empty()));
-        if data_dir.is_none() && !args.dev {
-            bail!("data_dir is missing: set the directory for the agent's state (-data-dir, or data_dir in a configuration file)");
-        }
+        let data_dir = data_dir(args, &file)?;
         let bind = machine.address("bind address", &text(&args.bind, &file.bind_addr, "127.0.0.1"))?;
         // Others may know this agent by a name, and by another port.
         file.advertise.rpc = advertised_rpc(&file.advertise.rpc, bind, machine)?;
@@ -268,6 +269,8 @@ impl AgentConfig {
             join_token_file,
             bootstrap_expect: file.server.bootstrap_expect.unwrap_or(1),
             bootstrap_secret: bootstrap::secret(&file.server)?,
+            host_secret: bootstrap::read_secret("host secret", &file.host_secret_file)?,
+            hosts: bootstrap::hosts(&file.server)?,
             keks: keyring::configs(&file.keyring, server)?,
             retry_join: retry_join.map(|address| with_port(address)).collect(),
             is_dev: args.dev,
@@ -407,6 +410,14 @@ fn with_port(address: &str) -> String {
         Err(_) if address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) => address.to_owned(),
         Err(_) => format!("{address}:{}", floe_api::RPC_PORT),
     }
+}
+
+fn data_dir(args: &AgentArgs, file: &ConfigFile) -> anyhow::Result<Option<PathBuf>> {
+    let data_dir = args.data_dir.clone().or_else(|| Some(PathBuf::from(&file.data_dir)).filter(|d| !d.as_os_str().is_empty()));
+    if data_dir.is_none() && !args.dev {
+        bail!("data_dir is missing: set the directory for the agent's state (-data-dir, or data_dir in a configuration file)");
+    }
+    Ok(data_dir)
 }
 
 fn join_token(path: &Path) -> anyhow::Result<Option<String>> {

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | [`JOIN`] | [`Join`], by a machine without a certificate | [`Joined`] |
 //! | [`BOOTSTRAP`] | [`Bootstrap`], by a server that waits to begin a cluster with others | [`Bootstrap`], in it a [`Standing`] |
+//! | [`ENROLL`] | [`Enroll`], by a machine with a host secret | [`Bootstrap`], in it a [`Standing`] |
 //! | [`RENEW`] | [`Renew`] | [`Renewed`] |
 //! | [`AUTHORITIES`] | [`AskAuthorities`] | [`Authorities`] |
 //! | [`AUTHORITY_KEY`] | [`AskAuthorityKey`], by a server | [`AuthorityKey`] |
@@ -33,6 +34,7 @@
 
 mod catalog;
 mod connect;
+mod enroll;
 mod identity;
 mod ingress;
 mod values;
@@ -41,6 +43,7 @@ use crate::node::MadeHostVolume;
 use bytes::{Buf, Bytes, BytesMut};
 pub use catalog::{AwaitWithdrawal, CATALOG, CATALOG_APPLIED, CatalogApplied, WITHDRAWAL_WAIT_MS, WITHDRAWN, WatchCatalog};
 pub use connect::{CONNECT, MAY_CONNECT, MayConnect};
+pub use enroll::{ENROLL, Enroll};
 use floe_model::{AllocId, Allocation, HostVolume, Node, NodeId, alloc::AllocUpdate};
 pub use identity::{AUTHENTICATE, SIGN_IDENTITY, SignIdentity, SignedIdentity};
 pub use ingress::{INGRESS, IngressCertificate, IngressState, SyncIngress};

@@ -5,6 +5,7 @@ pub(crate) mod auth;
 pub(crate) mod authoring;
 pub(crate) mod batch;
 mod cluster;
+mod doctor;
 pub(crate) mod events;
 mod exec;
 mod fs;
@@ -22,7 +23,10 @@ mod var;
 mod volume;
 
 pub(crate) use acl::{AclCommand, PolicyCommand, TokenArgs, TokenCommand, TokenCreateArgs};
-pub(crate) use cluster::{ClusterCommand, InventoryArgs};
+pub(crate) use cluster::{
+    ApplyArgs, ClusterCommand, ClusterInitArgs, ClusterJobsArgs, ClusterTemplate, InventoryArgs, ProjectArgs, SecretsArgs, SecretsTool,
+};
+pub(crate) use doctor::DoctorArgs;
 pub(crate) use exec::{AllocExecArgs, Escape, JobActionArgs, TalkArgs};
 pub(crate) use floe_agent::AgentArgs;
 pub(crate) use fs::AllocFsArgs;
@@ -167,11 +171,13 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: ServerCommand,
     },
-    /// Check an inventory (hosts.nix), compare it with the cluster, and plan changes
+    /// Create, deploy and upgrade a NixOS cluster from an inventory (hosts.nix)
     Cluster {
         #[command(subcommand)]
         command: ClusterCommand,
     },
+    /// Check this machine and its cluster, and name the fix for each finding
+    Doctor(DoctorArgs),
     /// Administer the cluster: Raft peers, autopilot, CA, root keys, snapshots and recovery
     Operator {
         #[command(subcommand)]
