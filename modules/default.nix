@@ -11,5 +11,6 @@
     ./network.nix
     ./checks.nix
     ./gpu.nix
+    ./hetzner-csi.nix
   ];
 }

@@ -187,6 +187,16 @@ in
       module = both client { client.drivers.plain.socket = "/run/floe-plain/driver.sock"; };
       gives.configuration.client.driver.plain.socket = "/run/floe-plain/driver.sock";
     };
+    hetzner-volumes = {
+      module.imports = [
+        server
+        (floe {
+          client.enable = true;
+          csi.hetzner.enable = true;
+        })
+      ];
+      gives.configuration.client.images.privileged = true;
+    };
     gpus = {
       module = {
         imports = [ (both client { client.gpu.enable = true; }) ];

@@ -188,6 +188,7 @@ impl Agent {
         };
         self.servings.push(serve(rpc_listener, router, Acceptor::new(common.security.clone())));
         self.look_after(common, &peers, &servers);
+        self.server.iter().for_each(|server| server.attach_volumes(agent.clone()));
         if let (Some(server), Some(autoscaler)) = (&self.server, &config.autoscaler) {
             server.scale_groups(agent.clone(), autoscaler.clone());
         }

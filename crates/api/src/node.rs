@@ -257,6 +257,11 @@ pub trait NodeApi: Send + Sync + 'static {
     /// Removes a host volume; of one that was registered the folder stays. It is no fault if there is none.
     fn remove_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<(), NodeError>>;
 
+    /// Calls a CSI plugin that runs on the node.
+    fn call_csi(&self, _call: crate::rpc::CsiCall) -> BoxFuture<'static, Result<crate::rpc::CsiReply, crate::rpc::CsiError>> {
+        Box::pin(std::future::ready(Err(crate::rpc::CsiError::refused("this node runs no CSI plugins"))))
+    }
+
     /// What jobs see of the node as its meta, once `more` is said of it, too; `None` takes a key back.
     fn metadata(&self, more: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>>;
 

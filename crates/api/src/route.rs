@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(get("/v1/var/a/b%20c"), Ok(Route::Variable("a/b c".to_owned())));
         assert_eq!(get("/v1/volumes"), Ok(Route::Volumes));
         assert_eq!(Route::parse(Method::Put, "/v1/volumes"), Err(RouteError::NotSupportedYet));
-        assert_eq!(get("/v1/volume/csi/a"), Err(RouteError::NotSupportedYet));
+        assert_eq!(get("/v1/volume/csi/a"), Ok(Route::CsiVolume("a".to_owned())));
         assert_eq!(Route::parse(Method::Delete, "/v1/volume/host/a/delete"), Ok(Route::DeleteHostVolume("a".to_owned())));
         assert_eq!(get("/v1/quotas"), Err(RouteError::NotSupportedYet));
         assert_eq!(get("/v1/acl/token/self"), Ok(Route::OwnAclToken));

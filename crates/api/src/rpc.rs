@@ -18,6 +18,7 @@
 //! | [`DISK`] | [`FetchDisk`] | an archive of folders, as a stream; 409 while there is none yet |
 //! | [`DISK_HERE`] + allocation (GET), by a server | nothing | the same |
 //! | [`VOLUME`], by a server | [`AskVolume`] | [`VolumeAnswer`] |
+//! | [`CSI`] | [`AskCsi`] | [`CsiAnswer`] |
 //! | [`DESIRED`] | [`WatchDesired`] | a stream of frames, each [`Desired`] |
 //! | [`VALUES`] | [`AskValues`] | [`Values`] |
 //! | [`CATALOG`] | [`WatchCatalog`] | a stream of frames, each [`CatalogFrame`](floe_model::service::feed::CatalogFrame) |
@@ -27,12 +28,14 @@
 //! A frame is its length as four bytes, most significant first, and that many bytes of MessagePack; an empty frame is a sign of life.
 
 mod catalog;
+mod csi;
 mod identity;
 mod values;
 
 use crate::node::MadeHostVolume;
 use bytes::{Buf, Bytes, BytesMut};
 pub use catalog::{CATALOG, WatchCatalog};
+pub use csi::{AskCsi, CSI, ClaimRequest, CsiAnswer, CsiCall, CsiClaim, CsiError, CsiOperation, CsiReply};
 use floe_model::{AllocId, Allocation, HostVolume, Node, NodeId, alloc::AllocUpdate};
 pub use identity::{AUTHENTICATE, SIGN_IDENTITY, SignIdentity, SignedIdentity};
 use serde::{Deserialize, Serialize};
@@ -115,6 +118,8 @@ pub enum AskVolume {
     Make(HostVolume),
     /// Remove it.
     Remove(HostVolume),
+    /// Call a CSI plugin.
+    Csi(Box<CsiCall>),
 }
 
 /// See [`VOLUME`].
@@ -122,6 +127,8 @@ pub enum AskVolume {
 pub enum VolumeAnswer {
     /// It is done.
     Done(MadeHostVolume),
+    /// The result of a CSI call.
+    Csi(Result<CsiReply, CsiError>),
     /// The node says no.
     Refused(String),
 }

@@ -4,6 +4,7 @@ mod acl;
 mod allocation;
 mod batch;
 pub mod consul;
+mod csi;
 mod identity;
 mod plan;
 mod rollout;
@@ -13,6 +14,7 @@ mod volumes;
 pub use acl::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken};
 pub use allocation::AllocationDetails;
 pub use batch::{JobDispatchRequest, JobDispatchResponse, SchedulerConfigResponse, SchedulerUpdateResponse};
+pub use csi::{CsiPlugin, CsiSnapshots, CsiVolumeDetails, CsiVolumeStatus, CsiVolumes};
 pub use identity::{JsonWebKey, JsonWebKeySet, OidcDiscovery};
 pub use plan::{JobPlanRequest, JobPlanResponse, PlanAnnotations};
 pub use rollout::{

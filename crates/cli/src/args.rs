@@ -32,7 +32,7 @@ pub(crate) use node::{NodeDrainArgs, NodeEligibilityArgs, WhichNode};
 pub(crate) use scaling::{JobScaleArgs, ScalingCommand, ScalingEventsArgs, ScalingPolicyCommand};
 pub(crate) use snapshot::{SnapshotCommand, SnapshotSaveArgs};
 pub(crate) use var::{ListForm, VarCommand, VarForm, VarGetArgs, VarPutArgs};
-pub(crate) use volume::{ClaimCommand, VolumeCommand, VolumeFileArgs, VolumeStatusArgs};
+pub(crate) use volume::{ClaimCommand, PluginCommand, VolumeCommand, VolumeFileArgs, VolumeSnapshotCommand, VolumeStatusArgs};
 
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
@@ -144,10 +144,15 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: AclCommand,
     },
-    /// Manage dynamic host volumes
+    /// Manage dynamic host volumes and CSI volumes
     Volume {
         #[command(subcommand)]
         command: VolumeCommand,
+    },
+    /// Inspect CSI plugins
+    Plugin {
+        #[command(subcommand)]
+        command: PluginCommand,
     },
     /// List servers, and create join tokens and keys
     Server {

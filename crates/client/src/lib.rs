@@ -24,6 +24,7 @@
 //! | follower ([`runner`]), one per task that runs | what its templates read | files; restarts and signals, for the runner |
 //! | renewer ([`runner`]), one per task with tokens | time; the Vault requests of its templates | token files, Vault responses |
 //! | task API listener ([`task_api`]), one per task that runs | connections to its socket | the same, for the agent's HTTP API |
+//! | CSI releaser ([`csi`]), and a prober per plugin task | ended allocations, the servers' claims; the plugin's socket | unmounts and releases; the node, when a plugin's health changes |
 //! | `client-state` thread ([`db`]) | changes of the local database | one transaction for all that wait |
 //!
 //! An agent that ends (well or by kill -9) leaves its tasks running; the next one finds them by what the database and the shims remember.
@@ -36,6 +37,7 @@ mod config;
 mod container_policy;
 mod cores;
 mod crash;
+mod csi;
 mod db;
 mod devices;
 mod disk;

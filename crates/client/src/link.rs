@@ -133,6 +133,12 @@ impl Link {
         self.call("request a rolling change slot", rpc::TURN, &asked, ANSWER_TIMEOUT).await
     }
 
+    /// Claims, releases or lists CSI volumes.
+    pub(crate) async fn csi(&self, request: rpc::ClaimRequest) -> Result<rpc::CsiAnswer, rpc::CsiError> {
+        let asked = rpc::AskCsi { node_id: self.node_id.clone(), request };
+        self.call("update CSI claims", rpc::CSI, &asked, ANSWER_TIMEOUT).await.map_err(|error| rpc::CsiError::refused(error.to_string()))
+    }
+
     /// Has a server sign a token for an identity of a task.
     pub(crate) async fn sign_identity(&self, alloc: &AllocId, task: &str, name: &str) -> Result<String, LinkError> {
         let asked = rpc::SignIdentity { node_id: self.node_id.clone(), alloc: alloc.clone(), task: task.to_owned(), name: name.to_owned() };

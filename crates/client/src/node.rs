@@ -223,6 +223,7 @@ impl Client {
         let cores = Cores::new(node.borrow().node_resources.cpu.reservable_cpu_cores.clone(), !config.reserve.cores.is_empty());
         let zygote = floe_runtime::Zygote::new(&config.exe, paths.shims());
         let shared = Arc::new(Shared {
+            csi: crate::csi::Csi::new(&config.network.netns_dir, &memory.identity.node_id),
             config,
             node,
             host_volumes,
@@ -310,6 +311,7 @@ impl Client {
         };
         tasks.spawn(keeper.run(stop.clone()));
         tasks.spawn(crate::networking::monitor(shared.clone(), registry.clone(), stop.clone()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(crate::csi::release_ended(shared.clone(), registry.clone())));
         tasks.spawn(crate::disk_monitor::keep_watch(shared.clone(), registry.clone(), stop.clone()));
         tasks.spawn(crate::disk_monitor::keep_room(shared.clone(), registry.clone(), stop.clone()));
         if let Ok(images) = &shared.images {
@@ -776,6 +778,11 @@ impl NodeApi for Client {
 
     fn remove_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<(), NodeError>> {
         Box::pin(volumes::remove(self.inner.shared.volume_maker.clone(), volume))
+    }
+
+    fn call_csi(&self, call: floe_api::rpc::CsiCall) -> BoxFuture<'static, Result<floe_api::rpc::CsiReply, floe_api::rpc::CsiError>> {
+        let shared = self.inner.shared.clone();
+        Box::pin(async move { shared.csi.serve(call).await })
     }
 
     fn metadata(&self, more: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>> {

@@ -180,6 +180,9 @@ pub(crate) fn of_task(
     for mount in &task.volume_mounts {
         let request =
             group.volumes.get(&mount.volume).ok_or_else(|| format!("volume_mount {:?}: the group has no such volume", mount.volume))?;
+        if request.volume_type == floe_model::csi::CSI {
+            continue;
+        }
         let volume = volume(offered, alloc, request, mount, &env.substitute(&mount.destination));
         volumes.push(volume.map_err(|why| format!("volume_mount {:?}: {why}", mount.volume))?);
     }

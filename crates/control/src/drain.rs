@@ -5,6 +5,7 @@
 //! | of a service | as many at a time as the group's `migrate` allows, counted over all nodes; the next when their successors are healthy |
 //! | of a batch job | when it has ended, or the drain's time is up |
 //! | of a system job | when nothing else is left, or the time is up; not at all when the drain leaves them alone |
+//! | a CSI node plugin | not before its volumes are detached from the node, also when the time is up |
 //!
 //! A service's allocation that finds no other place stays until the time is up ([`floe_state::drain::may_wait`]).
 
@@ -26,7 +27,7 @@ pub fn steps(view: &State, now: Timestamp) -> Vec<Command> {
             empty.push(node.id.clone());
         }
         let others = left.iter().any(|a| !is_system(a));
-        for alloc in left.into_iter().filter(|a| !a.is_server_terminal()) {
+        for alloc in left.into_iter().filter(|a| !a.is_server_terminal() && !view.serves_csi_volumes(a)) {
             if is_due(drain, now) || (is_system(alloc) && !others) {
                 moves.insert(alloc.id.clone());
             } else if job_type(alloc) == JobType::Service {

@@ -43,7 +43,7 @@ pub use hcl::variables::{VariableFile, Variables};
 pub use hcl::{format::format_hcl, legacy::parse_hcl1};
 pub use limits::Limits;
 pub use parse::parse;
-pub use specification::{parse_namespace, parse_node_pools, parse_policy, parse_volume};
+pub use specification::{VolumeSpec, parse_any_volume, parse_namespace, parse_node_pools, parse_policy, parse_volume};
 
 use floe_model::Job;
 use std::collections::BTreeMap;

@@ -20,7 +20,7 @@ use crate::{
     },
     nix,
     nix_places::Places,
-    schema::{ACL_POLICY_FILE, HOST_VOLUME_FILE, Schema},
+    schema::{ACL_POLICY_FILE, HOST_VOLUME_FILE, Schema, csi::CSI_VOLUME_FILE},
     tree::Body,
 };
 
@@ -30,6 +30,30 @@ use crate::{
 /// All mistakes that can be found at once, each with its place.
 pub fn parse_volume(input: &ParseInput<'_>) -> Result<HostVolume, ParseErrors> {
     parse(input, &HOST_VOLUME_FILE)
+}
+
+/// A volume specification of either type.
+#[derive(Clone, Debug, PartialEq)]
+pub enum VolumeSpec {
+    /// `type = "host"`, the default.
+    Host(Box<HostVolume>),
+    /// `type = "csi"`.
+    Csi(Box<floe_model::csi::CsiVolume>),
+}
+
+/// Parses the specification of a host volume or a CSI volume.
+///
+/// # Errors
+/// As [`parse_volume`].
+pub fn parse_any_volume(input: &ParseInput<'_>) -> Result<VolumeSpec, ParseErrors> {
+    let mut is_csi = false;
+    // The type selects the schema, so it is read first, whatever else is wrong.
+    drop(parse_with::<Json>(input, &CSI_VOLUME_FILE, &mut |body| {
+        is_csi = body
+            .attribute("type")
+            .is_some_and(|kind| matches!(&kind.value, crate::value::Value::Text(text) if **text == *floe_model::csi::CSI));
+    }));
+    if is_csi { parse(input, &CSI_VOLUME_FILE).map(VolumeSpec::Csi) } else { parse(input, &HOST_VOLUME_FILE).map(VolumeSpec::Host) }
 }
 
 /// Parses what a policy says. Whether that makes sense is for [`Rules::check`] to say.
@@ -58,12 +82,21 @@ pub fn parse_node_pools(input: &ParseInput<'_>) -> Result<Vec<floe_model::tenanc
 }
 
 fn parse<T: DeserializeOwned>(input: &ParseInput<'_>, schema: &'static Schema) -> Result<T, ParseErrors> {
+    parse_with(input, schema, &mut |_| {})
+}
+
+/// `inspect` sees the body before it is converted.
+fn parse_with<T: DeserializeOwned>(
+    input: &ParseInput<'_>,
+    schema: &'static Schema,
+    inspect: &mut dyn FnMut(&Body),
+) -> Result<T, ParseErrors> {
     let input = &ParseInput { source: input.source.strip_prefix('\u{feff}').unwrap_or(input.source), ..input.clone() };
     let evaluated = if input.format == Format::Nix { Some(nix::evaluate(input)?.0) } else { None };
     let mut sources = Sources::default();
     sources.add(input.name, input.source);
     let mut faults = Faults::default();
-    let found = read(input, evaluated.as_ref(), schema, &mut faults);
+    let found = read(input, evaluated.as_ref(), schema, &mut faults, inspect);
     match faults.take(found) {
         Some(found) if faults.is_empty() => Ok(found),
         _ => {
@@ -80,6 +113,7 @@ fn read<T: DeserializeOwned>(
     evaluated: Option<&Json>,
     schema: &'static Schema,
     faults: &mut Faults,
+    inspect: &mut dyn FnMut(&Body),
 ) -> Fallible<T> {
     if input.source.len() > input.limits.source_bytes {
         return Err(Fault::fatal(&At::File(0), format!("the file has more than {} bytes, the limit", input.limits.source_bytes)));
@@ -93,6 +127,7 @@ fn read<T: DeserializeOwned>(
         }
         (None, _) => (hcl_body(&cx, input.source, faults)?, Syntax::Hcl),
     };
+    inspect(&body);
     let out = Converter { syntax, faults }.body(schema, &body);
     wire::from_value::<T>(Json::Object(out)).map(|decoded| decoded.value).map_err(|e| Fault::new(&At::File(0), e.to_string()))
 }

@@ -11,6 +11,7 @@
 //! | [`job`], [`group`], [`task`], [`network`], [`resources`], [`service`], [`consul`], [`volume`] | the job model |
 //! | [`node`], [`alloc`], [`eval`], [`deployment`] | what the cluster makes of jobs |
 //! | [`host_volume`] | folders of nodes that are made through the API, and who keeps coming back to which |
+//! | [`csi`] | CSI volumes, their attachments, and plugins |
 //! | [`keyring`] | what is kept of root keys, and what they seal |
 //! | [`variable`] | variables, which root keys seal |
 //! | [`acl`] | policies, tokens, and what their holders may do |
@@ -38,6 +39,7 @@ pub mod child_job;
 pub mod consul;
 pub mod container;
 pub mod container_network;
+pub mod csi;
 pub mod declared;
 pub mod dependency;
 pub mod deployment;

@@ -53,6 +53,10 @@ wire! {
         /// floe's own: its agent stopped cleanly, left its tasks running, and is within its restart grace.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "Restarting" restarting: bool,
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        "CSIControllerPlugins" csi_controller_plugins: BTreeMap<String, crate::csi::CsiInfo>,
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        "CSINodePlugins" csi_node_plugins: BTreeMap<String, crate::csi::CsiInfo>,
     }
 
     /// What a node has.

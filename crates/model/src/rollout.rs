@@ -53,6 +53,11 @@ impl TaskGroup {
         let reasons = [
             (self.update_order() == UpdateOrder::StopFirst, "order = \"stop_first\""),
             (self.volumes.values().any(|volume| !volume.read_only), "a writable volume"),
+            (
+                self.volumes.values().any(|v| v.volume_type == crate::csi::CSI && v.access_mode.starts_with("single-node")),
+                "a single-node volume",
+            ),
+            (self.tasks.iter().any(|task| task.is_csi_node_plugin()), "a CSI node plugin"),
             (self.ephemeral_disk.as_ref().is_some_and(|disk| disk.sticky == Some(true)), "a sticky disk"),
             (is_fenced, "a disconnect block that prevents a second instance"),
         ];

@@ -2,12 +2,13 @@
 //!
 //! Each problem names its place in the job file's words and says what to do. Nothing here decides whether floe acts on a field
 //! (that is `support`) or whether a node has what the job asks for (that is placement).
-//! The rules of Consul's mesh blocks and of CSI's own fields are not written: floe refuses those blocks, and their rules come with them.
+//! The rules of Consul's mesh blocks are not written: floe refuses those blocks, and their rules come with them.
 
 mod artifact;
 mod bounds;
 mod constraint;
 mod credentials;
+mod csi;
 mod driver;
 pub(crate) use driver::runs_images;
 pub use driver::{OWN_DRIVERS, port_number};

@@ -63,7 +63,7 @@ pub use preflight::{Problem, image_preflight, preflight};
 pub use process::{ProcessId, boot_id};
 pub use quota::Project;
 pub use records::{ExitStatus, Started, TaskHandle};
-pub use secrets::{give_up_mount, mount_secrets, own_mount, unmount_secrets};
+pub use secrets::{give_up_mount, mount_secrets, own_mount, share_mount, unmount_secrets};
 pub use signal::{Signal, UnknownSignal};
 pub use socket::connect;
 pub use spec::{

@@ -19,6 +19,9 @@ pub struct ContainerOptions {
     pub unmasked: bool,
     /// The node's cgroup namespace, with a read-only view of all cgroups.
     pub host_cgroups: bool,
+    /// A privileged task sees the node's own `/dev`, and so devices that are attached later.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub host_dev: bool,
     /// Destinations of binds and volumes below which the task's mounts propagate to the host.
     pub shared_mounts: Vec<PathBuf>,
     /// Sources of binds that are created if they are missing, each with the image directory that fills it.

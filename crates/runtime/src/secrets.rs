@@ -1,4 +1,4 @@
-//! Folders in memory for what must not come to rest on a disk: the only mounts that the agent makes on the host.
+//! Folders in memory for what must not come to rest on a disk.
 //!
 //! They are all below one folder, which is a private mount of its own (a bind mount on itself): what is mounted below it does not travel into
 //! the namespaces of the shims that are there already, and a new shim drops all of it with one call. Without it each of a thousand tasks would
@@ -33,6 +33,22 @@ pub fn own_mount(folder: &Path) -> Result<(), SystemError> {
     let what = || format!("make {} a mount of its own", folder.display());
     mount(Some(&folder), &folder, None::<&str>, MsFlags::MS_BIND, None::<&str>).doing(what)?;
     mount(None::<&str>, &folder, None::<&str>, MsFlags::MS_PRIVATE, None::<&str>).doing(what)
+}
+
+/// Puts `directory` on a shared mount, so that a task's mounts below it can reach the host. Under systemd it is on one already.
+///
+/// # Errors
+/// When the kernel refuses.
+pub fn share_mount(directory: &Path) -> Result<(), SystemError> {
+    let _alone = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
+    let mounts = MountInfo::all()?;
+    let containing = mounts.iter().filter(|m| directory.starts_with(&m.point)).max_by_key(|m| m.point.as_os_str().len());
+    if containing.is_some_and(MountInfo::is_shared) {
+        return Ok(());
+    }
+    let what = || format!("make {} a shared mount", directory.display());
+    mount(Some(directory), directory, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>).doing(what)?;
+    mount(None::<&str>, directory, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>).doing(what)
 }
 
 /// Takes the mount of [`own_mount`] away, with everything that is mounted below it. What uses it keeps it until it ends.

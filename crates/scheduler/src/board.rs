@@ -157,6 +157,11 @@ impl<'a> Board<'a> {
         present.chain(placed).flatten().collect()
     }
 
+    /// Why a new allocation cannot have its CSI volumes on `node`.
+    pub(crate) fn csi_obstacle(&self, who: floe_state::host_volumes::Seeker<'_>, node: &Node) -> Option<String> {
+        self.view.csi_obstacle(who, node, &self.placements, &|id| self.stopped.contains(id))
+    }
+
     /// The nodes on which stops made room, in the order of the stops.
     pub(crate) fn freed(&self) -> &[NodeId] {
         &self.freed

@@ -309,7 +309,8 @@ impl<'a> Placer<'a> {
         let who = Seeker { job: self.job, group: rules.spec, name: &want.name };
         let volume =
             || volumes::own_obstacle(rules.spec, &want.name, node).or_else(|| self.view.volume_obstacle(who, node, others)).map(Cow::Owned);
-        if let Some(reason) = rules.sibling_obstacle(node, load).or_else(volume) {
+        let csi = || self.board.csi_obstacle(who, node).map(Cow::Owned);
+        if let Some(reason) = rules.sibling_obstacle(node, load).or_else(volume).or_else(csi) {
             *seen.own.entry(reason).or_default() += 1;
             count_class(&mut seen.classes_filtered, node);
             return None;

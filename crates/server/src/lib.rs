@@ -11,6 +11,7 @@
 //! | autopilot ([`autopilot`]) | the members' health, every second | promotions, removals of dead servers |
 //! | autoscaler ([`autoscaler`]) | scaling policies, what their checks ask for | on the leader, other counts for groups |
 //! | snapshot agent ([`backup`]), one for each folder or bucket that is configured | time, what is kept there | backups, on the leader |
+//! | attacher ([`csi`]) | attachments of CSI volumes | on the leader, calls of controller plugins and their results |
 //! | keyring ([`keyring`]) | root keys in the state, every second | keys that are opened; on the leader, what is to be done about them |
 //! | rotation ([`rotation`]) | who goes by which authority, every second | the next step of its replacement |
 //! | event log ([`server::events`]) | effects of applied entries | recent events, for the event stream |
@@ -23,6 +24,7 @@ pub mod admission;
 mod autopilot;
 mod autoscaler;
 mod backup;
+mod csi;
 pub mod http;
 pub mod https;
 mod job_network;

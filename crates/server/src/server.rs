@@ -141,6 +141,11 @@ impl Server {
         self.inner.tasks.spawn(autoscaler::run(self.clone(), agent, config));
     }
 
+    /// Attaches and detaches CSI volumes whenever this server leads. `agent` is its way to the nodes.
+    pub fn attach_volumes(&self, agent: crate::http::Agent) {
+        self.inner.tasks.spawn(crate::csi::attacher::run(self.clone(), agent));
+    }
+
     /// Wraps and opens root keys with these from now on.
     pub fn use_keks(&self, keks: Option<Arc<Keks>>) {
         *self.inner.keks.write().unwrap_or_else(PoisonError::into_inner) = keks;

@@ -238,6 +238,8 @@ pub enum Command {
     Drain(Box<DrainChange>),
     /// A host volume that is made through the API, or a claim of one.
     HostVolume(Box<HostVolumeChange>),
+    /// A CSI volume, or a claim of one.
+    Csi(Box<crate::csi::CsiChange>),
     /// Policies and tokens of access control.
     Acl(Box<AclChange>),
     /// How many allocations a group of a job is to have.
@@ -283,6 +285,8 @@ impl Command {
             Command::MarkRestarting { .. } | Command::ExpireDisconnected { .. } => DISCONNECTS,
             Command::LaunchChild(_) => crate::children::CHILD_JOBS,
             Command::RegisterJob(r) if r.job.is_template() && r.job.job_type.is_batch() => crate::children::CHILD_JOBS,
+            Command::Csi(_) => crate::csi::CSI_VOLUMES,
+            Command::RegisterJob(r) if r.job.task_groups.iter().any(|group| group.uses_csi()) => crate::csi::CSI_VOLUMES,
             Command::Rollout(_) => crate::rollout::ROLLOUTS,
             Command::RegisterJob(r) if r.job.uses_rollout_features() => crate::rollout::ROLLOUTS,
             command if crate::identity::is_needed_by(command) => floe_model::identity::SINCE_VERSION,
@@ -362,6 +366,7 @@ impl Command {
             Command::CancelRotation { .. } => "cancel-rotation",
             Command::Keyring(change) => change.name(),
             Command::Variable(change) => change.name(),
+            Command::Csi(_) => "csi-volume",
             Command::Drain(change) => change.name(),
             Command::HostVolume(change) => change.name(),
             Command::Acl(change) => change.name(),
@@ -552,6 +557,9 @@ pub enum Refusal {
     /// What is not done to a node.
     #[error(transparent)]
     Drain(#[from] DrainRefusal),
+    /// Why a CSI volume was not changed.
+    #[error(transparent)]
+    Csi(#[from] crate::csi::CsiRefusal),
     /// What is not done to a host volume.
     #[error(transparent)]
     HostVolume(#[from] HostVolumeRefusal),

@@ -59,7 +59,8 @@ impl State {
     /// Whether nothing would be lost if the content were replaced: no jobs, no allocations, no deployments, no variables, no volumes. Nodes come
     /// back by themselves.
     pub fn is_empty(&self) -> bool {
-        [self.jobs.len(), self.allocs.len(), self.deployments.len(), self.variables.len(), self.host_volumes.len()] == [0; 5]
+        [self.jobs.len(), self.allocs.len(), self.deployments.len(), self.variables.len(), self.host_volumes.len(), self.csi_volumes.len()]
+            == [0; 6]
     }
 
     /// The rows of each table by its name.

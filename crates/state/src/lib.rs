@@ -28,6 +28,7 @@
 //! | [`keyring`] | root keys, and what is sealed with them |
 //! | [`variables`] | variables: small secrets under paths |
 //! | [`host_volumes`] | folders of nodes that are made through the API, and which allocation may have which |
+//! | [`csi`] | CSI volumes, their claims and attachments |
 //! | [`drain`] | nodes that take no new work, and whose work goes elsewhere |
 //! | [`disconnect`] | allocations of nodes that miss their heartbeats |
 //! | [`succession`] | what goes on until its successor has what it runs |
@@ -45,6 +46,7 @@ pub mod authorities;
 pub mod children;
 pub mod command;
 pub mod content;
+pub mod csi;
 mod declare;
 mod dependencies;
 pub mod digest;

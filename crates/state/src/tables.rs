@@ -27,6 +27,7 @@ use floe_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Job, JobKey, Namespace, Node, NodeId, ServiceRegistration, Variable,
     VariableKey, VolumeId,
     acl::{Policy, Token},
+    csi::{CsiKey, CsiVolume},
     host_volume::{HostVolume, VolumeClaim},
     job::JobSubmission,
     keyring::KeyId,
@@ -173,6 +174,12 @@ tables! {
         #[rows(SchedulerConfig, key = |_| ())]
         #[write(change = |_| Change::SchedulerConfig)]
         scheduler_config: Option<Arc<SchedulerConfig>>,
+
+        #[table(since = 13, backup = Content, redact = |rows| edit(rows, redact::csi_volume))]
+        #[topic(CsiVolumes, CsiVolume(CsiKey))]
+        #[rows(CsiVolume, key = CsiVolume::key)]
+        #[write(change = |row| Change::CsiVolume(row.key()), created = create_index)]
+        csi_volumes: Rows<CsiKey, Arc<CsiVolume>>,
 
         // New tables go above this line.
     }

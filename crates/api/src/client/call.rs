@@ -61,6 +61,8 @@ impl ApiClient {
             return self.write(http_method(spec), path, query, body).await;
         }
         let wait = parameter("index").map(|_| parameter("wait").and_then(|wait| Nanos::parse(wait).ok()).unwrap_or(MAX_WAIT).to_std());
+        // A CSI plugin has two minutes for each call, and a request may make several.
+        let wait = wait.or_else(|| spec.options.slow.then_some(std::time::Duration::from_secs(5 * 60)));
         self.send(http_method(spec), path, query, body, Some(ANSWER_TIMEOUT + wait.unwrap_or_default())).await
     }
 }

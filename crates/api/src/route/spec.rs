@@ -118,6 +118,7 @@ pub struct Options {
     pub idempotent: bool,
     pub restricted: bool,
     pub websocket: bool,
+    pub slow: bool,
     pub max_body: usize,
     pub query: &'static str,
     pub aliases: &'static [(Method, &'static str)],
@@ -130,11 +131,16 @@ impl Options {
         idempotent: false,
         restricted: false,
         websocket: false,
+        slow: false,
         max_body: crate::MAX_BODY_BYTES,
         query: "",
         aliases: &[],
     };
 
+    /// It waits for a storage provider, so clients allow it minutes.
+    pub(super) const fn slow(self) -> Self {
+        Self { slow: true, ..self }
+    }
     /// It takes `index`, `wait` and `stale`.
     pub(super) const fn blocking(self) -> Self {
         Self { blocking: true, ..self }

@@ -108,6 +108,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Scaling { command } => wait(scaling::command(&client(global)?, &command)),
         Command::Var { command } => wait(var::command(&client(global)?, &command)),
         Command::Acl { command } => wait(acl::command(&client(global)?, &command, global.namespace.as_deref())),
+        Command::Plugin { command } => wait(volume::plugin_command(&client(global)?, &command)),
         Command::Volume { command } => wait(volume::command(&client(global)?, &command)),
         Command::Server { command } => match command {
             ServerCommand::Members { json } => wait(server::members(&client(global)?, json)),

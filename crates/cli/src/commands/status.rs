@@ -14,6 +14,8 @@ const GROUPS: &[(&str, &str)] = &[
     ("evals", "eval"),
     ("deployment", "deployment"),
     ("host_volumes", "volume"),
+    ("volumes", "volume"),
+    ("plugins", "plugin"),
     ("namespaces", "namespace"),
 ];
 

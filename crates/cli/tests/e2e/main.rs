@@ -44,6 +44,7 @@ mod containers;
 mod conventions;
 mod cores;
 mod crash;
+mod csi;
 mod debugging;
 mod dev;
 mod devices;

@@ -15,7 +15,7 @@ const PORT: u16 = 8080;
 const OUTAGE: Duration = Duration::from_secs(25);
 
 /// Builds the images, which needs the machine's own network, and returns the example's directory.
-fn prepared() -> &'static str {
+pub(crate) fn prepared() -> &'static str {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/stack");
     let output = Command::new(format!("{directory}/prepare")).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

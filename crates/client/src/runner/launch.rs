@@ -164,7 +164,11 @@ async fn bring(
     super::container::apply(&mut spec, &declared, &env, &shared.node()).map_err(fatal)?;
     let selects_gpus = floe_model::container::uses_unreserved_gpus(&declared);
     let held = alloc.allocated_resources.tasks.get(task).map(|t| t.devices.clone()).unwrap_or_default();
+    let mounting = Box::pin(crate::csi::mount_volumes(shared, alloc, (&declared, &env), &mut spec, events));
+    mounting.await.map_err(|words| LaunchError { words, fatal: false })?;
+    let id = alloc.id.clone();
     let give = move |shared: &Shared, _: &str| {
+        crate::csi::prepare_plugin(shared, &id, &declared, &mut spec).map_err(fatal)?;
         secrets::filled(&spec.dirs.secrets);
         let held = if selects_gpus { devices::visible_gpus(&spec, &shared.config.cdi_folders) } else { held };
         // A driver that is just being replaced has its devices again soon.

@@ -100,6 +100,8 @@ pub(crate) struct Shared {
     pub(crate) cores: Cores,
     /// What the tasks' shims are forked from.
     pub(crate) zygote: floe_runtime::Zygote,
+    /// CSI plugins and their volumes.
+    pub(crate) csi: crate::csi::Csi,
     /// What jobs see of the node as its meta.
     pub(crate) metadata: crate::metadata::Metadata,
     /// The node's DNS server.
@@ -140,6 +142,8 @@ pub(crate) enum Event {
     PrepareFailed(String),
     /// A service could not be registered in Consul.
     RegistrationFailed(String),
+    /// An event for all tasks.
+    Noted(String),
     /// A driver tells how far it is with the start of a task.
     Told(String, String),
     /// The templates of a task have something to tell.
@@ -320,6 +324,9 @@ impl Runner {
         }
         crash::point("stop: over");
         self.ended.send_replace(true);
+        if floe_model::disconnect::group_of(&self.alloc).is_some_and(floe_model::TaskGroup::has_csi_volumes) {
+            self.shared.csi.allocation_ended();
+        }
     }
 
     /// Services and checks follow the node's addresses, attributes and metadata.
@@ -373,6 +380,7 @@ impl Runner {
                 self.prepared(Input::Prepared);
             }
             Event::RegistrationFailed(message) => self.tell(Input::RegistrationFailed(message)),
+            Event::Noted(message) => self.tell(Input::Noted(message)),
             Event::Told(task, message) => self.tell(Input::Told { task, message }),
             Event::Templates(task, news) => self.hear_of_templates(task, news),
             Event::PrepareFailed(error) => {
@@ -656,8 +664,9 @@ impl Runner {
     fn watch(&mut self, task: String, process: Arc<TaskProcess>) {
         self.running.insert(task.clone(), process.clone());
         let events = self.events.clone();
+        let (shared, alloc) = (self.shared.clone(), self.alloc.clone());
         tokio::spawn(async move {
-            let exit = launch::wait(process).await;
+            let exit = crate::csi::supervise(&shared, &alloc, &task, &process, &events, launch::wait(process.clone())).await;
             send(&events, Event::Ended(task, exit)).await;
         });
     }

@@ -6,6 +6,7 @@ mod acl;
 mod connect;
 #[cfg(test)]
 mod coverage;
+pub(crate) mod csi;
 mod group;
 mod job;
 mod network;

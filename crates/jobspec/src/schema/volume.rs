@@ -22,7 +22,7 @@ pub(super) static VOLUME: Schema = Schema {
     ..EMPTY
 };
 
-static MOUNT_OPTIONS: Schema =
+pub(super) static MOUNT_OPTIONS: Schema =
     Schema { attrs: &[attr("fs_type", "FSType", Kind::Text), attr("mount_flags", "MountFlags", Kind::Texts)], ..EMPTY };
 
 pub(super) static VOLUME_MOUNT: Schema = Schema {
@@ -76,14 +76,19 @@ static CAPABILITY: Schema = Schema {
     ..EMPTY
 };
 
-/// Sizes become bytes, and the type is the only one that there is.
+/// Sizes become bytes, and the type must be `host`.
 fn finish_host_volume(out: &mut Output, finish: &mut Finish<'_>) {
     if let Some(other) = out.remove("~type").filter(|of| of != HOST_VOLUME) {
-        finish.fault(&format!("not supported yet: type {other}: set it to \"host\""));
+        finish.fault(&format!("type {other} is not a host volume: set it to \"host\""));
     }
-    for (name, wire) in
-        [("capacity", "CapacityBytes"), ("capacity_min", "RequestedCapacityMinBytes"), ("capacity_max", "RequestedCapacityMaxBytes")]
-    {
+    let sizes =
+        [("capacity", "CapacityBytes"), ("capacity_min", "RequestedCapacityMinBytes"), ("capacity_max", "RequestedCapacityMaxBytes")];
+    sizes_to_bytes(out, finish, &sizes);
+}
+
+/// `sizes` has the name and the JSON key of each attribute.
+pub(super) fn sizes_to_bytes(out: &mut Output, finish: &mut Finish<'_>, sizes: &[(&str, &str)]) {
+    for &(name, wire) in sizes {
         let Some(size) = out.get_mut(wire) else { continue };
         match size.as_str().and_then(parse_bytes).and_then(|bytes| i64::try_from(bytes).ok()) {
             Some(bytes) => *size = bytes.into(),

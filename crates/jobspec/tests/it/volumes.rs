@@ -63,7 +63,7 @@ fn mistakes_have_their_place() {
     let said = |text: &str| parse(text, Format::Hcl2).unwrap_err();
     for (text, words) in [
         ("type = \"host\"", "name is missing"),
-        ("name = \"a\"\ntype = \"csi\"", "not supported yet: type \"csi\""),
+        ("name = \"a\"\ntype = \"csi\"", "type \"csi\" is not a host volume"),
         ("name = \"a\"\ncapacity_min = \"much\"", "capacity_min \"much\" is not a size"),
         ("name = \"a\"\npluginid = \"mkdir\"", "unknown attribute pluginid: did you mean plugin_id?"),
         ("name = \"a\"\ncapability {\n access_mode = \"writer\"\n}", "single-node-writer"),
@@ -74,4 +74,33 @@ fn mistakes_have_their_place() {
     }
     assert!(said("name = \"a\"\npluginid = \"mkdir\"").contains("volume:2"), "{}", said("name = \"a\"\npluginid = \"mkdir\""));
     assert!(parse("[]", Format::Json).unwrap_err().contains("expected a map"));
+}
+
+#[test]
+fn csi_specifications_are_parsed_and_checked() {
+    let parse = |more: &str| {
+        let text = format!("id = \"a\"\nname = \"a\"\ntype = \"csi\"\nplugin_id = \"p\"\n{more}");
+        match floe_jobspec::parse_any_volume(&ParseInput::text(&text, "volume", Format::Hcl2)).map_err(|e| e.to_string())? {
+            floe_jobspec::VolumeSpec::Csi(volume) => volume.check().map(|()| volume),
+            floe_jobspec::VolumeSpec::Host(_) => Err("a host volume".to_owned()),
+        }
+    };
+    let modes = "access_mode = \"multi-node-reader-only\"\nattachment_mode = \"block-device\"\n";
+    let topology = "topology_request {\n required {\n topology { segments { \"csi.hetzner.cloud/location\" = \"fsn1\" } }\n }\n}";
+    let volume = parse(&format!("{modes}capacity_min = \"10G\"\n{topology}")).unwrap();
+    assert_eq!((volume.min_bytes, volume.capabilities[0].attachment_mode), (10_000_000_000, AttachmentMode::BlockDevice));
+    assert_eq!(volume.requested_topologies.unwrap().required[0].segments["csi.hetzner.cloud/location"], "fsn1");
+    let context = |bytes| format!("{modes}context {{ a = \"{}\" }}", "x".repeat(bytes));
+    parse(&context(63 << 10)).unwrap();
+    for (text, words) in [
+        (String::new(), "capability is missing"),
+        ("node_id = \"n\"".to_owned(), "unknown attribute node_id"),
+        ("access_mode = \"writer\"".to_owned(), "multi-node-multi-writer"),
+        (format!("{modes}clone_id = \"a\"\nsnapshot_id = \"b\""), "mutually exclusive"),
+        (format!("{modes}capacity_min = \"2G\"\ncapacity_max = \"1G\""), "exceeds capacity_max"),
+        (context(64 << 10), "larger than 64 KiB"),
+    ] {
+        let error = parse(&text).unwrap_err();
+        assert!(error.contains(words), "{words}: {error}");
+    }
 }

@@ -18,6 +18,8 @@ pub enum Area {
     Node,
     /// How the servers agree, keys and authorities.
     Operator,
+    /// CSI plugins.
+    Plugin,
 }
 
 /// What somebody may do.
@@ -67,7 +69,9 @@ impl Rights {
                 });
                 rights.host_volumes.entry(name.clone()).or_default().extend(granted.chain(rule.capabilities.iter().copied()));
             }
-            for (area, rule) in [(Area::Agent, &rules.agent), (Area::Node, &rules.node), (Area::Operator, &rules.operator)] {
+            for (area, rule) in
+                [(Area::Agent, &rules.agent), (Area::Node, &rules.node), (Area::Operator, &rules.operator), (Area::Plugin, &rules.plugin)]
+            {
                 if let Some(level) = rule.as_ref().and_then(|AreaRule { policy, .. }| *policy) {
                     let known = rights.areas.entry(area).or_insert(level);
                     *known = if level == Level::Deny || *known == Level::Deny { Level::Deny } else { level.max(*known) };

@@ -80,6 +80,7 @@ pub fn version_13_feature(group: &TaskGroup) -> Option<&str> {
     let mut ports = group.networks.iter().flat_map(|n| n.ports());
     let features = [
         (group.networks.len() > 1, "several networks"),
+        (group.uses_csi(), "CSI"),
         (is_host && network.is_some_and(|n| n.dns.is_some() || !n.hostname.is_empty()), "dns or hostname in host mode"),
         (is_host && !cni_networks(group).is_empty(), "network_mode"),
         (!is_host && group.tasks.iter().any(|task| !is_isolated(group, task)), "network_mode"),

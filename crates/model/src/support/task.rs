@@ -62,10 +62,11 @@ pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
     vault.iter().for_each(|v| r.within("vault", |r| access_to_vault(r, v)));
     r.refuse_if(asks_consul(consul.as_ref()), "consul", "services go to the cluster's own registry");
     for (i, m) in volume_mounts.iter().enumerate() {
-        let read_only = group.volumes.get(&m.volume).is_some_and(|v| v.read_only);
+        let read_only = group.volumes.get(&m.volume).is_some_and(|v| v.read_only || v.access_mode.ends_with("reader-only"));
         r.within(labelled("volume_mount", &m.volume, i), |r| volume::mount(r, driver, read_only, m));
     }
-    r.refuse_if(csi_plugin_config.is_some(), "csi_plugin", "");
+    let has_mounts = runs_images(driver) || ["exec", "nix", "java"].contains(&driver.as_str());
+    r.refuse_if(csi_plugin_config.is_some() && !has_mounts, "csi_plugin", "a plugin needs its own file system; use docker, nix or exec");
     r.refuse_if(!kind.is_empty(), "kind", "");
     r.refuse_if(!scaling_policies.is_empty(), "scaling", "set cpu and memory");
     for (i, s) in secrets.iter().enumerate() {

@@ -1,9 +1,10 @@
-//! What floe does not act on in volumes: there are folders of nodes, and nothing else.
+//! What floe does not act on in volumes.
 
 use crate::{
+    csi::CSI,
     host_volume::AttachmentMode,
-    report::{Report, quoted},
-    volume::{HOST_VOLUME, VolumeMount, VolumeRequest},
+    report::Report,
+    volume::{VolumeMount, VolumeRequest},
 };
 
 pub(super) fn request(r: &mut Report, request: &VolumeRequest) {
@@ -20,14 +21,11 @@ pub(super) fn request(r: &mut Report, request: &VolumeRequest) {
         attachment_mode,
         mount_options,
     } = request;
-    let other = !matches!(volume_type.as_str(), "" | HOST_VOLUME);
-    r.refuse_if(
-        other,
-        &format!("type {}", quoted(volume_type)),
-        "use \"host\", with a volume of a node (floe volume create, or its configuration)",
-    );
+    if volume_type == CSI {
+        return;
+    }
     let is_block = attachment_mode == AttachmentMode::BlockDevice.as_str();
-    r.refuse_if(is_block, "attachment_mode \"block-device\"", "tasks see volumes as directories; use \"file-system\"");
+    r.refuse_if(is_block, "attachment_mode \"block-device\"", "host volumes are directories; use \"file-system\"");
     r.refuse_if(mount_options.is_some(), "mount_options", "the node has mounted it; remove it");
 }
 

@@ -118,6 +118,7 @@ fn volume(report: &mut Report, job_type: JobType, v: &VolumeRequest) {
     if volume_type == "csi" {
         report.required("access_mode", access_mode, "a CSI volume needs one");
         report.required("attachment_mode", attachment_mode, "a CSI volume needs one");
+        super::csi::request(report, v);
     } else {
         report.word("access_mode", access_mode, AccessMode::WORDS);
         let reads = access_mode == AccessMode::Reader.as_str();

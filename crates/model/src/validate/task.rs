@@ -39,6 +39,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
         // Judged with the other tasks of the group.
         after: _,
         artifacts,
+        csi_plugin_config,
         // Checked by `credentials`.
         vault: _,
         secrets: _,
@@ -47,7 +48,6 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
         // Refused by `support`; the rules come with them.
         consul: _,
         volume_mounts: _,
-        csi_plugin_config: _,
         kind: _,
         scaling_policies: _,
         actions,
@@ -94,6 +94,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
         });
     }
     volume::mounts(report, group, task);
+    csi_plugin_config.iter().for_each(|plugin| report.within("csi_plugin", |r| super::csi::plugin(r, plugin)));
 }
 
 /// The name is a directory and a part of the log files' names.

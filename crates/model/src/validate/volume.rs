@@ -33,6 +33,12 @@ fn mount(r: &mut Report, group: &TaskGroup, m: &VolumeMount, seen: &mut Vec<Path
     if destination.is_empty() || destination.contains("${") {
         return;
     }
+    if group.volumes.get(volume).is_some_and(|request| request.volume_type == crate::csi::CSI && request.is_block_device()) {
+        if !destination.starts_with("/dev/") || destination.contains("..") {
+            r.say(format_args!("destination {} of a block device must be below /dev, such as /dev/data", quoted(destination)));
+        }
+        return;
+    }
     match place(destination) {
         Err(why) => r.say(format_args!("destination {} {why}", quoted(destination))),
         Ok(place) if seen.contains(&place) => {

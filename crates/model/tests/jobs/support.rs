@@ -62,7 +62,6 @@ fn each_field_that_is_not_acted_on_is_refused_by_name() {
         ),
         ("/TaskGroups/0/Tasks/0/Vault", json!({"Env": false, "DisableFile": true, "Cluster": "x"}), t, "vault -> cluster: "),
         ("/TaskGroups/0/Tasks/0/Consul", json!({"Namespace": "x"}), t, "consul: "),
-        ("/TaskGroups/0/Tasks/0/CSIPluginConfig", json!({}), t, "csi_plugin"),
         ("/TaskGroups/0/Tasks/0/Kind", json!("x"), t, "kind"),
         ("/TaskGroups/0/Tasks/0/ScalingPolicies", json!([{}]), t, "scaling: "),
         ("/TaskGroups/0/Tasks/0/Secrets", json!([{"Name": "s", "Provider": "aws"}]), t, "secret \"s\" -> provider plugins: "),
@@ -146,7 +145,6 @@ fn what_is_not_done_with_volumes_is_refused_by_name() {
     let g = "group \"front\" -> ";
     let t = "group \"front\" -> task \"server\" -> ";
     refuses_each(&[
-        ("/TaskGroups/0/Volumes", json!({"data": {"Type": "csi"}}), g, "volume \"data\" -> type \"csi\": "),
         (
             "/TaskGroups/0/Volumes",
             json!({"data": {"AttachmentMode": "block-device"}}),
@@ -379,4 +377,11 @@ proptest! {
             prop_assert!(!line.contains(char::is_control), "{:?}", line);
         }
     }
+}
+
+#[test]
+fn a_csi_plugin_needs_a_driver_with_mounts() {
+    let plugin = ("/TaskGroups/0/Tasks/0/CSIPluginConfig", json!({"ID": "p", "Type": "node"}));
+    let refused = |driver: &str| format!("{:?}", refusals(&[plugin.clone(), ("/TaskGroups/0/Tasks/0/Driver", json!(driver))]));
+    assert!(refused("raw_exec").contains("csi_plugin") && !refused("exec").contains("csi_plugin"));
 }

@@ -46,6 +46,9 @@ pub(super) fn clone_sources(spec: &TaskSpec) -> Result<Vec<(DetachedTree, &Path)
         tree.restrict(access)?;
         trees.push((tree, destination.as_path()));
     }
+    if spec.options.host_dev && spec.is_privileged() {
+        trees.push((DetachedTree::clone_of(Path::new("/dev"))?, Path::new("/dev")));
+    }
     Ok(trees)
 }
 

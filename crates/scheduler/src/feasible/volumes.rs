@@ -20,7 +20,7 @@ pub(crate) fn own_obstacle(group: &TaskGroup, alloc: &str, node: &Node) -> Optio
 
 /// True when what keeps one allocation of the group off a node may let another one in.
 pub(crate) fn are_own(group: &TaskGroup) -> bool {
-    group.volumes.values().any(|v| v.per_alloc || v.sticky)
+    group.volumes.values().any(|v| v.per_alloc || v.sticky) || group.has_csi_volumes()
 }
 
 fn missing(request: &VolumeRequest, source: &str, node: &Node) -> Option<String> {

@@ -4,6 +4,7 @@
 mod support;
 
 mod convergence;
+mod csi;
 mod dependencies;
 mod devices;
 mod disconnect;

@@ -432,11 +432,12 @@ impl Ctx {
         self.who.has(|rights| rights.may_variable(namespace.as_str(), path, VariableCapability::List))
     }
 
-    /// Refuses a job that would have host volumes which are not for who submits it.
+    /// Refuses a job that would have volumes or plugins which are not for who submits it.
     ///
     /// # Errors
     /// With the first one.
     pub(super) fn check_mounts(&self, job: &Job) -> Result<(), Failure> {
+        super::csi::check_job(self, job)?;
         let volumes = job.task_groups.iter().flat_map(|group| group.volumes.values()).filter(|v| v.volume_type == HOST_VOLUME);
         let mut forbidden = volumes.filter(|v| !self.who.has(|rights| rights.may_mount(&v.source, v.read_only)));
         forbidden.next().map_or(Ok(()), |v| {

@@ -179,6 +179,8 @@ fn refused(refusal: &Refusal) -> Failure {
         Refusal::DeploymentNotFound(_) => Failure::not_found("deployment"),
         Refusal::Keyring(KeyringRefusal::NotFound(_)) => Failure::text(StatusCode::NOT_FOUND, refusal.to_string()),
         Refusal::Variable(VariableRefusal::Conflict { .. }) => Failure::text(StatusCode::CONFLICT, refusal.to_string()),
+        Refusal::Csi(floe_state::csi::CsiRefusal::NotFound(_)) => Failure::not_found("volume"),
+        Refusal::Csi(_) => Failure::bad(refusal),
         Refusal::HostVolume(HostVolumeRefusal::NotFound(_)) => Failure::not_found("volume"),
         Refusal::HostVolume(HostVolumeRefusal::ClaimNotFound(_)) => Failure::not_found("volume claim"),
         Refusal::Acl(AclRefusal::PolicyNotFound(_) | AclRefusal::TokenNotFound) => {

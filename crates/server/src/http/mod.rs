@@ -17,6 +17,7 @@ mod builds;
 mod checks;
 mod children;
 mod consul;
+mod csi;
 mod dependencies;
 mod deployments;
 mod eval_admin;
@@ -52,7 +53,7 @@ mod unsupported;
 mod usage;
 mod variables;
 mod viewer;
-mod volumes;
+pub(crate) mod volumes;
 mod waiting;
 
 use crate::{
@@ -163,6 +164,7 @@ async fn dispatch(agent: Agent, mut request: Request) -> Result<Response, Failur
             Failure::text(StatusCode::NOT_IMPLEMENTED, unsupported::message(request.method().as_str(), uri.path()))
         }
     })?;
+    let route = csi::refine(route, &request)?;
     let need = need_of(&route);
     // Who is well is told to everybody, also when nobody can say whose a token is.
     let who = if need.permission == Permission::Public { Who::Unknown } else { Who::asks(&agent, Shown::by(&request)).await? };

@@ -46,9 +46,10 @@ const CONTEXTS: &[Context] = &[
     Context("host_volumes", Guard::Capability(Capability::HostVolumeRead), |state, visit| {
         state.host_volumes().for_each(|v| visit(v.namespace.as_str(), v.id.as_str(), None));
     }),
-    // floe has no CSI objects, but Nomad's CLI searches them along with host volumes.
-    Context("volumes", READ_JOB, |_, _| {}),
-    Context("plugins", READ_JOB, |_, _| {}),
+    Context("volumes", Guard::Capability(Capability::CsiListVolume), |state, visit| {
+        state.csi_volumes().for_each(|v| visit(v.namespace.as_str(), &v.id, None));
+    }),
+    Context("plugins", Guard::Plugin, |state, visit| super::csi::all_plugins(state).keys().for_each(|id| visit("", id, Some(id)))),
 ];
 
 /// The objects that one request may search.

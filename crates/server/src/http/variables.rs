@@ -48,7 +48,8 @@ fn metadata(row: &Variable) -> VariableMetadata {
 /// The variables by namespace and path, without what they hold.
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let rows = |state: &State| {
-        let wanted = state.variables().filter(|v| ctx.wants_namespace(&v.key.namespace) && ctx.wants_id(&v.key.path));
+        let wanted =
+            state.variables().filter(|v| !v.key.namespace.is_empty() && ctx.wants_namespace(&v.key.namespace) && ctx.wants_id(&v.key.path));
         let wanted = wanted.filter(|v| ctx.may_list_variable(&v.key.namespace, &v.key.path));
         Ok(wanted.cloned().collect())
     };
@@ -172,7 +173,7 @@ const KEY_WAIT: Duration = Duration::from_secs(5);
 /// How often it looks.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-async fn seal(server: &Server, key: &VariableKey, items: &StringMap) -> Result<Sealed, Failure> {
+pub(super) async fn seal(server: &Server, key: &VariableKey, items: &StringMap) -> Result<Sealed, Failure> {
     let active = wait_for_key(server, |state| state.active_root_key().map(|active| active.id.clone())).await?;
     active.seal(&key.context(), &variable::pack(items)).map_err(|error| internal(error.to_string()))
 }

@@ -10,6 +10,7 @@ pub(super) enum Guard {
     Namespace,
     Node,
     NodePool,
+    Plugin,
     Variable,
     Management,
 }
@@ -33,6 +34,7 @@ impl Viewer {
             Guard::Capability(wanted) => self.who.has(|rights| rights.may(namespace, wanted)),
             Guard::Namespace => self.who.has(|rights| rights.sees_namespace(key)),
             Guard::Node => self.who.has(|rights| rights.may_area(Area::Node, Level::Read)),
+            Guard::Plugin => self.who.has(|rights| rights.may_area(Area::Plugin, Level::List)),
             Guard::NodePool => self.who.has(|rights| rights.may_pool(key, PoolCapability::Read)),
             Guard::Variable => !self.via_client && self.who.has(|rights| rights.may_variable(namespace, key, VariableCapability::List)),
             Guard::Management => !self.via_client && self.who.is_operator(),
@@ -44,9 +46,10 @@ impl Viewer {
         let missing = match guard {
             Guard::Variable | Guard::Management if self.via_client => "a server agent".to_owned(),
             Guard::Capability(wanted) if namespace == "*" && self.who.has(|rights| rights.may_anywhere(wanted)) => return Ok(()),
-            Guard::Capability(_) | Guard::Node | Guard::Management if self.sees(guard, namespace, "") => return Ok(()),
+            Guard::Capability(_) | Guard::Node | Guard::Plugin | Guard::Management if self.sees(guard, namespace, "") => return Ok(()),
             Guard::Capability(wanted) => format!("{wanted} in namespace {namespace:?}"),
             Guard::Node => "node:read".to_owned(),
+            Guard::Plugin => "plugin:list".to_owned(),
             Guard::Management => "a management token".to_owned(),
             // The rest are granted by name, so any policy may allow some.
             _ if self.who.has(|rights| *rights != Default::default()) => return Ok(()),

@@ -32,7 +32,7 @@ const TABLES: &[Table] = &[Table::HostVolumes, Table::Nodes];
 /// How long the answer waits for the node to offer what it has made.
 const OFFERED_WITHIN: Duration = Duration::from_secs(5);
 /// The most that a node answers, in bytes.
-const MAX_ANSWER_BYTES: usize = 64 << 10;
+const MAX_ANSWER_BYTES: usize = 16 << 20;
 
 impl Row for Arc<HostVolume> {
     fn key(&self) -> Key<'_> {
@@ -47,7 +47,6 @@ impl Row for Arc<VolumeClaim> {
 }
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
-    // Of other types there are none.
     let is_host = ctx.query.get("type").is_none_or(|of| of.is_empty() || of == HOST_VOLUME);
     let wants = |name: &str, value: &str| ctx.query.get(name).is_none_or(|wanted| wanted.is_empty() || wanted == value);
     let wanted = |v: &&Arc<HostVolume>| {
@@ -124,7 +123,7 @@ pub(super) async fn delete(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 }
 
 /// Goes on although nobody may wait for it any more.
-async fn finish<T: Send + 'static>(work: impl Future<Output = Result<T, Failure>> + Send + 'static) -> Result<T, Failure> {
+pub(super) async fn finish<T: Send + 'static>(work: impl Future<Output = Result<T, Failure>> + Send + 'static) -> Result<T, Failure> {
     tokio::spawn(work).await.unwrap_or_else(|error| Err(internal(error.to_string())))
 }
 
@@ -169,6 +168,7 @@ async fn make(agent: &Agent, mut wish: HostVolume) -> Result<(u64, HostVolume), 
             }
             return Err(internal(format!("node {} failed to create the volume: {why}", node.name)));
         }
+        Ok(VolumeAnswer::Csi(_)) => return Err(internal(format!("node {} returned an invalid response", node.name))),
         Err(failure) => {
             let words = "the volume may or may not have been created; it is pending: delete it, or create it again with its ID";
             return Err(internal(format!("{}: {words} {id}", failure.into_message())));
@@ -211,6 +211,7 @@ async fn remove(agent: &Agent, id: &VolumeId, force: bool) -> Result<u64, Failur
     if let Some(node) = node {
         let why = match on_node(agent, node, AskVolume::Remove((**volume).clone())).await {
             Ok(VolumeAnswer::Done(_)) => None,
+            Ok(VolumeAnswer::Csi(_)) => Some("invalid response".to_owned()),
             Ok(VolumeAnswer::Refused(why)) => Some(why),
             Err(failure) => Some(failure.into_message()),
         };
@@ -223,7 +224,7 @@ async fn remove(agent: &Agent, id: &VolumeId, force: bool) -> Result<u64, Failur
 }
 
 /// Has a node do something, be it the one in this process.
-async fn on_node(agent: &Agent, node: &Node, ask: AskVolume) -> Result<VolumeAnswer, Failure> {
+pub(crate) async fn on_node(agent: &Agent, node: &Node, ask: AskVolume) -> Result<VolumeAnswer, Failure> {
     if let Some(own) = agent.node.get().filter(|own| own.node_id() == node.id) {
         return Ok(volumes::ask(&**own, ask).await);
     }

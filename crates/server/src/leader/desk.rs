@@ -138,7 +138,7 @@ impl Desk {
                     None => room = true,
                 },
                 // What may be given out now, or goes to somebody else.
-                Change::HostVolume(_) | Change::VolumeClaim(_) => room = true,
+                Change::HostVolume(_) | Change::VolumeClaim(_) | Change::CsiVolume(_) => room = true,
                 _ => {}
             }
         }

@@ -6,6 +6,7 @@
 mod authorities;
 mod bootstrap;
 mod catalog;
+mod csi;
 mod disks;
 mod identity;
 mod join;
@@ -88,6 +89,7 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
         .route(rpc::SIGN_IDENTITY, post(identity::sign))
         .route(rpc::AUTHENTICATE, post(http::task_api::authenticate).layer(Extension(agent.clone())))
         .route(rpc::CATALOG, post(catalog::watch))
+        .route(rpc::CSI, post(csi::ask))
         .route(rpc::TURN, post(nodes::turn))
         .route(rpc::DISK, post(disks::of_previous).layer(Extension(agent.clone())))
         .route(rpc::RENEW, post(join::renew))

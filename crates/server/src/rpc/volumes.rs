@@ -18,6 +18,7 @@ pub(super) async fn here(Extension(agent): Extension<Agent>, body: Bytes) -> Res
 /// Has a node do it.
 pub(crate) async fn ask(node: &dyn NodeApi, asked: AskVolume) -> VolumeAnswer {
     let done = match asked {
+        AskVolume::Csi(call) => return VolumeAnswer::Csi(node.call_csi(*call).await),
         AskVolume::Make(volume) => node.make_volume(volume).await,
         AskVolume::Remove(volume) => node.remove_volume(volume).await.map(|()| MadeHostVolume::default()),
     };

@@ -119,6 +119,12 @@ const ACTIONS: &[(&str, &str, usize)] = &[
     ("PUT", "/v1/volume/host/register", 2),
     ("GET", "/v1/volume/host/none", 1),
     ("DELETE", "/v1/volume/host/none", 2),
+    ("GET", "/v1/volumes?type=csi", 1),
+    ("GET", "/v1/volume/csi/none", 1),
+    ("PUT", "/v1/volume/csi/none/create", 2),
+    ("DELETE", "/v1/volume/csi/none/delete", 2),
+    ("GET", "/v1/volumes/snapshot", 3),
+    ("GET", "/v1/plugins", 3),
     ("PUT", "/v1/acl/bootstrap", 3),
     ("GET", "/v1/acl/policies", 3),
     ("GET", "/v1/acl/policy/none", 3),
@@ -147,6 +153,20 @@ async fn every_action_is_for_whom_it_is_for() {
             let is_refused = answer.status == 403 && answer.text().starts_with("Permission denied");
             assert_eq!(is_refused, who < *first, "{method} {path}, asked by {who}: {} {}", answer.status, answer.text());
         }
+    }
+    world.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn csi_jobs_need_their_capabilities() {
+    let world = World::guarded(OPERATOR).await;
+    let token = world.token_with("submitter", "namespace \"default\" { capabilities = [\"submit-job\"] }").await;
+    let (mut plugin, mut user) = (web(), web());
+    plugin["TaskGroups"][0]["Tasks"][0]["CSIPluginConfig"] = json!({ "ID": "p", "Type": "node" });
+    user["TaskGroups"][0]["Volumes"] =
+        json!({ "v": { "Type": "csi", "Source": "v", "AccessMode": "single-node-writer", "AttachmentMode": "file-system" } });
+    for (job, missing) in [(plugin, "csi-register-plugin"), (user, "csi-mount-volume")] {
+        world.send_as("PUT", "/v1/jobs", &token, &json!({ "Job": job })).await.fails(403, missing);
     }
     world.end().await;
 }

@@ -7,6 +7,7 @@ mod allocs;
 mod authorities;
 mod children;
 mod collect;
+mod csi;
 mod deployments;
 mod disconnect;
 mod drain;
@@ -107,6 +108,7 @@ impl Writer<'_> {
             Command::CancelRotation { round } => self.cancel_rotation(*round),
             Command::Keyring(change) => self.keyring(change),
             Command::Variable(change) => self.variable(change),
+            Command::Csi(change) => self.csi(change),
             Command::Drain(change) => self.drain(change),
             Command::HostVolume(change) => self.host_volume(change),
             Command::Acl(change) => self.acl(change),

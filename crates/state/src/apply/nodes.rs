@@ -27,6 +27,9 @@ impl Writer<'_> {
             && old.as_ref().is_some_and(|o| o.node_resources.devices != node.node_resources.devices);
         let other_networks = self.state.cluster_version() >= super::services::DYNAMIC_SERVICES
             && old.as_ref().is_some_and(|o| floe_model::host_network::changed(o, &node));
+        // System jobs have no blocked evaluation that would wake.
+        let has_new_plugin =
+            node.csi_node_plugins.iter().any(|(id, info)| info.healthy && old.as_ref().is_some_and(|o| o.healthy_csi_plugin(id).is_none()));
         match &old {
             None => {
                 node.create_index = self.index;
@@ -60,7 +63,7 @@ impl Writer<'_> {
         if reconnects {
             return Ok(Outcome::Evals(self.eval_node_as(&id, EvalTrigger::Reconnect)));
         }
-        Ok(Outcome::Evals(if returns || other_devices || other_networks { self.eval_node(&id) } else { Vec::new() }))
+        Ok(Outcome::Evals(if returns || other_devices || other_networks || has_new_plugin { self.eval_node(&id) } else { Vec::new() }))
     }
 
     pub(super) fn update_node_status(&mut self, updates: &[NodeStatusUpdate]) -> Result<Outcome, Refusal> {

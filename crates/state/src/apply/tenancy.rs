@@ -59,6 +59,7 @@ impl Writer<'_> {
             .live_job(|job| job.namespace == *name)
             .or_else(|| state.allocs().find(|alloc| is_running(alloc)).map(|alloc| format!("allocation {}", alloc.id)))
             .or_else(|| state.variables().find(|v| v.key.namespace == *name).map(|v| format!("variable {:?}", v.key.path)))
+            .or_else(|| state.csi_volumes().find(|v| v.namespace == *name).map(|v| format!("volume {:?}", v.id)))
             .or_else(|| state.host_volumes().find(|v| v.namespace == *name).map(|v| format!("volume {:?}", v.name)));
         if let Some(user) = user {
             return Err(TenancyRefusal::InUse(object, user));

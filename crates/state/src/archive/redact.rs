@@ -168,3 +168,9 @@ fn submission(old: &JobSubmission) -> JobSubmission {
     new.variable_flags = old.variable_flags.keys().map(|name| (name.clone(), REDACTED.to_owned())).collect::<StringMap>();
     new
 }
+
+/// Hides what may hold credentials of a storage provider.
+pub(crate) fn csi_volume(volume: &mut floe_model::csi::CsiVolume) {
+    volume.redact();
+    volume.parameters.values_mut().chain(volume.context.values_mut()).for_each(hide);
+}

@@ -94,6 +94,7 @@ impl Schemas {
                 self.of::<floe_model::HostVolume>(),
                 {"type": "object", "properties": {"Allocations": self.of::<Vec<crate::types::AllocationListStub>>()}},
             ]}),
+            "CsiVolumeDetails" => json!({"allOf": [self.of::<floe_model::csi::CsiVolume>(), self.of::<crate::types::CsiVolumeStatus>()]}),
             "AllocationDetails" => json!({"allOf": [
                 self.of::<floe_model::Allocation>(),
                 {"type": "object", "properties": {

@@ -38,6 +38,8 @@ mod variables;
 #[macro_use]
 mod volumes;
 #[macro_use]
+mod csi;
+#[macro_use]
 mod children;
 #[macro_use]
 mod tenancy;
@@ -67,6 +69,7 @@ collect! {[
     events
     variables
     volumes
+    csi
     children
     tenancy
     acl

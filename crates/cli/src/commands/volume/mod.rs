@@ -1,4 +1,8 @@
-//! `floe volume ...`: folders of nodes that are made through the API.
+//! `floe volume ...`: dynamic host volumes and CSI volumes.
+
+mod csi;
+
+pub(super) use csi::plugin_command;
 
 use super::{
     resolve,
@@ -12,11 +16,13 @@ use crate::{
 use anyhow::{anyhow, bail};
 use floe_api::{
     ApiClient, Rows,
+    route::endpoint,
     types::{HostVolumeDetails, HostVolumeStub},
 };
-use floe_jobspec::{Format, ParseInput, parse_volume};
+use floe_jobspec::{Format, ParseInput, VolumeSpec, parse_any_volume, parse_volume};
 use floe_model::{
     HostVolume,
+    csi::CSI,
     host_volume::{HostVolumeState, VolumeClaim},
     volume::HOST_VOLUME,
 };
@@ -24,6 +30,8 @@ use std::{path::Path, process::ExitCode};
 
 const HCL: &str = include_str!("example.hcl");
 const JSON: &str = include_str!("example.json");
+const CSI_HCL: &str = include_str!("example.csi.hcl");
+const CSI_JSON: &str = include_str!("example.csi.json");
 
 pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyhow::Result<ExitCode> {
     match command {
@@ -31,8 +39,22 @@ pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyh
         VolumeCommand::Create(args) => put(client, "create", args).await?,
         VolumeCommand::Register(args) => put(client, "register", args).await?,
         VolumeCommand::Status(args) => status(client, args).await?,
-        VolumeCommand::Delete { volume, kind, force } => {
-            check_type(kind)?;
+        VolumeCommand::Deregister { volume, force } => {
+            let id = csi::find(client, volume).await?;
+            client.call(endpoint::DeregisterCsiVolume(id.clone()), &[("force", force.to_string())], &()).await?;
+            output::line(format!("Volume {id} is deregistered; its data is kept"));
+        }
+        VolumeCommand::Detach { volume, node } => csi::detach(client, volume, node).await?,
+        VolumeCommand::Snapshot { command } => csi::snapshot(client, command).await?,
+        VolumeCommand::Delete { volume, kind, force } if is_csi(client, kind.as_deref(), volume).await? => {
+            if *force {
+                bail!("-force is for host volumes: use floe volume deregister -force");
+            }
+            let id = csi::find(client, volume).await?;
+            client.call(endpoint::DeleteCsiVolume(id.clone()), &[], &()).await?;
+            output::line(format!("Volume {id} is deleted"));
+        }
+        VolumeCommand::Delete { volume, kind: _, force } => {
             let id = resolve::volume(client, volume).await?;
             client.delete_host_volume(&id, *force).await?;
             output::line(format!("Volume {id} is deleted"));
@@ -54,12 +76,37 @@ pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyh
 }
 
 fn check_type(kind: &str) -> anyhow::Result<()> {
-    if kind == HOST_VOLUME { Ok(()) } else { bail!("not supported yet: volumes of type {kind:?}: use type \"host\"") }
+    if [HOST_VOLUME, CSI].contains(&kind) { Ok(()) } else { bail!("unknown volume type {kind:?}: use \"host\" or \"csi\"") }
+}
+
+/// Whether `named` means a CSI volume. Without a type, a whole ID or name counts more than a prefix.
+async fn is_csi(client: &ApiClient, kind: Option<&str>, named: &str) -> anyhow::Result<bool> {
+    if let Some(kind) = kind {
+        return check_type(kind).map(|()| kind == CSI);
+    }
+    // The token may allow only one type, and an older server has no CSI.
+    let found = csi::list(client, &[("prefix", named.to_owned())]).await.unwrap_or_default();
+    if found.is_empty() {
+        return Ok(false);
+    }
+    let hosts = client.host_volumes(Rows::default(), &[]).await.unwrap_or_default();
+    let is_host = hosts.iter().any(|v| v.name == named || v.id == *named);
+    match (found.iter().any(|v| v.volume.id == named), is_host) {
+        (false, true) => Ok(false),
+        (true, false) => Ok(true),
+        (false, false) if hosts.iter().all(|v| !v.id.as_str().starts_with(named)) => Ok(true),
+        _ => bail!("{named:?} matches a host volume and a CSI volume: choose with -type"),
+    }
 }
 
 fn init(file: Option<&Path>, kind: &str, json: bool) -> anyhow::Result<()> {
     check_type(kind)?;
-    let (name, text) = if json { ("volume.host.json", JSON) } else { ("volume.host.hcl", HCL) };
+    let (name, text) = match (kind == CSI, json) {
+        (false, false) => ("volume.host.hcl", HCL),
+        (false, true) => ("volume.host.json", JSON),
+        (true, false) => ("volume.csi.hcl", CSI_HCL),
+        (true, true) => ("volume.csi.json", CSI_JSON),
+    };
     let file = file.unwrap_or(Path::new(name));
     if file.exists() {
         bail!("{} already exists: choose another file, or remove it", file.display());
@@ -70,14 +117,21 @@ fn init(file: Option<&Path>, kind: &str, json: bool) -> anyhow::Result<()> {
 }
 
 pub(super) fn specification(path: &Path) -> anyhow::Result<HostVolume> {
+    read(path, parse_volume)
+}
+
+fn read<T>(path: &Path, parse: fn(&ParseInput<'_>) -> Result<T, floe_jobspec::ParseErrors>) -> anyhow::Result<T> {
     let name = path.to_string_lossy().into_owned();
     let text = if name == "-" { standard_input()? } else { file(path)? };
     let format = if name == "-" { Format::sniff(&text) } else { Format::from_path(&name) };
-    parse_volume(&ParseInput::text(&text, &name, format)).map_err(|e| anyhow!("{e}"))
+    parse(&ParseInput::text(&text, &name, format)).map_err(|e| anyhow!("{e}"))
 }
 
 async fn put(client: &ApiClient, verb: &str, args: &VolumeFileArgs) -> anyhow::Result<()> {
-    let mut wish = specification(&args.file)?;
+    let mut wish = match read(&args.file, parse_any_volume)? {
+        VolumeSpec::Host(volume) => *volume,
+        VolumeSpec::Csi(volume) => return csi::put(client, verb, *volume, args).await,
+    };
     if let Some(id) = &args.id {
         wish.id = resolve::volume(client, id).await?.into();
     }
@@ -99,8 +153,12 @@ async fn put(client: &ApiClient, verb: &str, args: &VolumeFileArgs) -> anyhow::R
 }
 
 async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<()> {
-    check_type(&args.kind)?;
+    let kind = args.kind.as_deref();
+    kind.map(check_type).transpose()?;
     if let Some(volume) = &args.volume {
+        if is_csi(client, kind, volume).await? {
+            return csi::status(client, volume, args).await;
+        }
         let found = client.host_volume(&resolve::volume(client, volume).await?).await?;
         if args.json {
             return output::json(&found);
@@ -112,12 +170,34 @@ async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<(
         Some(node) => resolve::node(client, node).await?.id.to_string(),
         None => String::new(),
     };
+    let on_node = [("node_id", node.clone())];
+    if kind == Some(CSI) {
+        anyhow::ensure!(args.node_pool.is_none(), "-node-pool is for host volumes");
+        let found = csi::list(client, &on_node).await?;
+        if args.json {
+            return output::json(&found);
+        }
+        if found.is_empty() {
+            output::line("No CSI volumes found")
+        } else {
+            csi::print_list(client, &found)
+        }
+        return Ok(());
+    }
     let wanted = [("node_id", node.as_str()), ("node_pool", args.node_pool.as_deref().unwrap_or_default())];
     let found = client.host_volumes(Rows::default(), &wanted).await?;
     if args.json {
         return output::json(&found);
     }
-    list(client, &found, args.verbose);
+    let others =
+        if kind.is_none() && args.node_pool.is_none() { csi::list(client, &on_node).await.unwrap_or_default() } else { Vec::new() };
+    if others.is_empty() || !found.is_empty() {
+        list(client, &found, args.verbose);
+    }
+    if !others.is_empty() {
+        output::title("CSI Volumes");
+        csi::print_list(client, &others);
+    }
     Ok(())
 }
 
@@ -199,5 +279,13 @@ mod tests {
             volume
         });
         assert_eq!(hcl, json);
+    }
+
+    #[test]
+    fn the_csi_examples_are_equal_and_valid() {
+        let parse = |text, format| parse_any_volume(&ParseInput::text(text, "example", format)).unwrap();
+        let hcl = parse(CSI_HCL, Format::Hcl2);
+        assert_eq!(hcl, parse(CSI_JSON, Format::Json));
+        assert!(matches!(hcl, VolumeSpec::Csi(volume) if volume.check().is_ok()));
     }
 }

@@ -1,0 +1,133 @@
+//! The node's records of its claims, and their release.
+//!
+//! A claim is released once its allocation has ended here. The records cover mounts that the servers have revoked; the servers' list covers
+//! claims without a record, as after a reboot.
+
+use super::{
+    Csi,
+    grpc::{CALL_TIMEOUT, call, unless_gone},
+    proto, staging_name, target_name,
+};
+use crate::{keeper::Registry, runner::Shared};
+use floe_api::rpc::{ClaimRequest, CsiAnswer, CsiClaim, CsiError};
+use futures::{StreamExt, stream::FuturesUnordered};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    io::{self, ErrorKind},
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+/// How often a node with plugins compares its claims with the servers', and so retries failed releases.
+const COMPARE_EVERY: Duration = Duration::from_secs(5);
+
+/// A claim for which the plugin may have mounted something.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    pub(super) claim: CsiClaim,
+    pub(super) is_mounted: bool,
+}
+
+fn failed(what: &str, path: &Path, error: &io::Error) -> CsiError {
+    CsiError::refused(format!("{what} {}: {error}", path.display()))
+}
+
+impl Csi {
+    fn record_path(&self, claim: &CsiClaim) -> PathBuf {
+        self.root.join("claims").join(target_name(&claim.key, &claim.alloc))
+    }
+
+    pub(super) fn records(&self) -> Vec<Record> {
+        let files = fs::read_dir(self.root.join("claims")).into_iter().flatten().flatten();
+        files.filter_map(|file| serde_json::from_slice(&fs::read(file.path()).ok()?).ok()).collect()
+    }
+
+    /// The caller holds the volume's lock.
+    pub(super) fn save(&self, record: &Record) -> Result<(), CsiError> {
+        let (path, draft) = (self.record_path(&record.claim), self.root.join(staging_name(&record.claim.key)));
+        let write = || {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(self.root.join("claims"))?;
+            fs::write(&draft, serde_json::to_vec(record)?)?;
+            fs::rename(&draft, &path)
+        };
+        write().map_err(|error| failed("write", &path, &error))
+    }
+
+    /// Unpublishes the volume, and unstages it if no other allocation has it.
+    async fn unmount(&self, claim: &CsiClaim) -> Result<(), CsiError> {
+        let _turn = self.lock("node", &claim.key).await;
+        if claim.attachment.is_none() && !self.record_path(claim).exists() {
+            return Ok(());
+        }
+        let plugin = self.healthy(&claim.plugin_id, |info| info.node.is_some())?;
+        let mut steps = vec![("Node/NodeUnpublishVolume", target_name(&claim.key, &claim.alloc))];
+        let is_shared = self.records().iter().any(|other| other.claim.key == claim.key && other.claim.alloc != claim.alloc);
+        if !is_shared && !plugin.staging_path(&claim.key).is_empty() {
+            steps.push(("Node/NodeUnstageVolume", staging_name(&claim.key)));
+        }
+        for (method, name) in steps {
+            let request = proto::NodeUnmount { volume_id: claim.external_id.clone(), path: plugin.path(&name) };
+            unless_gone(call(&plugin.socket, method, &request, CALL_TIMEOUT).await)?;
+            // Never recursive. It fails on a mount point, so a plugin's false success does not release the volume.
+            let path = self.mounts_dir(&claim.plugin_id).join(name);
+            let removed = fs::remove_dir(&path)
+                .or_else(|error| if error.kind() == ErrorKind::NotADirectory { fs::remove_file(&path) } else { Err(error) });
+            if let Some(error) = removed.err().filter(|error| error.kind() == ErrorKind::ResourceBusy) {
+                return Err(failed("the plugin left a mount at", &path, &error));
+            }
+        }
+        match fs::remove_file(self.record_path(claim)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(failed("remove", &self.record_path(claim), &error)),
+            _ => Ok(()),
+        }
+    }
+}
+
+async fn release(shared: &Shared, claim: CsiClaim) -> (String, Result<(), CsiError>) {
+    let name = target_name(&claim.key, &claim.alloc);
+    let released = async {
+        shared.csi.unmount(&claim).await?;
+        shared.link.csi(ClaimRequest::Release(claim.alloc.clone(), claim.key.clone())).await.map(drop)
+    };
+    let context = |error: CsiError| CsiError::refused(format!("volume {:?} of allocation {}: {error}", claim.key.1, claim.alloc));
+    (name, released.await.map_err(context))
+}
+
+/// Releases the claims of allocations that do not run here, each on its own so that a hanging call delays no other volume.
+pub(crate) async fn release_ended(shared: Arc<Shared>, registry: Registry) {
+    let (mut running, mut busy, mut errors) = (FuturesUnordered::new(), BTreeSet::new(), BTreeMap::new());
+    let csi = &shared.csi;
+    loop {
+        let mut claims: Vec<CsiClaim> = csi.records().into_iter().map(|record| record.claim).collect();
+        let is_idle = claims.is_empty() && !csi.has_plugins();
+        if !is_idle && let Ok(CsiAnswer::Claims(listed)) = shared.link.csi(ClaimRequest::List).await {
+            claims.extend(listed);
+        }
+        claims.retain(|claim| registry.get(&claim.alloc).is_none_or(|entry| entry.runner.has_ended()));
+        for claim in claims.into_iter().filter(|claim| busy.insert(target_name(&claim.key, &claim.alloc))) {
+            running.push(release(&shared, claim));
+        }
+        let mut pause = std::pin::pin!(tokio::time::sleep(COMPARE_EVERY));
+        loop {
+            tokio::select! {
+                Some((name, result)) = running.next() => {
+                    busy.remove(&name);
+                    let Err(error) = result else {
+                        errors.remove(&name);
+                        continue;
+                    };
+                    if errors.insert(name, error.clone()).as_ref() != Some(&error) {
+                        tracing::warn!(%error, "failed to release a CSI volume; retrying");
+                    }
+                }
+                () = csi.changed.notified() => break,
+                () = &mut pause, if !is_idle => break,
+            }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Unary gRPC calls over a plugin's Unix socket. Each call has its own connection, and dropping the future cancels it.
+
+use bytes::{BufMut, Bytes};
+use floe_api::rpc::CsiError;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{HeaderMap, Request};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use prost::Message;
+use std::{
+    os::{fd::AsRawFd, unix::fs::OpenOptionsExt},
+    path::Path,
+    time::Duration,
+};
+
+/// How long a plugin may take for a volume operation.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// The largest response; gRPC's own default.
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+/// How much of a plugin's error message is kept.
+const MAX_MESSAGE_BYTES: usize = 1_024;
+/// The status codes, by number.
+const CODES: &str = "OK Canceled Unknown InvalidArgument DeadlineExceeded NotFound AlreadyExists PermissionDenied ResourceExhausted \
+                     FailedPrecondition Aborted OutOfRange Unimplemented Internal Unavailable DataLoss Unauthenticated";
+
+/// A failed call.
+#[derive(Debug)]
+pub(super) struct Status {
+    method: &'static str,
+    pub(super) code: &'static str,
+    message: String,
+}
+
+impl From<Status> for CsiError {
+    fn from(Status { method, code, message }: Status) -> Self {
+        let in_doubt = ["Canceled", "Unknown", "DeadlineExceeded", "Aborted", "Internal", "Unavailable", "DataLoss"].contains(&code);
+        CsiError { message: format!("{} failed: {code}: {message}", method.rsplit('/').next().unwrap_or(method)), in_doubt }
+    }
+}
+
+/// Treats a missing volume or snapshot as success, for calls that remove something.
+pub(super) fn unless_gone(result: Result<super::proto::Empty, Status>) -> Result<(), CsiError> {
+    match result {
+        Err(status) if status.code != "NotFound" => Err(status.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Calls a method such as `Node/NodeGetInfo`.
+pub(super) async fn call<R: Message + Default>(
+    socket: &Path,
+    method: &'static str,
+    request: &impl Message,
+    timeout: Duration,
+) -> Result<R, Status> {
+    let failed = |code, message| Status { method, code, message };
+    let (metadata, body) = match tokio::time::timeout(timeout, exchange(socket, method, request.encode_to_vec(), timeout)).await {
+        Ok(Ok(response)) => response,
+        Ok(Err(error)) => return Err(failed("Unavailable", floe_errors::chain(&*error))),
+        Err(_) => return Err(failed("DeadlineExceeded", format!("the plugin did not respond within {timeout:?}"))),
+    };
+    let text = |name: &str| metadata.get(name).map(|value| percent_encoding::percent_decode(value.as_bytes()).decode_utf8_lossy());
+    let code = text("grpc-status").and_then(|code| CODES.split(' ').nth(code.parse().ok()?)).unwrap_or("Unknown");
+    if code != "OK" {
+        let mut message = text("grpc-message").unwrap_or_default().replace(char::is_control, " ");
+        message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
+        return Err(failed(code, message));
+    }
+    match body.split_first_chunk::<5>() {
+        Some(([0, ..], message)) => R::decode(message).map_err(|error| failed("Internal", error.to_string())),
+        _ => Err(failed("Internal", "the response has no uncompressed message".to_owned())),
+    }
+}
+
+/// The response's headers with its trailers, and its body.
+async fn exchange(
+    socket: &Path,
+    method: &str,
+    message: Vec<u8>,
+    timeout: Duration,
+) -> Result<(HeaderMap, Bytes), Box<dyn std::error::Error + Send + Sync>> {
+    // The task owns the directory, so a link is not followed. The descriptor also avoids the length limit of socket paths.
+    let held = std::fs::File::options().read(true).custom_flags(nix::libc::O_PATH | nix::libc::O_NOFOLLOW).open(socket);
+    let held = held.map_err(|error| format!("open csi.sock in the task's mount_dir: {error}"))?;
+    let stream = tokio::net::UnixStream::connect(format!("/proc/self/fd/{}", held.as_raw_fd())).await?;
+    let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+    tokio::spawn(connection);
+    let mut frame = vec![0];
+    frame.put_u32(u32::try_from(message.len())?);
+    frame.extend(message);
+    let request = Request::post(format!("http://localhost/csi.v1.{method}"))
+        .header("content-type", "application/grpc")
+        .header("te", "trailers")
+        .header("grpc-timeout", format!("{}m", timeout.as_millis()))
+        .body(Full::new(Bytes::from(frame)))?;
+    let (mut head, body) = sender.send_request(request).await?.into_parts();
+    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?;
+    head.headers.extend(body.trailers().cloned().unwrap_or_default());
+    Ok((head.headers, body.to_bytes()))
+}

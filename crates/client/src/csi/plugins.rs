@@ -1,0 +1,190 @@
+//! Plugin tasks: what they get mounted, and their health as the node reports it.
+
+use super::{Csi, Plugin, grpc::call, proto};
+use crate::{
+    clock,
+    runner::{Event, Shared},
+};
+use floe_api::rpc::CsiError;
+use floe_model::{
+    Allocation, Node, Task,
+    csi::{CsiControllerInfo, CsiInfo, CsiNodeInfo, Topology},
+    disconnect::group_of,
+    validate::mount_place,
+    volume::TaskCsiPluginConfig,
+};
+use floe_runtime::{TaskProcess, TaskSpec, Volume};
+use std::{
+    collections::BTreeMap,
+    fs,
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{sync::mpsc, time::Instant};
+
+const SOCKET_DIR: &str = "csi";
+const SOCKET: &str = "csi.sock";
+/// How long a plugin may take to respond to a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time between probes of a plugin that has been healthy. Probes may cost requests to the provider.
+const PROBE_EVERY: Duration = Duration::from_secs(30);
+
+/// Gives a plugin task its socket directory and, if it mounts volumes, the shared directory and the node's devices.
+pub(crate) fn prepare_plugin(shared: &Shared, alloc: &floe_model::AllocId, task: &Task, spec: &mut TaskSpec) -> Result<(), String> {
+    let Some(config) = &task.csi_plugin_config else { return Ok(()) };
+    let directory = |path: PathBuf, mode| {
+        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
+        let made = made.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(mode))).and_then(|()| path.canonicalize());
+        made.map_err(|error| format!("csi_plugin: create {}: {error}", path.display()))
+    };
+    let source = directory(shared.paths.alloc(alloc).task(&task.name).join(SOCKET_DIR), 0o777)?;
+    // Not every plugin removes the socket of its previous run.
+    drop(fs::remove_file(source.join(SOCKET)));
+    let destination = mount_place(&config.mount_dir)?;
+    spec.env.entry("CSI_ENDPOINT".to_owned()).or_insert_with(|| format!("unix://{}", destination.join(SOCKET).display()));
+    spec.volumes.push(Volume { source, destination, read_only: false, follows_node: false });
+    if task.is_csi_node_plugin() {
+        let source = directory(shared.csi.mounts_dir(&config.id), 0o700)?;
+        floe_runtime::share_mount(&source).map_err(|error| floe_errors::chain(&error))?;
+        let destination = mount_place(&config.stage_publish_base_dir)?;
+        spec.options.shared_mounts.push(destination.clone());
+        spec.volumes.push(Volume { source, destination, read_only: false, follows_node: true });
+        spec.options.host_dev = true;
+    }
+    Ok(())
+}
+
+/// Lists a plugin in the node until it is dropped.
+struct Listing<'a> {
+    shared: &'a Shared,
+    key: (floe_model::AllocId, String),
+}
+
+impl Listing<'_> {
+    fn set(&self, plugin: Option<Plugin>) {
+        let mut plugins = self.shared.csi.plugins();
+        match plugin {
+            Some(plugin) => plugins.insert(self.key.clone(), plugin),
+            None => plugins.remove(&self.key),
+        };
+        // During an update a node may run a plugin twice; a healthy one comes last, and so wins.
+        let mut sorted: Vec<&Plugin> = plugins.values().collect();
+        sorted.sort_by_key(|plugin| plugin.info.healthy);
+        let all_but = |excluded: &str| -> BTreeMap<String, CsiInfo> {
+            sorted.iter().filter(|p| p.plugin_type != excluded).map(|p| (p.info.plugin_id.clone(), p.info.clone())).collect()
+        };
+        let (csi_controller_plugins, csi_node_plugins) = (all_but("node"), all_but("controller"));
+        self.shared.node.send_modify(|node| *node = Arc::new(Node { csi_controller_plugins, csi_node_plugins, ..(**node).clone() }));
+        self.shared.csi.changed.notify_one();
+    }
+}
+
+impl Drop for Listing<'_> {
+    fn drop(&mut self) {
+        self.set(None);
+    }
+}
+
+/// Waits for a task's exit, and meanwhile probes it if it is a plugin.
+pub(crate) async fn supervise<T>(
+    shared: &Shared,
+    alloc: &Allocation,
+    task: &str,
+    process: &Arc<TaskProcess>,
+    events: &mpsc::Sender<Event>,
+    exit: impl Future<Output = T>,
+) -> T {
+    let mut exit = std::pin::pin!(exit);
+    if let Some(config) = group_of(alloc).and_then(|group| group.task(task)?.csi_plugin_config.as_ref()) {
+        // Boxed, so that other tasks do not carry its size.
+        tokio::select! {
+            status = &mut exit => return status,
+            () = Box::pin(monitor(shared, alloc, task, config, events)) => {}
+        }
+        let process = process.clone();
+        tokio::task::spawn_blocking(move || process.kill_all());
+    }
+    exit.await
+}
+
+/// Keeps the plugin's health in the node. Returns only if it does not become healthy within its `health_timeout`.
+async fn monitor(shared: &Shared, alloc: &Allocation, task: &str, config: &TaskCsiPluginConfig, events: &mpsc::Sender<Event>) {
+    let listing = Listing { shared, key: (alloc.id.clone(), task.to_owned()) };
+    let mut plugin = Plugin {
+        info: CsiInfo { plugin_id: config.id.clone(), alloc_id: alloc.id.clone(), ..CsiInfo::default() },
+        plugin_type: config.plugin_type.clone(),
+        socket: shared.paths.alloc(&alloc.id).task(task).join(SOCKET_DIR).join(SOCKET),
+        base_dir: mount_place(&config.stage_publish_base_dir).unwrap_or_default(),
+    };
+    let (deadline, mut was_healthy) = (Instant::now() + config.health_timeout.to_std(), false);
+    let mut pause = Duration::from_millis(25);
+    loop {
+        let result = probe(&mut plugin).await;
+        let description = result.as_ref().map_or_else(ToString::to_string, |()| "healthy".to_owned());
+        if description != plugin.info.health_description {
+            (plugin.info.healthy, plugin.info.update_time) = (result.is_ok(), clock::now());
+            plugin.info.health_description.clone_from(&description);
+            listing.set(Some(plugin.clone()));
+            if was_healthy || result.is_ok() {
+                let state = if result.is_ok() { description.clone() } else { format!("unhealthy: {description}") };
+                drop(events.send(Event::Noted(format!("CSI plugin {:?} is {state}", config.id))).await);
+            }
+        }
+        was_healthy |= result.is_ok();
+        if !was_healthy && Instant::now() >= deadline {
+            let message = format!("CSI plugin {:?} did not become healthy within {}: {description}", config.id, config.health_timeout);
+            drop(events.send(Event::Noted(message)).await);
+            return;
+        }
+        pause = (pause * 2).min(Duration::from_secs(if was_healthy { 5 } else { 1 }));
+        tokio::time::sleep(if result.is_ok() { PROBE_EVERY } else { pause }).await;
+    }
+}
+
+/// Checks the plugin's health, and reads its capabilities the first time.
+async fn probe(plugin: &mut Plugin) -> Result<(), CsiError> {
+    let socket = &plugin.socket;
+    let response: proto::ProbeResponse = ask(socket, "Identity/Probe").await?;
+    if response.ready.is_some_and(|ready| !ready.value) {
+        return Err(CsiError::refused("the plugin reports that it is not ready"));
+    }
+    if plugin.info.controller.is_some() || plugin.info.node.is_some() {
+        return Ok(());
+    }
+    let about: proto::PluginInfo = ask(socket, "Identity/GetPluginInfo").await?;
+    let mut info = CsiInfo { provider: about.name, provider_version: about.vendor_version, ..plugin.info.clone() };
+    if plugin.plugin_type != "node" {
+        let has = capabilities(socket, "Controller/ControllerGetCapabilities").await?;
+        let [creates, attaches, snapshots, lists_snapshots, clones, attaches_read_only, expands] =
+            [1, 2, 5, 6, 7, 8, 9].map(|n| has.contains(&n));
+        info.controller = Some(CsiControllerInfo { creates, attaches, snapshots, lists_snapshots, clones, attaches_read_only, expands });
+    }
+    if plugin.plugin_type != "controller" {
+        let has = capabilities(socket, "Node/NodeGetCapabilities").await?;
+        let [stages, expands] = [1, 3].map(|n| has.contains(&n));
+        let proto::NodeInfo { node_id, max_volumes, topology } = ask(socket, "Node/NodeGetInfo").await?;
+        let topology = Topology { segments: topology.unwrap_or_default().segments };
+        info.node = Some(CsiNodeInfo { id: node_id, max_volumes, topology, stages, expands });
+    }
+    plugin.info = info;
+    Ok(())
+}
+
+async fn ask<R: prost::Message + Default>(socket: &Path, method: &'static str) -> Result<R, CsiError> {
+    Ok(call(socket, method, &proto::Empty {}, PROBE_TIMEOUT).await?)
+}
+
+/// The numbers of a service's RPC capabilities.
+async fn capabilities(socket: &Path, method: &'static str) -> Result<Vec<i32>, CsiError> {
+    let response: proto::Capabilities = ask(socket, method).await?;
+    Ok(response.capabilities.into_iter().filter_map(|capability| Some(capability.rpc?.value)).collect())
+}
+
+impl Csi {
+    /// Whether any plugin task runs.
+    pub(super) fn has_plugins(&self) -> bool {
+        !self.plugins().is_empty()
+    }
+}

@@ -1,0 +1,80 @@
+//! Nodes claim, list and release CSI volumes. Any server responds.
+
+use super::{Failure, Members, decode, encode, nodes::speaks_for, unavailable};
+use crate::{Server, ServerError, csi::with_secrets};
+use axum::{Extension, body::Bytes, extract::State as Shared, http::StatusCode};
+use floe_api::rpc::{AskCsi, ClaimRequest, CsiAnswer, CsiClaim};
+use floe_model::{
+    AllocId, NodeId,
+    csi::{AttachmentState, CsiUse},
+    disconnect::group_of,
+};
+use floe_rpc::Caller;
+use floe_state::{Change, State, Topic, csi::CsiAction};
+use std::time::Duration;
+
+/// How long a claim waits for the volume before the node is told why.
+const CLAIM_WAIT: Duration = Duration::from_secs(2);
+
+pub(super) async fn ask(Shared(members): Shared<Members>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Vec<u8>, Failure> {
+    let (server, AskCsi { node_id, request }) = (&members.server, decode(&body)?);
+    speaks_for(&caller, &node_id)?;
+    let state = server.consensus().linearizable().await.map_err(unavailable)?;
+    let mut claims = Vec::new();
+    match request {
+        ClaimRequest::Claim(alloc, label) => return encode(&claim(server, &state, &node_id, alloc, label).await?),
+        ClaimRequest::Release(alloc, key) => {
+            if state.csi_volume(&key).is_some_and(|volume| volume.attachments.contains_key(&node_id)) {
+                server.propose(CsiAction::Release { node: node_id, alloc }.on(key)).await.map_err(unavailable)?;
+            }
+        }
+        ClaimRequest::List => {
+            for (volume, attachment) in state.csi_volumes().filter_map(|volume| Some((volume, volume.attachments.get(&node_id)?))) {
+                claims.extend(attachment.claims.keys().map(|alloc| CsiClaim::of(volume, attachment, alloc)));
+            }
+        }
+    }
+    encode(&CsiAnswer::Claims(claims))
+}
+
+async fn claim(server: &Server, state: &State, node: &NodeId, id: AllocId, label: String) -> Result<CsiAnswer, Failure> {
+    let alloc = state.alloc(&id).filter(|alloc| alloc.node_id == *node && alloc.holds_resources());
+    let wanted = alloc.and_then(|alloc| CsiUse::of(group_of(alloc)?.volumes.get(&label)?, &alloc.namespace, &alloc.name));
+    let wanted = wanted.ok_or_else(|| (StatusCode::FORBIDDEN, format!("allocation {id} does not use this volume on this node")))?;
+    let mut changes = server.consensus().subscribe(vec![Topic::Row(Change::CsiVolume(wanted.key.clone()))]);
+    let deadline = tokio::time::Instant::now() + CLAIM_WAIT;
+    loop {
+        let answer = match step(server, node, &wanted, (&id, &label)).await {
+            Ok(answer) => answer,
+            Err(ServerError::Refused(refusal)) => CsiAnswer::Waiting(refusal.to_string()),
+            Err(error) => return Err(unavailable(error)),
+        };
+        if matches!(answer, CsiAnswer::Granted(_)) || !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(_))) {
+            return Ok(answer);
+        }
+    }
+}
+
+/// Proposes what brings the claim closer to being granted.
+async fn step(server: &Server, node: &NodeId, wanted: &CsiUse, (alloc, label): (&AllocId, &str)) -> Result<CsiAnswer, ServerError> {
+    let (state, waiting) = (server.view(), |why: &str| Ok(CsiAnswer::Waiting(why.to_owned())));
+    let Some(volume) = state.csi_volume(&wanted.key) else { return waiting("it is not created or registered") };
+    match volume.attachments.get(node).filter(|attachment| attachment.claims.contains_key(alloc)) {
+        Some(attachment) if attachment.state == AttachmentState::Attached => match with_secrets(server, &state, volume).await {
+            Ok(volume) => Ok(CsiAnswer::Granted(Box::new((volume, attachment.clone())))),
+            Err(error) => waiting(&error.message),
+        },
+        Some(attachment) if !attachment.error.is_empty() => waiting(&attachment.error),
+        Some(_) => waiting("the controller is attaching it"),
+        None => {
+            let Some((holder, why)) = state.csi_holder(volume, wanted, node) else {
+                server.propose(CsiAction::Claim { alloc: alloc.clone(), label: label.to_owned() }.on(volume.key())).await?;
+                return waiting("the controller is attaching it");
+            };
+            if volume.attachments.get(holder).is_some_and(|attachment| state.can_fence(holder, attachment)) {
+                server.propose(CsiAction::Revoke { node: holder.clone(), force: false }.on(volume.key())).await?;
+            }
+            waiting(&format!("it {why}"))
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! CSI volumes: commands, and which allocation may have which volume.
+//!
+//! An attachment is recorded before the storage provider hears of it, and removed after the provider has detached it. A claim is granted
+//! only if it conflicts with no recorded attachment, which is what keeps a single-node volume on one node.
+
+use crate::{State, host_volumes::Seeker};
+use floe_model::{
+    AllocId, Allocation, Node, NodeId, Sealed, StringMap, VariableKey,
+    csi::{AttachmentState, CsiAttachment, CsiKey, CsiUse, CsiVolume},
+    ids::short,
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// The first cluster version with CSI.
+pub const CSI_VOLUMES: u32 = 13;
+/// The most CSI volumes in a cluster.
+pub const MAX_CSI_VOLUMES: usize = 16_384;
+
+/// See [`crate::Command::Csi`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct CsiChange {
+    /// The volume's namespace.
+    pub namespace: floe_model::Namespace,
+    /// Its ID.
+    pub id: String,
+    /// What to do.
+    pub action: CsiAction,
+}
+
+/// A change to one volume.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the variants describe their fields")]
+pub enum CsiAction {
+    /// Creates or updates the row, with its secrets encrypted for [`secrets_key`]. Attachments are kept.
+    Put { volume: Box<CsiVolume>, secrets: Option<Sealed> },
+    /// Stops new claims of an unused volume, before the provider deletes it.
+    Close,
+    /// Removes the row. `force` drops the attachments of terminal allocations.
+    Remove { force: bool },
+    /// An allocation claims the volume that its group requests under `label`.
+    Claim { alloc: AllocId, label: String },
+    /// A node has unmounted the volume for an allocation.
+    Release { node: NodeId, alloc: AllocId },
+    /// Drops the claims of a node that has not released them. Without `force`, only if [`State::can_fence`].
+    Revoke { node: NodeId, force: bool },
+    /// The controller's response for the attachment with this create index, which was in `state`.
+    Report { node: NodeId, create_index: u64, state: AttachmentState, context: StringMap, error: String },
+}
+
+impl CsiAction {
+    /// The command that applies it to a volume.
+    pub fn on(self, (namespace, id): CsiKey) -> crate::Command {
+        crate::Command::Csi(Box::new(CsiChange { namespace, id, action: self }))
+    }
+}
+
+/// Why a volume was not changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum CsiRefusal {
+    /// No such volume.
+    #[error("CSI volume {0:?} not found")]
+    NotFound(String),
+    /// The volume, and what prevents the change.
+    #[error("CSI volume {0:?} {1}")]
+    Conflict(String, String),
+}
+
+/// The variable that holds a volume's secrets, so that key rotation covers them. No request can name the empty namespace.
+pub fn secrets_key((namespace, id): &CsiKey) -> VariableKey {
+    VariableKey { namespace: floe_model::Namespace::default(), path: format!("csi/{namespace}/{id}") }
+}
+
+fn uses(alloc: &Allocation) -> Vec<CsiUse> {
+    alloc.job.as_deref().map(|job| CsiUse::all(job, alloc)).unwrap_or_default()
+}
+
+/// Whether an attachment on some node excludes a use on `node`.
+fn excludes((holder, attachment): (&NodeId, &CsiAttachment), wanted: &CsiUse, node: &NodeId) -> bool {
+    let is_detaching = attachment.state == AttachmentState::Detaching;
+    // The claims of a fenced node are gone, but its tasks may write until the provider has detached the volume.
+    let writes = is_detaching || attachment.claims.values().any(|writes| *writes);
+    (is_detaching && holder == node) || wanted.conflicts(attachment.capability, writes, holder == node)
+}
+
+impl State {
+    /// The volume, if it exists.
+    pub fn csi_volume(&self, key: &CsiKey) -> Option<&Arc<CsiVolume>> {
+        self.csi_volumes.get(key)
+    }
+
+    /// All CSI volumes, by namespace and ID.
+    pub fn csi_volumes(&self) -> impl Iterator<Item = &Arc<CsiVolume>> {
+        self.csi_volumes.values()
+    }
+
+    /// Whether a controller of the plugin attaches volumes to nodes.
+    pub fn csi_plugin_attaches(&self, plugin: &str) -> bool {
+        self.nodes().filter_map(|node| node.csi_controller_plugins.get(plugin)?.controller.as_ref()).any(|info| info.attaches)
+    }
+
+    /// An allocation that needs the volume, whether or not it has claimed it yet.
+    pub(crate) fn csi_user(&self, key: &CsiKey) -> Option<&Arc<Allocation>> {
+        self.allocs().find(|alloc| alloc.holds_resources() && uses(alloc).iter().any(|used| used.key == *key))
+    }
+
+    fn is_silent(&self, node: &NodeId) -> bool {
+        self.node(node).is_none_or(|node| node.status.is_unreachable())
+    }
+
+    /// Whether the controller may take the volume from a node: the node is unreachable, and its allocations are lost.
+    pub fn can_fence(&self, node: &NodeId, attachment: &CsiAttachment) -> bool {
+        attachment.by_controller
+            && attachment.state != AttachmentState::Detaching
+            && self.is_silent(node)
+            && attachment.claims.keys().all(|id| self.alloc(id).is_none_or(|alloc| !alloc.holds_resources()))
+    }
+
+    /// The node whose attachment prevents a claim, and a description.
+    pub fn csi_holder<'v>(&self, volume: &'v CsiVolume, wanted: &CsiUse, node: &NodeId) -> Option<(&'v NodeId, String)> {
+        let (holder, attachment) = volume.attachments.iter().find(|entry| excludes(*entry, wanted, node))?;
+        let name = self.node(holder).map_or(holder.as_str(), |node| node.name.as_str());
+        let why = match attachment.claims.keys().next() {
+            Some(_) if self.is_silent(holder) && !attachment.by_controller => {
+                format!(
+                    "is held by unreachable node {name}, and its plugin cannot detach it: power that node off, then run floe volume detach"
+                )
+            }
+            Some(alloc) => format!("is claimed by allocation {} on node {name}", short(alloc.as_str())),
+            None if attachment.error.is_empty() => format!("is being detached from node {name}"),
+            None => format!("is being detached from node {name}: {}", attachment.error),
+        };
+        Some((holder, why))
+    }
+
+    /// Why a new allocation cannot have its CSI volumes on `node`, given a plan's placements and stops.
+    pub fn csi_obstacle(
+        &self,
+        who: Seeker<'_>,
+        node: &Node,
+        placed: &[Allocation],
+        is_stopped: &dyn Fn(&AllocId) -> bool,
+    ) -> Option<String> {
+        let wanted: Vec<CsiUse> = who.group.volumes.values().filter_map(|v| CsiUse::of(v, &who.job.namespace, who.name)).collect();
+        if wanted.is_empty() {
+            return None;
+        }
+        // Another job's allocation on another node is seen once it has claimed. If two race, the later claim waits.
+        let attachments = wanted.iter().filter_map(|used| self.csi_volume(&used.key)).flat_map(|volume| volume.attachments.values());
+        let claimants = attachments.flat_map(|attachment| attachment.claims.keys()).filter_map(|id| self.alloc(id));
+        let job = who.job.key();
+        let live = claimants.chain(self.allocs_of_job(&job)).chain(self.allocs_of_node(&node.id));
+        let live = live.filter(|alloc| !alloc.is_terminal() && !is_stopped(&alloc.id)).map(|alloc| (&alloc.node_id, uses(alloc)));
+        let placed = placed.iter().map(|alloc| (&alloc.node_id, CsiUse::all(alloc.job.as_deref().unwrap_or(who.job), alloc)));
+        let others: Vec<(bool, CsiUse)> =
+            live.chain(placed).flat_map(|(at, uses)| uses.into_iter().map(move |used| (*at == node.id, used))).collect();
+        let here: BTreeSet<&CsiKey> =
+            others.iter().filter(|(is_here, _)| *is_here).map(|(_, used)| used).chain(&wanted).map(|u| &u.key).collect();
+        wanted.iter().find_map(|used| {
+            let why = self.csi_volume_obstacle(used, node, &others, &here)?;
+            Some(format!("CSI volume {:?} {why}", used.key.1))
+        })
+    }
+
+    fn csi_volume_obstacle(&self, wanted: &CsiUse, node: &Node, others: &[(bool, CsiUse)], here: &BTreeSet<&CsiKey>) -> Option<String> {
+        let Some(volume) = self.csi_volume(&wanted.key).filter(|volume| volume.is_ready()) else {
+            return Some("is not created or registered".to_owned());
+        };
+        if !volume.allows(wanted.capability) {
+            return Some(format!("has no capability {} with {}", wanted.capability.access_mode, wanted.capability.attachment_mode));
+        }
+        let Some(plugin) = node.healthy_csi_plugin(&volume.plugin_id) else {
+            return Some(format!("needs a healthy node plugin {:?}", volume.plugin_id));
+        };
+        if !volume.is_accessible_from(plugin) {
+            return Some("is not accessible from the node's topology".to_owned());
+        }
+        let count = here.iter().filter_map(|key| self.csi_volume(key)).filter(|other| other.plugin_id == volume.plugin_id).count();
+        if usize::try_from(plugin.max_volumes).is_ok_and(|max| max > 0 && count > max) {
+            return Some(format!("would exceed the plugin's limit of {} volumes per node", plugin.max_volumes));
+        }
+        if others.iter().any(|(is_here, other)| other.key == wanted.key && wanted.conflicts(other.capability, other.writes, *is_here)) {
+            return Some(format!("is in use, and {} does not allow sharing it", wanted.capability.access_mode));
+        }
+        // Without a replacement, the lost allocation runs on when its node returns.
+        let is_stuck =
+            |entry: (&NodeId, &CsiAttachment)| !entry.1.by_controller && self.is_silent(entry.0) && excludes(entry, wanted, &node.id);
+        volume.attachments.iter().any(is_stuck).then(|| "is held by an unreachable node (see floe volume detach)".to_owned())
+    }
+
+    /// Whether an allocation runs a node plugin that still has volumes to unmount or detach.
+    pub fn serves_csi_volumes(&self, alloc: &Allocation) -> bool {
+        let tasks = floe_model::disconnect::group_of(alloc).into_iter().flat_map(|group| &group.tasks);
+        let mut plugins = tasks.filter(|task| task.is_csi_node_plugin()).filter_map(|task| task.csi_plugin_config.as_ref());
+        plugins.any(|plugin| self.csi_volumes().any(|v| v.plugin_id == plugin.id && v.attachments.contains_key(&alloc.node_id)))
+    }
+}
