@@ -378,11 +378,17 @@ impl Builder<'_> {
         Ok(())
     }
 
+    /// Whether the tree shows its files' owners on disk. With the host's users it needs no map, and must get none: a bind mount that a CSI
+    /// plugin makes from a mapped mount could not be mapped for another task.
+    pub(super) fn map_ids(&self, tree: &DetachedTree) -> Result<bool, SystemError> {
+        Ok(!self.spec.has_own_users() || tree.map_ids(self.user_namespace.as_fd())?)
+    }
+
     /// Mounts through the id map where the file system can do that. Tells whether it could.
     pub(super) fn writable(&self, host: &Path, container: &Path, access: Access) -> Result<bool, SystemError> {
         let tree = DetachedTree::clone_of(host)?;
         tree.restrict(access)?;
-        let mapped = tree.map_ids(self.user_namespace.as_fd())?;
+        let mapped = self.map_ids(&tree)?;
         self.attach(tree, host, container)?;
         Ok(mapped)
     }

@@ -9,7 +9,7 @@ use crate::spec::{Bind, TaskSpec};
 use crate::volumes::{Volume, open_volume};
 use nix::mount::MsFlags;
 use std::fs;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 
 /// What a job has mounted.
@@ -71,7 +71,7 @@ impl Builder<'_> {
         let tree = DetachedTree::clone_of(&path_of(&held))?;
         tree.restrict(Access { read_only: volume.read_only, no_exec: false })?;
         // Unmapped, all of it would belong to nobody, and what the task writes to somebody else. What everybody may read can still be read.
-        if !tree.map_ids(self.user_namespace.as_fd())? && !volume.read_only && self.spec.has_own_users() {
+        if !self.map_ids(&tree)? && !volume.read_only {
             return Err(StartError::VolumeOwners(name()));
         }
         self.make_mount_point(&volume.destination, true)?;

@@ -207,7 +207,8 @@ fn offers_network(network: &NetworkResource, node: &Node) -> bool {
 /// What the scheduler does not place yet. Such jobs are refused when they are registered; this keeps one that came in all the same
 /// (from a newer server) from being placed as if it had not asked.
 fn unsupported(group: &TaskGroup) -> Option<String> {
-    group.volumes.values().any(|v| v.volume_type != "host").then(|| "not supported yet: volumes other than host volumes".to_owned())
+    let is_unknown = group.volumes.values().any(|v| !["host", "csi"].contains(&v.volume_type.as_str()));
+    is_unknown.then(|| "not supported yet: volumes other than host and CSI volumes".to_owned())
 }
 
 #[cfg(test)]
@@ -380,8 +381,8 @@ mod tests {
     #[test]
     fn what_is_not_placed_yet_is_said() {
         let mut j = job();
-        let request = VolumeRequest { volume_type: "csi".to_owned(), ..VolumeRequest::default() };
+        let request = VolumeRequest { volume_type: "other".to_owned(), ..VolumeRequest::default() };
         j.task_groups[0].volumes.insert("v".to_owned(), request);
-        assert_eq!(obstacle(&j, &node()).unwrap(), "not supported yet: volumes other than host volumes");
+        assert_eq!(obstacle(&j, &node()).unwrap(), "not supported yet: volumes other than host and CSI volumes");
     }
 }

@@ -126,7 +126,9 @@ impl<'w> Provider<'w> {
 /// A world's mounts are private, so agents make each plugin's directory a shared mount, which stays. A volume's mount must not.
 fn unmount_plugin_directories() {
     let mounts = fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
-    for point in mounts.lines().filter_map(|line| line.split(' ').nth(4)).filter(|point| point.contains("/csi/")) {
+    for point in
+        mounts.lines().filter_map(|line| line.split(' ').nth(4)).filter(|point| point.starts_with("/run/") && point.contains("/csi/"))
+    {
         assert!(point.ends_with("/mounts/disks"), "{point} is still mounted");
         nix::mount::umount(point).unwrap();
     }
