@@ -47,13 +47,33 @@ pub enum VolumeSpec {
 /// As [`parse_volume`].
 pub fn parse_any_volume(input: &ParseInput<'_>) -> Result<VolumeSpec, ParseErrors> {
     let mut is_csi = false;
+    let source = if input.format == Format::Hcl2 { maps_as_attributes(input.source) } else { input.source.to_owned() };
+    let as_csi = &ParseInput { source: &source, ..input.clone() };
     // The type selects the schema, so it is read first, whatever else is wrong.
-    drop(parse_with::<Json>(input, &CSI_VOLUME_FILE, &mut |body| {
+    drop(parse_with::<Json>(as_csi, &CSI_VOLUME_FILE, &mut |body| {
         is_csi = body
             .attribute("type")
             .is_some_and(|kind| matches!(&kind.value, crate::value::Value::Text(text) if **text == *floe_model::csi::CSI));
     }));
-    if is_csi { parse(input, &CSI_VOLUME_FILE).map(VolumeSpec::Csi) } else { parse(input, &HOST_VOLUME_FILE).map(VolumeSpec::Host) }
+    if is_csi { parse(as_csi, &CSI_VOLUME_FILE).map(VolumeSpec::Csi) } else { parse(input, &HOST_VOLUME_FILE).map(VolumeSpec::Host) }
+}
+
+/// Turns `segments {` and the like into `segments = {`. Nomad reads these files as HCL1, where such blocks have quoted keys and commas.
+fn maps_as_attributes(source: &str) -> String {
+    let mut out = String::with_capacity(source.len());
+    let (mut in_string, mut is_escaped) = (false, false);
+    for c in source.chars() {
+        if c == '{' && !in_string {
+            let word = out.trim_end_matches([' ', '\t']).rsplit([' ', '\t', '\n', '{']).next().unwrap_or_default();
+            if ["segments", "secrets", "parameters", "context"].contains(&word) {
+                out.push_str("= ");
+            }
+        }
+        in_string = c != '\n' && in_string != (c == '"' && !is_escaped);
+        is_escaped = c == '\\' && !is_escaped;
+        out.push(c);
+    }
+    out
 }
 
 /// Parses what a policy says. Whether that makes sense is for [`Rules::check`] to say.

@@ -166,7 +166,10 @@ async fn csi_jobs_need_their_capabilities() {
     user["TaskGroups"][0]["Volumes"] =
         json!({ "v": { "Type": "csi", "Source": "v", "AccessMode": "single-node-writer", "AttachmentMode": "file-system" } });
     for (job, missing) in [(plugin, "csi-register-plugin"), (user, "csi-mount-volume")] {
-        world.send_as("PUT", "/v1/jobs", &token, &json!({ "Job": job })).await.fails(403, missing);
+        world
+            .send_as("PUT", "/v1/jobs", &token, &json!({ "Job": job }))
+            .await
+            .fails(403, &format!("Permission denied: this needs {missing} in namespace \"default\""));
     }
     world.end().await;
 }
