@@ -44,6 +44,9 @@ fn tried(pointer: &str, value: Value) -> Result<Job, String> {
     if let Some((network, _)) = pointer.split_once("/CNI/") {
         set(&mut json, &format!("{network}/Mode"), json!("cni/test"));
     }
+    if let Some((volume, _)) = pointer.split_once("/MountOptions") {
+        set(&mut json, &format!("{volume}/Type"), json!("csi"));
+    }
     let mut job = wire::from_value::<Job>(json).map_err(|e| e.to_string())?.value;
     canonicalize(&mut job);
     Ok(job)
