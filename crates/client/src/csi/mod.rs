@@ -34,12 +34,15 @@ use std::{
 };
 use tokio::sync::{Notify, OwnedMutexGuard};
 
+/// By CSI service and volume.
+type Locks = BTreeMap<(&'static str, CsiKey), Weak<tokio::sync::Mutex<()>>>;
+
 /// The node's plugins and volumes.
 pub(crate) struct Csi {
     root: PathBuf,
     /// By allocation and task.
     plugins: Mutex<BTreeMap<(AllocId, String), Plugin>>,
-    locks: Mutex<BTreeMap<(&'static str, CsiKey), Weak<tokio::sync::Mutex<()>>>>,
+    locks: Mutex<Locks>,
     /// Wakes [`release_ended`].
     changed: Notify,
 }
