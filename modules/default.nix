@@ -14,5 +14,6 @@
     ./network.nix
     ./checks.nix
     ./gpu.nix
+    ./hetzner-csi.nix
   ];
 }

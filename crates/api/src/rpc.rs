@@ -19,6 +19,7 @@
 //! | [`DISK`] | [`FetchDisk`] | an archive of folders, as a stream; 409 while there is none yet |
 //! | [`DISK_HERE`] + allocation (GET), by a server | nothing | the same |
 //! | [`VOLUME`], by a server | [`AskVolume`] | [`VolumeAnswer`] |
+//! | [`CSI`] | [`AskCsi`] | [`CsiAnswer`] |
 //! | [`DESIRED`] | [`WatchDesired`] | a stream of frames, each [`Desired`] |
 //! | [`VALUES`] | [`AskValues`] | [`Values`] |
 //! | [`CATALOG`] | [`WatchCatalog`] | a stream of frames, each [`CatalogFrame`](floe_model::service::feed::CatalogFrame) |
@@ -35,6 +36,7 @@
 mod catalog;
 mod connect;
 mod enroll;
+mod csi;
 mod identity;
 mod ingress;
 mod values;
@@ -44,6 +46,7 @@ use bytes::{Buf, Bytes, BytesMut};
 pub use catalog::{AwaitWithdrawal, CATALOG, CATALOG_APPLIED, CatalogApplied, WITHDRAWAL_WAIT_MS, WITHDRAWN, WatchCatalog};
 pub use connect::{CONNECT, MAY_CONNECT, MayConnect};
 pub use enroll::{ENROLL, Enroll};
+pub use csi::{AskCsi, CSI, ClaimRequest, CsiAnswer, CsiCall, CsiClaim, CsiError, CsiOperation, CsiReply};
 use floe_model::{AllocId, Allocation, HostVolume, Node, NodeId, alloc::AllocUpdate};
 pub use identity::{AUTHENTICATE, SIGN_IDENTITY, SignIdentity, SignedIdentity};
 pub use ingress::{INGRESS, IngressCertificate, IngressState, SyncIngress};
@@ -127,6 +130,8 @@ pub enum AskVolume {
     Make(HostVolume),
     /// Remove it.
     Remove(HostVolume),
+    /// Call a CSI plugin.
+    Csi(Box<CsiCall>),
 }
 
 /// See [`VOLUME`].
@@ -134,6 +139,8 @@ pub enum AskVolume {
 pub enum VolumeAnswer {
     /// It is done.
     Done(MadeHostVolume),
+    /// The result of a CSI call.
+    Csi(Result<CsiReply, CsiError>),
     /// The node says no.
     Refused(String),
 }

@@ -5,6 +5,7 @@ mod allocation;
 mod auth;
 mod batch;
 pub mod consul;
+mod csi;
 mod identity;
 mod node;
 mod operator;
@@ -20,6 +21,7 @@ pub use auth::{
     OneTimeTokenExchangeResponse, OneTimeTokenResponse,
 };
 pub use batch::{JobDispatchRequest, JobDispatchResponse, SchedulerConfigResponse, SchedulerUpdateResponse};
+pub use csi::{CsiPlugin, CsiSnapshots, CsiVolumeDetails, CsiVolumeStatus, CsiVolumes};
 pub use identity::{JsonWebKey, JsonWebKeySet, OidcDiscovery};
 pub use node::NodeDetails;
 pub use operator::{AutopilotConfig, MonitorFrame, Worker, WorkerConfig, Workers};

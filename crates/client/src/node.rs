@@ -212,6 +212,7 @@ impl Client {
         let cores = Cores::new(node.borrow().node_resources.cpu.reservable_cpu_cores.clone(), !config.reserve.cores.is_empty());
         let zygote = floe_runtime::Zygote::new(&config.exe, paths.shims());
         let shared = Arc::new(Shared {
+            csi: crate::csi::Csi::new(&config.network.netns_dir, &memory.identity.node_id),
             config,
             node,
             host_volumes,
@@ -287,6 +288,7 @@ impl Client {
         };
         tasks.spawn(keeper.run(stop.clone()));
         tasks.spawn(crate::networking::monitor(shared.clone(), registry.clone(), stop.clone()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(crate::csi::release_ended(shared.clone(), registry.clone())));
         tasks.spawn(crate::disk_monitor::keep_watch(shared.clone(), registry.clone(), stop.clone()));
         tasks.spawn(crate::disk_monitor::keep_room(shared.clone(), registry.clone(), stop.clone()));
         if let Ok(images) = &shared.images {

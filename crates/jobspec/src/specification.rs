@@ -20,7 +20,7 @@ use crate::{
     },
     nix,
     nix_places::Places,
-    schema::{ACL_POLICY_FILE, HOST_VOLUME_FILE, Schema},
+    schema::{ACL_POLICY_FILE, HOST_VOLUME_FILE, Schema, csi::CSI_VOLUME_FILE},
     tree::Body,
 };
 
@@ -30,6 +30,50 @@ use crate::{
 /// All mistakes that can be found at once, each with its place.
 pub fn parse_volume(input: &ParseInput<'_>) -> Result<HostVolume, ParseErrors> {
     parse(input, &HOST_VOLUME_FILE)
+}
+
+/// A volume specification of either type.
+#[derive(Clone, Debug, PartialEq)]
+pub enum VolumeSpec {
+    /// `type = "host"`, the default.
+    Host(Box<HostVolume>),
+    /// `type = "csi"`.
+    Csi(Box<floe_model::csi::CsiVolume>),
+}
+
+/// Parses the specification of a host volume or a CSI volume.
+///
+/// # Errors
+/// As [`parse_volume`].
+pub fn parse_any_volume(input: &ParseInput<'_>) -> Result<VolumeSpec, ParseErrors> {
+    let mut is_csi = false;
+    let source = if input.format == Format::Hcl2 { maps_as_attributes(input.source) } else { input.source.to_owned() };
+    let as_csi = &ParseInput { source: &source, ..input.clone() };
+    // The type selects the schema, so it is read first, whatever else is wrong.
+    drop(parse_with::<Json>(as_csi, &CSI_VOLUME_FILE, &mut |body| {
+        is_csi = body
+            .attribute("type")
+            .is_some_and(|kind| matches!(&kind.value, crate::value::Value::Text(text) if **text == *floe_model::csi::CSI));
+    }));
+    if is_csi { parse(as_csi, &CSI_VOLUME_FILE).map(VolumeSpec::Csi) } else { parse(input, &HOST_VOLUME_FILE).map(VolumeSpec::Host) }
+}
+
+/// Turns `segments {` and the like into `segments = {`. Nomad reads these files as HCL1, where such blocks have quoted keys and commas.
+fn maps_as_attributes(source: &str) -> String {
+    let mut out = String::with_capacity(source.len());
+    let (mut in_string, mut is_escaped) = (false, false);
+    for c in source.chars() {
+        if c == '{' && !in_string {
+            let word = out.trim_end_matches([' ', '\t']).rsplit([' ', '\t', '\n', '{']).next().unwrap_or_default();
+            if ["segments", "secrets", "parameters", "context"].contains(&word) {
+                out.push_str("= ");
+            }
+        }
+        in_string = c != '\n' && in_string != (c == '"' && !is_escaped);
+        is_escaped = c == '\\' && !is_escaped;
+        out.push(c);
+    }
+    out
 }
 
 /// Parses what a policy says. Whether that makes sense is for [`Rules::check`] to say.
@@ -58,12 +102,21 @@ pub fn parse_node_pools(input: &ParseInput<'_>) -> Result<Vec<floe_model::tenanc
 }
 
 fn parse<T: DeserializeOwned>(input: &ParseInput<'_>, schema: &'static Schema) -> Result<T, ParseErrors> {
+    parse_with(input, schema, &mut |_| {})
+}
+
+/// `inspect` sees the body before it is converted.
+fn parse_with<T: DeserializeOwned>(
+    input: &ParseInput<'_>,
+    schema: &'static Schema,
+    inspect: &mut dyn FnMut(&Body),
+) -> Result<T, ParseErrors> {
     let input = &ParseInput { source: input.source.strip_prefix('\u{feff}').unwrap_or(input.source), ..input.clone() };
     let evaluated = if input.format == Format::Nix { Some(nix::evaluate(input)?.0) } else { None };
     let mut sources = Sources::default();
     sources.add(input.name, input.source);
     let mut faults = Faults::default();
-    let found = read(input, evaluated.as_ref(), schema, &mut faults);
+    let found = read(input, evaluated.as_ref(), schema, &mut faults, inspect);
     match faults.take(found) {
         Some(found) if faults.is_empty() => Ok(found),
         _ => {
@@ -80,6 +133,7 @@ fn read<T: DeserializeOwned>(
     evaluated: Option<&Json>,
     schema: &'static Schema,
     faults: &mut Faults,
+    inspect: &mut dyn FnMut(&Body),
 ) -> Fallible<T> {
     if input.source.len() > input.limits.source_bytes {
         return Err(Fault::fatal(&At::File(0), format!("the file has more than {} bytes, the limit", input.limits.source_bytes)));
@@ -93,6 +147,7 @@ fn read<T: DeserializeOwned>(
         }
         (None, _) => (hcl_body(&cx, input.source, faults)?, Syntax::Hcl),
     };
+    inspect(&body);
     let out = Converter { syntax, faults }.body(schema, &body);
     wire::from_value::<T>(Json::Object(out)).map(|decoded| decoded.value).map_err(|e| Fault::new(&At::File(0), e.to_string()))
 }

@@ -29,6 +29,7 @@ use floe_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Job, JobKey, Namespace, Node, NodeId, ServiceRegistration, Variable,
     VariableKey, VolumeId,
     acl::{AclRole, AuthMethod, BindingRule, Policy, Token},
+    csi::{CsiKey, CsiVolume},
     host_volume::{HostVolume, VolumeClaim},
     job::JobSubmission,
     keyring::KeyId,
@@ -202,6 +203,12 @@ tables! {
         #[table(since = 13, backup = Excluded, redact = clear)]
         #[rows(Lock, key = |row| row.key.clone())]
         variable_locks: Rows<VariableKey, Arc<Lock>>,
+
+        #[table(since = 13, backup = Content, redact = |rows| edit(rows, redact::csi_volume))]
+        #[topic(CsiVolumes, CsiVolume(CsiKey))]
+        #[rows(CsiVolume, key = CsiVolume::key)]
+        #[write(change = |row| Change::CsiVolume(row.key()), created = create_index)]
+        csi_volumes: Rows<CsiKey, Arc<CsiVolume>>,
 
         // New tables go above this line.
     }

@@ -119,6 +119,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::AgentInfo(output) => wait(inspect::agent_info(&client(global)?, output.json)),
         Command::Check(args) => wait(inspect::check(&client(global)?, &args)),
         Command::Monitor(args) => wait(inspect::monitor(&client(global)?, &args)),
+        Command::Plugin { command } => wait(volume::plugin_command(&client(global)?, &command)),
         Command::Volume { command } => wait(volume::command(&client(global)?, &command)),
         Command::Server { command } => match command {
             ServerCommand::Members { json } => wait(server::members(&client(global)?, json)),

@@ -188,6 +188,8 @@ fn refused(refusal: &Refusal) -> Failure {
         }
         Refusal::Auth(AuthRefusal::NotFound(_)) => Failure::text(StatusCode::NOT_FOUND, refusal.to_string()),
         Refusal::Auth(AuthRefusal::OneTimeInvalid) => Failure::text(StatusCode::FORBIDDEN, refusal.to_string()),
+        Refusal::Csi(floe_state::csi::CsiRefusal::NotFound(_)) => Failure::not_found("volume"),
+        Refusal::Csi(_) => Failure::bad(refusal),
         Refusal::HostVolume(HostVolumeRefusal::NotFound(_)) => Failure::not_found("volume"),
         Refusal::HostVolume(HostVolumeRefusal::ClaimNotFound(_)) => Failure::not_found("volume claim"),
         Refusal::Acl(AclRefusal::PolicyNotFound(_) | AclRefusal::TokenNotFound) => {

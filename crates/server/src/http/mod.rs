@@ -20,6 +20,7 @@ mod builds;
 mod checks;
 mod children;
 mod consul;
+mod csi;
 mod dependencies;
 mod deployments;
 mod eval_admin;
@@ -61,7 +62,7 @@ mod unsupported;
 mod usage;
 mod variables;
 mod viewer;
-mod volumes;
+pub(crate) mod volumes;
 mod waiting;
 mod workers;
 
@@ -179,6 +180,7 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
             Failure::text(StatusCode::NOT_IMPLEMENTED, unsupported::message(request.method().as_str(), uri.path()))
         }
     })?;
+    let route = csi::refine(route, &request)?;
     record.route(&route);
     let need = need_of(&route);
     // Who is well is told to everybody, also when nobody can say whose a token is.

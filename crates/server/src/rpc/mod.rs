@@ -7,6 +7,7 @@ mod authorities;
 mod bootstrap;
 mod catalog;
 mod connect;
+mod csi;
 mod disks;
 mod enroll;
 mod identity;
@@ -98,6 +99,7 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
         .route(rpc::INGRESS, post(ingress::sync))
         .route(rpc::MAY_CONNECT, post(connect::may_connect))
         .merge(connect::router(&agent))
+        .route(rpc::CSI, post(csi::ask))
         .route(rpc::TURN, post(nodes::turn))
         .route(rpc::DISK, post(disks::of_previous).layer(Extension(agent.clone())))
         .route(rpc::RENEW, post(join::renew))

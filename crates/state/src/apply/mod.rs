@@ -8,6 +8,7 @@ mod auth;
 mod authorities;
 mod children;
 mod collect;
+mod csi;
 mod deployments;
 mod disconnect;
 mod drain;
@@ -109,6 +110,7 @@ impl Writer<'_> {
             Command::CancelRotation { round } => self.cancel_rotation(*round),
             Command::Keyring(change) => self.keyring(change),
             Command::Variable(change) => self.variable(change),
+            Command::Csi(change) => self.csi(change),
             Command::Drain(change) => self.drain(change),
             Command::HostVolume(change) => self.host_volume(change),
             Command::Acl(change) => self.acl(change),
