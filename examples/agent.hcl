@@ -125,6 +125,26 @@ server {
 #     username        = "" # Basic authentication, in place of token_file
 #     password_file   = ""
 #   }
+#   # For the policies of node pools (docs/guide/node-autoscaling.md).
+#   hcloud {
+#     address    = "https://api.hetzner.cloud/v1"
+#     token_file = "/run/secrets/hcloud"
+#     ca_file    = ""
+#   }
+#   scaling "workers" {
+#     min = 0
+#     max = 5
+#     policy {
+#       check "placements" {
+#         query = "nodes-needed"
+#         strategy "pass-through" {
+#         }
+#       }
+#       target "exec" {
+#         command = "/usr/local/bin/machines"
+#       }
+#     }
+#   }
 # }
 
 # Key-encryption keys encrypt the root keys in the Raft log and in snapshots (docs/guide/key-encryption-keys.md).

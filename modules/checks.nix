@@ -188,6 +188,9 @@ in
       (check (
         cfg.autoscaler.prometheus.address != null || !cfg.autoscaler.enable -> server.enable
       ) "autoscaler" "is for servers: set services.floe.server.enable, or remove it")
+      (check (
+        cfg.autoscaler.hcloud.tokenFile != null -> server.enable
+      ) "autoscaler.hcloud.tokenFile" "is for servers: set services.floe.server.enable, or remove it")
       (check (bucket.name != null -> bucket.region != null) "snapshots.bucket.region"
         "is missing: if the provider has no regions, use the name that it documents, often us-east-1"
       )

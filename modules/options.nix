@@ -389,6 +389,9 @@ in
         default = true;
         description = "Whether the leader applies the scaling policies of jobs. Set it to false on all servers to use an external autoscaler.";
       };
+      hcloud.tokenFile =
+        maybe runtimeFile "/run/secrets/hcloud"
+          "File containing the Hetzner Cloud API token for node autoscaling. The address and the policies go into {option}`services.floe.settings.autoscaler`.";
       prometheus = {
         address =
           maybe types.nonEmptyStr "https://prometheus.example:9090"

@@ -31,6 +31,7 @@ let
     autoscaler = {
       # The agent's own default needs no word.
       enabled = if cfg.autoscaler.enable then null else false;
+      hcloud.token_file = credential "hcloud-token" cfg.autoscaler.hcloud.tokenFile;
       prometheus = {
         inherit (cfg.autoscaler.prometheus) address;
         token_file = credential "prometheus-token" cfg.autoscaler.prometheus.tokenFile;

@@ -39,6 +39,7 @@ let
     ++ optional "s3-key-id" cfg.snapshots.bucket.accessKeyIdFile
     ++ optional "s3-key" cfg.snapshots.bucket.secretAccessKeyFile
     ++ optional "prometheus-token" cfg.autoscaler.prometheus.tokenFile
+    ++ optional "hcloud-token" cfg.autoscaler.hcloud.tokenFile
   );
 
   # Nothing that a server does needs more than its state, its sockets and its secrets.

@@ -350,6 +350,8 @@ in
               secretAccessKeyFile = "/run/secrets/s3-key";
             };
           };
+          autoscaler.hcloud.tokenFile = "/run/secrets/hcloud";
+          settings.autoscaler.hcloud.address = "http://127.0.0.1:1/v1";
           autoscaler.prometheus = {
             address = "https://prometheus.example";
             tokenFile = "/run/secrets/prometheus";
@@ -369,6 +371,10 @@ in
           advertise.rpc = "192.0.2.1:14647";
           autoscaler = {
             enabled = "nothing";
+            hcloud = {
+              address = "http://127.0.0.1:1/v1";
+              token_file = "/run/credentials/floe.service/hcloud-token";
+            };
             prometheus = {
               address = "https://prometheus.example";
               token_file = "/run/credentials/floe.service/prometheus-token";
@@ -591,6 +597,10 @@ in
     a-clients-autoscaler = {
       module = both client { autoscaler.enable = false; };
       says = "services.floe.autoscaler: is for servers";
+    };
+    a-hetzner-token-on-a-client = {
+      module = both client { autoscaler.hcloud.tokenFile = "/run/secrets/hcloud"; };
+      says = "services.floe.autoscaler.hcloud.tokenFile: is for servers";
     };
     a-token-for-no-prometheus = {
       module = both server { autoscaler.prometheus.tokenFile = "/run/secrets/prometheus"; };

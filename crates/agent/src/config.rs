@@ -18,6 +18,7 @@ mod keyring;
 mod logs;
 mod nomad;
 mod place;
+mod pool_scaling;
 mod review;
 mod snapshot;
 mod sockaddr;

@@ -10,9 +10,13 @@
 //! The check that wants most wins, so that no check takes away what another one needs. What was seen is kept here alone: a new leader begins to look anew. When
 //! a count was changed is in the state, so a group rests for its cooldown also then.
 
+pub mod machines;
+pub mod pools;
+pub mod schedule;
+
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobKey, Nanos, TaskGroup, Timestamp,
-    scaling::{Check, Policy, Query, Step, Strategy},
+    scaling::{Check, Policy, PoolMetric, Query, Step, Strategy},
     validate::MAX_JOB_COUNT,
 };
 use floe_state::State;
@@ -94,8 +98,8 @@ impl Autoscaler {
                 let key = (job.key(), group.name.clone());
                 let known = watched.remove(&key);
                 let rests = known.as_ref().is_some_and(|w| (w.last_look..w.last_look.plus(policy.interval)).contains(&now));
-                let mut known =
-                    known.unwrap_or_else(|| Watched { last_look: now, count: 0, since: now, seen: BTreeMap::new(), troubled: 0 });
+                let mut known = known.unwrap_or_else(|| Watched::new(now));
+                let policy = if rests { policy } else { schedule::in_effect(policy, now) };
                 if !rests && has_begun(view, job, group, &policy) {
                     known.last_look = now;
                     due.push(Due { job: job.clone(), group: group.name.clone(), policy });
@@ -114,26 +118,7 @@ impl Autoscaler {
         let watched = self.watched.get_mut(&(key.clone(), due.group.clone()));
         let (Some(group), Some(watched)) = (job.and_then(|job| job.group(&due.group)), watched) else { return Verdict::Stay };
         let count = i64::from(group.count());
-        if watched.count != count || watched.since > now {
-            (watched.count, watched.since, watched.seen) = (count, now, BTreeMap::new());
-        }
-        let mut wishes = Wishes::default();
-        let mut troubles = Vec::new();
-        for (check, found) in due.policy.checks.iter().zip(found) {
-            let mut wish = None;
-            if let Some(value) = found.value {
-                let seen = watched.remember(check, value, now);
-                // What was not seen for so long might have wanted more.
-                let is_full = now.since(watched.since) >= Nanos(check.window.0 - due.policy.interval.0);
-                wish = wanted(&check.strategy, count, &seen).filter(|wish| *wish > count || is_full || !check.strategy.follows_target());
-            }
-            if let Some(why) = &found.trouble {
-                wish = Some(wish.unwrap_or(count).max(count));
-                troubles.push(format!("check {:?}: {why}", check.name));
-            }
-            let sees = found.value.map(|value| format!("check {:?} measured {}", check.name, figure(value)));
-            wishes.add(check, wish, sees.unwrap_or_default());
-        }
+        let Vote { count: wanted, why, troubles } = watched.vote(&due.policy, count, found, now);
         watched.troubled = if troubles.is_empty() { 0 } else { watched.troubled.saturating_add(1) };
         // What is over at the next look is not worth a word.
         let news = watched.troubled == 2;
@@ -141,7 +126,6 @@ impl Autoscaler {
         if due.policy.needs_all_checks && !troubles.is_empty() || rests(view, &key, group, &due.policy, now) {
             return stays();
         }
-        let (wanted, why) = wishes.strongest(count);
         let (min, max) = group.scaling_bounds();
         let allowed = wanted.clamp(min, max.max(min));
         if allowed == count {
@@ -165,7 +149,50 @@ fn rests(view: &State, key: &JobKey, group: &TaskGroup, policy: &Policy, now: Ti
     cools || view.deployments_of_job(key).any(|deployment| deployment.is_active())
 }
 
+/// The count that a policy's checks agree on.
+struct Vote {
+    count: i64,
+    why: String,
+    /// The errors of checks.
+    troubles: Vec<String>,
+}
+
 impl Watched {
+    fn new(now: Timestamp) -> Self {
+        Watched { last_look: now, count: 0, since: now, seen: BTreeMap::new(), troubled: 0 }
+    }
+
+    /// Adds the samples in `found`, which are in the order of the checks and were taken at `count`.
+    fn vote(&mut self, policy: &Policy, count: i64, found: &[Found], now: Timestamp) -> Vote {
+        if self.count != count || self.since > now {
+            (self.count, self.since, self.seen) = (count, now, BTreeMap::new());
+        }
+        let mut wishes = Wishes::default();
+        let mut troubles = Vec::new();
+        for (check, found) in policy.checks.iter().zip(found) {
+            let mut wish = if check.query == Query::None { wanted(&check.strategy, count, &[0.0]) } else { None };
+            if let Some(value) = found.value {
+                let seen = self.remember(check, value, now);
+                // What was not seen for so long might have wanted more.
+                let is_full = now.since(self.since) >= Nanos(check.window.0 - policy.interval.0);
+                wish = wanted(&check.strategy, count, &seen).filter(|wish| *wish > count || is_full || !check.strategy.follows_target());
+                // A node that was needed within the window is not given up.
+                if check.query == Query::Pool(PoolMetric::NodesNeeded) && check.strategy == Strategy::PassThrough {
+                    let highest = if is_full { seen.iter().map(|value| rounded_up(*value)).max().unwrap_or(count) } else { count };
+                    wish = wish.map(|wish| wish.max(highest.min(count)));
+                }
+            }
+            if let Some(why) = &found.trouble {
+                wish = Some(wish.unwrap_or(count).max(count));
+                troubles.push(format!("check {:?}: {why}", check.name));
+            }
+            let sees = found.value.map(|value| format!("check {:?} measured {}", check.name, figure(value)));
+            wishes.add(check, wish, sees.unwrap_or_else(|| format!("check {:?} applies", check.name)));
+        }
+        let (count, why) = wishes.strongest(count);
+        Vote { count, why, troubles }
+    }
+
     /// What the check has seen within its window, with this value as the newest. A policy is refused whose window holds too many.
     fn remember(&mut self, check: &Check, value: f64, now: Timestamp) -> Vec<f64> {
         let seen = self.seen.entry(check.name.clone()).or_default();

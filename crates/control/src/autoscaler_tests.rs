@@ -188,3 +188,25 @@ fn a_value_of_a_part_is_enough_for_more_and_not_for_fewer() {
     assert!((0..10).all(|_| !matches!(part(1.0), Verdict::Scale { .. })));
     assert!(matches!(part(100.0), Verdict::Scale { count: 8, .. }));
 }
+
+#[test]
+fn checks_and_policies_have_effect_within_their_schedules() {
+    let fixed = |value: i64| json!({"fixed-value": {"value": value}});
+    let day = json!({"start": "0 8 * * *", "end": "0 18 * * *", "time_zone": "Europe/Berlin"});
+    let checks = json!({"base": {"strategy": fixed(1)}, "day": {"strategy": fixed(5), "schedule": day}});
+    let mut world = World::new(3, (0, 9), json!({"check": checks, "schedule": {"start": "0 6 * * *", "duration": "12h"}}));
+    // Minutes after midnight UTC on 1970-01-02. Berlin is one hour ahead.
+    for (minute, expected) in [(359, None), (360, Some(1)), (419, Some(1)), (420, Some(5)), (1019, Some(5)), (1020, Some(1)), (1080, None)]
+    {
+        world.now = Timestamp(Nanos::from_mins(24 * 60 + minute).0);
+        let due = world.scaler.due(&world.state, world.now).pop().unwrap();
+        let verdict = world.scaler.judge(&world.state, &due, &vec![Found::default(); due.policy.checks.len()], world.now);
+        assert_eq!(if let Verdict::Scale { count, .. } = verdict { Some(count) } else { None }, expected, "{minute}");
+    }
+    let problem = |schedule: Value| {
+        let policy = serde_json::from_value(json!({"check": {"a": {"strategy": fixed(1), "schedule": schedule}}})).unwrap();
+        schedule::problem(&Policy::read(&policy).unwrap().unwrap()).unwrap()
+    };
+    assert!(problem(json!({"start": "0 8 * * *", "end": "late"})).starts_with("check \"a\" -> schedule: "));
+    assert!(problem(json!({"start": "0 8 * * *", "duration": "1h", "time_zone": "Mars"})).contains("unknown time_zone"));
+}

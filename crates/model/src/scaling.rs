@@ -3,6 +3,14 @@
 //! A policy says what to look at, how often, and what follows from what is seen. Its words are those of the Nomad Autoscaler, so that policies move over
 //! unchanged; what floe does not do of them is refused.
 
+mod machines;
+mod pool;
+mod window;
+
+pub use machines::{MAX_POOL_EVENTS, Machine, MachineState, PoolEvent, PoolScaling};
+pub use pool::{HcloudTarget, MAX_MACHINES, PoolMetric, PoolPolicy, Selector, TOKEN_PLACEHOLDER, Target};
+pub use window::{Window, WindowEnd};
+
 use crate::{
     EvalId, JobId, JobKey, Namespace, Nanos, Timestamp, Value,
     report::quoted,
@@ -83,6 +91,17 @@ pub enum Query {
     Usage(Aggregate, Metric),
     /// What a Prometheus answers to this.
     Prometheus(String),
+    /// A measurement of the node pool.
+    Pool(PoolMetric),
+    /// Nothing: the strategy is `fixed-value`.
+    None,
+}
+
+/// What a policy scales.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Group,
+    Pool,
 }
 
 /// What follows from a value.
@@ -143,6 +162,8 @@ pub struct Check {
     pub window: Nanos,
     /// What follows.
     pub strategy: Strategy,
+    /// When it has effect; always if absent.
+    pub schedule: Option<Window>,
 }
 
 /// How a group is scaled by itself.
@@ -156,6 +177,8 @@ pub struct Policy {
     pub needs_all_checks: bool,
     /// In order of their names.
     pub checks: Vec<Check>,
+    /// When it has effect; always if absent.
+    pub schedule: Option<Window>,
 }
 
 impl Policy {
@@ -167,7 +190,11 @@ impl Policy {
         if policy.is_empty() {
             return Ok(None);
         }
-        let mut block = Block { fields: policy.clone() };
+        Self::of(Block { fields: policy.clone() }, Scope::Group).map(Some)
+    }
+
+    fn of(mut block: Block, scope: Scope) -> Result<Policy, String> {
+        let schedule = Window::take(&mut block)?;
         let cooldown = block.span("cooldown", COOLDOWN, Nanos::ZERO)?;
         let interval = block.span("evaluation_interval", EVALUATION_INTERVAL, MIN_INTERVAL)?;
         let needs_all_checks = match block.text("on_check_error")?.as_deref() {
@@ -178,21 +205,22 @@ impl Policy {
         let mut checks = Vec::new();
         for (name, fields) in block.labelled("check")? {
             let place = format!("check {}", quoted(&name));
-            checks.push(check(name, fields, interval).map_err(|why| format!("{place} -> {why}"))?);
+            checks.push(check(name, fields, interval, scope).map_err(|why| format!("{place} -> {why}"))?);
         }
         block.end()?;
         match checks.len() {
             0 => Err("check is missing: add one with a query and a strategy".to_owned()),
-            1..=MAX_CHECKS => Ok(Some(Policy { cooldown, interval, needs_all_checks, checks })),
+            1..=MAX_CHECKS => Ok(Policy { cooldown, interval, needs_all_checks, checks, schedule }),
             more => Err(format!("there are {more} checks, and at most {MAX_CHECKS} are allowed")),
         }
     }
 }
 
-fn check(name: String, mut block: Block, interval: Nanos) -> Result<Check, String> {
+fn check(name: String, mut block: Block, interval: Nanos, scope: Scope) -> Result<Check, String> {
     if name.is_empty() || name.len() > MAX_NAME_BYTES {
         return Err(format!("its name must have 1 to {MAX_NAME_BYTES} bytes"));
     }
+    let schedule = Window::take(&mut block)?;
     let group = block.text("group")?.unwrap_or_default();
     let window = block.span("query_window", QUERY_WINDOW, interval)?;
     let looks = window.0 / interval.0;
@@ -209,7 +237,12 @@ fn check(name: String, mut block: Block, interval: Nanos) -> Result<Check, Strin
     }
     block.end()?;
     let strategy = strategy(&kind, fields, looks).map_err(|why| format!("strategy {}: {why}", quoted(&kind)))?;
-    Ok(Check { name, group, query: query(&source, text)?, window, strategy })
+    let query = match source.as_str() {
+        "" if text.is_empty() && matches!(strategy, Strategy::FixedValue(_)) => Query::None,
+        "" | "nomad-apm" if scope == Scope::Pool => pool::query(&text)?,
+        _ => query(&source, text)?,
+    };
+    Ok(Check { name, group, query, window, strategy, schedule })
 }
 
 fn query(source: &str, text: String) -> Result<Query, String> {
@@ -380,12 +413,14 @@ mod tests {
             cooldown: Nanos::from_mins(2),
             interval: Nanos::from_secs(5),
             needs_all_checks: true,
+            schedule: None,
             checks: vec![
                 Check {
                     name: "cpu".to_owned(),
                     group: "g".to_owned(),
                     query: Query::Usage(Aggregate::Max, Metric::MemoryAllocated),
                     window: QUERY_WINDOW,
+                    schedule: None,
                     strategy: Strategy::TargetValue { target: 70.0, threshold: THRESHOLD },
                 },
                 Check {
@@ -393,6 +428,7 @@ mod tests {
                     group: String::new(),
                     query: Query::Prometheus("up".to_owned()),
                     window: Nanos::from_secs(30),
+                    schedule: None,
                     strategy: Strategy::PassThrough,
                 },
             ],
@@ -451,6 +487,10 @@ mod tests {
             (json!({"query": "avg_cpu", "query_window": "24h", "strategy": fixed}), "at most 1000"),
             (json!([{"query": "avg_cpu"}, {"query": "avg_cpu"}]), "\"query\" is defined twice"),
             (json!(3), "expected a block"),
+            (json!({"strategy": fixed, "schedule": {"end": "0 8 * * *"}}), "schedule: start is missing"),
+            (json!({"strategy": fixed, "schedule": {"start": "0 8 * * *"}}), "set either end or duration"),
+            (json!({"strategy": fixed, "schedule": {"start": "0 8 * * *", "duration": "745h"}}), "at most 744h"),
+            (json!({"strategy": {"pass-through": {}}}), "write one of avg"),
         ] {
             let said = one(fields);
             assert!(said.contains(why), "{said}");

@@ -20,11 +20,13 @@
 //! | `draft` | the plan's last form, and what becomes of the evaluation |
 //! | [`volumes`] | on which node a volume is made |
 //! | [`preview`] | what would be decided if a job were registered |
+//! | [`capacity`] | how many more nodes blocked work needs, and which nodes can be spared |
 //! | [`explain`], [`explanation`] | words |
 #![forbid(unsafe_code)]
 
 mod ask;
 mod board;
+pub mod capacity;
 mod chance;
 mod cores;
 mod dependencies;

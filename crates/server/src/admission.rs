@@ -39,7 +39,16 @@ pub(crate) fn admit_with_networks(job: &mut Job, unknown: &[String]) -> Result<V
     problems.extend(support::unsupported(job));
     problems.extend(crate::job_scope::schedule_problem(job));
     problems.extend(template_problems(job));
+    problems.extend(scaling_schedule_problems(job));
     if problems.is_empty() { Ok(warnings) } else { Err(Rejection(problems)) }
+}
+
+fn scaling_schedule_problems(job: &Job) -> impl Iterator<Item = String> {
+    job.task_groups.iter().filter_map(|group| {
+        let policy = floe_model::scaling::Policy::read(&group.scaling.as_ref()?.policy).ok()??;
+        let why = floe_control::autoscaler::schedule::problem(&policy)?;
+        Some(format!("group {:?} -> scaling: policy -> {why}", group.name))
+    })
 }
 
 /// Looks at the templates. A task that reads a store outside of the cluster is for nodes that do: that becomes a constraint of its own.
@@ -56,6 +65,10 @@ fn template_problems(job: &mut Job) -> Vec<String> {
                 }
             }
             stores.into_iter().for_each(|store| constrain(task, &reads_store(store.block())));
+            // An older client would run the component as a command.
+            if task.driver == "wasm" && task.config.get("http_port").is_some_and(|port| !port.is_null()) {
+                constrain(task, "driver.wasm.serve");
+            }
             // An older client would start the task without them.
             if task.needs_credentials() {
                 constrain(task, floe_model::identity::NODE_ATTRIBUTE);

@@ -1,5 +1,11 @@
 //! Carries out the scaling policies of groups while this server leads: asks what their checks want to know, and writes what `control` makes of it.
 
+mod hcloud;
+mod pools;
+mod target;
+
+pub use hcloud::HcloudConfig;
+
 use crate::{
     Server,
     http::{Agent, proxy},
@@ -13,7 +19,7 @@ use floe_control::{
 use floe_https::service::{Service, Terms};
 use floe_model::{
     AllocClientStatus, Allocation, Node,
-    scaling::{Aggregate, Metric, Query},
+    scaling::{Aggregate, Metric, PoolPolicy, Query},
     wire,
 };
 use floe_state::{Command, State, scaling::ScaleJob};
@@ -37,10 +43,14 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const MAX_ANSWER_BYTES: usize = 256 << 10;
 
 /// Whether and how policies are carried out.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct AutoscalerConfig {
     /// Whom checks ask whose source is `prometheus`.
     pub prometheus: Option<PrometheusConfig>,
+    /// The policies of node pools.
+    pub pools: Vec<PoolPolicy>,
+    /// The API for their `hcloud` targets.
+    pub hcloud: Option<HcloudConfig>,
 }
 
 /// A Prometheus, or what answers as one.
@@ -83,10 +93,26 @@ pub(crate) async fn run(server: Server, agent: Agent, config: AutoscalerConfig) 
         while leadership.wait_for(|now| now.is_leader).await.is_ok() {
             // Files may be others by now.
             let prometheus = config.prometheus.as_ref().map(PrometheusConfig::service);
-            lead(&server, &Sources { agent: agent.clone(), prometheus }).await;
+            let sources = Sources { agent: agent.clone(), prometheus };
+            let pools: Vec<_> = config.pools.iter().map(|policy| pools::lead(&server, &sources, policy, config.hcloud.as_ref())).collect();
+            let pools = async {
+                futures::future::join_all(pools).await;
+                std::future::pending::<()>().await;
+            };
+            // All loops end and restart together. A dropped call is recovered like one of a crashed leader.
+            tokio::select! {
+                () = lead(&server, &sources) => {}
+                () = pools => {}
+                () = lost(&server) => {}
+            }
         }
     };
     server.stopping().run_until_cancelled(scale).await;
+}
+
+/// Resolves when this server no longer leads.
+async fn lost(server: &Server) {
+    let _ = server.consensus().leadership().wait_for(|now| !now.is_leader).await;
 }
 
 async fn lead(server: &Server, sources: &Sources) {
@@ -152,6 +178,7 @@ impl Sources {
                     Found { value, trouble: trouble.clone() }
                 }
                 Query::Prometheus(query) => self.ask_prometheus(&query).await.into(),
+                Query::Pool(_) | Query::None => Found::default(),
             }
         };
         futures::future::join_all(due.policy.checks.iter().map(|check| look(check.query.clone()))).await

@@ -9,7 +9,7 @@
 //! | proposer ([`leader`]) | the leader's commands, one after the other | entries |
 //! | worker ([`worker`]), one per core | deliveries | plans |
 //! | autopilot ([`autopilot`]) | the members' health, every second | promotions, removals of dead servers |
-//! | autoscaler ([`autoscaler`]) | scaling policies, what their checks ask for | on the leader, other counts for groups |
+//! | autoscaler ([`autoscaler`]) | scaling policies, what their checks ask for | on the leader, other counts for groups; machines for node pools |
 //! | snapshot agent ([`backup`]), one for each folder or bucket that is configured | time, what is kept there | backups, on the leader |
 //! | keyring ([`keyring`]) | root keys in the state, every second | keys that are opened; on the leader, what is to be done about them |
 //! | rotation ([`rotation`]) | who goes by which authority, every second | the next step of its replacement |
@@ -40,7 +40,7 @@ mod server;
 mod signers;
 mod worker;
 
-pub use autoscaler::{AutoscalerConfig, PrometheusConfig};
+pub use autoscaler::{AutoscalerConfig, HcloudConfig, PrometheusConfig};
 pub use backup::{RestoreError, SnapshotConfig, Target, restore, restore_by_pieces, restored_tokens_warning};
 pub use nodes::Told;
 pub use reload::{ReloadRequest, Reloads};

@@ -242,6 +242,8 @@ pub enum Command {
     Acl(Box<AclChange>),
     /// How many allocations a group of a job is to have.
     ScaleJob(Box<ScaleJob>),
+    /// Changes a machine of an autoscaled node pool.
+    Machine(Box<crate::machines::MachineChange>),
     /// An operator's change to a deployment, a job version or evaluations.
     Rollout(Box<crate::rollout::RolloutChange>),
     /// Launches a child of a periodic or parameterized job.
@@ -291,6 +293,7 @@ impl Command {
             Command::RegisterJob(r) if disconnect::is_asked_for(&r.job) => DISCONNECTS,
             Command::Acl(_) => ACL,
             Command::ScaleJob(_) => SCALING,
+            Command::Machine(_) => crate::machines::POOL_SCALING,
             Command::HostVolume(_) => HOST_VOLUMES,
             Command::Drain(_) => DRAINS,
             Command::Variable(_) => 5,
@@ -366,6 +369,7 @@ impl Command {
             Command::HostVolume(change) => change.name(),
             Command::Acl(change) => change.name(),
             Command::ScaleJob(_) => "scale-job",
+            Command::Machine(_) => "machine",
             Command::Rollout(_) => "rollout",
             Command::LaunchChild(_) => "launch-child",
             Command::Tenancy(_) => "tenancy",
@@ -564,6 +568,9 @@ pub enum Refusal {
     /// Why a count stays.
     #[error(transparent)]
     Scaling(#[from] ScalingRefusal),
+    /// A machine of an autoscaled node pool stays as it is.
+    #[error(transparent)]
+    Machine(#[from] crate::machines::MachineRefusal),
     /// A child job was not launched.
     #[error(transparent)]
     Launch(#[from] crate::children::LaunchRefusal),

@@ -34,6 +34,7 @@
 //! | [`tokens`] | join tokens |
 //! | [`acl`] | policies and tokens of access control |
 //! | [`scaling`] | the counts of groups, changed by whoever scales them |
+//! | [`machines`] | machines that the autoscaler created for node pools |
 //! | [`authorities`] | which authorities are trusted, and how far a change of them has come |
 //! | [`requests`] | what became of writes that carry an id |
 #![forbid(unsafe_code)]
@@ -57,6 +58,7 @@ mod identity;
 pub mod ids;
 mod index;
 pub mod keyring;
+pub mod machines;
 mod pack;
 pub mod plan;
 pub mod requests;

@@ -30,7 +30,7 @@ use floe_model::{
     host_volume::{HostVolume, VolumeClaim},
     job::JobSubmission,
     keyring::KeyId,
-    scaling::JobScalingEvents,
+    scaling::{JobScalingEvents, PoolScaling},
     scheduler_config::SchedulerConfig,
     tenancy::{NamespaceSpec, NodePool},
 };
@@ -173,6 +173,13 @@ tables! {
         #[rows(SchedulerConfig, key = |_| ())]
         #[write(change = |_| Change::SchedulerConfig)]
         scheduler_config: Option<Arc<SchedulerConfig>>,
+
+        /// Not in backups: a cluster restored from another's backup must not delete that cluster's machines.
+        #[table(since = 13, backup = Excluded, redact = clear)]
+        #[topic(PoolScaling, PoolScaling(String))]
+        #[rows(PoolScaling, key = |row| row.pool.clone())]
+        #[write(change = |row| Change::PoolScaling(row.pool.clone()))]
+        pool_scaling: Rows<String, Arc<PoolScaling>>,
 
         // New tables go above this line.
     }

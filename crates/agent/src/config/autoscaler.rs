@@ -1,12 +1,12 @@
 //! The `autoscaler` block: whether the servers carry out scaling policies, and whom those may ask. Reads no token.
 
-use super::{AutoscalerBlock, check};
+use super::{AutoscalerBlock, check, pool_scaling};
 use anyhow::{Context, bail};
 use floe_server::{AutoscalerConfig, PrometheusConfig};
 
 /// What the block asks for; `None` when policies are left to others.
 pub(super) fn configured(block: Option<&AutoscalerBlock>, is_server: bool) -> anyhow::Result<Option<AutoscalerConfig>> {
-    let Some(AutoscalerBlock { enabled, prometheus }) = block else { return Ok(Some(AutoscalerConfig::default())) };
+    let Some(AutoscalerBlock { enabled, prometheus, hcloud, scaling }) = block else { return Ok(Some(AutoscalerConfig::default())) };
     if !is_server {
         bail!("autoscaler is for servers: enable the server (server {{ enabled = true }}), or remove it");
     }
@@ -33,7 +33,9 @@ pub(super) fn configured(block: Option<&AutoscalerBlock>, is_server: bool) -> an
         })
     });
     let prometheus = prometheus.transpose().context("autoscaler.prometheus")?;
-    Ok((*enabled != Some(false)).then_some(AutoscalerConfig { prometheus }))
+    let hcloud = hcloud.as_ref().map(pool_scaling::hcloud).transpose().context("autoscaler.hcloud")?;
+    let pools = pool_scaling::policies(scaling, hcloud.is_some())?;
+    Ok((*enabled != Some(false)).then_some(AutoscalerConfig { prometheus, pools, hcloud }))
 }
 
 #[cfg(test)]
@@ -58,7 +60,7 @@ mod tests {
             tls: Default::default(),
             basic_auth: None,
         };
-        assert_eq!(said, Some(AutoscalerConfig { prometheus: Some(prometheus) }));
+        assert_eq!(said, Some(AutoscalerConfig { prometheus: Some(prometheus), ..Default::default() }));
         let plain = configured("autoscaler {\n prometheus {\n address = \"http://a:9009/prometheus/\"\n}\n}").unwrap();
         assert_eq!(plain.unwrap().prometheus.unwrap().address, "http://a:9009/prometheus");
         for (text, why) in [

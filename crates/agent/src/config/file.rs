@@ -36,6 +36,8 @@ wire! {
     pub(crate) struct AutoscalerBlock {
         "enabled" enabled: Option<bool>,
         "prometheus" prometheus: Option<PrometheusBlock>,
+        "hcloud" hcloud: Option<super::pool_scaling::HcloudBlock>,
+        "scaling" scaling: BTreeMap<String, super::pool_scaling::PoolScalingBlock>,
     }
 
     /// The Prometheus that policies may ask.

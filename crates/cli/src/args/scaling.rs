@@ -36,6 +36,14 @@ pub(crate) enum ScalingCommand {
         #[command(subcommand)]
         command: ScalingPolicyCommand,
     },
+    /// Show the machines and scaling events of autoscaled node pools
+    Pool {
+        /// Node pool; all by default
+        name: Option<String>,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
 }
 
 #[derive(Debug, Subcommand)]

@@ -17,6 +17,7 @@ mod node;
 mod node_meta;
 mod operator;
 mod plan;
+mod pool_scaling;
 mod reasons;
 mod reconcile;
 mod resolve;

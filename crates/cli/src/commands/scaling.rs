@@ -79,7 +79,10 @@ pub(super) async fn events(client: &ApiClient, args: &ScalingEventsArgs) -> anyh
 }
 
 pub(super) async fn command(client: &ApiClient, command: &ScalingCommand) -> anyhow::Result<ExitCode> {
-    let ScalingCommand::Policy { command } = command;
+    let command = match command {
+        ScalingCommand::Policy { command } => command,
+        ScalingCommand::Pool { name, json } => return super::pool_scaling::show(client, name.as_deref(), *json).await,
+    };
     match command {
         ScalingPolicyCommand::List { job, json } => list(client, job.as_deref(), *json).await,
         ScalingPolicyCommand::Info { id, json } => info(client, id, *json).await,

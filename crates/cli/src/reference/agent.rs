@@ -22,6 +22,7 @@ fn type_name(rust: &str) -> Option<&'static str> {
         "bool" => "bool",
         "u8" | "u16" | "u32" | "u64" | "i64" | "usize" => "number",
         "Nanos" => "duration",
+        "Value" => "block",
         "Vec<String>" => "list of strings",
         "StringMap" | "BTreeMap<String, String>" => "map of strings",
         _ => return None,

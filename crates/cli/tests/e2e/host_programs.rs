@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
 /// Where the stand-ins are: tasks see it, and only the world has them there.
-const PROGRAMS: &str = "/usr/local/bin";
+pub(crate) const PROGRAMS: &str = "/usr/local/bin";
 const JAVA: &str = "#!/bin/sh
 [ \"$1\" = -version ] && { printf 'openjdk version \"21.0.4\" 2024-07-16\\nRuntime 21\\nServer VM 21\\n' >&2; exit; }
 printf '%s\\n' \"$@\" \"in $PWD\"
@@ -41,10 +41,10 @@ echo \"$@\"
 exec sleep 10000
 ";
 
-struct Programs;
+pub(crate) struct Programs;
 
 impl Programs {
-    fn new(world: &World, programs: &[(&str, &str)]) -> Self {
+    pub(crate) fn new(world: &World, programs: &[(&str, &str)]) -> Self {
         let folder = world.dir().join("programs");
         open_folder(&folder);
         for (name, text) in programs {
@@ -130,7 +130,7 @@ fn a_module_gets_the_folders_of_its_task() {
         let _programs = Programs::new(world, &[("wasmtime", WASMTIME)]);
         let agent = start(world, "n1", PROGRAMS);
         let config = json!({ "module": "local/app.wasm", "args": ["${NOMAD_ALLOC_INDEX}"], "options": ["-S", "http"] });
-        let alloc = agent.api().run_one(&job("wasm", config));
+        let alloc = agent.api().run_one(&job("wasm", config).template("(module)", "local/app.wasm"));
         let wanted = "-C cache=n -S inherit-env=y -S inherit-network=y -S allow-ip-name-lookup=y --dir /alloc --dir /local --dir /secrets --dir /tmp -S http \
                       local/app.wasm 0\n";
         assert_eq!(agent.api().wait_output(&alloc, "t", "app.wasm"), wanted);
@@ -144,7 +144,7 @@ fn a_module_comes_from_a_registry() {
         let reads = "#!/bin/sh\n[ \"$1\" = --version ] && { echo 'wasmtime 48.0.8'; exit; }\nfor path; do true; done\n\
                      echo \"$path: $(cat \"$path\")\"\nexec sleep 10000\n";
         let _programs = Programs::new(world, &[("wasmtime", reads)]);
-        let module = Layer { kind: "application/wasm", ..Layer::plain(b"instructions".to_vec()) };
+        let module = Layer { kind: "application/wasm", ..Layer::plain(b"(module)".to_vec()) };
         let folder = world.dir().join("layout");
         Image::new(vec![module]).write_layout(&folder, "v1");
         let path = std::env::var("PATH").unwrap();
@@ -152,7 +152,7 @@ fn a_module_comes_from_a_registry() {
         let agent = agent.set(|c| c["client"]["images"] = json!({ "sources": [folder] })).start();
         let image = format!("oci:{}:v1", folder.display());
         let alloc = agent.api().run_one(&job("wasm", json!({ "image": image })));
-        assert_eq!(agent.api().wait_output(&alloc, "t", "instructions"), "/module/module.wasm: instructions\n");
+        assert_eq!(agent.api().wait_output(&alloc, "t", "(module)"), "/module/module.wasm: (module)\n");
 
         let wrong = service("docker", "").driver("docker").task(|t| t["Config"] = json!({ "image": image }));
         agent.api().submit(&wrong);

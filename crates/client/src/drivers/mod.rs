@@ -4,7 +4,7 @@
 //! | part | in | out |
 //! |---|---|---|
 //! | [`program`] | the agent's PATH | where a program is, and how a task sees it |
-//! | [`java`], [`qemu`], [`wasm`] | a task's `config` | what the `exec` driver runs for it |
+//! | [`java`], [`qemu`], [`wasm`], [`spin`] | a task's `config` | what the `exec` driver runs for it |
 //! | [`external`] | the configuration's sockets | what the drivers there say of themselves |
 //! | this file | what was found, again and again | the node's drivers, as the servers hear of them |
 //!
@@ -14,7 +14,9 @@ pub(crate) mod external;
 pub(crate) mod java;
 mod program;
 pub(crate) mod qemu;
+pub(crate) mod spin;
 pub(crate) mod wasm;
+mod wasm_file;
 
 use crate::clock;
 use floe_model::{Node, StringMap, Timestamp, Value, node::DriverInfo};
@@ -95,7 +97,8 @@ impl Fingerprint {
 /// What the node lacks, before it registers. What it has is asked for its version afterwards: no start waits for a JVM.
 pub(crate) async fn first_look(node: &mut Node) -> Fingerprint {
     let lacks = || {
-        let all: [(&str, Find); 3] = [(java::NAME, java::find), (qemu::NAME, qemu::find), (wasm::NAME, wasm::find)];
+        let all: [(&str, Find); 4] =
+            [(java::NAME, java::find), (qemu::NAME, qemu::find), (wasm::NAME, wasm::find), (spin::NAME, spin::find)];
         Fingerprint(all.into_iter().filter_map(|(name, find)| Some((name.to_owned(), Seen::without(find().err()?)))).collect())
     };
     let found = tokio::task::spawn_blocking(lacks).await.unwrap_or_default();
@@ -132,13 +135,14 @@ pub(crate) async fn keep_looking(
 }
 
 async fn look(external: &[ExternalDriver], known: &Fingerprint) -> Fingerprint {
-    let (external, java, qemu, wasm) = tokio::join!(
+    let (external, java, qemu, wasm, spin) = tokio::join!(
         external::look(external),
         ask(known.0.get(java::NAME), java::find, java::VERSION, java::attributes),
         ask(known.0.get(qemu::NAME), qemu::find, qemu::VERSION, qemu::attributes),
         ask(known.0.get(wasm::NAME), wasm::find, wasm::VERSION, wasm::attributes),
+        ask(known.0.get(spin::NAME), spin::find, spin::VERSION, spin::attributes),
     );
-    let programs = [(java::NAME, java), (qemu::NAME, qemu), (wasm::NAME, wasm)];
+    let programs = [(java::NAME, java), (qemu::NAME, qemu), (wasm::NAME, wasm), (spin::NAME, spin)];
     Fingerprint(external.into_iter().chain(programs.map(|(name, seen)| (name.to_owned(), seen))).collect())
 }
 

@@ -4,11 +4,11 @@
 
 use super::{
     program::{self, Program},
-    text, texts,
+    text, texts, wasm_file,
 };
 use floe_model::{StringMap, Value};
 use floe_runtime::TaskSpec;
-use floe_tasks::env::TaskEnv;
+use floe_tasks::env::{TaskEnv, host_and_port};
 use std::{collections::BTreeMap, path::Path};
 
 /// What jobs call it.
@@ -34,15 +34,18 @@ pub(super) fn find() -> Result<Program, String> {
 /// `wasmtime 48.0.8 (a0b1c2d3e 2026-10-29)`
 pub(super) fn attributes(words: &str) -> Option<StringMap> {
     let version = words.strip_prefix(WASMTIME)?.split_whitespace().find(|word| word.starts_with(|c: char| c.is_ascii_digit()))?;
-    Some([("version".to_owned(), version.to_owned())].into())
+    Some([("version".to_owned(), version.to_owned()), ("serve".to_owned(), "true".to_owned())].into())
 }
 
 /// Lets the task run the module that its `config` names.
 ///
 /// # Errors
-/// When the node has no wasmtime any more.
+/// When the node has no wasmtime any more, or the module is unusable.
 pub(crate) fn configure(spec: &mut TaskSpec, config: &BTreeMap<String, Value>, env: &TaskEnv) -> Result<(), String> {
     spec.command = find()?.host.to_string_lossy().into_owned();
+    if let Some(module) = text(config, "module", env) {
+        wasm_file::check(spec, &module, text(config, "http_port", env).is_some())?;
+    }
     let own = spec.seen_dirs();
     let own = [own.alloc.as_path(), &own.local, &own.secrets, Path::new("/tmp")];
     let folders: Vec<&Path> = own.into_iter().chain(spec.volumes.iter().map(|volume| volume.destination.as_path())).collect();
@@ -52,10 +55,25 @@ pub(crate) fn configure(spec: &mut TaskSpec, config: &BTreeMap<String, Value>, e
     Ok(())
 }
 
+/// Where a task listens for the port that `http_port` names: on every address of its own network, or on the allocated one of the node's.
+pub(super) fn listen_address(config: &BTreeMap<String, Value>, env: &TaskEnv) -> Result<Option<String>, String> {
+    let Some(label) = text(config, "http_port", env) else { return Ok(None) };
+    let port = env.port(&label).and_then(|port| port.parse().ok());
+    let port = port.ok_or_else(|| format!("config: http_port {label:?} is not a port of this allocation"))?;
+    let var = |kind: &str| env.lookup(&format!("NOMAD_{kind}_{label}"));
+    let host = var("IP").filter(|ip| !ip.is_empty() && var("ALLOC_IP").is_none());
+    Ok(Some(host_and_port(host.unwrap_or("0.0.0.0"), port)))
+}
+
 fn arguments(config: &BTreeMap<String, Value>, env: &TaskEnv, folders: &[&Path], memory_bytes: u64) -> Result<Vec<String>, String> {
     let module = text(config, "module", env).ok_or("config: module is missing")?;
+    let mut all = match listen_address(config, env)? {
+        // Without `cli`, a component gets neither its environment nor its directories.
+        Some(address) => ["serve", "--addr", &address, "-S", "cli=y"].map(str::to_owned).to_vec(),
+        None => vec!["run".to_owned()],
+    };
     // What it has compiled it would keep in the user's home, and tasks have none.
-    let mut all = ["run", "-W", &format!("max-memory-size={memory_bytes}"), "-C", "cache=n"].map(str::to_owned).to_vec();
+    all.extend(["-W", &format!("max-memory-size={memory_bytes}"), "-C", "cache=n"].map(str::to_owned));
     all.extend(RIGHTS.iter().flat_map(|right| ["-S".to_owned(), (*right).to_owned()]));
     all.extend(folders.iter().flat_map(|folder| ["--dir".to_owned(), folder.display().to_string()]));
     all.extend(texts(config, "options", env));

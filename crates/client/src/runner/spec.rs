@@ -8,7 +8,7 @@ use super::{
     render::Stencil,
 };
 use crate::{
-    drivers::{external::interpolate, java, qemu, wasm},
+    drivers::{external::interpolate, java, qemu, spin, wasm},
     fingerprint::{EXEC, IMAGE_DRIVERS, NIX, RAW_EXEC},
     paths::{file_name, shim_id},
     secrets, volumes,
@@ -80,7 +80,7 @@ fn outline_with<'a>(shared: &Shared, alloc: &'a Allocation, name: &str, injected
     let group = job.group(&alloc.task_group).ok_or("the job has no such group any more")?;
     let task = group.task(name).ok_or("the group has no such task any more")?;
     let driver = match task.driver.as_str() {
-        EXEC | NIX | java::NAME | qemu::NAME | wasm::NAME => Driver::Exec,
+        EXEC | NIX | java::NAME | qemu::NAME | wasm::NAME | spin::NAME => Driver::Exec,
         RAW_EXEC if shared.config.raw_exec => Driver::RawExec,
         RAW_EXEC => return Err("driver raw_exec is disabled on this node; set client.raw_exec = true to allow it".to_owned()),
         driver if IMAGE_DRIVERS.contains(&driver) => Driver::Image,
@@ -239,6 +239,7 @@ fn configure(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), Stri
     match task.driver.as_str() {
         java::NAME => return java::configure(spec, &task.config, env),
         qemu::NAME => return qemu::configure(spec, &task.config, env),
+        spin::NAME => return spin::configure(spec, &task.config, env),
         wasm::NAME => return wasm::configure(spec, &task.config, env),
         _ => {}
     }

@@ -30,7 +30,7 @@ impl Task {
 const MAX_OOM_SCORE_ADJ: i64 = 1_000;
 
 /// The drivers that floe has itself. Any other name is that of a driver of the operator's own.
-pub const OWN_DRIVERS: &[&str] = &["exec", "raw_exec", "nix", "java", "qemu", "wasm", "docker", "podman", "oci"];
+pub const OWN_DRIVERS: &[&str] = &["exec", "raw_exec", "nix", "java", "qemu", "wasm", "wasm-spin", "docker", "podman", "oci"];
 
 /// Whether a driver runs images.
 pub(crate) fn runs_images(driver: &str) -> bool {
@@ -68,6 +68,10 @@ pub(super) fn config(report: &mut Report, driver: &str, config: &BTreeMap<String
             "java" => java(r, config),
             "qemu" => return qemu(r, config),
             "wasm" => return wasm(r, config),
+            "wasm-spin" if is_missing(config.get("app")) => {
+                return r.say("app is missing; name a manifest, for example \"local/spin.toml\", or a registry reference");
+            }
+            "wasm-spin" => return,
             driver if runs_images(driver) => return image(r, config.get("image")),
             _ => command(r, config.get("command")),
         }
@@ -160,6 +164,9 @@ fn qemu(report: &mut Report, config: &BTreeMap<String, Value>) {
 }
 
 fn wasm(report: &mut Report, config: &BTreeMap<String, Value>) {
+    if !is_missing(config.get("http_port")) && config.get("args").and_then(Value::as_array).is_some_and(|args| !args.is_empty()) {
+        report.say("args and http_port are mutually exclusive: a wasi:http component takes no arguments; use env");
+    }
     match (is_missing(config.get("module")), is_missing(config.get("image"))) {
         (true, true) => report.say("module is missing; name a module or component, for example \"local/app.wasm\", or an image of one"),
         (false, false) => report.say("module and image are mutually exclusive; remove one of them"),

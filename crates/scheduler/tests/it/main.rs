@@ -9,6 +9,7 @@ mod devices;
 mod disconnect;
 mod drain;
 mod golden;
+mod node_scaling;
 mod preemption;
 mod preview;
 mod properties;

@@ -191,6 +191,7 @@ fn refused(refusal: &Refusal) -> Failure {
         | Refusal::Rollout(_)
         | Refusal::HostVolume(_)
         | Refusal::Acl(_)
+        | Refusal::Machine(_)
         | Refusal::Scaling(_) => Failure::bad(refusal),
         // Clients match the words; the code is what they have always got.
         Refusal::IndexConflict { .. } => Failure::text(StatusCode::INTERNAL_SERVER_ERROR, refusal.to_string()),

@@ -147,3 +147,14 @@ pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let response = JobRegisterResponse { eval_id, eval_create_index, job_modify_index, warnings: String::new(), index };
     Reply::written(&response, index)
 }
+
+/// The machines and decisions of autoscaled node pools.
+pub(super) async fn pools(ctx: &Ctx) -> Result<Reply, Failure> {
+    let shown = |pool: &std::sync::Arc<floe_model::scaling::PoolScaling>| {
+        let mut pool = (**pool).clone();
+        pool.machines.values_mut().for_each(|machine| machine.token_hash.clear());
+        pool
+    };
+    let all = |state: &State| Some((state.table_index(Table::PoolScaling), state.scaled_pools().map(shown).collect::<Vec<_>>()));
+    ctx.read_across(&[Table::PoolScaling], "node pool", all).await
+}

@@ -14,6 +14,7 @@ mod evals;
 mod host_volumes;
 mod jobs;
 mod keyring;
+mod machines;
 mod nodes;
 mod plans;
 mod preemption;
@@ -113,6 +114,7 @@ impl Writer<'_> {
             Command::LaunchChild(launch) => self.launch_child(launch),
             Command::Tenancy(change) => self.tenancy(change),
             Command::Rollout(change) => self.rollout(change),
+            Command::Machine(change) => self.machine(change),
             Command::ScaleJob(wish) => self.scale_job(wish),
             Command::UpdateDeployment { id, status, description } => self.update_deployment(id, *status, description),
         }

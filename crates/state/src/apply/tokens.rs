@@ -85,6 +85,7 @@ impl Writer<'_> {
         }
         let used = JoinToken { used_by: id.to_owned(), ..(**token).clone() };
         self.state.join_tokens.insert(hash.to_owned(), Arc::new(used));
+        self.bind_machine(hash, id);
         Ok(Outcome::Done)
     }
 }

@@ -18,4 +18,8 @@ routes! {
     /// Read a scaling policy. Permissions are checked in the policy's namespace.
     ScalingPolicy(id): Get "/v1/scaling/policy/{id}", Handler, Server,
         () => model::job::ScalingPolicy, [blocking], scaling::policy(id).await;
+
+    /// List the machines and scaling events of autoscaled node pools.
+    ScalingPools: Get "/v1/scaling/pools", Area(Area::Node, Level::Read), Server,
+        () => Vec<model::scaling::PoolScaling>, [blocking], scaling::pools().await;
 }

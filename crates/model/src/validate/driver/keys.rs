@@ -63,6 +63,7 @@ const JAVA: &[(&str, Kind)] = &[
 /// The driver `wasm`.
 const WASM: &[(&str, Kind)] = &[
     ("module", Kind::Text),
+    ("http_port", Kind::Text),
     ("image", Kind::Text),
     ("auth", Kind::Blocks),
     ("force_pull", Kind::Flag),
@@ -70,6 +71,9 @@ const WASM: &[(&str, Kind)] = &[
     ("args", Kind::Texts),
     ("options", Kind::Texts),
 ];
+
+/// The driver `wasm-spin`.
+const SPIN: &[(&str, Kind)] = &[("app", Kind::Text), ("http_port", Kind::Text), ("options", Kind::Texts)];
 
 /// The driver `qemu`.
 const QEMU: &[(&str, Kind)] = &[
@@ -198,6 +202,7 @@ pub(super) fn of(driver: &str) -> Option<&'static [(&'static str, Kind)]> {
         "java" => JAVA,
         "qemu" => QEMU,
         "wasm" => WASM,
+        "wasm-spin" => SPIN,
         driver if IMAGE_DRIVERS.contains(&driver) => IMAGE,
         _ => return None,
     })

@@ -1,0 +1,109 @@
+//! `autoscaler.scaling` and `autoscaler.hcloud`: the scaling policies of node pools. Reads no token.
+
+use super::check;
+use anyhow::{Context, anyhow, bail, ensure};
+use floe_model::{
+    scaling::{PoolPolicy, Target},
+    wire,
+};
+use floe_server::HcloudConfig;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+wire! {
+    /// The Hetzner Cloud API.
+    pub(crate) struct HcloudBlock {
+        "address" address: String,
+        "token_file" token_file: String,
+        "ca_file" ca_file: String,
+    }
+
+    /// A cluster policy.
+    pub(crate) struct PoolScalingBlock {
+        "enabled" enabled: Option<bool>,
+        "type" kind: String,
+        "min" min: u16,
+        "max" max: Option<u16>,
+        "policy" policy: Value,
+    }
+}
+
+pub(super) fn hcloud(block: &HcloudBlock) -> anyhow::Result<HcloudConfig> {
+    ensure!(!block.address.is_empty(), "address is missing: Hetzner's is https://api.hetzner.cloud/v1");
+    Ok(HcloudConfig {
+        address: floe_https::service::base_url(&block.address, Some("the API token")).map_err(anyhow::Error::msg)?,
+        token_file: check::path("token_file", &block.token_file)?.context("token_file is missing")?,
+        ca_file: check::path("ca_file", &block.ca_file)?,
+    })
+}
+
+/// The enabled policies. Disabled ones are checked too.
+pub(super) fn policies(blocks: &BTreeMap<String, PoolScalingBlock>, has_hcloud: bool) -> anyhow::Result<Vec<PoolPolicy>> {
+    let mut policies: Vec<PoolPolicy> = Vec::new();
+    for (name, block) in blocks {
+        let policy = policy(name, block, has_hcloud).with_context(|| format!("autoscaler.scaling {name:?}"))?;
+        if block.enabled != Some(false) {
+            ensure!(policies.iter().all(|other| other.pool != policy.pool), "node pool {:?} has several scaling policies", policy.pool);
+            policies.push(policy);
+        }
+    }
+    Ok(policies)
+}
+
+fn policy(name: &str, block: &PoolScalingBlock, has_hcloud: bool) -> anyhow::Result<PoolPolicy> {
+    ensure!(matches!(block.kind.as_str(), "" | "cluster"), "type must be \"cluster\"; a group's policy belongs in its job");
+    let max = block.max.context("max is missing: set the most machines that may exist at once")?;
+    let policy = PoolPolicy::read(name, (block.min.into(), max.into()), block.policy.clone()).map_err(|why| anyhow!(why))?;
+    if let Some(why) = floe_control::autoscaler::schedule::problem(&policy.policy) {
+        bail!("policy -> {why}");
+    }
+    ensure!(has_hcloud || !matches!(policy.target, Target::Hcloud(_)), "target \"hcloud\" needs the block autoscaler.hcloud");
+    Ok(policy)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+    use super::super::tests::load;
+    use floe_server::AutoscalerConfig;
+
+    const GUIDE: &str = include_str!("../../../../docs/guide/node-autoscaling.md");
+
+    /// The guide's example with one replacement. Loading it calls no API.
+    fn example(from: &str, to: &str) -> Result<AutoscalerConfig, String> {
+        let block = &GUIDE[GUIDE.find("    autoscaler {").unwrap()..];
+        let block = &block[..block.find("\n    }\n").unwrap() + 7];
+        assert!(block.contains(from), "{from}");
+        let block = block.replace(from, to).replace("https://api.hetzner.cloud", "http://127.0.0.1:1");
+        let text = format!("data_dir = \"/a\"\nserver {{\n enabled = true\n}}\n{block}");
+        load(&[("a.hcl", &text)], |_| {}).map(|config| config.autoscaler.unwrap()).map_err(|e| format!("{e:#}"))
+    }
+
+    #[test]
+    fn the_guides_policy_loads_and_mistakes_are_named() {
+        let pools = example("max = 5", "max = 1000").unwrap().pools;
+        assert_eq!((pools[0].pool.as_str(), pools[0].max, pools[0].policy.checks.len()), ("workers", 1000, 1));
+        assert_eq!(example("max = 5", "max = 5\nenabled = false").unwrap().pools, []);
+        let long_data = format!("{}{{{{join_token}}}}", "x".repeat(30 << 10));
+        for (from, to, why) in [
+            ("max = 5", "", "max is missing"),
+            ("max = 5", "max = 1001", "min <= max <= 1000"),
+            ("min = 0", "min = 6", "min <= max"),
+            ("\"workers\"", "\"all\"", "cannot be scaled"),
+            ("\"workers\"", format!("\"{}\"", "x".repeat(49)).as_str(), "at most 48"),
+            ("target \"hcloud\"", "target \"aws-asg\"", "not supported yet: this target"),
+            ("{{join_token}}", "", "user_data must contain {{join_token}}"),
+            ("{{join_token}}", long_data.as_str(), "at most 30720 bytes"),
+            ("locations ", "node_class = \"a\"\nlocations ", "not supported yet: \"node_class\""),
+            ("locations ", "labels = { floe-pool = \"a\" }\nlocations ", "is reserved"),
+            ("locations ", "node_selector_strategy = \"x\"\nlocations ", "expected one of: least_busy"),
+            ("nodes-needed", "avg_cpu", "use percentage-allocated_cpu"),
+            ("cooldown", "schedule {\nstart = \"x\"\nduration = \"1h\"\n}\ncooldown", "policy -> schedule: "),
+            ("https://api.hetzner.cloud/v1", "", "address is missing"),
+            ("https://api.hetzner.cloud/v1", "http://a.example", "is not encrypted"),
+        ] {
+            let said = example(from, to).unwrap_err();
+            assert!(said.contains(why), "{said}");
+        }
+    }
+}

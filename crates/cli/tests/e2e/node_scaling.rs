@@ -1,0 +1,245 @@
+//! Node autoscaling, against a mock of Hetzner Cloud and with a script as the target.
+
+mod cloud;
+
+use crate::{
+    agent::Agent,
+    api::text,
+    files::floe,
+    job::{Job, service},
+    world::{World, eventually, world},
+};
+use cloud::{Cloud, Fault};
+use serde_json::{Value, json};
+use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf, sync::Arc};
+
+const USER_DATA: &str = r#"{"name": "{{name}}", "node_pool": "{{node_pool}}", "join_token": "{{join_token}}", "servers": {{servers}}}"#;
+
+fn private_file(world: &World, name: &str, content: &str) -> PathBuf {
+    let path = world.file(name, content);
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).unwrap();
+    path
+}
+
+fn scaling(min: u64, max: u64, target: Value) -> Value {
+    let check = json!({ "needed": { "query": "nodes-needed", "query_window": "1s", "strategy": { "pass-through": {} } } });
+    let policy = json!({ "cooldown": "0s", "evaluation_interval": "1s", "check": check, "target": target });
+    json!({ "workers": { "min": min, "max": max, "policy": policy } })
+}
+
+/// The `autoscaler` block for the pool `workers` in the mock. `extra` has more keys of the target.
+fn autoscaler(world: &World, cloud: &Cloud, (min, max): (u64, u64), extra: Value) -> Value {
+    let mut target = json!({ "server_types": ["cx23", "cx33"], "locations": ["fsn1"], "image": 4711, "user_data": USER_DATA });
+    target.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
+    let hcloud = json!({ "address": cloud.url, "token_file": private_file(world, "hcloud.token", cloud::TOKEN) });
+    json!({ "hcloud": hcloud, "scaling": scaling(min, max, json!({ "hcloud": target })) })
+}
+
+/// A server that machines on other hosts can reach, and the mock beside it.
+fn reachable_server(world: &World, config: impl FnOnce(&Cloud) -> Value) -> (Arc<Agent>, Cloud) {
+    let host = world.host();
+    let cloud = host.run(Cloud::start);
+    let server = world.agent("s").server_only().on(host).set(|c| c["autoscaler"] = config(&cloud)).start();
+    server.api().put("/v1/node/pools", &json!({ "Name": "workers" }));
+    (server, cloud)
+}
+
+/// Each allocation takes more than half of a machine.
+fn big(id: &str, count: usize) -> Job {
+    service(id, "exec sleep 1000").copies(count).set(|j| j["NodePool"] = json!("workers")).task(|t| t["Resources"]["MemoryMB"] = json!(600))
+}
+
+fn pool(server: &Agent) -> Value {
+    server.api().try_get("/v1/scaling/pools").map(|pools| pools[0].clone()).unwrap_or_default()
+}
+
+fn find_event(server: &Agent, words: &str) -> Option<Value> {
+    pool(server)["Events"].as_array()?.iter().find(|event| text(&event["Message"]).contains(words)).cloned()
+}
+
+fn wait_event(server: &Agent, words: &str) -> Value {
+    eventually(&format!("an event with {words:?}"), || find_event(server, words))
+}
+
+fn machines(server: &Agent) -> usize {
+    pool(server)["Machines"].as_object().map_or(usize::MAX, serde_json::Map::len)
+}
+
+fn running(server: &Agent, job: &Job) -> usize {
+    server.api().allocs(job).iter().filter(|alloc| alloc["ClientStatus"] == "running").count()
+}
+
+#[test]
+fn blocked_work_gets_machines_and_idle_ones_without_data_are_deleted() {
+    world(|world| {
+        let (server, cloud) = reachable_server(world, |cloud| autoscaler(world, cloud, (0, 5), json!({ "labels": { "cluster": "a" } })));
+        let until = |what: &str, is_done: &dyn Fn() -> bool| {
+            eventually(what, || {
+                cloud.run_machines(world);
+                is_done().then_some(())
+            });
+        };
+        cloud.project().sold_out.push("cx23");
+        cloud.project().add("database", json!({}));
+        cloud.project().add("of-another-cluster", json!({ "floe-pool": "workers", "floe-machine": "workers-1", "cluster": "b" }));
+        cloud.project().add("by-hand", json!({ "floe-pool": "workers", "floe-machine": "workers-2" }));
+        let (api, job) = (server.api(), big("big", 2));
+        api.submit(&job);
+        until("both allocations run", &|| running(&server, &job) == 2);
+        assert_eq!(cloud.project().requests.len(), 2, "{:#}", pool(&server));
+        wait_event(&server, "(cx33 in fsn1; unavailable: cx23 in fsn1)");
+        wait_event(&server, "server 3 has the pool's label but no record");
+        let request = cloud.project().requests[&4].clone();
+        assert_eq!(request["labels"], json!({ "cluster": "a", "floe-pool": "workers", "floe-machine": request["name"] }));
+
+        let node = pool(&server)["Machines"][text(&request["name"])]["NodeID"].clone();
+        let volume = json!({ "Name": "data", "Type": "host", "PluginID": "mkdir", "NodeID": node });
+        let volume = api.put("/v1/volume/host/create", &json!({ "Volume": volume }))["Volume"]["ID"].clone();
+        api.stop(&job);
+        until("one machine is removed", &|| machines(&server) == 1);
+        wait_event(&server, "has the host volume \"data\"");
+        assert_eq!(cloud.project().deleted, [5]);
+        assert_eq!(api.get("/v1/nodes").as_array().unwrap().len(), 1, "the other node is purged");
+
+        api.delete(&format!("/v1/volume/host/{}", text(&volume)));
+        until("the other machine is removed", &|| machines(&server) == 0);
+        cloud.run_machines(world);
+        assert_eq!(cloud.project().servers.keys().collect::<Vec<_>>(), [&1, &2, &3]);
+    });
+}
+
+#[test]
+fn faults_of_the_api_become_events_and_leak_no_server() {
+    world(|world| {
+        let cloud = Cloud::start();
+        cloud.project().faults = vec![Fault::FailedAction, Fault::LostResponse];
+        let config = autoscaler(world, &cloud, (1, 1), json!({ "node_join_timeout": "3s" }));
+        private_file(world, "hcloud.token", "a-wrong-token");
+        let server = world.agent("s").server_only().set(|c| c["autoscaler"] = config).start();
+        assert_eq!(wait_event(&server, "unable to authenticate (status 401")["Error"], true);
+        assert_eq!(machines(&server), 0);
+
+        private_file(world, "hcloud.token", cloud::TOKEN);
+        wait_event(&server, "Hetzner failed to create its server: the host is broken");
+        wait_event(&server, "found server 2, whose create request had no response");
+        wait_event(&server, "did not use its join token within 3s");
+        eventually("both servers are deleted", || (cloud.project().deleted == [1, 2]).then_some(()));
+        assert_eq!(cloud.project().most_servers, 1);
+        let shown = floe(world, &server, &["scaling", "pool", "workers"]).ok();
+        let data: Value = serde_json::from_str(text(&cloud.project().requests[&2]["user_data"])).unwrap();
+        assert!(shown.contains("creating: min is 1") && !(shown + &server.log()).contains(text(&data["join_token"])));
+        floe(world, &server, &["scaling", "pool", "others"]).fails(1, &["no decision about node pool \"others\""]);
+    });
+}
+
+#[test]
+fn a_dry_run_records_its_decision_and_creates_nothing() {
+    world(|world| {
+        let (server, cloud) = reachable_server(world, |cloud| autoscaler(world, cloud, (0, 5), json!({ "dry-run": "true" })));
+        server.api().submit(&big("big", 2));
+        wait_event(&server, "dry run: would create 1 machine: check \"needed\" measured 1");
+        assert_eq!((cloud.project().arrivals.len(), machines(&server)), (0, 0));
+    });
+}
+
+#[test]
+fn a_script_creates_and_deletes_machines() {
+    world(|world| {
+        let script = "#!/bin/sh\ncd \"$1\" && mkdir -p \"$3\" && cd \"$3\" || exit\ncase $2 in\nlist) ls ;;\ndelete) rm \"$4\" ;;\n\
+                      create) [ -e ../failed ] || { touch ../failed; cat >&2; echo ' no quota' >&2; exit 3; }; cat >../new && mv ../new \"$4\" ;;\nesac\n";
+        let target = json!({ "exec": { "command": private_file(world, "target", script), "args": [world.dir()] } });
+        let (server, _) = reachable_server(world, |_| json!({ "scaling": scaling(0, 1, target) }));
+        let job = big("big", 1);
+        server.api().submit(&job);
+        let failure = wait_event(&server, "no quota");
+        assert!(text(&failure["Message"]).contains("exit status: 3") && text(&failure["Message"]).contains("\"***\""), "{failure}");
+        let order = eventually("a machine is created", || fs::read_dir(world.dir().join("workers")).ok()?.next()).unwrap().path();
+        let machine = cloud::boot(world, "m1", &serde_json::from_slice(&fs::read(&order).unwrap()).unwrap());
+        eventually("the job runs", || (running(&server, &job) == 1).then_some(()));
+        server.api().stop(&job);
+        eventually("the machine is deleted", || (!order.exists()).then_some(()));
+        machine.terminate();
+    });
+}
+
+mod slow {
+    use super::*;
+    use crate::cluster::{leader, three_with};
+    use std::{thread, time::Duration, time::Instant};
+
+    #[test]
+    fn max_holds_when_the_leader_dies_during_a_create_request() {
+        world(|world| {
+            let cloud = Cloud::start();
+            let mut config = autoscaler(world, &cloud, (0, 2), json!({}));
+            let checks = json!({ "many": { "strategy": { "fixed-value": { "value": 9 } } } });
+            config["scaling"]["workers"]["policy"]["check"] = checks;
+            private_file(world, "hcloud.token", "not-yet");
+            let servers = three_with(world, |c| c["autoscaler"] = config.clone());
+            cloud.project().stalls = true;
+            private_file(world, "hcloud.token", cloud::TOKEN);
+            eventually("a request is in flight", || (cloud.project().servers.len() == 1).then_some(()));
+            // The new leader does not see that server at first, as if the request were still on its way.
+            let late = cloud.project().servers.remove(&1).unwrap();
+            leader(&servers, &servers[0]).kill();
+            cloud.project().stalls = false;
+            let survivor = servers.iter().find(|server| server.is_running()).unwrap();
+            wait_event(survivor, "at its max of 2 machines");
+            cloud.project().servers.insert(1, late);
+            wait_event(survivor, "found server 1");
+            assert_eq!((cloud.project().arrivals.len(), machines(survivor)), (2, 2));
+        });
+    }
+
+    #[test]
+    fn rate_limits_and_sold_out_types_are_retried_with_growing_pauses() {
+        world(|world| {
+            let cloud = Cloud::start();
+            cloud.project().faults = vec![Fault::RateLimit; 2];
+            cloud.project().sold_out = vec!["cx23", "cx33"];
+            let server = world.agent("s").server_only().set(|c| c["autoscaler"] = autoscaler(world, &cloud, (1, 1), json!({}))).start();
+            wait_event(&server, "unavailable at Hetzner: cx23 in fsn1, cx33 in fsn1");
+            cloud.project().sold_out.clear();
+            wait_event(&server, "status 429");
+            wait_event(&server, "created server 1");
+            let project = cloud.project();
+            let [.., before, last] = project.arrivals.as_slice() else { panic!("too few requests") };
+            assert!(*last - *before >= Duration::from_secs(4) && project.most_servers == 1);
+        });
+    }
+
+    /// Prints the benchmark figure with `--nocapture`. The interval is so long that only the blocked evaluation can cause the request.
+    #[test]
+    fn a_blocked_placement_does_not_wait_for_the_evaluation_interval() {
+        for round in 0..5 {
+            world(|world| {
+                let (server, cloud) = reachable_server(world, |cloud| {
+                    let mut config = autoscaler(world, cloud, (0, 1), json!({}));
+                    let policy = &mut config["scaling"]["workers"]["policy"];
+                    (policy["evaluation_interval"], policy["check"]["needed"]["query_window"]) = (json!("1h"), json!("1h"));
+                    config
+                });
+                // Submit at different points of the leader's tick.
+                thread::sleep(Duration::from_millis(500 + 50 * round));
+                let submitted = Instant::now();
+                server.api().submit(&big("big", 1));
+                let requested = eventually("a create request", || cloud.project().arrivals.first().copied());
+                eprintln!("from submission to the create request: {:?}", requested - submitted);
+            });
+        }
+    }
+
+    #[test]
+    fn the_official_python_client_works_against_the_mock() {
+        world(|world| {
+            let cloud = Cloud::start();
+            cloud.project().faults = vec![Fault::RateLimit, Fault::FailedAction];
+            cloud.project().sold_out.push("cx23");
+            let python =
+                std::env::var("FLOE_HCLOUD_PYTHON").expect("FLOE_HCLOUD_PYTHON names a Python with hcloud; ./dev test --all sets it");
+            let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/node_scaling/official_client.py");
+            crate::command::run(world.program(&python, &[script, &cloud.url, cloud::TOKEN])).ok();
+            assert_eq!(cloud.project().deleted, [1, 2, 3, 4]);
+        });
+    }
+}

@@ -1,0 +1,201 @@
+//! Moves each machine of a pool through its life, by comparing the replicated record with the nodes and with the target's list.
+//!
+//! ```text
+//! booting --joins--> ready --scale-in, long down--> draining --drained--> deleting --not listed--> forgotten
+//!    `--------------------- does not join in time -----------------------------^
+//! ```
+
+use floe_model::{
+    Nanos, Node, NodeStatus, Timestamp,
+    node::{DrainStatus, SchedulingEligibility},
+    scaling::{Machine, MachineState, PoolPolicy, PoolScaling},
+};
+use floe_state::{
+    State,
+    machines::{MachineAction, MachineChange},
+};
+
+/// How long a create request without a response may still take effect. It exceeds the targets' deadlines.
+pub const CREATE_GRACE: Nanos = Nanos::from_mins(3);
+
+/// The servers that the target has for a pool.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listing {
+    /// When the request for it began.
+    pub at: Timestamp,
+    /// The servers with the pool's label.
+    pub servers: Vec<Listed>,
+}
+
+/// A server with a pool's label.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listed {
+    /// The target's ID.
+    pub id: String,
+    /// The machine name that it is labelled with.
+    pub machine: String,
+    /// Its other labels show that it belongs to another cluster.
+    pub is_foreign: bool,
+}
+
+/// Something for the leader to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Propose this.
+    Change(MachineChange),
+    /// Record a condition, unless the previous round had the same `topic`.
+    Report {
+        /// Identifies the condition; unlike the message, it has no measurements.
+        topic: String,
+        /// The event.
+        message: String,
+        /// Whether it is an error.
+        error: bool,
+    },
+    /// Reserve and create one machine.
+    Create {
+        /// The most machines that the pool may have afterwards.
+        limit: usize,
+        /// The reason.
+        why: String,
+    },
+    /// Delete the server with this ID.
+    Delete(String),
+}
+
+/// What a round of decisions is made from.
+#[derive(Clone, Copy)]
+pub struct Round<'a> {
+    /// The state.
+    pub view: &'a State,
+    /// The pool's policy.
+    pub policy: &'a PoolPolicy,
+    /// The pool's record in `view`.
+    pub record: &'a PoolScaling,
+    /// The target's servers.
+    pub listing: &'a Listing,
+    /// The time.
+    pub now: Timestamp,
+}
+
+impl<'a> Round<'a> {
+    /// The machine's server. A copy of its labels on another server does not match.
+    pub(super) fn server(&self, name: &str, machine: &Machine) -> Option<&'a Listed> {
+        let has_id = |server: &Listed| machine.server_id.as_ref().is_none_or(|id| id.is_empty() || *id == server.id);
+        self.listing.servers.iter().find(|server| server.machine == name && has_id(server))
+    }
+
+    /// The pool's servers that belong to no machine in the record.
+    pub(super) fn unrecorded(&self) -> impl Iterator<Item = &'a Listed> {
+        let is_recorded = |server: &Listed| {
+            self.record.machines.get(&server.machine).and_then(|machine| self.server(&server.machine, machine)) == Some(server)
+        };
+        self.listing.servers.iter().filter(move |server| !server.is_foreign && !is_recorded(server))
+    }
+
+    pub(super) fn change(&self, name: &str, action: MachineAction, message: String, error: bool) -> Step {
+        Step::Change(MachineChange { pool: self.policy.pool.clone(), machine: name.to_owned(), action, message, error })
+    }
+
+    pub(super) fn drain(&self, name: &str, keep: usize, why: &str) -> Step {
+        let action =
+            MachineAction::Drain { keep, deadline: self.policy.drain_deadline, ignore_system_jobs: self.policy.ignore_system_jobs };
+        self.change(name, action, format!("draining: {why}"), false)
+    }
+
+    /// The next step of every machine, and of every server without one.
+    pub(super) fn lifecycle(&self) -> Vec<Step> {
+        let unrecorded =
+            self.unrecorded().map(|server| match self.record.deleted.iter().any(|known| *known == server.id || *known == server.machine) {
+                true => Step::Delete(server.id.clone()),
+                false => {
+                    trouble(format!("server {} has the pool's label but no record; it counts towards max and is never deleted", server.id))
+                }
+            });
+        self.record.machines.iter().filter_map(|(name, machine)| self.next_step(name, machine)).chain(unrecorded).collect()
+    }
+
+    fn next_step(&self, name: &str, machine: &Machine) -> Option<Step> {
+        let (server, node) = (self.server(name, machine), self.view.node(&machine.node_id));
+        if let (Some(server), None) = (server, &machine.server_id) {
+            let found = MachineAction::Created { server_id: server.id.clone() };
+            return Some(self.change(name, found, format!("found server {}, whose create request had no response", server.id), false));
+        }
+        let known_by = if machine.server_id.is_some() { machine.modified } else { machine.created.plus(CREATE_GRACE) };
+        let is_absent = server.is_none() && self.listing.at > known_by;
+        let gone = |message: &str, error| self.change(name, MachineAction::Gone { purge: self.policy.purge }, message.to_owned(), error);
+        match (machine.state, node) {
+            (MachineState::Booting, Some(node)) => Some(self.joined(name, node)),
+            (MachineState::Booting, None) => self.booting(name, machine, is_absent),
+            (MachineState::Ready, node) if is_absent && node.is_none_or(|node| node.status == NodeStatus::Down) => {
+                Some(gone("no longer managed: its node is down, and the target does not list its server", true))
+            }
+            (MachineState::Ready, Some(node)) => self.ready(name, node).filter(|_| server.is_some()),
+            (MachineState::Ready, None) => {
+                Some(trouble(format!("keeping {name}: its node was purged, so its host volumes are unknown; delete its server yourself")))
+            }
+            (MachineState::Draining, node) => self.draining(name, machine, node.map(|node| &**node), is_absent),
+            (MachineState::Deleting, _) if is_absent => Some(gone("removed", false)),
+            (MachineState::Deleting, _) => match self.view.volume_with_data(&machine.node_id) {
+                Some(volume) => Some(trouble(format!("keeping {name}: its node has the host volume {volume:?}"))),
+                None => server.map(|server| Step::Delete(server.id.clone())),
+            },
+        }
+    }
+
+    fn joined(&self, name: &str, node: &Node) -> Step {
+        let in_pool = node.node_pool == self.policy.pool;
+        let mistake = if in_pool { String::new() } else { format!(", but in the pool {:?}: set client.node_pool", node.node_pool) };
+        self.change(name, MachineAction::Joined { in_pool }, format!("joined as node {}{mistake}", node.id), !in_pool)
+    }
+
+    fn booting(&self, name: &str, machine: &Machine, is_absent: bool) -> Option<Step> {
+        let timeout = self.policy.join_timeout;
+        let timed_out = self.now >= machine.created.plus(timeout);
+        let why = match timed_out {
+            true if machine.node_id.is_empty() => format!("it did not use its join token within {timeout}"),
+            true => format!("it used its join token, but registered no node within {timeout}"),
+            // A list may lag behind a create request.
+            false if is_absent && self.listing.at > machine.created.plus(CREATE_GRACE) => "the target does not list its server".to_owned(),
+            false => return None,
+        };
+        Some(self.change(name, MachineAction::Delete { timed_out }, format!("deleting: {why}"), true))
+    }
+
+    fn ready(&self, name: &str, node: &Node) -> Option<Step> {
+        let timeout = self.policy.down_timeout;
+        let down_since = Timestamp(Nanos::from_secs(node.status_updated_at).0);
+        let why = if node.node_pool != self.policy.pool {
+            format!("its node is in the pool {:?}", node.node_pool)
+        } else if node.status == NodeStatus::Down && self.now >= down_since.plus(timeout) {
+            format!("its node has been down for {timeout}")
+        } else {
+            return None;
+        };
+        Some(match self.view.volume_with_data(&node.id) {
+            Some(volume) => trouble(format!("keeping {name} although {why}: it has the host volume {volume:?}")),
+            None => self.drain(name, 0, &why),
+        })
+    }
+
+    fn draining(&self, name: &str, machine: &Machine, node: Option<&Node>, is_absent: bool) -> Option<Step> {
+        let keep = |why: &str| Some(self.change(name, MachineAction::Keep, format!("kept: {why}"), false));
+        let Some(node) = node else { return keep("its node was purged") };
+        let status = node.last_drain.as_ref().map(|drain| drain.status);
+        if let Some(volume) = self.view.volume_with_data(&machine.node_id) {
+            keep(&format!("its node has the host volume {volume:?}"))
+        } else if is_absent {
+            keep("the target does not list its server")
+        } else if status == Some(DrainStatus::Canceled) || node.scheduling_eligibility == SchedulingEligibility::Eligible {
+            keep("an operator cancelled the drain")
+        } else {
+            let delete =
+                || self.change(name, MachineAction::Delete { timed_out: false }, "deleting: its node is drained".to_owned(), false);
+            (status == Some(DrainStatus::Complete)).then(delete)
+        }
+    }
+}
+
+fn trouble(message: String) -> Step {
+    Step::Report { topic: message.clone(), message, error: true }
+}

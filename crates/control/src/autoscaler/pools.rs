@@ -1,0 +1,204 @@
+//! Decides how many machines a node pool gets, and which ones it gives up.
+//!
+//! Checks calculate a number of nodes from the schedulable ones. Booting machines count towards that number, so a slow boot orders nothing twice.
+
+use super::{
+    Found, Watched,
+    machines::{Round, Step},
+};
+use floe_model::{
+    Nanos, Node, NodeId, Timestamp,
+    resources::Amounts,
+    scaling::{MachineState, Policy, PoolMetric, Query, Selector},
+};
+use floe_state::{State, machines::MachineAction};
+use std::{cmp::Reverse, sync::Arc};
+
+/// How many machines of a pool are created, or drained, in one round.
+pub const MAX_STEP: usize = 10;
+/// How many nodes with work are tried for removal in one round.
+const MAX_TRIES: usize = 20;
+/// The longest pause after machines failed to join.
+const MAX_JOIN_PAUSE: Nanos = Nanos::from_hours(1);
+
+/// The schedulable nodes of a pool.
+pub fn usable<'a>(view: &'a State, pool: &'a str) -> impl Iterator<Item = &'a Arc<Node>> {
+    view.nodes().filter(move |node| node.node_pool == pool && node.is_schedulable())
+}
+
+/// The value of a metric. `extra` is how many more nodes the blocked placements need.
+pub fn measure(view: &State, pool: &str, metric: PoolMetric, extra: usize) -> f64 {
+    let nodes = || usable(view, pool);
+    let (used, capacity) =
+        nodes().fold(<(Amounts, Amounts)>::default(), |sum, n| (sum.0.plus(allocated(view, n)), sum.1.plus(n.capacity())));
+    match metric {
+        PoolMetric::Cpu => percent(used.cpu_mhz, capacity.cpu_mhz),
+        PoolMetric::Memory => percent(used.memory_mb, capacity.memory_mb),
+        PoolMetric::NodesNeeded if extra > 0 => (nodes().count() + extra) as f64,
+        PoolMetric::NodesNeeded => {
+            let managed = |node: &Node| view.pool_scaling(pool).is_some_and(|row| row.machines.values().any(|m| m.node_id == node.id));
+            // An idle static node cannot be removed, and must not stand in for a busy machine.
+            nodes().filter(|node| has_work(view, node, true) || !managed(node)).count() as f64
+        }
+    }
+}
+
+fn allocated(view: &State, node: &Node) -> Amounts {
+    view.usage_of_node(&node.id).map(|usage| usage.amounts()).unwrap_or_default()
+}
+
+fn percent(part: i64, whole: i64) -> f64 {
+    100.0 * part as f64 / whole.max(1) as f64
+}
+
+fn has_work(view: &State, node: &Node, ignore_system: bool) -> bool {
+    let mut live = view.allocs_of_node(&node.id).filter(|alloc| !alloc.client_status.is_terminal());
+    live.any(|alloc| !(ignore_system && alloc.job.as_ref().is_some_and(|job| job.job_type.is_system())))
+}
+
+/// The samples of one pool's checks. A new leader starts without any.
+#[derive(Debug)]
+pub struct PoolScaler(Watched);
+
+impl PoolScaler {
+    /// Starts sampling at `now`.
+    pub fn new(now: Timestamp) -> Self {
+        Self(Watched::new(now))
+    }
+
+    /// What to do now. `found` has the values of the checks of `active`, the policy without the checks outside their schedules. `fits_without`
+    /// tells whether the work of some nodes has a place on the others.
+    pub fn plan(&mut self, round: Round<'_>, active: &Policy, found: &[Found], fits_without: &dyn Fn(&[NodeId]) -> bool) -> Vec<Step> {
+        let mut steps = round.lifecycle();
+        // A change alters the counts, so sizing waits for the next round.
+        if round.policy.dry_run || !steps.iter().any(|step| matches!(step, Step::Change(_))) {
+            steps.extend(self.resize(round, active, found, fits_without));
+        }
+        if round.policy.dry_run { rehearsed(steps) } else { steps }
+    }
+
+    fn resize(&mut self, round: Round<'_>, active: &Policy, found: &[Found], fits_without: &dyn Fn(&[NodeId]) -> bool) -> Vec<Step> {
+        let Round { view, policy, record, now, .. } = round;
+        let nodes = usable(view, &policy.pool).count();
+        let is_usable = |id: &NodeId| view.node(id).is_some_and(|node| node.node_pool == policy.pool && node.is_schedulable());
+        let ready = record.machines.values().filter(|m| m.state == MachineState::Ready && is_usable(&m.node_id)).count();
+        let booting = record.count(&[MachineState::Booting]);
+        let vote = self.0.vote(active, i64::try_from(nodes).unwrap_or(i64::MAX), found, now);
+        let is_blind = active.needs_all_checks && !vote.troubles.is_empty();
+        let size = if is_blind { nodes } else { usize::try_from(vote.count).unwrap_or(0) };
+        let wanted = size.saturating_sub(nodes.saturating_sub(ready));
+        let cools = (record.last_scaled..record.last_scaled.plus(active.cooldown)).contains(&now);
+        let is_needed = |(check, found): (&floe_model::scaling::Check, &Found)| {
+            check.query == Query::Pool(PoolMetric::NodesNeeded) && found.value.is_some_and(|value| value > (nodes + booting) as f64)
+        };
+        let is_urgent = active.checks.iter().zip(found).any(is_needed);
+        let why = format!("{}; the pool needs {size} nodes and has {nodes}, with {booting} booting", vote.why);
+        let mut steps: Vec<Step> = vote.troubles.iter().map(|why| report(why, why.clone(), true)).collect();
+        let missing = if cools && !is_urgent { 0 } else { wanted.saturating_sub(ready + booting) };
+        let below_min = policy.min.saturating_sub(record.active());
+        let above_max = record.active().saturating_sub(policy.max);
+        let is_settled = record.count(&[MachineState::Booting, MachineState::Draining]) == 0;
+        if below_min > missing {
+            steps.extend(grow(round, below_min, &format!("min is {}", policy.min)));
+        } else if above_max > 0 && is_settled {
+            steps.extend(shrink(round, above_max, &format!("max is {}", policy.max), fits_without));
+        } else if missing > 0 {
+            steps.extend(grow(round, missing, &why));
+        } else if is_settled && !cools {
+            steps.extend(shrink(round, ready.saturating_sub(wanted.max(policy.min)), &why, fits_without));
+        }
+        steps
+    }
+}
+
+fn report(topic: &str, message: String, error: bool) -> Step {
+    Step::Report { topic: topic.to_owned(), message, error }
+}
+
+fn grow(round: Round<'_>, missing: usize, why: &str) -> Vec<Step> {
+    let Round { policy, record, now, .. } = round;
+    if record.join_failures > 0 {
+        let pause = Nanos(policy.join_timeout.0.saturating_mul(1 << (record.join_failures - 1).min(16))).min(MAX_JOIN_PAUSE);
+        if (record.last_join_failure..record.last_join_failure.plus(pause)).contains(&now) {
+            return vec![report(
+                "paused",
+                format!("not scaling out for {pause}: {} machines in a row failed to join", record.join_failures),
+                true,
+            )];
+        }
+    }
+    let present = record.machines.len();
+    let count = missing.min(policy.max.saturating_sub(present + round.unrecorded().count()));
+    if count == 0 {
+        return vec![report("max", format!("not scaling out: the pool is at its max of {} machines; {why}", policy.max), false)];
+    }
+    (1..=count.min(MAX_STEP)).map(|number| Step::Create { limit: present + number, why: why.to_owned() }).collect()
+}
+
+fn shrink(round: Round<'_>, surplus: usize, why: &str, fits_without: &dyn Fn(&[NodeId]) -> bool) -> Vec<Step> {
+    let Round { view, policy, record, .. } = round;
+    let (mut steps, mut chosen, mut obstacle, mut tries) = (Vec::new(), Vec::new(), None, 0);
+    for (name, node) in candidates(round) {
+        if chosen.len() >= surplus.min(MAX_STEP) {
+            break;
+        }
+        let has_work = |ignore_system| has_work(view, node, ignore_system);
+        chosen.push(node.id.clone());
+        let refusal = match (view.volume_with_data(&node.id), policy.selector) {
+            (Some(volume), _) => Some(format!("{name} has the host volume {volume:?}")),
+            (_, Selector::Empty) if has_work(false) => Some(format!("{name} is not empty")),
+            (_, Selector::EmptyIgnoreSystem) if has_work(true) => Some(format!("{name} is not empty")),
+            _ => {
+                tries += usize::from(has_work(true));
+                let fits = (tries <= MAX_TRIES || !has_work(true)) && fits_without(&chosen);
+                (!fits).then(|| format!("the allocations of {name} would not fit on the other nodes"))
+            }
+        };
+        match refusal {
+            Some(refusal) => {
+                chosen.pop();
+                obstacle.get_or_insert(refusal);
+            }
+            None => steps.push(round.drain(name, record.active() - chosen.len(), &format!("{why}; selected by {}", policy.selector))),
+        }
+    }
+    match obstacle.filter(|_| steps.is_empty()) {
+        Some(obstacle) => vec![report(&obstacle, format!("not scaling in: {obstacle}; {why}"), false)],
+        None => steps,
+    }
+}
+
+/// The schedulable machines whose servers still have floe's labels, in the selector's order.
+fn candidates(round: Round<'_>) -> Vec<(&str, &Node)> {
+    let Round { view, policy, record, .. } = round;
+    let machines = record.machines.iter().filter(|(name, m)| m.state == MachineState::Ready && round.server(name, m).is_some());
+    let nodes = machines.filter_map(|(name, machine)| Some((name.as_str(), &**view.node(&machine.node_id)?)));
+    let mut nodes: Vec<_> = nodes.filter(|(_, node)| node.is_schedulable()).collect();
+    let load = |node: &Node| {
+        let (used, capacity) = (allocated(view, node), node.capacity());
+        percent(used.cpu_mhz, capacity.cpu_mhz) + percent(used.memory_mb, capacity.memory_mb)
+    };
+    match policy.selector {
+        Selector::Oldest => nodes.sort_by_key(|(_, node)| node.create_index),
+        Selector::Newest => nodes.sort_by_key(|(_, node)| Reverse(node.create_index)),
+        _ => nodes.sort_by(|(_, a), (_, b)| load(a).total_cmp(&load(b))),
+    }
+    nodes
+}
+
+/// Turns the steps that would create, drain or delete into reports.
+fn rehearsed(steps: Vec<Step>) -> Vec<Step> {
+    let creates = steps.iter().filter(|step| matches!(step, Step::Create { .. })).count();
+    let dry = |what: String, why: &str| report(&what, format!("dry run: would {what}: {why}"), false);
+    let rehearse = |step| match step {
+        Step::Create { why, .. } => dry(format!("create {creates} machine{}", if creates == 1 { "" } else { "s" }), &why),
+        Step::Delete(id) => dry(format!("delete server {id}"), "it was released for deletion"),
+        Step::Change(change) if matches!(change.action, MachineAction::Drain { .. } | MachineAction::Delete { .. }) => {
+            dry(format!("remove {}", change.machine), &change.message)
+        }
+        step => step,
+    };
+    let mut steps: Vec<Step> = steps.into_iter().map(rehearse).collect();
+    steps.dedup();
+    steps
+}

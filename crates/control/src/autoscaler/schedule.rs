@@ -1,0 +1,35 @@
+//! The cron schedules of scaling policies and their checks.
+
+use crate::cron::Schedule;
+use floe_model::{
+    Timestamp,
+    job::PeriodicConfig,
+    scaling::{Policy, Window, WindowEnd},
+};
+
+fn is_open(window: &Window, now: Timestamp) -> Result<bool, String> {
+    let latest = |cron: &str| {
+        let config = PeriodicConfig { spec: cron.to_owned(), time_zone: window.time_zone.clone(), ..PeriodicConfig::default() };
+        Schedule::parse(&config).map(|schedule| schedule.latest_until(now))
+    };
+    let start = latest(&window.start)?;
+    Ok(match &window.end {
+        WindowEnd::Cron(end) => latest(end)? < start,
+        WindowEnd::After(duration) => start.is_some_and(|start| now < start.plus(*duration)),
+    })
+}
+
+/// The first invalid cron expression or time zone of a policy.
+pub fn problem(policy: &Policy) -> Option<String> {
+    let checks = policy.checks.iter().map(|check| (format!("check {:?} -> ", check.name), &check.schedule));
+    let mut windows = std::iter::once((String::new(), &policy.schedule)).chain(checks);
+    windows.find_map(|(place, window)| is_open(window.as_ref()?, Timestamp(1)).err().map(|why| format!("{place}schedule: {why}")))
+}
+
+/// `policy` with only the checks that have effect at `now`.
+pub fn in_effect(mut policy: Policy, now: Timestamp) -> Policy {
+    let applies = |window: &Option<Window>| window.as_ref().is_none_or(|window| is_open(window, now) == Ok(true));
+    let is_on = applies(&policy.schedule);
+    policy.checks.retain(|check| is_on && applies(&check.schedule));
+    policy
+}

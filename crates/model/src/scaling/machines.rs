@@ -1,0 +1,67 @@
+//! The replicated record of the machines that the autoscaler created for a node pool.
+
+use crate::{NodeId, Timestamp};
+use std::collections::BTreeMap;
+
+/// How many of a pool's events are kept.
+pub const MAX_POOL_EVENTS: usize = 100;
+
+words! {
+    /// The stage of a machine's life.
+    pub enum MachineState { Booting = "booting", Ready = "ready", Draining = "draining", Deleting = "deleting" }
+}
+
+wire! {
+    /// A pool's machines and scaling decisions.
+    pub struct PoolScaling {
+        "NodePool" pool: String,
+        /// By name. A machine is listed from before it is requested until its deletion is confirmed.
+        "Machines" machines: BTreeMap<String, Machine>,
+        /// The newest first.
+        "Events" events: Vec<PoolEvent>,
+        /// The last time that a machine was requested or drained.
+        "LastScaled" last_scaled: Timestamp,
+        /// How many machines in a row failed to join the pool.
+        "JoinFailures" join_failures: u32,
+        "LastJoinFailure" last_join_failure: Timestamp,
+        /// The latest deleted machines, by server ID or else by name. A server that appears late as one of them is deleted too.
+        "Deleted" deleted: Vec<String>,
+        /// When the nodes of deleted machines were revoked.
+        "Revoked" revoked: BTreeMap<String, Timestamp>,
+        "ModifyIndex" modify_index: u64,
+    }
+
+    /// A machine that the autoscaler created.
+    pub struct Machine {
+        "State" state: MachineState,
+        /// The target's ID for it. Absent while the outcome of the request is unknown; empty if the request failed.
+        "ServerID" server_id: Option<String>,
+        /// The node that used its join token.
+        "NodeID" node_id: NodeId,
+        /// Empty in API responses.
+        "TokenHash" token_hash: String,
+        "CreateTime" created: Timestamp,
+        "ModifyTime" modified: Timestamp,
+    }
+
+    /// A decision about a pool, or an error.
+    pub struct PoolEvent {
+        "Time" time: Timestamp,
+        /// Empty if the event concerns the whole pool.
+        "Machine" machine: String,
+        "Message" message: String,
+        "Error" error: bool,
+    }
+}
+
+impl PoolScaling {
+    /// How many machines are in one of these states.
+    pub fn count(&self, states: &[MachineState]) -> usize {
+        self.machines.values().filter(|machine| states.contains(&machine.state)).count()
+    }
+
+    /// How many machines are not being removed.
+    pub fn active(&self) -> usize {
+        self.count(&[MachineState::Booting, MachineState::Ready])
+    }
+}

@@ -1,0 +1,116 @@
+//! Questions of the node autoscaler, answered by running the real scheduler on a copy of the state.
+
+use crate::{Request, Scheduler};
+use floe_model::{EvalId, EvalStatus, JobKey, Nanos, Node, NodeId, StringMap, Timestamp, node::SchedulingEligibility};
+use floe_state::{Command, Entry, Outcome, Stamp, State, drain::DrainChange};
+use std::collections::BTreeSet;
+
+/// How many blocked jobs one answer considers, by priority.
+pub const MAX_JOBS: usize = 200;
+
+/// The jobs of a pool that wait in a blocked evaluation, highest priority first. More nodes do not help a system job.
+pub fn blocked_jobs(view: &State, pool: &str) -> Vec<JobKey> {
+    let jobs = view.evals().filter(|eval| eval.status == EvalStatus::Blocked).filter_map(|eval| view.job(&eval.job_key()));
+    let jobs = jobs.filter(|job| job.node_pool == pool && !job.stop && !job.job_type.is_system());
+    let ordered: BTreeSet<_> = jobs.map(|job| (-job.priority(), job.key())).collect();
+    ordered.into_iter().take(MAX_JOBS).map(|(_, key)| key).collect()
+}
+
+/// How many more nodes like `template` the pool's blocked placements would use, at most `limit`. Without a template, one if any is blocked.
+pub fn extra_nodes(view: &State, pool: &str, template: Option<&Node>, limit: usize, now: Timestamp) -> usize {
+    let mut trial = Trial::new(view, now);
+    let mut waiting = blocked_jobs(view, pool);
+    // A node may have joined since they were blocked.
+    waiting.retain(|job| !trial.places_job(job));
+    let Some(template) = template else { return usize::from(!waiting.is_empty()) };
+    let mut extra = 0;
+    while extra < limit && !waiting.is_empty() {
+        let node = fresh_copy(template, extra);
+        let id = node.id.clone();
+        // System jobs take their share first.
+        for eval in trial.apply(Command::RegisterNode { node: Box::new(node) }) {
+            trial.places(&eval);
+        }
+        let before = trial.state.allocs_of_node(&id).count();
+        waiting.retain(|job| !trial.places_job(job));
+        if trial.state.allocs_of_node(&id).count() == before {
+            break;
+        }
+        extra += 1;
+    }
+    extra
+}
+
+/// Whether the other nodes have capacity for everything on `nodes`, except system jobs.
+pub fn fits_without(view: &State, nodes: &[NodeId], now: Timestamp) -> bool {
+    let mut trial = Trial::new(view, now);
+    // Blocked work may be about to start on a node that has just joined.
+    for job in nodes.first().and_then(|id| view.node(id)).map(|node| blocked_jobs(view, &node.node_pool)).unwrap_or_default() {
+        trial.places_job(&job);
+    }
+    trial.has_preempted = false;
+    for node in nodes {
+        let drain = DrainChange::Begin { node: node.clone(), deadline: Nanos(-1), ignore_system_jobs: true, meta: StringMap::new() };
+        trial.apply(Command::Drain(Box::new(drain)));
+    }
+    let allocs = nodes.iter().flat_map(|node| trial.state.allocs_of_node(node));
+    let allocs = allocs.filter(|alloc| !alloc.job.as_ref().is_some_and(|job| job.job_type.is_system())).map(|alloc| alloc.id.clone());
+    let allocs = allocs.collect();
+    let evals = trial.apply(Command::Drain(Box::new(DrainChange::Move { allocs })));
+    evals.iter().all(|eval| trial.places(eval)) && !trial.has_preempted
+}
+
+/// `template` without what is particular to that one machine.
+fn fresh_copy(template: &Node, number: usize) -> Node {
+    let name = format!("simulated-{number}");
+    let mut node = Node { id: name.as_str().into(), name, drain: false, drain_strategy: None, ..template.clone() };
+    node.scheduling_eligibility = SchedulingEligibility::Eligible;
+    node.attributes.retain(|key, _| !key.starts_with("unique."));
+    node.meta.retain(|key, _| !key.starts_with("unique."));
+    node.host_volumes.retain(|_, volume| volume.id.is_empty());
+    node
+}
+
+struct Trial {
+    state: State,
+    scheduler: Scheduler,
+    now: Timestamp,
+    draws: u64,
+    has_preempted: bool,
+}
+
+impl Trial {
+    fn new(view: &State, now: Timestamp) -> Self {
+        Self { state: view.clone(), scheduler: Scheduler::default(), now, draws: 0, has_preempted: false }
+    }
+
+    fn seed(&mut self) -> (u64, u64) {
+        self.draws += 1;
+        (self.draws.wrapping_mul(0x9e37_79b9_7f4a_7c15), !self.state.log_index())
+    }
+
+    /// Returns the evaluations that the command created.
+    fn apply(&mut self, command: Command) -> Vec<EvalId> {
+        let entry = Entry { stamp: Stamp { now: self.now, seed: self.seed() }, command };
+        match self.state.apply(self.state.log_index().saturating_add(1), &entry).outcome {
+            Outcome::Evals(evals) => evals,
+            Outcome::Job { eval_id, .. } => vec![eval_id],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Schedules an evaluation, and returns whether every placement found a node.
+    fn places(&mut self, id: &EvalId) -> bool {
+        let Some(eval) = self.state.eval(id).cloned() else { return true };
+        let seed = self.seed();
+        let plan = self.scheduler.schedule(Request { view: &self.state, eval: &eval, now: self.now, seed }).plan;
+        let is_complete = plan.on_commit.iter().all(|eval| eval.failed_tg_allocs.is_empty());
+        self.has_preempted |= plan.placements.iter().any(|alloc| !alloc.preempted_allocations.is_empty());
+        self.apply(Command::Plan(Box::new(plan)));
+        is_complete
+    }
+
+    fn places_job(&mut self, key: &JobKey) -> bool {
+        self.apply(Command::EvaluateJob { key: key.clone() }).iter().all(|eval| self.places(eval))
+    }
+}

@@ -1,0 +1,175 @@
+//! The `hcloud` target: servers at Hetzner Cloud.
+
+use super::target::{CreateError, Created, Order};
+use bytes::Bytes;
+use floe_control::autoscaler::machines::Listed;
+use floe_https::service::{Service, Terms};
+use floe_model::scaling::{HcloudTarget, TOKEN_PLACEHOLDER};
+use hyper::Method;
+use serde_json::{Value, json};
+use std::{path::PathBuf, time::Duration};
+
+const POOL_LABEL: &str = "floe-pool";
+const MACHINE_LABEL: &str = "floe-machine";
+const DEADLINE: Duration = Duration::from_secs(30);
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+/// With 50 servers each.
+const MAX_PAGES: u64 = 100;
+/// The error codes after which another server type or location may work.
+const UNAVAILABLE: [&str; 2] = ["resource_unavailable", "placement_error"];
+
+/// The Hetzner Cloud API.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HcloudConfig {
+    /// The base URL, including `/v1`.
+    pub address: String,
+    /// The file with the API token.
+    pub token_file: PathBuf,
+    /// The CAs to trust instead of the system's.
+    pub ca_file: Option<PathBuf>,
+}
+
+pub(super) struct Hcloud {
+    service: Service,
+    pool: String,
+    target: HcloudTarget,
+}
+
+struct Failure {
+    /// The API's error code, if it certainly refused the request.
+    code: Option<String>,
+    message: String,
+}
+
+impl Hcloud {
+    pub(super) fn new(config: &HcloudConfig, pool: &str, target: &HcloudTarget) -> Result<Self, String> {
+        let terms = Terms {
+            token_header: "authorization",
+            token_file: Some(config.token_file.clone()),
+            headers: vec![("user-agent", "floe".to_owned())],
+            connect_deadline: DEADLINE,
+            deadline: DEADLINE,
+            max_answer_bytes: MAX_RESPONSE_BYTES,
+            // A stale connection would leave the outcome of a create request unknown.
+            keeps_connections: false,
+        };
+        let service = Service::new(config.address.clone(), config.ca_file.as_deref(), &Default::default(), terms);
+        Ok(Self { service: service.map_err(|e| e.to_string())?, pool: pool.to_owned(), target: target.clone() })
+    }
+
+    async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Value, Failure> {
+        let failure = |code, why: String| Failure { code, message: format!("Hetzner API at {}: {why}", self.service.origin()) };
+        let response = self.service.call(method, path, body).await.map_err(|e| failure(None, e.to_string()))?;
+        let (status, body) = (response.status, serde_json::from_slice::<Value>(&response.body).unwrap_or_default());
+        if (200..300).contains(&status) {
+            return Ok(body);
+        }
+        let field = |name: &str| response.clean(body.get("error").and_then(|error| error.get(name)?.as_str()).unwrap_or_default());
+        let advice = if status == 401 { "; check autoscaler.hcloud.token_file" } else { "" };
+        let why = format!("{} (status {status}, code {:?}){advice}", field("message"), field("code"));
+        Err(failure((400..500).contains(&status).then(|| field("code")), why))
+    }
+
+    pub(super) async fn list(&self) -> Result<Vec<Listed>, String> {
+        let mut listed = Vec::new();
+        for page in 1..=MAX_PAGES {
+            let path = format!("/servers?label_selector={POOL_LABEL}%3D{}&sort=id%3Aasc&per_page=50&page={page}", self.pool);
+            let body = self.call(Method::GET, &path, Bytes::new()).await.map_err(|failure| failure.message)?;
+            let servers = body.get("servers").and_then(Value::as_array);
+            let servers =
+                servers.ok_or_else(|| format!("{} did not return a list of servers: check the address", self.service.origin()))?;
+            listed.extend(servers.iter().filter_map(|server| self.listed(server)));
+            if body.pointer("/meta/pagination/next_page").is_none_or(Value::is_null) {
+                return Ok(listed);
+            }
+        }
+        Err(format!("the list of servers has more than {MAX_PAGES} pages"))
+    }
+
+    fn listed(&self, server: &Value) -> Option<Listed> {
+        let label = |name: &str| server.get("labels")?.get(name)?.as_str();
+        (label(POOL_LABEL)? == self.pool).then_some(Listed {
+            id: server.get("id")?.as_u64()?.to_string(),
+            machine: label(MACHINE_LABEL).unwrap_or_default().to_owned(),
+            is_foreign: self.target.labels.iter().any(|(key, value)| label(key).is_some_and(|other| other != value)),
+        })
+    }
+
+    /// Tries each server type in each location, while `may_send` allows another request.
+    pub(super) async fn create(&self, order: &Order, may_send: impl Fn() -> bool) -> Result<Created, CreateError> {
+        let mut sold_out = Vec::new();
+        let choices = self.target.server_types.iter().flat_map(|kind| self.target.locations.iter().map(move |place| (kind, place)));
+        for (kind, place) in choices.collect::<Vec<_>>() {
+            if !may_send() {
+                return Err(CreateError::Failed("the request was not sent in time".to_owned()));
+            }
+            let choice = format!("{kind} in {place}");
+            match self.call(Method::POST, "/servers", self.request(order, kind, place).to_string().into()).await {
+                Ok(body) => {
+                    let id = |path: &str| body.pointer(path).and_then(Value::as_u64);
+                    let server = id("/server/id").ok_or_else(|| CreateError::Unknown("the response has no server ID".to_owned()))?;
+                    let passed = if sold_out.is_empty() { String::new() } else { format!("; unavailable: {}", sold_out.join(", ")) };
+                    return Ok(Created { id: server.to_string(), action: id("/action/id"), detail: format!(" ({choice}{passed})") });
+                }
+                Err(Failure { code: Some(code), .. }) if UNAVAILABLE.contains(&code.as_str()) => sold_out.push(choice),
+                Err(Failure { code: Some(_), message }) => return Err(CreateError::Failed(format!("{choice}: {message}"))),
+                Err(Failure { code: None, message }) => return Err(CreateError::Unknown(message)),
+            }
+        }
+        Err(CreateError::Failed(format!("unavailable at Hetzner: {}; add server_types or locations", sold_out.join(", "))))
+    }
+
+    fn request(&self, order: &Order, kind: &str, place: &str) -> Value {
+        let target = &self.target;
+        let mut labels = target.labels.clone();
+        labels.extend([(POOL_LABEL.to_owned(), self.pool.clone()), (MACHINE_LABEL.to_owned(), order.name.clone())]);
+        let user_data = (target.user_data.replace("{{name}}", &order.name).replace("{{node_pool}}", &self.pool))
+            .replace("{{servers}}", &json!(order.servers).to_string())
+            .replace(TOKEN_PLACEHOLDER, &order.join_token);
+        let name_or_id = |text: &String| text.parse::<u64>().map_or_else(|_| json!(text), Value::from);
+        let mut request = json!({
+            "name": order.name,
+            "server_type": kind,
+            "location": place,
+            "image": name_or_id(&target.image),
+            "start_after_create": true,
+            "labels": labels,
+            "user_data": user_data,
+            "ssh_keys": target.ssh_keys.iter().map(name_or_id).collect::<Vec<_>>(),
+            "networks": target.networks,
+            "firewalls": target.firewalls.iter().map(|id| json!({ "firewall": id })).collect::<Vec<_>>(),
+            "public_net": { "enable_ipv4": target.public_ipv4, "enable_ipv6": target.public_ipv6 },
+        });
+        if let (Some(fields), Some(group)) = (request.as_object_mut(), target.placement_group) {
+            fields.insert("placement_group".to_owned(), group.into());
+        }
+        request
+    }
+
+    /// The result of an action; `None` while it runs or cannot be read.
+    pub(super) async fn outcome(&self, action: u64) -> Option<Result<(), String>> {
+        let body = self.call(Method::GET, &format!("/actions/{action}"), Bytes::new()).await.ok()?;
+        let field = |path: &str| body.pointer(path).and_then(Value::as_str).unwrap_or_default();
+        match field("/action/status") {
+            "success" => Some(Ok(())),
+            "error" => Some(Err(format!("{} (code {:?})", field("/action/error/message"), field("/action/error/code")))),
+            _ => None,
+        }
+    }
+
+    /// Deletes a server that is still labelled as the list showed it.
+    pub(super) async fn delete(&self, server: &Listed) -> Result<(), String> {
+        let path = format!("/servers/{}", server.id);
+        let delete = async {
+            let body = self.call(Method::GET, &path, Bytes::new()).await?;
+            if body.get("server").and_then(|now| self.listed(now)).as_ref() != Some(server) {
+                return Err(Failure { code: None, message: "its labels have changed".to_owned() });
+            }
+            self.call(Method::DELETE, &path, Bytes::new()).await
+        };
+        match delete.await {
+            Err(failure) if failure.code.as_deref() != Some("not_found") => Err(failure.message),
+            _ => Ok(()),
+        }
+    }
+}

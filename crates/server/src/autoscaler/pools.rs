@@ -1,0 +1,315 @@
+//! Carries out a node pool's scaling policy while this server leads. Every machine is in the Raft log before the target hears of it.
+
+use super::{
+    Sources,
+    hcloud::HcloudConfig,
+    target::{CreateError, Order, Target},
+};
+use crate::Server;
+use floe_control::autoscaler::{
+    Found,
+    machines::{Listing, Round, Step},
+    pools::{self, MAX_STEP, PoolScaler},
+    schedule,
+};
+use floe_model::{
+    Nanos, Node, NodeId,
+    scaling::{MachineState, Policy, PoolMetric, PoolPolicy, Query},
+};
+use floe_scheduler::capacity;
+use floe_state::{
+    Command, State, Table,
+    machines::{MachineAction, MachineChange, POOL_SCALING},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::Instant;
+
+/// How often the state is checked for blocked placements and for progress of the machines.
+const TICK: Duration = Duration::from_millis(250);
+/// How long after its reservation a create request may be sent. A leader that stalled for longer may have been replaced.
+const SEND_WITHIN: Nanos = Nanos::from_secs(30);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
+const MAX_MESSAGE_CHARS: usize = 1_000;
+
+/// Doubles the wait after each failure in a row.
+struct Backoff {
+    until: Instant,
+    wait: Duration,
+}
+
+impl Backoff {
+    fn new() -> Self {
+        Self { until: Instant::now(), wait: Duration::ZERO }
+    }
+
+    fn fail(&mut self, first: Duration) {
+        self.wait = (self.wait * 2).max(first).min(MAX_BACKOFF);
+        self.until = Instant::now() + self.wait;
+    }
+
+    fn is_over(&self) -> bool {
+        Instant::now() >= self.until
+    }
+}
+
+struct Pool<'a> {
+    server: &'a Server,
+    sources: &'a Sources,
+    policy: &'a PoolPolicy,
+    target: Target,
+    scaler: Option<PoolScaler>,
+    /// Absent after a failed request: nothing is decided without it.
+    listing: Option<Listing>,
+    next_list: Backoff,
+    next_create: Backoff,
+    /// The latest node of a machine, as the model for the next ones.
+    template: Option<Arc<Node>>,
+    /// The results of Prometheus queries since the last listing.
+    queried: BTreeMap<String, Found>,
+    /// The servers that were asked to be deleted since the last listing.
+    deleted: BTreeSet<String>,
+    /// Unfinished create actions, by machine.
+    actions: BTreeMap<String, u64>,
+    /// The conditions that are already recorded.
+    reported: BTreeSet<String>,
+    /// The last recorded error of the target.
+    last_error: String,
+}
+
+/// Runs until it is dropped, which the caller does when this server stops leading.
+pub(super) async fn lead(server: &Server, sources: &Sources, policy: &PoolPolicy, hcloud: Option<&HcloudConfig>) {
+    while server.view().cluster_version() < POOL_SCALING {
+        tokio::time::sleep(TICK).await;
+    }
+    let target = match Target::new(policy, hcloud) {
+        Ok(target) => target,
+        Err(why) => {
+            record(server, note(policy, format!("cannot use the target: {why}"), true)).await;
+            return;
+        }
+    };
+    let mut pool = Pool {
+        server,
+        sources,
+        policy,
+        target,
+        scaler: None,
+        listing: None,
+        next_list: Backoff::new(),
+        next_create: Backoff::new(),
+        template: None,
+        queried: BTreeMap::new(),
+        deleted: BTreeSet::new(),
+        actions: BTreeMap::new(),
+        reported: BTreeSet::new(),
+        last_error: String::new(),
+    };
+    let (mut indexes, mut blocked) = ([0; 3], Vec::new());
+    loop {
+        let is_due = pool.next_list.is_over();
+        if is_due {
+            pool.refresh().await;
+        }
+        let view = server.view();
+        let [evals, nodes, machines] = [Table::Evals, Table::Nodes, Table::PoolScaling].map(|table| view.table_index(table));
+        let [old_evals, old_nodes, old_machines] = std::mem::replace(&mut indexes, [evals, nodes, machines]);
+        let is_changing = view.pool_scaling(&policy.pool).is_some_and(|row| row.count(&[MachineState::Ready]) < row.machines.len());
+        let mut has_news = machines != old_machines || (is_changing && nodes != old_nodes);
+        if evals != old_evals {
+            let jobs = capacity::blocked_jobs(&view, &policy.pool);
+            let jobs: Vec<u64> = jobs.iter().filter_map(|key| view.job(key)).map(|job| job.job_modify_index).collect();
+            has_news |= jobs != blocked;
+            blocked = jobs;
+        }
+        if is_due || has_news {
+            pool.round(view).await;
+        }
+        tokio::time::sleep(TICK).await;
+    }
+}
+
+fn note(policy: &PoolPolicy, message: String, error: bool) -> MachineChange {
+    MachineChange { pool: policy.pool.clone(), machine: String::new(), action: MachineAction::Note, message, error }
+}
+
+/// Proposes a change, and returns whether it was applied.
+async fn record(server: &Server, mut change: MachineChange) -> bool {
+    change.message = change.message.chars().filter(|c| !c.is_control()).take(MAX_MESSAGE_CHARS).collect();
+    let (pool, machine, event) = (change.pool.clone(), change.machine.clone(), change.message.clone());
+    let is_error = change.error;
+    let result = server.propose(Command::Machine(Box::new(change))).await;
+    match &result {
+        Ok(_) if is_error => tracing::warn!(pool, machine, event, "node autoscaler error"),
+        Ok(_) => tracing::info!(pool, machine, event, "node autoscaler event"),
+        Err(error) => tracing::info!(pool, machine, event, %error, "node autoscaler decision was not applied"),
+    }
+    result.is_ok()
+}
+
+impl Pool<'_> {
+    fn interval(&self) -> Duration {
+        self.policy.policy.interval.to_std()
+    }
+
+    async fn change(&self, machine: &str, action: MachineAction, message: String, error: bool) -> bool {
+        record(self.server, MachineChange { machine: machine.to_owned(), action, ..note(self.policy, message, error) }).await
+    }
+
+    async fn target_failed(&mut self, message: String) {
+        if message != self.last_error && record(self.server, note(self.policy, message.clone(), true)).await {
+            self.last_error = message;
+        }
+    }
+
+    /// Reads the target's servers and unfinished actions.
+    async fn refresh(&mut self) {
+        let at = self.server.now();
+        self.queried.clear();
+        self.deleted.clear();
+        match self.target.list().await {
+            Ok(servers) => {
+                if self.listing.replace(Listing { at, servers }).is_none() {
+                    self.last_error.clear();
+                }
+                self.next_list = Backoff { until: Instant::now() + self.interval(), wait: Duration::ZERO };
+                self.follow_actions().await;
+            }
+            Err(why) => {
+                self.listing = None;
+                self.next_list.fail(self.interval());
+                self.target_failed(format!("cannot list servers: {why}")).await;
+            }
+        }
+    }
+
+    async fn follow_actions(&mut self) {
+        for (name, action) in std::mem::take(&mut self.actions) {
+            let Target::Hcloud(api) = &self.target else { return };
+            let view = self.server.view();
+            if view.pool_scaling(&self.policy.pool).and_then(|row| row.machines.get(&name)).is_none_or(|m| m.state != MachineState::Booting)
+            {
+                continue;
+            }
+            match api.outcome(action).await {
+                None => drop(self.actions.insert(name, action)),
+                Some(Ok(())) => self.next_create = Backoff::new(),
+                Some(Err(why)) => self.abandon(&name, format!("deleting: Hetzner failed to create its server: {why}")).await,
+            }
+        }
+    }
+
+    async fn abandon(&mut self, name: &str, message: String) {
+        self.next_create.fail(self.interval());
+        self.change(name, MachineAction::Delete { timed_out: false }, message, true).await;
+    }
+
+    async fn round(&mut self, view: State) {
+        let steps = self.plan(view).await.unwrap_or_default();
+        let reported = if self.listing.is_some() { std::mem::take(&mut self.reported) } else { BTreeSet::new() };
+        for step in steps {
+            match step {
+                _ if !self.server.leads() => return,
+                Step::Change(change) => drop(record(self.server, change).await),
+                Step::Report { topic, message, error } => {
+                    if reported.contains(&topic) || record(self.server, note(self.policy, message, error)).await {
+                        self.reported.insert(topic);
+                    }
+                }
+                Step::Create { limit, why } if self.next_create.is_over() => self.create(limit, &why).await,
+                Step::Create { .. } => {}
+                Step::Delete(id) => self.delete(id).await,
+            }
+        }
+    }
+
+    async fn plan(&mut self, view: State) -> Option<Vec<Step>> {
+        let (listing, policy, now) = (self.listing.clone()?, self.policy.clone(), self.server.now());
+        let record = view.pool_scaling(&policy.pool).cloned().unwrap_or_default();
+        let nodes = record.machines.values().filter_map(|machine| view.node(&machine.node_id)).filter(|node| node.node_pool == policy.pool);
+        self.template = nodes.max_by_key(|node| node.create_index).cloned().or(self.template.take());
+        let active = schedule::in_effect(policy.policy.clone(), now);
+        self.query(&active).await;
+        let (template, queried) = (self.template.clone(), self.queried.clone());
+        let mut scaler = self.scaler.take().unwrap_or_else(|| PoolScaler::new(now));
+        // The trial runs of the scheduler can take a while.
+        let decide = move || {
+            let limit = record.count(&[MachineState::Booting]) + MAX_STEP;
+            let measure = |metric| {
+                let is_needed = metric == PoolMetric::NodesNeeded;
+                let extra = if is_needed { capacity::extra_nodes(&view, &policy.pool, template.as_deref(), limit, now) } else { 0 };
+                pools::measure(&view, &policy.pool, metric, extra)
+            };
+            let value = |query: &Query| match query {
+                Query::Pool(metric) => Ok(measure(*metric)).into(),
+                Query::Prometheus(query) => queried.get(query).cloned().unwrap_or_default(),
+                Query::None | Query::Usage(..) => Found::default(),
+            };
+            let found: Vec<Found> = active.checks.iter().map(|check| value(&check.query)).collect();
+            let round = Round { view: &view, policy: &policy, record: &record, listing: &listing, now };
+            let steps = scaler.plan(round, &active, &found, &|nodes: &[NodeId]| capacity::fits_without(&view, nodes, now));
+            (scaler, steps)
+        };
+        let (scaler, steps) = tokio::task::spawn_blocking(decide).await.ok()?;
+        self.scaler = Some(scaler);
+        Some(steps)
+    }
+
+    async fn query(&mut self, active: &Policy) {
+        for check in &active.checks {
+            if let Query::Prometheus(query) = &check.query
+                && !self.queried.contains_key(query)
+            {
+                let found = self.sources.ask_prometheus(query).await.into();
+                self.queried.insert(query.clone(), found);
+            }
+        }
+    }
+
+    async fn create(&mut self, limit: usize, why: &str) {
+        let (server, began) = (self.server, self.server.now());
+        let door = server.door().ok_or_else(|| "this cluster runs without TLS, so no machine can join it".to_owned());
+        let (token, token_hash) = match door.and_then(|door| door.draw_token(&server.view()).map_err(|(_, why)| why)) {
+            Ok(drawn) => drawn,
+            Err(why) => return self.target_failed(format!("cannot create a join token: {why}")).await,
+        };
+        let suffix: String = uuid::Uuid::new_v4().simple().to_string().chars().take(12).collect();
+        let name = format!("{}-{suffix}", self.policy.pool.replace('_', "-").to_ascii_lowercase());
+        let reserve = MachineAction::Reserve { limit, token_hash, expires: began.plus(self.policy.join_timeout) };
+        if !self.change(&name, reserve, format!("creating: {why}"), false).await {
+            return;
+        }
+        let order = Order { name: name.clone(), join_token: token.text().to_string(), servers: server.rpc_addresses() };
+        let hidden = |why: String| why.replace(&order.join_token, "***");
+        match self.target.create(&order, || server.leads() && server.now().since(began) < SEND_WITHIN).await {
+            Ok(created) => {
+                match created.action {
+                    Some(action) => drop(self.actions.insert(name.clone(), action)),
+                    None => self.next_create = Backoff::new(),
+                }
+                let message = format!("created server {}{}", created.id, created.detail);
+                self.change(&name, MachineAction::Created { server_id: created.id }, message, false).await;
+            }
+            Err(CreateError::Failed(why)) => {
+                let message = format!("cannot create its server: {}", hidden(why));
+                self.change(&name, MachineAction::Created { server_id: String::new() }, message, true).await;
+                self.abandon(&name, "deleting: the create request failed".to_owned()).await;
+            }
+            Err(CreateError::Unknown(why)) => {
+                self.next_create.fail(self.interval());
+                self.change(&name, MachineAction::Note, format!("the create request may have failed: {}", hidden(why)), true).await;
+            }
+        }
+    }
+
+    async fn delete(&mut self, id: String) {
+        let server = self.listing.iter().flat_map(|listing| &listing.servers).find(|server| server.id == id).cloned();
+        let Some(server) = server.filter(|_| self.deleted.insert(id.clone())) else { return };
+        if let Err(why) = self.target.delete(&server).await {
+            self.target_failed(format!("cannot delete server {id} of {}: {why}", server.machine)).await;
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The targets that create and delete machines, and the protocol of the `exec` target.
+
+use super::hcloud::{Hcloud, HcloudConfig};
+use floe_control::autoscaler::machines::Listed;
+use floe_model::scaling::{self, PoolPolicy};
+use serde_json::json;
+use std::{process::Stdio, time::Duration};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
+    process::Command,
+};
+
+/// How long the program may take. It must stay below `CREATE_GRACE`.
+const EXEC_DEADLINE: Duration = Duration::from_secs(120);
+const MAX_OUTPUT_BYTES: usize = 1 << 20;
+/// How much of the end of its standard error goes into an event.
+const MAX_ERROR_LINES: usize = 3;
+
+/// What a new machine needs to join.
+pub(super) struct Order {
+    pub(super) name: String,
+    pub(super) join_token: String,
+    pub(super) servers: Vec<String>,
+}
+
+pub(super) struct Created {
+    pub(super) id: String,
+    /// Hetzner's action, which can still fail.
+    pub(super) action: Option<u64>,
+    /// Appended to the event.
+    pub(super) detail: String,
+}
+
+pub(super) enum CreateError {
+    /// The request has ended without a usable machine.
+    Failed(String),
+    /// A machine may still appear.
+    Unknown(String),
+}
+
+pub(super) enum Target {
+    Hcloud(Box<Hcloud>),
+    Exec(Program),
+}
+
+impl Target {
+    pub(super) fn new(policy: &PoolPolicy, hcloud: Option<&HcloudConfig>) -> Result<Self, String> {
+        Ok(match &policy.target {
+            scaling::Target::Hcloud(target) => {
+                Self::Hcloud(Box::new(Hcloud::new(hcloud.ok_or("autoscaler.hcloud is missing")?, &policy.pool, target)?))
+            }
+            scaling::Target::Exec { command, args } => {
+                Self::Exec(Program { command: command.clone(), args: args.clone(), pool: policy.pool.clone() })
+            }
+        })
+    }
+
+    pub(super) async fn list(&self) -> Result<Vec<Listed>, String> {
+        match self {
+            Self::Hcloud(api) => api.list().await,
+            Self::Exec(program) => {
+                let output = program.run("list", None, "").await.map_err(CreateError::into_message)?;
+                Ok(output
+                    .split_whitespace()
+                    .map(|name| Listed { id: name.to_owned(), machine: name.to_owned(), is_foreign: false })
+                    .collect())
+            }
+        }
+    }
+
+    pub(super) async fn create(&self, order: &Order, may_send: impl Fn() -> bool) -> Result<Created, CreateError> {
+        match self {
+            Self::Hcloud(api) => api.create(order, may_send).await,
+            Self::Exec(_) if !may_send() => Err(CreateError::Failed("the program was not started in time".to_owned())),
+            Self::Exec(program) => {
+                let input =
+                    json!({ "name": order.name, "node_pool": program.pool, "join_token": order.join_token, "servers": order.servers });
+                program.run("create", Some(&order.name), &input.to_string()).await?;
+                Ok(Created { id: order.name.clone(), action: None, detail: String::new() })
+            }
+        }
+    }
+
+    pub(super) async fn delete(&self, server: &Listed) -> Result<(), String> {
+        match self {
+            Self::Hcloud(api) => api.delete(server).await,
+            Self::Exec(program) => program.run("delete", Some(&server.id), "").await.map(drop).map_err(CreateError::into_message),
+        }
+    }
+}
+
+impl CreateError {
+    fn into_message(self) -> String {
+        let (Self::Failed(message) | Self::Unknown(message)) = self;
+        message
+    }
+}
+
+/// The operator's program: `COMMAND ARGS... OPERATION POOL [MACHINE]`.
+pub(super) struct Program {
+    command: String,
+    args: Vec<String>,
+    pool: String,
+}
+
+impl Program {
+    /// Returns its standard output.
+    async fn run(&self, operation: &str, machine: Option<&str>, input: &str) -> Result<String, CreateError> {
+        let describe = |why: String| format!("{} {operation}: {why}", self.command);
+        let mut command = Command::new(&self.command);
+        command.args(&self.args).args([operation, &self.pool]).args(machine).kill_on_drop(true);
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let mut child = child.map_err(|e| CreateError::Failed(describe(e.to_string())))?;
+        let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
+        let feed = async {
+            if let Some(mut stdin) = stdin {
+                // A program need not read its input.
+                let _ = stdin.write_all(input.as_bytes()).await;
+            }
+            Ok(())
+        };
+        let ended = tokio::time::timeout(EXEC_DEADLINE, async { tokio::try_join!(feed, read(stdout), read(stderr), child.wait()) }).await;
+        match ended {
+            Err(_) => Err(CreateError::Unknown(describe(format!("did not finish within {} s", EXEC_DEADLINE.as_secs())))),
+            Ok(Err(error)) => Err(CreateError::Unknown(describe(error.to_string()))),
+            Ok(Ok(((), output, _, status))) if status.success() => Ok(output),
+            Ok(Ok(((), _, errors, status))) => {
+                let lines: Vec<&str> = errors.lines().collect();
+                let last = lines.get(lines.len().saturating_sub(MAX_ERROR_LINES)..).unwrap_or_default();
+                Err(CreateError::Failed(describe(format!("{status}: {}", last.join(" ")))))
+            }
+        }
+    }
+}
+
+async fn read(stream: Option<impl AsyncRead + Unpin>) -> std::io::Result<String> {
+    let mut bytes = Vec::new();
+    if let Some(stream) = stream {
+        stream.take(MAX_OUTPUT_BYTES as u64 + 1).read_to_end(&mut bytes).await?;
+    }
+    if bytes.len() > MAX_OUTPUT_BYTES {
+        return Err(std::io::Error::other(format!("it printed more than {} KiB", MAX_OUTPUT_BYTES >> 10)));
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
