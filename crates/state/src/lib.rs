@@ -37,6 +37,7 @@
 //! | [`auth`] | roles, auth methods, binding rules and one-time tokens |
 //! | [`locks`] | locks on variables |
 //! | [`scaling`] | the counts of groups, changed by whoever scales them |
+//! | [`machines`] | machines that the autoscaler created for node pools |
 //! | [`authorities`] | which authorities are trusted, and how far a change of them has come |
 //! | [`requests`] | what became of writes that carry an id |
 #![forbid(unsafe_code)]
@@ -63,6 +64,7 @@ pub mod ids;
 mod index;
 pub mod keyring;
 pub mod locks;
+pub mod machines;
 mod pack;
 pub mod plan;
 pub mod requests;

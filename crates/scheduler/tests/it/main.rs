@@ -10,6 +10,7 @@ mod devices;
 mod disconnect;
 mod drain;
 mod golden;
+mod node_scaling;
 mod preemption;
 mod preview;
 mod properties;

@@ -17,6 +17,7 @@ mod host_volumes;
 mod jobs;
 mod keyring;
 mod locks;
+mod machines;
 mod nodes;
 mod plans;
 mod preemption;
@@ -119,6 +120,7 @@ impl Writer<'_> {
             Command::LaunchChild(launch) => self.launch_child(launch),
             Command::Tenancy(change) => self.tenancy(change),
             Command::Rollout(change) => self.rollout(change),
+            Command::Machine(change) => self.machine(change),
             Command::ScaleJob(wish) => self.scale_job(wish),
             Command::UpdateDeployment { id, status, description } => self.update_deployment(id, *status, description),
         }
