@@ -35,8 +35,8 @@
 
 mod catalog;
 mod connect;
-mod enroll;
 mod csi;
+mod enroll;
 mod identity;
 mod ingress;
 mod values;
@@ -45,8 +45,8 @@ use crate::node::MadeHostVolume;
 use bytes::{Buf, Bytes, BytesMut};
 pub use catalog::{AwaitWithdrawal, CATALOG, CATALOG_APPLIED, CatalogApplied, WITHDRAWAL_WAIT_MS, WITHDRAWN, WatchCatalog};
 pub use connect::{CONNECT, MAY_CONNECT, MayConnect};
-pub use enroll::{ENROLL, Enroll};
 pub use csi::{AskCsi, CSI, ClaimRequest, CsiAnswer, CsiCall, CsiClaim, CsiError, CsiOperation, CsiReply};
+pub use enroll::{ENROLL, Enroll};
 use floe_model::{AllocId, Allocation, HostVolume, Node, NodeId, alloc::AllocUpdate};
 pub use identity::{AUTHENTICATE, SIGN_IDENTITY, SignIdentity, SignedIdentity};
 pub use ingress::{INGRESS, IngressCertificate, IngressState, SyncIngress};

@@ -169,6 +169,11 @@ impl NodeApi for Client {
         Box::pin(volumes::remove(self.inner.shared.volume_maker.clone(), volume))
     }
 
+    fn call_csi(&self, call: floe_api::rpc::CsiCall) -> BoxFuture<'static, Result<floe_api::rpc::CsiReply, floe_api::rpc::CsiError>> {
+        let shared = self.inner.shared.clone();
+        Box::pin(async move { shared.csi.serve(call).await })
+    }
+
     fn metadata(&self, more: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>> {
         Box::pin(metadata::say(self.inner.shared.clone(), more))
     }

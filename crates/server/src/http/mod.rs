@@ -104,8 +104,8 @@ use tower_http::compression::{
 pub use browser::refuse_browsers;
 pub(crate) use plan::MAX_PLANS;
 pub use task_api::serve_task;
-pub(crate) use variables::{items_of, store_items};
 pub use ui::{install_ui, user_router};
+pub(crate) use variables::{items_of, store_items};
 pub use waiting::waiting_router;
 
 /// The parts of an agent that answer requests.
