@@ -37,6 +37,10 @@ data_dir = "/var/lib/floe"
 #   open_bootstrap = false # true: while no management token exists, any caller can create one
 # }
 
+# ui {
+#   enabled = true
+# }
+
 # A log of writes and denied requests.
 # audit {
 #   enabled       = true

@@ -290,6 +290,11 @@ impl AgentConfig {
         })
     }
 
+    /// Whether the agent serves the web UI.
+    pub fn has_ui(&self) -> bool {
+        self.file.ui.enabled != Some(false)
+    }
+
     /// The HTTPS port of an ingress node.
     pub fn ingress_port(&self) -> Option<u16> {
         self.ingress.as_ref().map(|ingress| ingress.proxy.https_port)

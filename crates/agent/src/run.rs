@@ -206,7 +206,7 @@ impl Agent {
         let known = common.rpc.parse::<SocketAddr>().ok().map(|known| known.ip());
         let users = api::acceptor(config.api.as_ref(), self.server.as_ref(), known)?;
         for port in ports.all() {
-            self.servings.push(serve(port, http::user_router(agent.clone()), users.clone()));
+            self.servings.push(serve(port, http::user_router(agent.clone(), config.has_ui()), users.clone()));
         }
         if let (Some(client), Some(departure)) = (self.client.clone(), self.departure()?) {
             let (terms, supervisor, usual) = (self.departs.subscribe(), around.supervisor.clone(), self.status());

@@ -19,6 +19,7 @@ wire! {
         "tls" tls: TlsBlock,
         "acl" acl: AclBlock,
         "audit" audit: AuditBlock,
+        "ui" ui: UiBlock,
         "telemetry" telemetry: TelemetryBlock,
         "advertise" advertise: AdvertiseBlock,
         "addresses" addresses: AddressesBlock,
@@ -147,6 +148,11 @@ wire! {
     pub(crate) struct AclBlock {
         "enabled" enabled: Option<bool>,
         "open_bootstrap" open_bootstrap: Option<bool>,
+    }
+
+    /// The web UI.
+    pub(crate) struct UiBlock {
+        "enabled" enabled: Option<bool>,
     }
 
     /// The audit log.

@@ -69,7 +69,7 @@ fn errors_are_plain_text_with_the_words_that_clients_match() {
         assert_plain(&get("/v1/deployment/00000000-0000-0000-0000-000000000000"), 404, "deployment not found");
         assert_plain(&get("/v1/nonsense"), 404, "/v1/nonsense");
         assert_plain(&get("/"), 404, "/");
-        assert_plain(&get("/v1/quotas"), 501, "not supported yet");
+        assert_plain(&get("/v1/quotas"), 501, "not supported");
         assert_plain(&put("/v1/nodes", "{}"), 405, "not allowed");
         assert_plain(&api.send(Request::new("PATCH", "/v1/jobs").body("{}")), 405, "not allowed");
         for (body, words) in
@@ -374,5 +374,22 @@ fn text_is_parsed_and_checked_for_clients() {
         let invalid = api.put("/v1/validate/job", &json!({ "Job": web("w").set(|j| j["Priority"] = json!(5000)).json() }));
         assert!(text(&invalid["Error"]).contains("priority"), "{invalid}");
         assert_plain(&api.send(Request::new("PUT", "/v1/validate/job").body("{}")), 400, "Job must be specified");
+    });
+}
+
+#[test]
+fn the_ui_can_be_turned_off() {
+    world(|world| {
+        let [on, off] = [("on", true), ("off", false)].map(|(name, enabled)| {
+            world
+                .agent(name)
+                .server_only()
+                .set(|c| c["ui"] = json!({ "enabled": enabled }))
+                .start()
+                .api()
+                .send(Request::get("/ui"))
+                .status()
+        });
+        assert_eq!((on, off), (307, 404));
     });
 }

@@ -32,21 +32,26 @@ fn files() -> &'static BTreeMap<String, String> {
 }
 
 /// The service on the HTTP port: the API, protected from other sites, and the UI.
-pub fn user_router(agent: Agent) -> Router {
-    let api = super::router(agent.clone()).layer(from_fn_with_state(agent, browser::guard)).layer(from_fn(redirect_root));
+pub fn user_router(agent: Agent, has_ui: bool) -> Router {
+    let api = super::router(agent.clone()).layer(from_fn_with_state(agent, browser::guard));
+    if !has_ui {
+        return api;
+    }
     let page = get(|request: Request| async move { respond(files(), request.uri().path()) });
     Router::new()
         .route("/ui", get(|| async { Redirect::temporary("/ui/") }))
         .route("/ui/", page.clone())
         .route("/ui/{*path}", page)
         .layer(CompressionLayer::new().gzip(true))
-        .fallback_service(api)
+        .fallback_service(api.layer(from_fn(redirect_root)))
 }
 
 async fn redirect_root(request: Request, next: Next) -> Response {
     let wants_page = request.headers().get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/html"));
     if request.uri().path() == "/" && request.method() == Method::GET && wants_page {
-        return Redirect::temporary("/ui/").into_response();
+        // `nomad ui -authenticate` opens `/?ott=SECRET`.
+        let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+        return Redirect::temporary(&format!("/ui/{query}")).into_response();
     }
     next.run(request).await
 }

@@ -82,6 +82,7 @@ async fn a_build_without_the_ui_says_how_to_get_it() {
     let world = World::new().await;
     world.get("/ui/jobs").await.fails_with(404, "./dev ui");
     assert_eq!(get(&world, "localhost", "/", &[("accept", "text/html,*/*")]).await.header("location"), Some("/ui/"));
+    assert_eq!(get(&world, "localhost", "/?ott=a", &[("accept", "text/html,*/*")]).await.header("location"), Some("/ui/?ott=a"));
     world.end().await;
 }
 

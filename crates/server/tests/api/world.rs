@@ -69,16 +69,19 @@ impl World {
         let consensus =
             Consensus::open(Config::single("one".to_owned().into(), DataFolder::open(folder.path()).unwrap(), address)).await.unwrap();
         let server = Server::start(ServerConfig { workers: 1, keks, ..ServerConfig::default() }, consensus, None);
-        let router = http::user_router(Agent {
-            server: Some(server.clone()),
-            node: Arc::new(OnceLock::from(Arc::new(FakeNode) as Arc<dyn NodeApi>)),
-            servers: Servers::new(Channels::new(Security::Plain), Vec::new()),
-            security: Security::Plain,
-            config: Arc::new(json!({"Region": "global"}).into()),
-            reloads: Reloads::default(),
-            access,
-            version: "1.2.3",
-        });
+        let router = http::user_router(
+            Agent {
+                server: Some(server.clone()),
+                node: Arc::new(OnceLock::from(Arc::new(FakeNode) as Arc<dyn NodeApi>)),
+                servers: Servers::new(Channels::new(Security::Plain), Vec::new()),
+                security: Security::Plain,
+                config: Arc::new(json!({"Region": "global"}).into()),
+                reloads: Reloads::default(),
+                access,
+                version: "1.2.3",
+            },
+            true,
+        );
         World { server, router, _folder: folder }
     }
 
