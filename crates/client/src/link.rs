@@ -191,7 +191,7 @@ impl Link {
         let mut failures = 0_usize;
         loop {
             let present = node.borrow_and_update().clone();
-            let known = *registered.borrow() && told.as_ref().is_some_and(|told| Arc::ptr_eq(told, &present));
+            let known = *registered.borrow() && told.as_ref() == Some(&present);
             let began = clock::now();
             let servers = self.servers.all().len();
             // When every server has failed once, the network or the leader's disk may just be slow.

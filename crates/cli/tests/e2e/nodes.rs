@@ -264,3 +264,17 @@ fn a_client_goes_on_when_its_server_is_removed_and_stays_up() {
         servers[1].terminate();
     });
 }
+
+#[test]
+fn an_idle_node_registers_no_more() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let registrations = || agent.log().matches("the node is registered").count();
+        // Drivers are still being detected at first. Then it must stay quiet through a scan of its networks, which runs every 10 s.
+        eventually("no registration for 12 s", || {
+            let before = registrations();
+            std::thread::sleep(std::time::Duration::from_secs(12));
+            (registrations() == before).then_some(())
+        });
+    });
+}
