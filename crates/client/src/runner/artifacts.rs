@@ -261,6 +261,12 @@ fn program(exe: &Path) -> PathBuf {
     })
 }
 
+enum Launched {
+    Running(File, Arc<TaskProcess>),
+    /// On a busy node it can finish before the agent looks.
+    Exited(floe_tasks::Exit),
+}
+
 struct Helper {
     id: String,
     /// A folder of its own.
@@ -276,7 +282,8 @@ impl Helper {
         let starting = helper.clone();
         let started = tokio::task::spawn_blocking(move || starting.start()).await.map_err(|e| e.to_string())?;
         let result = match started {
-            Ok((pipe, process)) => {
+            Ok(Launched::Exited(exit)) => Ok(exit),
+            Ok(Launched::Running(pipe, process)) => {
                 crash::point("start: what fetches artifacts runs");
                 let ended = tokio::select! {
                     exit = launch::wait(process) => Ok(exit),
@@ -314,13 +321,16 @@ impl Helper {
         self.shared.paths.shims().join(&self.id)
     }
 
-    fn start(&self) -> Result<(File, Arc<TaskProcess>), String> {
+    fn start(&self) -> Result<Launched, String> {
         // Of an agent that was killed.
         floe_runtime::destroy(&self.records()).map_err(|e| floe_errors::chain(&e))?;
         let pipe = self.prepare().map_err(|e| format!("prepare {}: {e}", self.stage.display()))?;
         let handle = floe_runtime::spawn(&self.spec(), &self.records(), &self.shared.zygote).map_err(|e| floe_errors::chain(&e))?;
         match floe_runtime::reattach(&handle) {
-            Ok(Attached::Running(process)) => Ok((pipe, Arc::new(process))),
+            Ok(Attached::Running(process)) => Ok(Launched::Running(pipe, Arc::new(process))),
+            Ok(Attached::Exited(status)) if status.error.is_none() && status.exit_code == 0 => {
+                Ok(Launched::Exited(super::exit_of(&status)))
+            }
             Ok(Attached::Exited(status)) => {
                 Err(status.error.unwrap_or_else(|| format!("it ended at once with exit code {}", status.exit_code)))
             }
