@@ -21,7 +21,7 @@ wait";
 
 #[test]
 fn postgresql_keeps_its_rows_through_a_drain() {
-    crate::stack::prepared();
+    crate::stack::slow::prepared();
     world(|world| {
         // A new volume belongs to root.
         let job = with_volume(service("db", "chown 999 /data")).group(|g| {

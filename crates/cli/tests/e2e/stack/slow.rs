@@ -1,0 +1,122 @@
+//! These build three images, and wait through outages.
+
+use crate::{
+    api::id,
+    command::{Running, run},
+    world::{HOST, World, eventually, world, world_with_defaults},
+};
+use nix::sys::signal::Signal;
+use serde_json::json;
+use std::{collections::BTreeSet, path::Path, process::Command, thread, time::Duration};
+
+/// Well past the default heartbeat TTL and grace.
+const OUTAGE: Duration = Duration::from_secs(25);
+
+/// Builds the images, which needs the machine's own network, and returns the example's directory.
+pub(crate) fn prepared() -> &'static str {
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/stack");
+    let output = Command::new(format!("{directory}/prepare")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    directory
+}
+
+fn number(page: &str, name: &str) -> u64 {
+    page.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap_or_else(|| panic!("no {name:?} in {page}"))
+}
+
+/// Visits the page from another machine until both instances have responded with `greeting`. Each visit must find all earlier rows.
+fn visit(world: &World, greeting: &str, visits: &mut u64) {
+    let mut instances = BTreeSet::new();
+    eventually("both instances respond through the proxy", || {
+        let to = format!("app.localhost:8443:{HOST}:8443");
+        let curl = world.program("curl", &["--silent", "--fail", "--insecure", "--connect-to", &to, "https://app.localhost:8443/"]);
+        let page = Some(world.outside(|| run(curl)).stdout).filter(|page| !page.is_empty())?;
+        assert!(page.starts_with(greeting), "{page}");
+        assert!(number(&page, "visits: ") > *visits, "rows are lost: {visits} before, now {page}");
+        *visits = number(&page, "visits: ");
+        instances.insert(number(&page, "instance: "));
+        (instances.len() == 2).then_some(())
+    });
+}
+
+#[test]
+fn up_starts_the_directory_and_keeps_its_rows_in_the_data_dir() {
+    let directory = prepared();
+    world_with_defaults(|world| {
+        let data = world.dir().join("kept");
+        let mut visits = 0;
+        for _ in 0..2 {
+            let running = Running::start(world.command(&["up", directory, "-data-dir", data.to_str().unwrap()]));
+            let output = running.wait_for("Press Ctrl-C");
+            assert!(output.contains("https://app.localhost:8443"), "{output}");
+            visit(world, "Hello from floe", &mut visits);
+            running.signal(Signal::SIGINT);
+            assert!(running.wait().success());
+        }
+    });
+}
+
+#[test]
+fn the_stack_survives_an_update_a_firewall_flush_a_server_stall_and_an_agent_stop() {
+    let directory = prepared();
+    world(|world| {
+        let key = crate::keyring::kek(world, "a.kek");
+        let server = world.agent("s").server_only().set(|c| c["keyring"] = json!({ "file": { "path": key } })).start();
+        let ingress = world.dir().join("ingress");
+        std::fs::create_dir(&ingress).unwrap();
+        std::os::unix::fs::chown(&ingress, Some(999), Some(999)).unwrap();
+        let client = world.agent("c").client_of(&server).set(|c| {
+            c["client"]["images"] = json!({ "sources": ["/var/cache/floe-stack"] });
+            c["client"]["ingress"] = json!({ "directory": ingress, "http_port": 8080, "https_port": 8443 });
+            c["client"]["host_volume"] = json!({ "ingress": { "path": ingress } });
+        });
+        let client = client.start();
+        let floe = |arguments: &[&str]| {
+            let mut command = world.command(arguments);
+            command.current_dir(directory);
+            run(command).ok()
+        };
+        crate::keyring::settled(&server);
+        floe(&["var", "put", "@password.nv.json"]);
+        floe(&["volume", "create", "db.volume.hcl"]);
+        for job in ["0-ingress.hcl", "1-db.hcl", "2-app.hcl"] {
+            floe(&["job", "run", job]);
+        }
+        let api = server.api();
+        let db = id(&api.get("/v1/job/db/allocations")[0]);
+        let pid = client.task_pid(&db, "postgres");
+        let mut visits = 0;
+        visit(world, "Hello from floe", &mut visits);
+        let mut check = |event: &str| {
+            // A job that runs to its end shows that the node has acted on everything the server decided before.
+            let probe = api.run_one(&crate::job::batch(event, "true"));
+            api.wait_status(&probe, "complete");
+            visit(world, "Updated", &mut visits);
+            let allocs = api.get("/v1/job/db/allocations");
+            assert_eq!(allocs.as_array().unwrap().len(), 1, "after the {event}: {allocs}");
+            assert_eq!((&allocs[0]["DesiredStatus"], &allocs[0]["ClientStatus"]), (&json!("run"), &json!("running")), "after the {event}");
+            assert_eq!(client.task_pid(&db, "postgres"), pid, "after the {event}");
+            assert!(Path::new(&format!("/proc/{pid}")).exists(), "after the {event}");
+            assert_eq!(api.get("/v1/job/app/allocations").as_array().unwrap().len(), 4, "the app was replaced after the {event}");
+        };
+
+        floe(&["job", "run", "-var", "greeting=Updated", "2-app.hcl"]);
+        // The old instances stop after their replacements are healthy.
+        let is_gone = |alloc: &serde_json::Value| alloc["JobVersion"] != 0 || alloc["ClientStatus"] == "complete";
+        api.wait("the old instances stop", "/v1/job/app/allocations", |allocs| allocs.as_array()?.iter().all(is_gone).then_some(()));
+        check("update");
+
+        run(world.program("nft", &["flush", "ruleset"])).ok();
+        check("flush");
+
+        server.signal(Signal::SIGSTOP);
+        thread::sleep(OUTAGE);
+        server.signal(Signal::SIGCONT);
+        check("stall");
+
+        assert!(client.terminate().success());
+        thread::sleep(OUTAGE);
+        client.start();
+        check("stop");
+    });
+}
