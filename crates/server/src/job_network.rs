@@ -99,6 +99,8 @@ mod tests {
             json!({"Networks": [{"Mode": "bridge", "DynamicPorts": [{"Label": "a", "Protocol": "udp"}]}]}),
             json!({"Networks": [{"Mode": "cni/lan"}]}),
             json!({"Services": [{"Provider": "consul"}]}),
+            json!({"Services": [{"Hostnames": ["a.test"]}]}),
+            json!({"Services": [{"Connect": {"SidecarService": {}}}]}),
             json!({"Services": [{"OnUpdate": "ignore", "Checks": [{"Type": "tcp"}]}]}),
             json!({"Tasks": [{"Driver": "oci", "Config": {"tty": true}}]}),
         ] {

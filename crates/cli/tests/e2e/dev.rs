@@ -81,6 +81,7 @@ fn a_dev_agent_with_a_folder_keeps_its_work() {
         // What stays is what the next start wants.
         run(world.program("ip", &["link", "delete", "floe"])).ok();
         run(world.program("nft", &["delete", "table", "ip", "floe"])).ok();
+        run(world.program("nft", &["delete", "table", "ip", "floe-services"])).ok();
         for entry in std::fs::read_dir("/sys/fs/cgroup").unwrap().flatten() {
             let _ = std::fs::remove_dir(entry.path().join("floe.slice/shims"));
             let _ = std::fs::remove_dir(entry.path().join("floe.slice"));

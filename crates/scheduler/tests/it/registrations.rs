@@ -108,6 +108,7 @@ fn check_statuses_are_dropped_before_version_13() {
         w.register(&job);
         w.settle();
         w.all_run("web", Some(true));
+        assert_eq!(w.state.services().next().unwrap().routing.is_some(), version == 13);
         let status = |w: &World| w.state.services().next().unwrap().status;
         let (before, alloc) = (status(&w), w.live("web")[0].clone());
         let id = job.task_groups[0].services[0].check_id(&format!("group-{}", alloc.task_group), 0);

@@ -32,6 +32,9 @@ async fn every_route_requires_exactly_its_declared_permission() {
         }
         for namespace in ["default", "other"] {
             if let Some(rules) = policy(spec.permission, namespace) {
+                // Snapshots belong to a plugin, and their routes document this second permission.
+                let is_of_plugin = matches!(spec.name, "CsiSnapshots" | "DeleteCsiSnapshot");
+                let rules = if is_of_plugin { rules + "\nplugin { policy = \"read\" }" } else { rules };
                 callers.push((namespace, world.token_with(namespace, &rules).await, namespace == "default"));
             }
         }

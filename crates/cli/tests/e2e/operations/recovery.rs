@@ -59,7 +59,7 @@ impl Operator<'_> {
             warnings += &outcome.stderr;
             if step.contains("join_token_file") {
                 self.world.file(&format!("{}.token", self.agent.name()), outcome.ok());
-            } else if !(step.contains("unless this one was removed") && outcome.stderr.contains("no server")) {
+            } else if !(step.contains("unless this one was removed") && outcome.stderr.contains("not found in the Raft configuration")) {
                 outcome.ok();
             }
         }

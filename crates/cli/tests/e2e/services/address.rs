@@ -55,12 +55,15 @@ fn no_request_from_another_node_fails_during_an_update_and_a_restart() {
 #[test]
 fn a_node_that_does_not_acknowledge_delays_the_signal_but_not_the_kill_timeout() {
     world(|world| {
-        let [(_, server), (_, other)] = two_nodes(world, |_, _| {});
+        let [(_, server), (host, other)] = two_nodes(world, |_, _| {});
         let api = server.api();
         let script = "trap 'sleep 1; echo graceful; exit' INT TERM; echo ready; while :; do sleep 0.1; done";
         let job = on("n1", crate::job::web("shop").script(script).announced("shop", &[])).task(|t| t["KillTimeout"] = json!("4s"));
         let alloc = api.run_one(&job);
         api.wait_output(&alloc, "t", "ready");
+        // The other node must have seen a catalog that differs from the one after the stop.
+        api.run_one(&on("n1", checked("later")));
+        eventually("the name resolves", || host.run(|| lookup("172.26.64.1:53", "later.service.floe").ok()));
         other.signal(nix::sys::signal::Signal::SIGSTOP);
         api.stop(&job);
         other.signal(nix::sys::signal::Signal::SIGCONT);
