@@ -92,6 +92,12 @@ fn blocked_work_gets_machines_and_idle_ones_without_data_are_deleted() {
         let request = cloud.project().requests[&4].clone();
         assert_eq!(request["labels"], json!({ "cluster": "a", "floe-pool": "workers", "floe-machine": request["name"] }));
 
+        let inventory = r#"{ cluster.name = "c"; hosts.s = { address = "10.77.0.1"; role = "server"; }; }"#;
+        let inventory = world.file("hosts.nix", inventory);
+        let diff = world.command(&["cluster", "diff", inventory.to_str().unwrap()]);
+        let diff = World::inside_of("/run/netns/h1".as_ref(), || crate::command::run(diff));
+        assert!(diff.code == Some(0) && !diff.stdout.contains("workers"), "the inventory must leave these machines alone: {diff:#?}");
+
         let node = pool(&server)["Machines"][text(&request["name"])]["NodeID"].clone();
         let volume = json!({ "Name": "data", "Type": "host", "PluginID": "mkdir", "NodeID": node });
         let volume = api.put("/v1/volume/host/create", &json!({ "Volume": volume }))["Volume"]["ID"].clone();

@@ -7,12 +7,16 @@ use floe_api::{
     types::{NodeListStub, ServerHealth},
 };
 use floe_inventory::{Node, Running, Server};
-use floe_model::StringMap;
+use floe_model::{StringMap, scaling::PoolScaling};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 
 /// How many nodes are asked for at a time.
 const AT_A_TIME: usize = 16;
+/// Read after the nodes, so that it has every autoscaled node in that list.
+pub(super) const SCALING_POOLS: &str = "/v1/scaling/pools";
+/// How a server without node autoscaling responds there.
+pub(super) const UNKNOWN_ROUTE: [u16; 2] = [404, 501];
 
 /// Asks an agent of it, one that is a server. Also returns the attributes of each live node, by name.
 pub(super) async fn running(client: &ApiClient) -> anyhow::Result<(Running, BTreeMap<String, StringMap>)> {
@@ -20,11 +24,22 @@ pub(super) async fn running(client: &ApiClient) -> anyhow::Result<(Running, BTre
     let servers = health.servers.into_iter().map(server).collect();
     let regions: Vec<String> = client.get("/v1/regions", &[]).await?.value;
     let stubs = client.nodes(Rows::default()).await?;
+    let pools = match client.get(SCALING_POOLS, &[]).await {
+        Err(ApiError::Refused { status, .. }) if UNKNOWN_ROUTE.contains(&status) => Vec::new(),
+        other => other?.value,
+    };
+    let stubs = without_autoscaled(stubs, &pools);
     let asked = futures::stream::iter(stubs).map(|stub| node(client, stub)).buffered(AT_A_TIME);
     let found: Vec<Option<(Node, StringMap)>> = asked.try_collect().await?;
     let (nodes, attributes): (Vec<Node>, Vec<StringMap>) = found.into_iter().flatten().unzip();
     let attributes = nodes.iter().zip(attributes).filter(|(node, _)| node.is_live()).map(|(node, all)| (node.name.clone(), all)).collect();
     Ok((Running { region: regions.into_iter().next(), servers, nodes }, attributes))
+}
+
+/// The autoscaler's machines are in no inventory, and only it may remove them.
+pub(super) fn without_autoscaled(mut nodes: Vec<NodeListStub>, pools: &[PoolScaling]) -> Vec<NodeListStub> {
+    nodes.retain(|node| pools.iter().flat_map(|pool| pool.machines.values()).all(|machine| machine.node_id != node.id));
+    nodes
 }
 
 pub(super) fn server(s: ServerHealth) -> Server {

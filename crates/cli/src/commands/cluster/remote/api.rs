@@ -128,11 +128,13 @@ impl<'a> Api<'a> {
         Ok(node)
     }
 
-    /// The servers and all nodes.
+    /// The servers, and the nodes that the autoscaler did not create.
     pub(crate) fn running(&self) -> anyhow::Result<Running> {
         self.any(|host| {
-            let [health, regions, stubs] = get(host, ["/v1/operator/autopilot/health", "/v1/regions", "/v1/nodes"])?;
-            let view = View { health: health.json()?, nodes: stubs.json()?, ..View::default() };
+            let [health, regions, stubs, pools] =
+                get(host, ["/v1/operator/autopilot/health", "/v1/regions", "/v1/nodes", ask::SCALING_POOLS])?;
+            let pools: Vec<_> = if ask::UNKNOWN_ROUTE.contains(&pools.status) { Vec::new() } else { pools.json()? };
+            let view = View { health: health.json()?, nodes: ask::without_autoscaled(stubs.json()?, &pools), ..View::default() };
             let paths: Vec<String> = view.nodes.iter().map(|stub| format!("/v1/node/{}", stub.id)).collect();
             let operation: Vec<&str> = ["request"].into_iter().chain(paths.iter().map(String::as_str)).collect();
             let full = if paths.is_empty() { Vec::new() } else { parse(&Remote(host).run(&operation)?) };
