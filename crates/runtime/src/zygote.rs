@@ -51,7 +51,11 @@ impl Zygote {
         let ask = |running: &Running| send_descriptor(&running.socket, dir.as_os_str().as_bytes(), theirs.as_fd());
         if running.as_ref().is_none_or(|running| ask(running).is_err()) {
             *running = None;
-            ask(running.insert(self.start()?)).doing(|| "ask for a shim")?;
+            match ask(running.insert(self.start()?)) {
+                // It has already exited. The caller sees the closed pipe, as it would if the exit had come after the request.
+                Err(error) if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {}
+                sent => sent.doing(|| "ask for a shim")?,
+            }
         }
         Ok(ready)
     }
