@@ -11,7 +11,10 @@ use std::{
     fs,
     io::{Read, Write},
     net::{Ipv4Addr, TcpStream, UdpSocket},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::Duration,
 };
@@ -131,10 +134,14 @@ fn no_lookup_or_request_fails_while_agents_restart_and_the_server_is_away() {
         eventually("the journal has it", || fs::read(&journal).unwrap().windows(7).any(|word| word == b"passing").then_some(()));
         assert!(server.terminate().success());
         let is_done = AtomicBool::new(false);
+        // A query that the agent has read when SIGKILL arrives is lost. Resolvers repeat it, but `lookup` does not.
+        let in_flight = Mutex::new(());
         thread::scope(|scope| {
             let lookups = scope.spawn(|| {
                 for _ in (0..20_000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                    let querying = in_flight.lock().unwrap();
                     assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(address));
+                    drop(querying);
                     assert!(crate::traffic::page(address, 8080).is_some(), "the service address does not respond");
                     thread::sleep(Duration::from_millis(10));
                 }
@@ -151,7 +158,9 @@ fn no_lookup_or_request_fails_while_agents_restart_and_the_server_is_away() {
             };
             assert!(client.terminate().success());
             restart();
+            let idle = in_flight.lock().unwrap();
             client.kill();
+            drop(idle);
             restart();
             is_done.store(true, Ordering::Relaxed);
             lookups.join().unwrap();
