@@ -15,7 +15,7 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::FailedEvaluationIsDone | Bug::NewDeskForgetsEvaluations => 2,
         Bug::TwoVotersLeaveAtOnce | Bug::WholeLogIsCommitted => 3,
         Bug::MissingReadIndex => 4,
-        Bug::DeskPassesOn | Bug::ForwardRepeatedInDoubt | Bug::LearnerIsVoter | Bug::PromotionUnchecked => 5,
+        Bug::ForwardRepeatedInDoubt | Bug::LearnerIsVoter | Bug::PromotionUnchecked => 5,
         Bug::DeskMissesRestore | Bug::RecoveryKeepsCluster => 9,
         Bug::FailedSyncIgnored | Bug::SnapshotStateNotInstalled => 11,
         Bug::InterruptedIsRefused | Bug::LostLogVotes => 14,
@@ -23,6 +23,7 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::ChangeOfOldMembership => 76,
         Bug::DuplicateProposalTaken => 20,
         Bug::LostRestoreIsDone => 35,
+        Bug::DeskPassesOn => 307,
         Bug::TruncationNotWritten => 1_122,
         _ => 1,
     }
