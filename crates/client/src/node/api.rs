@@ -17,7 +17,7 @@ use futures::{
 };
 use std::{collections::BTreeMap, time::Duration};
 
-/// How long what an allocation held may take to be given back before somebody who waits for it is told that it has not ended.
+/// How long a caller waits for an allocation's resources to be released before it is told that the allocation has not ended.
 const TIDIES_WITHIN: Duration = Duration::from_secs(10);
 
 impl NodeApi for Client {

@@ -65,7 +65,7 @@ impl Runner {
         };
         let shared = self.shared.clone();
         tokio::spawn(async move {
-            // An agent that finds the task ended must know that somebody wanted it to. A disk that hangs keeps no task alive.
+            // Record the stop first, so that a restarted agent knows that the exit was requested. A hanging disk must not block the stop.
             let _ = tokio::time::timeout(WRITTEN_WITHIN, shared.db.flush()).await;
             OptionFuture::from(delay).await;
             tokio::task::spawn_blocking(send);
