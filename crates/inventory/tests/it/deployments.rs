@@ -190,7 +190,13 @@ proptest! {
     fn no_step_loses_quorum(from in "ABC?D?E?", more in "B?C?D?E?F?G?", down in "[b-e]?", is_skipped: bool, unit in "u[12]") {
         let site = site(&from, &format!("A{more}")).target("k1", &unit).down(&down);
         let site = if is_skipped { site.skip(&down) } else { site };
-        let Ok(plan) = site.plan() else { return Ok(()) };
+        let plan = match site.plan() {
+            Ok(plan) => plan,
+            Err(refusal) => {
+                prop_assert!(!down.is_empty(), "refused although every host is up: {refusal:?}");
+                return Ok(());
+            }
+        };
         let mut voters: BTreeMap<String, bool> = site.running.servers.iter().map(|s| (s.name.clone(), s.is_healthy)).collect();
         let is_small = voters.len().min(site.declared.hosts.len()) <= 2;
         for step in &plan.steps {
