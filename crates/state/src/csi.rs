@@ -71,7 +71,7 @@ pub fn secrets_key((namespace, id): &CsiKey) -> VariableKey {
     VariableKey { namespace: floe_model::Namespace::default(), path: format!("csi/{namespace}/{id}") }
 }
 
-fn uses(alloc: &Allocation) -> Vec<CsiUse> {
+pub(crate) fn uses(alloc: &Allocation) -> Vec<CsiUse> {
     alloc.job.as_deref().map(|job| CsiUse::all(job, alloc)).unwrap_or_default()
 }
 
@@ -162,6 +162,13 @@ impl State {
         })
     }
 
+    /// Whether `here`, the volumes on a node, include more of the plugin of `wanted` than the node can attach.
+    pub(crate) fn exceeds_csi_limit(&self, node: &Node, wanted: &CsiKey, here: &BTreeSet<&CsiKey>) -> bool {
+        let Some(plugin) = self.csi_volume(wanted).map(|volume| &volume.plugin_id) else { return false };
+        let max = node.healthy_csi_plugin(plugin).and_then(|info| usize::try_from(info.max_volumes).ok()).unwrap_or(0);
+        max > 0 && here.iter().filter_map(|key| self.csi_volume(key)).filter(|other| other.plugin_id == *plugin).count() > max
+    }
+
     fn csi_volume_obstacle(&self, wanted: &CsiUse, node: &Node, others: &[(bool, CsiUse)], here: &BTreeSet<&CsiKey>) -> Option<String> {
         let Some(volume) = self.csi_volume(&wanted.key).filter(|volume| volume.is_ready()) else {
             return Some("is not created or registered".to_owned());
@@ -175,8 +182,7 @@ impl State {
         if !volume.is_accessible_from(plugin) {
             return Some("is not accessible from the node's topology".to_owned());
         }
-        let count = here.iter().filter_map(|key| self.csi_volume(key)).filter(|other| other.plugin_id == volume.plugin_id).count();
-        if usize::try_from(plugin.max_volumes).is_ok_and(|max| max > 0 && count > max) {
+        if self.exceeds_csi_limit(node, &wanted.key, here) {
             return Some(format!("would exceed the plugin's limit of {} volumes per node", plugin.max_volumes));
         }
         if others.iter().any(|(is_here, other)| other.key == wanted.key && wanted.conflicts(other.capability, other.writes, *is_here)) {

@@ -81,6 +81,24 @@ fn topology_and_the_volume_limit_choose_the_node() {
     }
 }
 
+#[test]
+fn concurrent_plans_cannot_exceed_the_volume_limit() {
+    let mut w = World::default().of_today();
+    w.add(with_plugin(1, "a", 2));
+    for id in ["a", "b", "c"] {
+        register(&mut w, id, |_| {});
+        let mut job = job(id, JobType::Service, 1);
+        job.task_groups[0].volumes = asking(1, "single-node-writer", false).task_groups.remove(0).volumes;
+        job.task_groups[0].volumes.values_mut().for_each(|request| request.source = id.to_owned());
+        w.register(&job);
+    }
+    let plans: Vec<_> = w.due().iter().map(|eval| w.decide(eval).plan).collect();
+    let outcomes: Vec<_> = plans.into_iter().map(|plan| w.run(floe_state::Command::Plan(Box::new(plan)))).collect();
+    assert_eq!(outcomes, [vec![], vec![], vec!["n1".into()]].map(|rejected| Outcome::Plan { rejected }));
+    w.settle();
+    assert!(w.live("c").is_empty() && w.log.contains("limit of 2 volumes per node"), "{}", w.log);
+}
+
 /// A writer that has claimed its volume on n1, which then goes down.
 fn lost_writer(controller_required: bool) -> World {
     let mut w = World::default().of_today();

@@ -8,7 +8,7 @@ use crate::{
     plan::{ENDED_CHANGES_NOTHING, Plan, Stop},
 };
 use floe_model::{
-    AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, JobKey, Node, NodeId, deployment::DeploymentStatus,
+    AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, JobKey, Node, NodeId, csi::CsiUse, deployment::DeploymentStatus,
     host_volume::used_by,
 };
 use std::{
@@ -92,7 +92,7 @@ impl Writer<'_> {
         if self.state.cluster_version() >= DEVICES_ARE_HELD && !on_node.placements.iter().filter(is_new).all(|p| are_there(p, node)) {
             return false;
         }
-        if !job.is_none_or(|job| self.has_volumes(node, on_node, job)) {
+        if !job.is_none_or(|job| self.has_volumes(node, on_node, job) && self.is_within_csi_limits(node, on_node, job)) {
             return false;
         }
         let mut usage = self.state.usage_of_node(id).cloned().unwrap_or_default();
@@ -119,6 +119,21 @@ impl Writer<'_> {
             };
             self.state.volume_obstacle(Seeker { job, group, name: &new.name }, node, others).is_none()
         })
+    }
+
+    /// Whether the node can attach the CSI volumes of new allocations. Another plan may have taken its last slot.
+    fn is_within_csi_limits(&self, node: &Node, on_node: &OnNode<'_>, job: &Job) -> bool {
+        let new = on_node.placements.iter().filter(|p| self.state.alloc(&p.id).is_none());
+        let wanted: Vec<CsiUse> = new.flat_map(|p| CsiUse::all(self.own_version(p).unwrap_or(job), p)).collect();
+        if wanted.is_empty() {
+            return true;
+        }
+        let is_updated = |id: &AllocId| on_node.placements.iter().any(|p| p.id == *id);
+        let staying =
+            self.state.allocs_of_node(&node.id).filter(|a| !a.is_terminal() && (!on_node.gone.contains(&a.id) || is_updated(&a.id)));
+        let present: Vec<CsiUse> = staying.flat_map(|alloc| crate::csi::uses(alloc)).collect();
+        let here = present.iter().chain(&wanted).map(|used| &used.key).collect();
+        !wanted.iter().any(|used| self.state.exceeds_csi_limit(node, &used.key, &here))
     }
 
     /// The earlier job version that a new allocation runs instead of the plan's.
