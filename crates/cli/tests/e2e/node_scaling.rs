@@ -198,6 +198,40 @@ mod slow {
     }
 
     #[test]
+    fn a_busy_machine_is_deleted_only_after_its_allocation_has_moved() {
+        world(|world| {
+            let (server, cloud) = reachable_server(world, |cloud| {
+                let mut config = autoscaler(world, cloud, (2, 2), json!({}));
+                config["scaling"]["workers"]["policy"]["check"] = json!({ "one": { "strategy": { "fixed-value": { "value": 1 } } } });
+                config
+            });
+            let api = server.api();
+            let spread = json!([{ "Attribute": "${node.unique.name}", "Weight": 100 }]);
+            let job = big("small", 2).set(|j| j["Spreads"] = spread).task(|t| t["Resources"]["MemoryMB"] = json!(32));
+            eventually("two machines join", || {
+                cloud.run_machines(world);
+                (api.get("/v1/nodes").as_array()?.iter().filter(|node| node["Status"] == "ready").count() == 2).then_some(())
+            });
+            api.submit(&job);
+            eventually("both allocations run", || (running(&server, &job) == 2).then_some(()));
+            let before = api.allocs(&job);
+            assert_ne!(before[0]["NodeID"], before[1]["NodeID"]);
+
+            server.terminate();
+            server.reconfigure(|c| c["autoscaler"]["scaling"]["workers"]["min"] = json!(1));
+            server.start();
+            eventually("a machine is deleted", || (!cloud.project().deleted.is_empty()).then_some(()));
+            let after = api.allocs(&job);
+            let drained: Vec<_> = after.iter().filter(|alloc| alloc["DesiredTransition"]["Migrate"] == true).collect();
+            assert!(matches!(drained[..], [alloc] if alloc["ClientStatus"] == "complete"), "{after:#?}");
+            eventually("both run on the other machine", || {
+                cloud.run_machines(world);
+                (running(&server, &job) == 2 && machines(&server) == 1).then_some(())
+            });
+        });
+    }
+
+    #[test]
     fn rate_limits_and_sold_out_types_are_retried_with_growing_pauses() {
         world(|world| {
             let cloud = Cloud::start();
