@@ -20,12 +20,15 @@ const REASONS: &[(&str, &str)] = &[
     ("sentinel", "floe has no Sentinel: restrict jobs with namespaces and ACL policies"),
     ("system/reconcile/summaries", "job summaries are derived from allocations, and need no reconciliation"),
 ];
+/// Nomad's clients migrate ephemeral disks through `client/allocation/ID/snapshot`.
+const DISK_SNAPSHOT: &str = "nodes migrate ephemeral disks over RPC: to read an allocation's files, use floe alloc fs";
 
 /// The text of the 501 response.
 pub(super) fn message(method: &str, path: &str) -> String {
     let route = path.strip_prefix("/v1/").unwrap_or(path);
-    match REASONS.iter().find(|(prefix, _)| route.starts_with(prefix)) {
-        Some((_, reason)) => format!("not supported: {method} {path}: {reason}"),
+    let is_disk = route.starts_with("client/allocation/") && route.ends_with("/snapshot");
+    match REASONS.iter().find(|(prefix, _)| route.starts_with(prefix)).map(|(_, reason)| *reason).or(is_disk.then_some(DISK_SNAPSHOT)) {
+        Some(reason) => format!("not supported: {method} {path}: {reason}"),
         None => format!("not supported yet: {method} {path}"),
     }
 }

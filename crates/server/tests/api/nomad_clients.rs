@@ -116,6 +116,7 @@ fn last_contact_is_written_as_text_and_read_in_both_forms() {
 async fn a_route_without_meaning_gives_the_reason() {
     let world = World::new().await;
     world.get("/v1/agent/keyring/list").await.fails_with(501, "no gossip protocol");
+    world.get("/v1/client/allocation/a/snapshot").await.fails_with(501, "floe alloc fs");
     world.end().await;
 }
 
