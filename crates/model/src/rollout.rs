@@ -17,7 +17,7 @@ words! {
 }
 
 /// Drivers without images whose tasks can write only to their allocation directory and their volumes.
-const CONFINED_DRIVERS: [&str; 5] = ["exec", "nix", "java", "wasm", "wasm-spin"];
+const CONFINED_DRIVERS: [&str; 5] = ["exec", "nix", "java", "wasm", "wasm.spin"];
 /// Container settings that name something only one container can have.
 const EXCLUSIVE_SETTINGS: [&str; 6] = ["devices", "ipv4_address", "ipv6_address", "mac_address", "static_ips", "static_mac"];
 

@@ -32,3 +32,17 @@ fn configured_one(name: &str, DriverBlock { socket }: &DriverBlock) -> anyhow::R
     }
     Ok(ExternalDriver { name: name.to_owned(), socket: socket.into() })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_built_in_drivers_take_no_name_from_external_ones() {
+        let released = ["exec", "raw_exec", "nix", "java", "qemu", "wasm", "docker", "podman", "oci"];
+        for name in OWN_DRIVERS.iter().filter(|name| !released.contains(name)) {
+            let refusal = configured_one(name, &DriverBlock { socket: "/a".to_owned() }).err().map(|error| error.to_string());
+            assert!(refusal.is_some_and(|text| text.contains("use a name of")), "{name} was a valid name for an external driver");
+        }
+    }
+}

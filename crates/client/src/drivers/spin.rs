@@ -1,4 +1,4 @@
-//! The driver `wasm-spin`: a Spin application, run by the node's `spin` in a container like that of `exec`.
+//! The driver `wasm.spin`: a Spin application, run by the node's `spin` in a container like that of `exec`.
 
 use super::{
     program::{self, Program},
@@ -10,8 +10,8 @@ use floe_runtime::TaskSpec;
 use floe_tasks::env::TaskEnv;
 use std::collections::BTreeMap;
 
-/// The driver's name in jobs.
-pub(crate) const NAME: &str = "wasm-spin";
+/// The driver's name in jobs. The dot keeps it apart from every external driver's name.
+pub(crate) const NAME: &str = "wasm.spin";
 /// The argument that prints the version.
 pub(super) const VERSION: &str = "--version";
 

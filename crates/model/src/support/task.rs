@@ -107,7 +107,7 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
                 "image_path" | "accelerator" | "drive_interface" | "machine_type" | "emulator" | "args" | "port_map" | "graceful_shutdown",
             ) => {}
             ("wasm", "module" | "args" | "options" | "image" | "auth" | "force_pull" | "image_pull_timeout") => {}
-            ("wasm" | "wasm-spin", "http_port") => {
+            ("wasm" | "wasm.spin", "http_port") => {
                 let label = value.as_str().unwrap_or_default();
                 if !group.network().is_some_and(|network| network.ports().any(|port| port.label == label)) {
                     r.say(format_args!("http_port {} is not a port label; declare it in the group's network", quoted(label)));

@@ -30,7 +30,7 @@ impl Task {
 const MAX_OOM_SCORE_ADJ: i64 = 1_000;
 
 /// The drivers that floe has itself. Any other name is that of a driver of the operator's own.
-pub const OWN_DRIVERS: &[&str] = &["exec", "raw_exec", "nix", "java", "qemu", "wasm", "wasm-spin", "docker", "podman", "oci"];
+pub const OWN_DRIVERS: &[&str] = &["exec", "raw_exec", "nix", "java", "qemu", "wasm", "wasm.spin", "docker", "podman", "oci"];
 
 /// Whether a driver runs images.
 pub(crate) fn runs_images(driver: &str) -> bool {
@@ -68,10 +68,10 @@ pub(super) fn config(report: &mut Report, driver: &str, config: &BTreeMap<String
             "java" => java(r, config),
             "qemu" => return qemu(r, config),
             "wasm" => return wasm(r, config),
-            "wasm-spin" if is_missing(config.get("app")) => {
+            "wasm.spin" if is_missing(config.get("app")) => {
                 return r.say("app is missing; name a manifest, for example \"local/spin.toml\", or a registry reference");
             }
-            "wasm-spin" => return,
+            "wasm.spin" => return,
             driver if runs_images(driver) => return image(r, config.get("image")),
             _ => command(r, config.get("command")),
         }

@@ -72,7 +72,7 @@ const WASM: &[(&str, Kind)] = &[
     ("options", Kind::Texts),
 ];
 
-/// The driver `wasm-spin`.
+/// The driver `wasm.spin`.
 const SPIN: &[(&str, Kind)] = &[("app", Kind::Text), ("http_port", Kind::Text), ("options", Kind::Texts)];
 
 /// The driver `qemu`.
@@ -202,7 +202,7 @@ pub(super) fn of(driver: &str) -> Option<&'static [(&'static str, Kind)]> {
         "java" => JAVA,
         "qemu" => QEMU,
         "wasm" => WASM,
-        "wasm-spin" => SPIN,
+        "wasm.spin" => SPIN,
         driver if IMAGE_DRIVERS.contains(&driver) => IMAGE,
         _ => return None,
     })
