@@ -96,6 +96,18 @@ impl Cursor {
     }
 }
 
+/// The last `bytes` of a task's standard error.
+pub(crate) fn stderr_tail(paths: &AllocPaths, task: &str, bytes: u64) -> io::Result<Vec<u8>> {
+    let mut tail = Vec::new();
+    let Some(mut cursor) = Cursor::open(&paths.root, LOGS, format!("{}.stderr", file_name(task)), bytes, true)? else { return Ok(tail) };
+    while (tail.len() as u64) < bytes
+        && let Some(piece) = cursor.read()?
+    {
+        tail.extend(piece.data);
+    }
+    Ok(tail)
+}
+
 /// A task's output as it was asked for.
 pub(crate) async fn read(
     entry: Entry,

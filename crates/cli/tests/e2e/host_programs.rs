@@ -1,5 +1,5 @@
-//! Tasks of `java`, `qemu` and `wasm`. But for one test with a real qemu, programs that say how they were called stand in for them: a JVM or a wasmtime is
-//! too much to install for a test.
+//! Tasks of `java`, `qemu` and `wasm`. Stubs print how they were called. One test here runs the real QEMU, and `wasm_services::slow` runs the real
+//! wasmtime.
 
 use crate::{
     agent::Agent,

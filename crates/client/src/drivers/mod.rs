@@ -16,6 +16,7 @@ mod program;
 pub(crate) mod qemu;
 pub(crate) mod spin;
 pub(crate) mod wasm;
+pub(crate) mod wasm_error;
 mod wasm_file;
 
 use crate::clock;
@@ -61,7 +62,9 @@ impl Fingerprint {
     fn describe(&self, known: &Fingerprint, node: &mut Node, now: Timestamp) {
         for (name, seen) in self.0.iter().filter(|(name, seen)| known.0.get(*name) != Some(seen)) {
             let own = format!("driver.{name}");
-            node.attributes.retain(|key, _| *key != own && !key.starts_with(&format!("{own}.")));
+            let is_below = |key: &str, prefix: &str| key.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
+            let spin = format!("driver.{}", spin::NAME);
+            node.attributes.retain(|key, _| !is_below(key, &own) || (name == wasm::NAME && is_below(key, &spin)));
             if seen.problem.is_none() {
                 node.attributes.insert(own.clone(), "1".to_owned());
                 node.attributes.extend(seen.attributes.iter().map(|(key, value)| (format!("{own}.{key}"), value.clone())));
@@ -187,6 +190,16 @@ mod tests {
     fn seen(problem: Option<&str>, attributes: &[(&str, &str)]) -> Fingerprint {
         let attributes = attributes.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         Fingerprint([("java".to_owned(), Seen { problem: problem.map(str::to_owned), attributes, told_by: None })].into())
+    }
+
+    #[test]
+    fn losing_wasmtime_keeps_the_attributes_of_spin() {
+        let found = |problem: Option<&str>| Seen { problem: problem.map(str::to_owned), attributes: StringMap::new(), told_by: None };
+        let with = |problem| Fingerprint([(wasm::NAME.to_owned(), found(problem)), (spin::NAME.to_owned(), found(None))].into());
+        let mut node = Node::default();
+        with(None).describe(&Fingerprint::default(), &mut node, Timestamp(1));
+        with(Some("gone")).describe(&with(None), &mut node, Timestamp(2));
+        assert_eq!(node.attributes.keys().collect::<Vec<_>>(), ["driver.wasm.spin"]);
     }
 
     #[test]

@@ -114,7 +114,10 @@ impl Runner {
                         tokio::spawn(turn.given_up.run_until_cancelled_owned(attendants.follow()));
                     }
                 }
-                Ok(Launched::Ended(at, exit)) => send(&events, Event::Ran(task, at, exit)).await,
+                Ok(Launched::Ended(at, exit)) => {
+                    let exit = crate::drivers::wasm_error::explain(exit, &alloc, &task, shared.paths.alloc(&id)).await;
+                    send(&events, Event::Ran(task, at, exit)).await;
+                }
                 Err(Failed::Start(LaunchError { words: error, fatal })) => send(&events, Event::StartFailed { task, error, fatal }).await,
                 Err(Failed::Download(LaunchError { words: error, fatal })) => {
                     send(&events, Event::DownloadFailed { task, error, fatal }).await;

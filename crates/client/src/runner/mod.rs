@@ -640,6 +640,7 @@ impl Runner {
         let (shared, alloc) = (self.shared.clone(), self.alloc.clone());
         tokio::spawn(async move {
             let exit = crate::csi::supervise(&shared, &alloc, &task, &process, &events, launch::wait(process.clone())).await;
+            let exit = crate::drivers::wasm_error::explain(exit, &alloc, &task, shared.paths.alloc(&alloc.id)).await;
             send(&events, Event::Ended(task, exit)).await;
         });
     }
