@@ -14,8 +14,8 @@ use std::{
     hash::{BuildHasher, RandomState},
     io,
     net::IpAddr,
-    sync::Arc,
-    time::Duration,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
 };
 use tokio::{
     net::{TcpListener, TcpStream, UdpSocket},
@@ -34,12 +34,16 @@ const TCP_TIMEOUT: Duration = Duration::from_secs(5);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a socket error, such as running out of descriptors.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
+/// How long a source stays recognized as the node's own address. The check costs more than the rest of a query.
+const OWN_ADDRESS_TTL: Duration = Duration::from_secs(1);
 
 pub(super) struct Server {
     catalog: watch::Receiver<Catalog>,
     context: watch::Receiver<Context>,
     default_namespace: Namespace,
     upstreams: Upstreams,
+    /// The last source that was the node itself, and when that was checked.
+    own_address: Mutex<Option<(IpAddr, Instant)>>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -48,7 +52,7 @@ impl Server {
     pub(super) fn start(sockets: &Sockets, catalog: watch::Receiver<Catalog>, context: watch::Receiver<Context>) -> Arc<Self> {
         let upstreams = Upstreams::new(context.borrow().settings.clone(), sockets.addresses());
         let (default_namespace, tasks, stop) = (DEFAULT_NAMESPACE.into(), TaskTracker::new(), CancellationToken::new());
-        let server = Arc::new(Self { catalog, context, default_namespace, upstreams, tasks, stop });
+        let server = Arc::new(Self { catalog, context, default_namespace, upstreams, own_address: Mutex::default(), tasks, stop });
         for (udp, tcp) in &sockets.0 {
             match (udp.try_clone().and_then(UdpSocket::from_std), tcp.try_clone().and_then(TcpListener::from_std)) {
                 (Ok(udp), Ok(tcp)) => {
@@ -71,7 +75,19 @@ impl Server {
 
     fn accepts(&self, source: IpAddr) -> bool {
         let is_bridged = self.context.borrow().subnet.is_some_and(|subnet| matches!(source, IpAddr::V4(ip) if subnet.contains(ip)));
-        is_bridged || source.is_loopback() || is_own_address(source)
+        is_bridged || source.is_loopback() || self.is_own(source)
+    }
+
+    fn is_own(&self, source: IpAddr) -> bool {
+        let mut last = self.own_address.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.is_some_and(|(address, checked)| address == source && checked.elapsed() < OWN_ADDRESS_TTL) {
+            return true;
+        }
+        let is_own = is_own_address(source);
+        if is_own {
+            *last = Some((source, Instant::now()));
+        }
+        is_own
     }
 
     fn decide(&self, packet: &[u8], source: IpAddr, is_tcp: bool) -> Action {
