@@ -205,7 +205,11 @@ impl Consensus {
             () = self.stranded() => return Try::Failed(ProposeError::OutcomeUnknown { command: name }),
         };
         match written {
-            Err(_) => Try::Failed(ProposeError::Timeout { command: name, after: deadline }),
+            Err(_) => Try::Failed(match self.stop().get() {
+                // openraft may never respond to a command that is sent just as its core ends.
+                Some(reason) => ProposeError::Interrupted { command: name, reason },
+                None => ProposeError::Timeout { command: name, after: deadline },
+            }),
             Ok(Ok(written)) => Try::Done(Proposed::new(written.log_id.index, written.data)),
             Ok(Err(RaftError::Fatal(_))) if planted::is_on(Bug::InterruptedIsRefused) => {
                 Try::Failed(ProposeError::Stopped { command: name, reason: self.stop_reason() })
