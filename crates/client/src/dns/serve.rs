@@ -34,7 +34,7 @@ const TCP_TIMEOUT: Duration = Duration::from_secs(5);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a socket error, such as running out of descriptors.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
-/// How long a source stays recognized as the node's own address. The check costs more than the rest of a query.
+/// How long a source stays recognized as the node's own address. Each check opens a socket.
 const OWN_ADDRESS_TTL: Duration = Duration::from_secs(1);
 
 pub(super) struct Server {
