@@ -38,7 +38,8 @@ use std::collections::BTreeSet;
 /// | 11 | [`ACL`]; [`SCALING`] |
 /// | 12 | stops without shutdown delays |
 /// | 13 | [`DISCONNECTS`]; [`crate::plan::SYSTEM_DEPLOYMENTS`]; host networks |
-pub const CLUSTER_VERSION: u32 = 13;
+/// | 14 | see `formats/14.schema` |
+pub const CLUSTER_VERSION: u32 = 14;
 
 /// From this version of commands on, jobs may hold tasks that wait `after` others, which older servers would drop from the job, and the services of a
 /// group are listed while its main tasks do their work.

@@ -1,0 +1,1 @@
+//! Ingress with the real Caddy: certificates, host names and routes.

@@ -1,0 +1,1 @@
+//! Input files as editors and other systems save them.

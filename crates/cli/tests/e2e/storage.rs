@@ -1,0 +1,1 @@
+//! Data that must survive updates, drains and reboots, with the right owners.
