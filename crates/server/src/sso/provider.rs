@@ -43,12 +43,42 @@ pub(crate) struct Provider {
     pub(crate) keys: Vec<Key>,
 }
 
-type Fetched = Option<(Instant, Result<Arc<Provider>, String>)>;
-type Slot = Arc<tokio::sync::Mutex<Fetched>>;
+/// The cache of one auth method.
+#[derive(Default)]
+struct Slot {
+    /// The last successful fetch. A failed or slow fetch neither removes it nor delays its readers.
+    fetched: Mutex<Option<(Instant, Arc<Provider>)>>,
+    /// The last failure. Its lock is held during a fetch.
+    failed: tokio::sync::Mutex<Option<(Instant, String)>>,
+}
+
+impl Slot {
+    fn cached(&self, max_age: Duration) -> Option<Arc<Provider>> {
+        let fetched = self.fetched.lock().unwrap_or_else(PoisonError::into_inner);
+        fetched.as_ref().filter(|(at, _)| at.elapsed() < max_age).map(|(_, provider)| provider.clone())
+    }
+
+    async fn get(&self, max_age: Duration, fetch: impl Future<Output = Result<Provider, String>>) -> Result<Arc<Provider>, String> {
+        if let Some(provider) = self.cached(max_age) {
+            return Ok(provider);
+        }
+        let mut failed = self.failed.lock().await;
+        // Another caller may have fetched it meanwhile.
+        if let Some(provider) = self.cached(max_age) {
+            return Ok(provider);
+        }
+        if let Some((_, why)) = failed.as_ref().filter(|(at, _)| at.elapsed() < MIN_AGE) {
+            return Err(why.clone());
+        }
+        let provider = Arc::new(fetch.await.inspect_err(|why| *failed = Some((Instant::now(), why.clone())))?);
+        *self.fetched.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), provider.clone()));
+        Ok(provider)
+    }
+}
 
 /// Providers by the name and modify index of their auth method.
 #[derive(Default)]
-pub(crate) struct Providers(Mutex<BTreeMap<(String, u64), Slot>>);
+pub(crate) struct Providers(Mutex<BTreeMap<(String, u64), Arc<Slot>>>);
 
 impl Providers {
     /// The provider of a method, fetched at most `max_age` ago. Concurrent callers share one fetch.
@@ -58,13 +88,7 @@ impl Providers {
             slots.retain(|(name, index), _| state.auth_method(name).is_some_and(|current| current.modify_index <= *index));
             slots.entry((method.name.clone(), method.modify_index)).or_default().clone()
         };
-        let mut slot = slot.lock().await;
-        if let Some((_, result)) = slot.as_ref().filter(|(at, result)| at.elapsed() < if result.is_ok() { max_age } else { MIN_AGE }) {
-            return result.clone();
-        }
-        let result = fetch(&method.config).await.map(Arc::new);
-        *slot = Some((Instant::now(), result.clone()));
-        result
+        slot.get(max_age, fetch(&method.config)).await
     }
 }
 
@@ -141,5 +165,29 @@ impl Provider {
 
     pub(crate) async fn user_info(&self, config: &AuthMethodConfig, access_token: &str) -> Result<Value, String> {
         call(&client(config)?, &self.discovery.userinfo_endpoint, Some(format!("Bearer {access_token}")), None).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+    use std::future::{pending, ready};
+
+    #[tokio::test]
+    async fn cached_keys_outlast_a_failed_or_hanging_refresh() {
+        let slot = Slot::default();
+        let has_cached_keys = || slot.get(MAX_AGE, pending()).now_or_never().is_some_and(|result| result.is_ok());
+        assert!(slot.get(MAX_AGE, ready(Ok(Provider::default()))).await.is_ok());
+        let mut hanging = Box::pin(slot.get(Duration::ZERO, pending()));
+        assert!(futures::poll!(hanging.as_mut()).is_pending() && has_cached_keys());
+        drop(hanging);
+        assert_eq!(slot.get(Duration::ZERO, ready(Err("down".to_owned()))).await.err().as_deref(), Some("down"));
+        assert!(has_cached_keys());
+        assert_eq!(
+            slot.get(Duration::ZERO, ready(Ok(Provider::default()))).await.err().as_deref(),
+            Some("down"),
+            "failures are cached too"
+        );
     }
 }
