@@ -1,6 +1,6 @@
 //! Obtains and renews a task's tokens, and makes its templates' Vault requests. Once the task runs, a failure is only reported and retried.
 
-use super::storage::Storage;
+use super::storage::{Storage, VAULT_TOKEN_FILE};
 use crate::{
     clock,
     link::LinkError,
@@ -17,7 +17,6 @@ use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{mpsc, watch};
 
 const RECORD: &str = "tokens.json";
-const VAULT_TOKEN_FILE: &str = "secrets/vault_token";
 /// The pause after a failure; it doubles up to [`MAX_RETRY`].
 const FIRST_RETRY: Nanos = Nanos(250_000_000);
 const MAX_RETRY: Nanos = Nanos::from_secs(15);

@@ -2,17 +2,19 @@
 
 use crate::{
     files::Attributes,
+    fingerprint::IMAGE_DRIVERS,
     runner::{Shared, folders::Folders, launch::LaunchError, spec::Outline, templates::Turn},
     secrets::{self, CREDENTIALS},
 };
-use floe_model::{Allocation, StringMap};
+use floe_model::{Allocation, StringMap, Task};
 use floe_tasks::env::Injected;
 use serde::{Serialize, de::DeserializeOwned};
 
 /// The record of what the running process was started with.
 const INJECTED: &str = "injected.json";
 const MAX_RECORD_BYTES: usize = 16 << 20;
-/// The directory around a token file keeps other users out, and the task's user may be known only inside its image.
+pub(super) const VAULT_TOKEN_FILE: &str = "secrets/vault_token";
+/// For a token whose reader is not known. The directory around it keeps other users out.
 const TOKEN_FILE: Attributes = Attributes { mode: 0o644, uid: None, gid: None };
 const RECORD_FILE: Attributes = Attributes { mode: 0o600, uid: None, gid: None };
 
@@ -20,6 +22,19 @@ const RECORD_FILE: Attributes = Attributes { mode: 0o600, uid: None, gid: None }
 pub(super) struct Storage {
     folders: Folders,
     turn: Turn,
+    identity_file: Attributes,
+}
+
+/// The ID of the task's `user`, unless it has none or only its image or driver can resolve it. Blocks on the user database.
+fn user_id(shared: &Shared, task: &Task) -> Option<u32> {
+    if task.user.is_empty() || shared.config.external_drivers.iter().any(|driver| driver.name == task.driver) {
+        return None;
+    }
+    if IMAGE_DRIVERS.contains(&task.driver.as_str()) {
+        return task.user.split(':').next()?.parse().ok();
+    }
+    // An unknown user fails the task's start, with the reason.
+    floe_runtime::ids_of(Some(&task.user)).ok().map(|(uid, _)| uid)
 }
 
 impl Storage {
@@ -29,12 +44,13 @@ impl Storage {
         let own = paths.task(&outline.task.name);
         secrets::make(&shared.paths, &own.join("secrets"), outline.task)?;
         secrets::make_credentials(&own)?;
-        Ok(Storage { folders: Folders { root: paths.root, own, seen: outline.seen.clone() }, turn })
+        let identity_file = user_id(shared, outline.task).map_or(TOKEN_FILE, |uid| Attributes { mode: 0o600, uid: Some(uid), gid: None });
+        Ok(Storage { folders: Folders { root: paths.root, own, seen: outline.seen.clone() }, turn, identity_file })
     }
 
     /// Does file I/O, unless a later process of the task has taken over.
     async fn io<T: Send + 'static>(&self, work: impl FnOnce(&Folders) -> Result<T, String> + Send + 'static) -> Result<T, LaunchError> {
-        let Storage { folders, turn } = self.clone();
+        let Storage { folders, turn, .. } = self.clone();
         let retryable = |words| LaunchError { words, fatal: false };
         let done = tokio::task::spawn_blocking(move || turn.take(|| work(&folders).map_err(retryable))).await;
         done.map_err(|error| retryable(format!("access the task's credentials: {error}")))?
@@ -59,8 +75,13 @@ impl Storage {
 
     /// Writes tokens by their paths in the task's directory.
     pub(super) async fn write_tokens(&self, files: StringMap) -> Result<(), LaunchError> {
+        let identity_file = self.identity_file;
+        let attributes = move |path: &str| if path == VAULT_TOKEN_FILE { TOKEN_FILE } else { identity_file };
         self.io(move |folders| {
-            files.iter().try_for_each(|(path, token)| folders.write(path, token.as_bytes(), TOKEN_FILE)).map_err(|error| error.to_string())
+            files
+                .iter()
+                .try_for_each(|(path, token)| folders.write(path, token.as_bytes(), attributes(path)))
+                .map_err(|error| error.to_string())
         })
         .await
     }
