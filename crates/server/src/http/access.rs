@@ -28,7 +28,7 @@ use floe_api::{
     route::{Permission, ServedBy},
 };
 use floe_model::{
-    AllocId, Allocation, DeploymentId, EvalId, Job, Namespace, NodeId,
+    AllocId, Allocation, Job, Namespace, NodeId,
     acl::{ANONYMOUS, Area, Capability, Level, Rights, Token, TokenKind, VariableCapability, Workload},
     identity::is_jwt,
     ids::DEFAULT_NAMESPACE,
@@ -38,7 +38,7 @@ use floe_pki::Role;
 use floe_rpc::Caller;
 use floe_state::State;
 use sha2::{Digest, Sha256};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// What a client's agent sends along when it speaks for its node, and not for somebody who asked it.
 pub(super) const AS_NODE: &str = "x-floe-as-node";
@@ -100,6 +100,11 @@ impl Shown {
     /// The token; empty if there is none.
     pub(super) fn secret(&self) -> String {
         self.token.clone().unwrap_or_default()
+    }
+
+    /// A token alone.
+    pub(super) fn of_token(token: &str) -> Self {
+        Shown { token: Some(token.to_owned()), member: None, as_node: false }
     }
 
     pub(super) fn by(request: &Request) -> Self {
@@ -176,6 +181,22 @@ impl Who {
         matches!(self, Who::Operator(_))
     }
 
+    /// The caller's ACL token, if it has one.
+    pub(super) fn token(&self) -> Option<&Token> {
+        match self {
+            Who::Operator(token) | Who::Holder(_, token) => token.as_deref(),
+            Who::Node(_) | Who::Workload(..) | Who::Unknown => None,
+        }
+    }
+
+    /// Whether two lookups of the same credentials allow the same.
+    pub(super) fn has_same_permissions(&self, other: &Who) -> bool {
+        match (self, other) {
+            (Who::Holder(own, _), Who::Holder(other, _)) | (Who::Workload(own, _), Who::Workload(other, _)) => own == other,
+            _ => std::mem::discriminant(self) == std::mem::discriminant(other),
+        }
+    }
+
     /// Whether it is the agent of a node, and asks for what that needs: what runs there, and to have it go elsewhere.
     pub(super) fn asks_for_its_node(&self, route: &Route, state: &State) -> bool {
         let Who::Node(own) = self else { return false };
@@ -243,6 +264,25 @@ pub(super) struct Need<'r> {
     object: &'r str,
 }
 
+/// The namespace in which a request acts, for the audit log and idempotency tokens. Clones share it.
+#[derive(Clone, Default)]
+pub(super) struct TargetNamespace {
+    /// That of the query, or of the object in the path. Empty for objects outside namespaces.
+    of_route: String,
+    /// The first one that the handler checked, which may come from the body or from a stored object.
+    of_handler: Arc<OnceLock<String>>,
+}
+
+impl TargetNamespace {
+    pub(super) fn get(&self) -> &str {
+        self.of_handler.get().unwrap_or(&self.of_route)
+    }
+
+    fn settle(&self, namespace: &Namespace) {
+        self.of_handler.get_or_init(|| namespace.to_string());
+    }
+}
+
 /// What the route table requires for a request.
 pub(super) fn need_of(route: &Route) -> Need<'_> {
     Need { permission: route.spec().permission, object: route.object().unwrap_or_default() }
@@ -286,12 +326,27 @@ pub(super) fn check_passing(who: &Who, route: &Route, request: &Request) -> Resu
 impl Need<'_> {
     /// Whether the permission depends on an object that `state` does not have.
     pub(super) fn lacks_object(&self, state: &State) -> bool {
+        matches!(self.permission, Permission::Alloc(_) | Permission::Eval(_) | Permission::Deployment(_))
+            && self.object_namespace(state).is_none()
+    }
+
+    /// The namespace of the object in the path, if it exists.
+    fn object_namespace<'s>(&self, state: &'s State) -> Option<&'s Namespace> {
         match self.permission {
-            Permission::Alloc(_) => state.alloc(&self.object.into()).is_none(),
-            Permission::Eval(_) => state.eval(&self.object.into()).is_none(),
-            Permission::Deployment(_) => state.deployment(&self.object.into()).is_none(),
-            _ => false,
+            Permission::Alloc(_) => state.alloc(&self.object.into()).map(|alloc| &alloc.namespace),
+            Permission::Eval(_) => state.eval(&self.object.into()).map(|eval| &eval.namespace),
+            Permission::Deployment(_) => state.deployment(&self.object.into()).map(|deployment| &deployment.namespace),
+            _ => None,
         }
+    }
+
+    /// The namespace of the request, as far as it is known before the handler runs.
+    pub(super) fn namespace(&self, state: &State, query: &Query) -> TargetNamespace {
+        let of_route = match self.permission {
+            Permission::Namespace(_) | Permission::Variable(_) => query.namespace().to_string(),
+            _ => self.object_namespace(state).map(Namespace::to_string).unwrap_or_default(),
+        };
+        TargetNamespace { of_route, of_handler: Arc::default() }
     }
 
     /// What the rows of a list must allow, too.
@@ -315,19 +370,17 @@ impl Need<'_> {
     ///
     /// # Errors
     /// With what is missing.
-    pub(super) fn check(&self, who: &Who, request: &Request, (state, query): (&State, &Query)) -> Result<(), Failure> {
+    pub(super) fn check(&self, who: &Who, is_near: bool, (state, query): (&State, &Query)) -> Result<(), Failure> {
         if who.is_operator() {
             return Ok(());
         }
-        // What does not exist is said to whom may see what is in the default namespace.
-        let namespace = |found: Option<&Namespace>| found.map_or(DEFAULT_NAMESPACE, Namespace::as_str).to_owned();
         let in_namespace = |namespace: String, wanted: Capability| {
             if who.may(&namespace, wanted) { Ok(()) } else { Err(who.denied(&format!("{wanted} in namespace {namespace:?}"))) }
         };
         let id = self.object;
         match self.permission {
             Permission::Public | Permission::Handler => Ok(()),
-            Permission::LocalOrMember if is_near(request) => Ok(()),
+            Permission::LocalOrMember if is_near => Ok(()),
             // The body may name the namespace, and the handler checks that one.
             Permission::Namespace(
                 wanted @ (Capability::RegisterJob
@@ -337,10 +390,9 @@ impl Need<'_> {
                 | Capability::HostVolumeRegister),
             ) if query.get("namespace").is_none() && who.may("*", wanted) => Ok(()),
             Permission::Namespace(wanted) => in_namespace(query.namespace().to_string(), wanted),
-            Permission::Alloc(wanted) => in_namespace(namespace(state.alloc(&AllocId::from(id)).map(|a| &a.namespace)), wanted),
-            Permission::Eval(wanted) => in_namespace(namespace(state.eval(&EvalId::from(id)).map(|e| &e.namespace)), wanted),
-            Permission::Deployment(wanted) => {
-                in_namespace(namespace(state.deployment(&DeploymentId::from(id)).map(|d| &d.namespace)), wanted)
+            // What does not exist is said to whom may see what is in the default namespace.
+            Permission::Alloc(wanted) | Permission::Eval(wanted) | Permission::Deployment(wanted) => {
+                in_namespace(self.object_namespace(state).map_or(DEFAULT_NAMESPACE, Namespace::as_str).to_owned(), wanted)
             }
             Permission::Area(area, level) => {
                 let name = format!("{area:?}").to_lowercase();
@@ -388,7 +440,7 @@ impl Who {
 }
 
 /// Whether somebody on this machine asks, or a member of the cluster.
-fn is_near(request: &Request) -> bool {
+pub(super) fn is_near(request: &Request) -> bool {
     let is_member = matches!(request.extensions().get::<Caller>(), Some(Caller::Member(_)));
     is_member || request.extensions().get::<Peer>().is_some_and(|peer| peer.0.ip().to_canonical().is_loopback())
 }
@@ -412,6 +464,7 @@ impl Ctx {
     /// # Errors
     /// When that is not allowed there.
     pub(super) fn check_namespace(&self, namespace: &Namespace) -> Result<(), Failure> {
+        self.namespace.settle(namespace);
         self.capability.map_or(Ok(()), |wanted| self.check_capability(namespace, wanted))
     }
 
@@ -431,6 +484,7 @@ impl Ctx {
     /// # Errors
     /// When that is not allowed there.
     pub(super) fn check_variable(&self, namespace: &Namespace, path: &str, wanted: VariableCapability) -> Result<(), Failure> {
+        self.namespace.settle(namespace);
         self.who.check_variable(namespace.as_str(), path, wanted)
     }
 

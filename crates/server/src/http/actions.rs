@@ -1,6 +1,6 @@
 //! Commands that a job offers by name, for people to run beside its tasks.
 
-use super::{Agent, Ctx, access::Who, answer::Failure, exec};
+use super::{Agent, Ctx, answer::Failure, exec, grant::Grant};
 use axum::{extract::Request, http::StatusCode, response::Response};
 use floe_api::{Query, client::escape, types::JobAction};
 use floe_model::{AllocClientStatus, AllocId, JobKey, task::Action};
@@ -34,7 +34,7 @@ struct Found {
 }
 
 /// Runs an action of a job, as [`exec::answer`] runs a command: in an allocation that runs, or in the one that is named.
-pub(super) async fn run(agent: Agent, mut request: Request, id: String, who: Who) -> Result<Response, Failure> {
+pub(super) async fn run(agent: Agent, mut request: Request, id: String, grant: Grant) -> Result<Response, Failure> {
     let query = Query::parse(request.uri().query().unwrap_or("")).map_err(Failure::bad)?;
     super::check_region(&agent, query.get("region"))?;
     if query.flag("ws_handshake").map_err(Failure::bad)? {
@@ -49,7 +49,7 @@ pub(super) async fn run(agent: Agent, mut request: Request, id: String, who: Who
     let terminal = query.flag("tty").map_err(Failure::bad)?;
     let rewritten = format!("{}?command={}&task={}&tty={terminal}", request.uri().path(), escape(&command), escape(&task));
     *request.uri_mut() = rewritten.parse().map_err(Failure::bad)?;
-    exec::answer(agent, request, alloc.as_str().to_owned(), who, super::audit::Record::default()).await
+    exec::answer(agent, request, alloc.as_str().to_owned(), grant, super::audit::Record::default()).await
 }
 
 fn find(state: &State, key: &JobKey, query: &Query) -> Result<Found, Failure> {

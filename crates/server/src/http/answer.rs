@@ -219,7 +219,10 @@ fn refused(refusal: &Refusal) -> Failure {
         Refusal::AgentRefused(_) | Refusal::NotFounder(_) | Refusal::FoundingOver => {
             Failure::text(StatusCode::FORBIDDEN, refusal.to_string())
         }
-        Refusal::RequestIdReused(_) => Failure::text(StatusCode::UNPROCESSABLE_ENTITY, refusal.to_string()),
+        Refusal::RequestIdReused(id) => {
+            let as_sent = Refusal::RequestIdReused(super::request_id::unscoped(id).to_owned());
+            Failure::text(StatusCode::UNPROCESSABLE_ENTITY, as_sent.to_string())
+        }
         Refusal::JoinTokenUnknown | Refusal::JoinTokenExpired | Refusal::JoinTokenUsed(_) | Refusal::JoinTokenRole { .. } => {
             Failure::text(StatusCode::FORBIDDEN, refusal.to_string())
         }

@@ -1,9 +1,12 @@
 //! Decides which requests the audit log records, and what it says about them. Bodies, secrets and query strings are left out.
 
-use super::{Agent, access::Who};
+use super::{
+    Agent,
+    access::{TargetNamespace, Who},
+};
 use crate::{AuditLog, serve::Peer};
 use axum::{extract::Request, http::StatusCode};
-use floe_api::{Method, Query, Route};
+use floe_api::{Method, Route};
 use floe_model::{Timestamp, wire};
 use floe_rpc::Caller;
 use serde_json::{Map, Value, json};
@@ -18,7 +21,6 @@ wire! {
         "ID" id: String,
         "Name" name: String,
         "AuthMethodName" auth_method: String,
-        "Namespace" namespace: String,
         "Job" job: Option<Box<Named>>,
     }
 }
@@ -28,6 +30,7 @@ wire! {
 pub(super) struct Record {
     log: Option<AuditLog>,
     fields: Map<String, Value>,
+    namespace: TargetNamespace,
     is_wanted: bool,
 }
 
@@ -42,12 +45,11 @@ fn is_write(route: &Route) -> bool {
 
 impl Record {
     pub(super) fn begin(agent: &Agent, request: &Request) -> Self {
-        let mut record = Self { log: agent.access.audit.clone(), fields: Map::new(), is_wanted: false };
+        let mut record =
+            Self { log: agent.access.audit.clone(), fields: Map::new(), namespace: TargetNamespace::default(), is_wanted: false };
         if record.log.is_some() {
             record.set("method", request.method());
             record.set("path", request.uri().path());
-            let query = Query::parse(request.uri().query().unwrap_or_default()).unwrap_or_default();
-            record.set("namespace", query.get("namespace").unwrap_or_default());
             if let Some(peer) = request.extensions().get::<Peer>() {
                 record.set("remote", peer.0);
             }
@@ -84,20 +86,27 @@ impl Record {
         self.fields.insert("caller".to_owned(), caller);
     }
 
-    pub(super) fn body(&mut self, body: &[u8]) {
-        let named = self.log.as_ref().filter(|_| self.is_wanted).and_then(|_| wire::from_slice::<Named>(body).ok());
-        let Some(mut named) = named.map(|decoded| decoded.value) else { return };
-        let job = named.job.take().unwrap_or_default();
-        self.set("namespace", named.namespace);
-        self.set("namespace", job.namespace);
-        if !self.fields.contains_key("object") {
-            self.set("object", [job.id, named.name, named.auth_method, named.id].into_iter().find(|id| !id.is_empty()).unwrap_or_default());
-        }
+    /// The record gets the value that the namespace has when the request ends.
+    pub(super) fn namespace(&mut self, namespace: &TargetNamespace) {
+        self.namespace = namespace.clone();
+    }
+
+    /// Takes the object from the body, unless the path names it. Only the field that the handler reads counts.
+    pub(super) fn body(&mut self, route: &Route, body: &[u8]) {
+        let is_needed = self.log.is_some() && self.is_wanted && !self.fields.contains_key("object");
+        let Some(named) = is_needed.then(|| wire::from_slice::<Named>(body).ok()).flatten().map(|decoded| decoded.value) else { return };
+        let object = match route {
+            Route::RegisterJob => named.job.unwrap_or_default().id,
+            Route::Login | Route::CompleteOidcLogin => named.auth_method,
+            _ if named.name.is_empty() => named.id,
+            _ => named.name,
+        };
+        self.set("object", object);
     }
 
     /// A second record of the same request, for a WebSocket whose caller authenticates after the upgrade.
     pub(super) fn fork(&self) -> Self {
-        Self { log: self.log.clone(), fields: self.fields.clone(), is_wanted: false }
+        Self { log: self.log.clone(), fields: self.fields.clone(), namespace: self.namespace.clone(), is_wanted: false }
     }
 
     pub(super) fn finish(mut self, status: StatusCode) {
@@ -110,7 +119,9 @@ impl Record {
 
 impl Drop for Record {
     fn drop(&mut self) {
-        if let Some(log) = self.log.as_ref().filter(|_| self.is_wanted) {
+        if let Some(log) = self.log.clone().filter(|_| self.is_wanted) {
+            let namespace = self.namespace.clone();
+            self.set("namespace", namespace.get());
             let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
             self.fields.insert("time".to_owned(), json!(Timestamp(i64::try_from(nanos).unwrap_or(i64::MAX))));
             log.record(std::mem::take(&mut self.fields).into());

@@ -56,7 +56,7 @@ impl Ctx {
         let stale = self.query.flag("stale").map_err(Failure::bad)?;
         let mut changes = server.consensus().subscribe(if after == 0 { Vec::new() } else { topics });
         // Up to a sixteenth is added, so that many clients that began together do not come back together.
-        let deadline = tokio::time::Instant::now() + wait + jitter(wait);
+        let deadline = self.received + wait + jitter(wait);
         let mut state = if stale { server.view() } else { linearizable(server).await? };
         loop {
             // Of what a restore brought back all counts as changed then, also a row that is older than what the client saw.
@@ -99,6 +99,6 @@ pub(super) async fn linearizable(server: &crate::Server) -> Result<State, Failur
     server.consensus().linearizable().await.map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))
 }
 
-fn stopping() -> Failure {
+pub(super) fn stopping() -> Failure {
     Failure::text(StatusCode::SERVICE_UNAVAILABLE, "this server is stopping; try another server")
 }

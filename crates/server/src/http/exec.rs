@@ -13,6 +13,7 @@ use super::{
     answer::Failure,
     browser::TokenRequired,
     files::failure,
+    grant::Grant,
     proxy,
 };
 use crate::serve::Peer;
@@ -63,19 +64,23 @@ pub(super) async fn answer(
     agent: Agent,
     request: Request,
     alloc: String,
-    who: Who,
+    grant: Grant,
     record: super::audit::Record,
 ) -> Result<Response, Failure> {
     let query = Query::parse(request.uri().query().unwrap_or("")).map_err(Failure::bad)?;
     let handshake = query.flag("ws_handshake").map_err(Failure::bad)?;
-    let who = if request.extensions().get::<TokenRequired>().is_some() { Who::Unknown } else { who };
+    let alloc = AllocId::from(alloc);
+    let mut grant = grant.for_exec(&alloc);
+    if request.extensions().get::<TokenRequired>().is_some() {
+        grant.who = Who::Unknown;
+    }
     if !handshake {
-        check_exec(&agent, &who, &AllocId::from(alloc.as_str()))?;
+        check_exec(&agent, &grant.who, &alloc)?;
     }
     let (mut parts, body) = request.into_parts();
     super::check_region(&agent, query.get("region"))?;
     let passed_on = parts.headers.contains_key(proxy::PASSED_ON);
-    let wish = parse(&query, alloc.into(), asked_by(&parts, passed_on))?;
+    let wish = parse(&query, alloc, asked_by(&parts, passed_on))?;
     if parts.method == Method::POST && passed_on {
         let input = lines(body).filter_map(|frame| std::future::ready(frame.ok())).boxed();
         return Ok(lines_of(own(&agent, wish, input).await?));
@@ -88,7 +93,7 @@ pub(super) async fn answer(
     let (to_program, input) = mpsc::channel(WAITING);
     let input = stream::unfold(input, |mut input| async move { Some((input.recv().await?, input)) }).boxed();
     if handshake {
-        return Ok(upgrade.on_upgrade(move |socket| shake_hands(socket, agent, (wish, who, record), (to_program, input))));
+        return Ok(upgrade.on_upgrade(move |socket| shake_hands(socket, agent, (wish, grant, record), (to_program, input))));
     }
     if agent.server.as_ref().is_some_and(|server| server.view().alloc(&wish.alloc).is_none()) {
         // Nomad's clients expect this in a close frame.
@@ -97,7 +102,7 @@ pub(super) async fn answer(
     }
     // Before the upgrade, so that what goes wrong is an answer like others.
     let output = begin(&agent, wish, input).await?;
-    Ok(upgrade.on_upgrade(move |socket| converse(socket, to_program, output)))
+    Ok(upgrade.on_upgrade(move |socket| converse(socket, to_program, output, grant)))
 }
 
 fn parse(query: &Query, alloc: AllocId, asked_by: String) -> Result<ExecRequest, Failure> {
@@ -195,7 +200,7 @@ fn lines<T: DeserializeOwned + Send + 'static>(body: Body) -> impl futures::Stre
 async fn shake_hands(
     mut socket: WebSocket,
     agent: Agent,
-    (wish, who, mut record): (ExecRequest, Who, super::audit::Record),
+    (wish, grant, mut record): (ExecRequest, Grant, super::audit::Record),
     (to_program, input): (mpsc::Sender<ExecInput>, BoxStream<'static, ExecInput>),
 ) {
     let first = tokio::time::timeout(HANDSHAKE, socket.recv()).await.ok().flatten();
@@ -208,17 +213,22 @@ async fn shake_hands(
     };
     let shown = hello.get("auth_token").and_then(serde_json::Value::as_str).filter(|token| !token.is_empty());
     let allowed = async {
-        let who = if shown.is_some() { Who::shows(&agent, shown).await? } else { who };
-        record.caller(&agent, &who);
-        check_exec(&agent, &who, &wish.alloc)
+        let mut grant = match shown {
+            Some(token) => grant.with_token(token).await?,
+            None => grant,
+        };
+        record.caller(&agent, &grant.who);
+        grant.refresh().await?;
+        check_exec(&agent, &grant.who, &wish.alloc).map(|()| grant)
     };
     let allowed = allowed.await;
-    record.finish(allowed.as_ref().map_or_else(Failure::status, |()| StatusCode::SWITCHING_PROTOCOLS));
-    if let Err(failure) = allowed {
-        return close(socket, &failure.to_string()).await;
-    }
+    record.finish(allowed.as_ref().map_or_else(Failure::status, |_| StatusCode::SWITCHING_PROTOCOLS));
+    let grant = match allowed {
+        Ok(grant) => grant,
+        Err(failure) => return close(socket, &failure.to_string()).await,
+    };
     match begin(&agent, wish, input).await {
-        Ok(output) => converse(socket, to_program, output).await,
+        Ok(output) => converse(socket, to_program, output, grant).await,
         Err(failure) => close(socket, &failure.to_string()).await,
     }
 }
@@ -229,26 +239,34 @@ async fn close(mut socket: WebSocket, why: &str) {
         end -= 1;
     }
     let reason = why.get(..end).unwrap_or_default().into();
-    // Who has gone needs no reason.
-    let _ = socket.send(Message::Close(Some(CloseFrame { code: close_code::ERROR, reason }))).await;
-    let left = async { while let Some(Ok(_)) = socket.recv().await {} };
+    let left = async {
+        // Who has gone needs no reason.
+        let _ = socket.send(Message::Close(Some(CloseFrame { code: close_code::ERROR, reason }))).await;
+        while let Some(Ok(_)) = socket.recv().await {}
+    };
     drop(tokio::time::timeout(GOODBYE, left).await);
 }
 
-/// Passes frames to and fro until the program has ended or the user is gone. What is dropped here ends the program.
-async fn converse(socket: WebSocket, to_program: mpsc::Sender<ExecInput>, output: Output) {
-    let (to_user, from_user) = socket.split();
+/// Passes frames to and fro until the program has ended, or the user is gone or loses the permission. What is dropped here ends the program.
+async fn converse(socket: WebSocket, to_program: mpsc::Sender<ExecInput>, output: Output, grant: Grant) {
+    let (mut to_user, mut from_user) = socket.split();
     let heard = Heard::default();
-    let tell = async {
-        tell(to_user, output).await;
-        // The user may still be reading, and leaves when they have it all. A connection that is closed while they say something is reset, and what was
-        // on the way is lost.
-        std::future::pending().await
+    let failure = {
+        let tell = async {
+            tell(&mut to_user, output).await;
+            // The user may still be reading, and leaves when they have it all. A connection that is closed while they say something is reset, and what was
+            // on the way is lost.
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = hear(&mut from_user, to_program, &heard) => return,
+            () = heard.silence() => return,
+            () = tell => return,
+            failure = grant.revoked() => failure,
+        }
     };
-    tokio::select! {
-        () = hear(from_user, to_program, &heard) => {}
-        () = heard.silence() => {}
-        () = tell => {}
+    if let Ok(socket) = to_user.reunite(from_user) {
+        close(socket, &format!("the session was ended: {failure}")).await;
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let version = request.job_version.ok_or_else(|| Failure::bad("JobVersion must be specified"))?;
     let (key, state) = (ctx.job_key(&id), ctx.present_state().await?);
     let current = find(&state, &key)?;
-    let is_repeated = ctx.request.as_ref().is_some_and(|request| state.request(&request.id).is_some());
+    let is_repeated = ctx.is_repeated(&state);
     if let Some(expected) = request.enforce_prior_version.filter(|expected| *expected != current.version && !is_repeated) {
         return Err(Failure::bad(format!("enforcing version {expected}: the current job version is {}", current.version)));
     }

@@ -29,6 +29,7 @@ mod events;
 mod exec;
 mod files;
 mod gc;
+mod grant;
 pub(crate) mod identity;
 mod job_versions;
 mod jobs;
@@ -47,6 +48,7 @@ mod packages;
 mod page;
 mod plan;
 pub(crate) mod proxy;
+mod request_id;
 mod roles;
 mod rollouts;
 mod scaling;
@@ -71,7 +73,7 @@ use crate::{
     server::{Server, ServerError},
 };
 pub use access::AccessControl;
-use access::{Shown, Who, need_of};
+use access::{Shown, TargetNamespace, Who, need_of};
 use answer::{Failure, Reply};
 use axum::{
     Router,
@@ -86,12 +88,8 @@ use floe_api::{
 };
 use floe_model::{acl::Capability, host_volume::Wish};
 use floe_rpc::{Security, Servers};
-use floe_state::{
-    Command, Digest, Outcome,
-    acl::AclRefusal,
-    command::Refusal,
-    requests::{MAX_REQUEST_ID_BYTES, RequestId},
-};
+use floe_state::{Command, Outcome, acl::AclRefusal, command::Refusal, requests::RequestId};
+use grant::Grant;
 use std::{
     sync::{Arc, OnceLock, RwLock},
     time::Duration,
@@ -161,6 +159,9 @@ pub(crate) struct Ctx {
     credentials: Shown,
     /// What of a namespace the action needs.
     capability: Option<Capability>,
+    namespace: TargetNamespace,
+    /// When the request arrived. A blocking read waits from then, also if it is restarted.
+    received: tokio::time::Instant,
 }
 
 async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record) -> Result<Response, Failure> {
@@ -183,8 +184,12 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
     let route = csi::refine(route, &request)?;
     record.route(&route);
     let need = need_of(&route);
-    // Who is well is told to everybody, also when nobody can say whose a token is.
-    let who = if need.permission == Permission::Public { Who::Unknown } else { Who::asks(&agent, Shown::by(&request)).await? };
+    let query = Query::parse(&consul::query(&uri));
+    let lenient_query = query.clone().unwrap_or_default();
+    // A client agent does not read what it forwards, so it cannot know the namespace.
+    record.namespace(&agent.server.as_ref().map(|server| need.namespace(&server.view(), &lenient_query)).unwrap_or_default());
+    let grant = Grant::authenticate(&agent, Grant::origin(&request), route.clone(), lenient_query).await?;
+    let who = grant.who.clone();
     record.caller(&agent, &who);
     let connection = request.extensions().get::<Arc<crate::serve::Activity>>().cloned();
     if let (Some(connection), Who::Operator(_) | Who::Holder(_, Some(_)) | Who::Workload(..)) = (&connection, &who) {
@@ -206,56 +211,63 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
     }
     if let Route::ExecAllocation(id) = route {
         // Its body, if it has one, goes on for as long as the program does.
-        return exec::answer(agent, request, id, who, record.fork()).await;
+        return exec::answer(agent, request, id, grant, record.fork()).await;
     }
-    let query = Query::parse(&consul::query(&uri)).map_err(Failure::bad)?;
-    // Every workload identity may discover services.
-    let is_implicit = matches!((&who, &route), (Who::Workload(..), Route::Services | Route::Service(_)));
-    if let Some(server) = agent.server.as_ref().filter(|_| !is_implicit) {
-        let view = server.view();
-        // A lagging follower must not check a new object against the default namespace.
-        let view = if !who.is_operator() && need.lacks_object(&view) { blocking::linearizable(server).await? } else { view };
-        if !who.asks_for_its_node(&route, &view) {
-            need.check(&who, &request, (&view, &query))?;
+    let query = query.map_err(Failure::bad)?;
+    let token = request_id::token(&query, &request);
+    let mut namespace = TargetNamespace::default();
+    if let Some(server) = &agent.server {
+        let mut view = server.view();
+        // A lagging follower must not take a new object to be in the default namespace.
+        if (!who.is_operator() || token.is_some()) && need.lacks_object(&view) {
+            view = blocking::linearizable(server).await?;
         }
+        namespace = need.namespace(&view, &query);
+        record.namespace(&namespace);
+        grant.authorize(&view)?;
     }
     if let Route::RunAction(id) = route {
-        return actions::run(agent, request, id, who).await;
+        return actions::run(agent, request, id, grant).await;
     }
-    let capability = need.capability().filter(|_| !is_implicit);
+    let capability = need.capability().filter(|_| !grant.is_implicit());
     if query.get("filter").is_some_and(|f| !f.is_empty()) && !route.is_list() {
         return Err(Failure::bad(format!("query parameter filter: {} {} does not return a filterable list", request.method(), uri.path())));
     }
     check_region(&agent, query.get("region"))?;
-    let token = query.get("idempotency_token").filter(|t| !t.is_empty()).map(str::to_owned).or_else(|| idempotency_key(&request));
     let request_line = format!("{} {uri}\n", request.method());
     let credentials = Shown::by(&request);
     let passed_on = request.headers().contains_key(proxy::PASSED_ON);
     let body = read_body(request.into_body(), route.max_body()).await?;
-    record.body(&body);
-    let request = request_id(token, &route, request_line, &body)?;
-    let ctx = Ctx { agent, query, credentials, body, request, passed_on, who, capability };
+    record.body(&route, &body);
+    let request = token.map(|token| request_id::of(token, &route, &request_line, &body)).transpose()?;
+    let received = tokio::time::Instant::now();
+    respond(Ctx { agent, query, credentials, body, request, passed_on, who, capability, namespace, received }, route, grant).await
+}
+
+/// Runs the handler. The result of a read is sent only if the caller's permissions did not change meanwhile; otherwise the read starts over.
+async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant) -> Result<Response, Failure> {
     let pretty = ctx.query.flag("pretty").map_err(Failure::bad)?;
-    Ok(run(&ctx, route).await?.into_response(pretty))
-}
-
-/// The id in the header of the RFC draft, which puts it in quotes.
-fn idempotency_key(request: &Request) -> Option<String> {
-    let text = request.headers().get("idempotency-key")?.to_str().ok()?.trim();
-    Some(text.strip_prefix('"').and_then(|t| t.strip_suffix('"')).unwrap_or(text).to_owned())
-}
-
-/// Which write this is, if the caller gave it an id.
-fn request_id(token: Option<String>, route: &Route, request_line: String, body: &[u8]) -> Result<Option<RequestId>, Failure> {
-    let Some(id) = token else { return Ok(None) };
-    if !route.takes_request_id() {
-        return Err(Failure::bad("not supported yet: an idempotency token for this request"));
+    let is_read = route.spec().method == Method::Get || route.spec().options.blocking;
+    let may_block = route.spec().options.blocking && ctx.query.get("index").is_some();
+    // The body may have taken a minute to arrive.
+    grant.refresh().await?;
+    loop {
+        ctx.who = grant.who.clone();
+        let reply = tokio::select! {
+            biased;
+            reply = run(&ctx, route.clone()) => reply,
+            changed = grant.changed(), if may_block => {
+                changed?;
+                continue;
+            }
+        };
+        if !is_read {
+            return Ok(reply?.into_response(pretty));
+        }
+        if !grant.refresh().await? {
+            return Ok(grant.limit(reply?.into_response(pretty)));
+        }
     }
-    if id.is_empty() || id.len() > MAX_REQUEST_ID_BYTES {
-        return Err(Failure::bad(format!("the idempotency token has {} bytes, and 1 to {MAX_REQUEST_ID_BYTES} are allowed", id.len())));
-    }
-    let digest = Digest::of_bytes(&[request_line.as_bytes(), body].concat());
-    Ok(Some(RequestId { id, digest }))
 }
 
 /// There is one region so far; a request for another one must not be answered by this one.
@@ -333,14 +345,6 @@ impl Ctx {
                 Ok((server.view().index(), None))
             }
             Err(error) => Err(error.into()),
-        }
-    }
-
-    /// The change, to be made once if the caller gave it an id.
-    fn once(&self, command: Command) -> Command {
-        match self.request.clone() {
-            Some(request) => Command::Once { request, command: Box::new(command) },
-            None => command,
         }
     }
 

@@ -2,14 +2,12 @@
 
 use super::{
     Ctx,
-    access::Who,
     answer::{Failure, Reply},
 };
 use crate::monitor::{Line, Reader};
 use axum::{body::Body, http::header, response::IntoResponse};
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 use floe_api::types::MonitorFrame;
-use floe_model::acl::{Area, Level};
 use serde_json::json;
 use std::{convert::Infallible, time::Duration};
 
@@ -46,15 +44,12 @@ pub(super) fn stream(ctx: &Ctx) -> Result<Reply, Failure> {
     let level = ctx.query.get("log_level").filter(|level| !level.is_empty()).unwrap_or("info");
     let level = level.parse().map_err(|_| Failure::bad(format!("Unknown log level {level:?}: use error, warn, info, debug or trace")))?;
     let (as_json, is_plain) = (ctx.query.flag("log_json").map_err(Failure::bad)?, ctx.query.flag("plain").map_err(Failure::bad)?);
-    let start = (Reader::new(level), ctx.agent.clone(), ctx.credentials.clone(), Duration::ZERO);
-    let chunks = futures::stream::unfold(start, move |(mut reader, agent, credentials, patience)| async move {
+    let start = (Reader::new(level), Duration::ZERO);
+    let chunks = futures::stream::unfold(start, move |(mut reader, patience)| async move {
         let next = tokio::time::timeout(patience, reader.next()).await;
-        // The stream ends when its caller loses access.
-        let who = Box::pin(Who::asks(&agent, credentials.clone())).await.ok()?;
-        who.has(|rights| rights.may_area(Area::Agent, Level::Read)).then_some(())?;
         let text = next.map(|line| format(line.as_deref().map_err(|missed| *missed), as_json)).unwrap_or_default();
         let chunk = if is_plain { text } else { format!("{}\n", json!(MonitorFrame { data: BASE64.encode(text) })) };
-        Some((Ok::<_, Infallible>(chunk), (reader, agent, credentials, HEARTBEAT)))
+        Some((Ok::<_, Infallible>(chunk), (reader, HEARTBEAT)))
     });
     let kind = if is_plain { "text/plain; charset=utf-8" } else { "application/json" };
     // The encoding keeps the lines out of the compressor's buffer.

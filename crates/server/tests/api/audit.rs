@@ -20,11 +20,17 @@ async fn writes_and_denials_are_recorded_without_secrets() {
     world.send_as("PUT", "/v1/jobs", &token, &json!({"Job": web()})).await.ok();
     world.send_as("GET", "/v1/nodes", &token, &Value::Null).await;
     world.send_as("GET", "/v1/jobs", "stolen", &Value::Null).await;
+    // Neither the body nor the query can change the recorded namespace or object.
+    world.as_operator("PUT", "/v1/namespace", &json!({"Name": "beta", "Job": {"ID": "decoy"}})).await;
+    let mut of_beta = web();
+    of_beta["Namespace"] = json!("beta");
+    world.as_operator("PUT", "/v1/jobs?namespace=alpha", &json!({"Job": of_beta, "Namespace": "alpha"})).await;
+    world.as_operator("DELETE", "/v1/job/web?namespace=beta", &json!({"Namespace": "alpha"})).await;
     world.delete("/v1/job/web").await;
     let read = async {
         loop {
             let text = std::fs::read_to_string(&path).unwrap();
-            if text.contains("DeleteJob") && text.ends_with('\n') {
+            if text.contains("anonymous") && text.ends_with('\n') {
                 return text;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -33,15 +39,25 @@ async fn writes_and_denials_are_recorded_without_secrets() {
     let text = tokio::time::timeout(Duration::from_secs(20), read).await.unwrap();
     let summary = |line: &str| {
         let record: Value = serde_json::from_str(line).unwrap();
-        json!([record["route"], record["object"], record["caller"]["type"], record["caller"]["name"], record["status"]])
+        json!([
+            record["route"],
+            record["namespace"],
+            record["object"],
+            record["caller"]["type"],
+            record["caller"]["name"],
+            record["status"]
+        ])
     };
     let expected = json!([
-        ["PutAclPolicy", "deployer", "root", null, 200],
-        ["CreateAclToken", "deployer", "root", null, 200],
-        ["RegisterJob", "web", "token", "deployer", 200],
-        ["Nodes", null, "token", "deployer", 403],
-        ["Jobs", null, null, null, 403],
-        ["DeleteJob", "web", "anonymous", null, 403],
+        ["PutAclPolicy", null, "deployer", "root", null, 200],
+        ["CreateAclToken", null, "deployer", "root", null, 200],
+        ["RegisterJob", "default", "web", "token", "deployer", 200],
+        ["Nodes", null, null, "token", "deployer", 403],
+        ["Jobs", "default", null, null, null, 403],
+        ["PutNamespace", null, "beta", "root", null, 200],
+        ["RegisterJob", "beta", "web", "root", null, 200],
+        ["DeleteJob", "beta", "web", "root", null, 200],
+        ["DeleteJob", "default", "web", "anonymous", null, 403],
     ]);
     assert_eq!(text.lines().map(summary).collect::<Value>(), expected);
     assert!([token.as_str(), OPERATOR, "stolen", "team-a"].iter().all(|secret| !text.contains(secret)), "{text}");

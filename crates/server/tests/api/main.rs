@@ -17,6 +17,7 @@ mod login;
 mod nomad_clients;
 mod objects;
 mod plan;
+mod revocation;
 mod rollouts;
 mod route_table;
 mod search;

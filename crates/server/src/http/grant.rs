@@ -1,0 +1,151 @@
+//! Checks a request's permission, and keeps checking it for as long as the request lasts.
+//!
+//! Every route goes through a [`Grant`], so no handler has to notice that a token was deleted, has expired or lost a policy.
+
+use super::{
+    Agent,
+    access::{Shown, Who, check_exec, is_near, need_of},
+    answer::Failure,
+};
+use axum::{
+    body::{Body, HttpBody},
+    extract::Request,
+    response::Response,
+};
+use floe_api::{Query, Route, route::Permission};
+use floe_model::AllocId;
+use floe_state::{Change, State, Table, Topic};
+use futures::{StreamExt, stream};
+use std::time::Duration;
+
+/// How often an open request checks a token that can expire.
+const EXPIRY_CHECK_PERIOD: Duration = Duration::from_secs(2);
+
+/// A caller, and what it requested.
+pub(super) struct Grant {
+    agent: Agent,
+    credentials: Shown,
+    route: Route,
+    query: Query,
+    is_near: bool,
+    pub(super) who: Who,
+    /// `who` reflects every change up to this index.
+    index: u64,
+}
+
+fn applied_index(agent: &Agent) -> u64 {
+    agent.server.as_ref().map_or(0, |server| server.view().index())
+}
+
+impl Grant {
+    /// Identifies the caller. [`Grant::authorize`] checks its permission.
+    pub(super) async fn authenticate(
+        agent: &Agent,
+        (credentials, is_near): (Shown, bool),
+        route: Route,
+        query: Query,
+    ) -> Result<Self, Failure> {
+        let index = applied_index(agent);
+        // Health must be readable also when no server can check a token.
+        let who = if route.spec().permission == Permission::Public { Who::Unknown } else { Who::asks(agent, credentials.clone()).await? };
+        Ok(Self { agent: agent.clone(), credentials, route, query, is_near, who, index })
+    }
+
+    /// What a request tells about its sender.
+    pub(super) fn origin(request: &Request) -> (Shown, bool) {
+        (Shown::by(request), is_near(request))
+    }
+
+    /// The same caller, running a command in `alloc`.
+    pub(super) fn for_exec(self, alloc: &AllocId) -> Self {
+        Self { route: Route::ExecAllocation(alloc.to_string()), ..self }
+    }
+
+    /// The same request, with a token that arrived after its headers.
+    pub(super) async fn with_token(self, token: &str) -> Result<Self, Failure> {
+        Self::authenticate(&self.agent, (Shown::of_token(token), self.is_near), self.route, self.query).await
+    }
+
+    /// Whether the route is one that every workload identity may use.
+    pub(super) fn is_implicit(&self) -> bool {
+        matches!((&self.who, &self.route), (Who::Workload(..), Route::Services | Route::Service(_)))
+    }
+
+    /// Checks the permission that the route table declares.
+    pub(super) fn authorize(&self, state: &State) -> Result<(), Failure> {
+        match &self.route {
+            Route::ExecAllocation(id) => check_exec(&self.agent, &self.who, &id.as_str().into()),
+            route if self.is_implicit() || self.who.asks_for_its_node(route, state) => Ok(()),
+            route => need_of(route).check(&self.who, self.is_near, (state, &self.query)),
+        }
+    }
+
+    /// Whether the caller's permissions come from the replicated state.
+    fn is_revocable(&self) -> bool {
+        matches!(self.who, Who::Operator(Some(_)) | Who::Holder(..) | Who::Workload(..))
+    }
+
+    /// Catches up with the state. Returns whether the caller's permissions changed, and fails if they no longer cover the request.
+    pub(super) async fn refresh(&mut self) -> Result<bool, Failure> {
+        if self.is_revocable() && applied_index(&self.agent) != self.index { self.check_again().await } else { Ok(false) }
+    }
+
+    async fn check_again(&mut self) -> Result<bool, Failure> {
+        let Some(server) = self.agent.server.clone() else { return Ok(false) };
+        let index = server.view().index();
+        let who = Box::pin(Who::asks(&self.agent, self.credentials.clone())).await?;
+        let has_changed = !who.has_same_permissions(&self.who);
+        (self.who, self.index) = (who, index);
+        if has_changed {
+            self.authorize(&server.view())?;
+        }
+        Ok(has_changed)
+    }
+
+    /// Waits until the caller's permissions change. Fails if they no longer cover the request.
+    pub(super) async fn changed(&mut self) -> Result<(), Failure> {
+        let Some(server) = self.agent.server.clone().filter(|_| self.is_revocable()) else { return std::future::pending().await };
+        let mut topics = vec![Topic::Table(Table::AclPolicies), Topic::Table(Table::AclRoles)];
+        topics.extend(self.who.token().map(|token| Topic::Row(Change::Token(token.accessor.clone()))));
+        let can_expire = matches!(self.who, Who::Workload(..)) || self.who.token().is_some_and(|token| token.expires.is_some());
+        let mut changes = server.consensus().subscribe(topics);
+        let mut has_changed = self.refresh().await?;
+        while !has_changed {
+            tokio::select! {
+                changed = changes.changed() => changed.map_err(|_| super::blocking::stopping())?,
+                () = tokio::time::sleep(EXPIRY_CHECK_PERIOD), if can_expire => {}
+            }
+            has_changed = self.check_again().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the caller may no longer make the request, and returns why.
+    pub(super) async fn revoked(mut self) -> Failure {
+        loop {
+            if let Err(failure) = self.changed().await {
+                return failure;
+            }
+        }
+    }
+
+    /// Makes a streamed response end when the caller loses its permission.
+    pub(super) fn limit(self, response: Response) -> Response {
+        if !self.is_revocable() || response.body().size_hint().exact().is_some() {
+            return response;
+        }
+        // A stream of records may end after any of them. A file that is cut short must not look complete.
+        let ends_cleanly = matches!(self.route, Route::EventStream | Route::Monitor);
+        let (parts, body) = response.into_parts();
+        let start = Some((body.into_data_stream(), Box::pin(self.revoked())));
+        let chunks = stream::unfold(start, move |open| async move {
+            let (mut chunks, mut revoked) = open?;
+            tokio::select! {
+                biased;
+                failure = &mut revoked => (!ends_cleanly).then(|| (Err(axum::Error::new(failure.into_message())), None)),
+                chunk = chunks.next() => chunk.map(|chunk| (chunk, Some((chunks, revoked)))),
+            }
+        });
+        Response::from_parts(parts, Body::from_stream(chunks))
+    }
+}

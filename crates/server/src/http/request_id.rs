@@ -1,0 +1,87 @@
+//! Idempotency tokens: a write that is repeated with the same token is applied once. Each namespace has its own tokens.
+
+use super::{Ctx, answer::Failure};
+use axum::extract::Request;
+use floe_api::{Query, Route};
+use floe_state::{
+    Command, Digest, State,
+    requests::{MAX_REQUEST_ID_BYTES, RequestId},
+};
+
+/// From this cluster version on, a token is stored with its namespace. Before it, a retry may reach a server that does not add one.
+const SCOPED_TOKENS: u32 = 14;
+/// Between the namespace and the token.
+const SEPARATOR: char = '\0';
+
+/// The token in the query, or in the header of the RFC draft, which puts it in quotes.
+pub(super) fn token(query: &Query, request: &Request) -> Option<String> {
+    let in_header = || {
+        let text = request.headers().get("idempotency-key")?.to_str().ok()?.trim();
+        Some(text.strip_prefix('"').and_then(|t| t.strip_suffix('"')).unwrap_or(text))
+    };
+    query.get("idempotency_token").filter(|token| !token.is_empty()).or_else(in_header).map(str::to_owned)
+}
+
+/// Identifies a write by its token and its content.
+pub(super) fn of(id: String, route: &Route, request_line: &str, body: &[u8]) -> Result<RequestId, Failure> {
+    if !route.takes_request_id() {
+        return Err(Failure::bad("not supported yet: an idempotency token for this request"));
+    }
+    if id.is_empty() || id.len() > MAX_REQUEST_ID_BYTES {
+        return Err(Failure::bad(format!("the idempotency token has {} bytes, and 1 to {MAX_REQUEST_ID_BYTES} are allowed", id.len())));
+    }
+    Ok(RequestId { id, digest: Digest::of_bytes(&[request_line.as_bytes(), body].concat()) })
+}
+
+/// The token of a stored ID, as the caller sent it.
+pub(super) fn unscoped(id: &str) -> &str {
+    id.split_once(SEPARATOR).map_or(id, |(_, token)| token)
+}
+
+/// The ID under which a write is stored. `namespace` is empty for objects outside namespaces.
+fn scoped(request: &RequestId, namespace: &str, state: &State) -> RequestId {
+    // The first attempt may have been made before the cluster was upgraded.
+    let is_stored_unscoped = state.request(&request.id).is_some_and(|known| known.request == *request);
+    if is_stored_unscoped || (1..SCOPED_TOKENS).contains(&state.cluster_version()) {
+        return request.clone();
+    }
+    RequestId { id: format!("{namespace}{SEPARATOR}{}", request.id), digest: request.digest }
+}
+
+impl Ctx {
+    fn stored_request_id(&self, state: &State) -> Option<RequestId> {
+        self.request.as_ref().map(|request| scoped(request, self.namespace.get(), state))
+    }
+
+    /// Whether `state` has the outcome of an earlier request with this token.
+    pub(super) fn is_repeated(&self, state: &State) -> bool {
+        self.stored_request_id(state).is_some_and(|request| state.request(&request.id).is_some())
+    }
+
+    /// Wraps a command so that it is applied once, if the caller sent a token.
+    pub(super) fn once(&self, command: Command) -> Command {
+        match self.agent.server.as_ref().and_then(|server| self.stored_request_id(&server.view())) {
+            Some(request) => Command::Once { request, command: Box::new(command) },
+            None => command,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use floe_state::{Entry, Stamp};
+
+    #[test]
+    fn tokens_are_scoped_from_version_14_and_a_retry_survives_the_upgrade() {
+        let mut state = State::default();
+        let apply = |state: &mut State, command| state.apply(state.index() + 1, &Entry { stamp: Stamp::default(), command });
+        let request = |content: &str| RequestId { id: "deploy-42".to_owned(), digest: Digest::of_bytes(content.as_bytes()) };
+        apply(&mut state, Command::SetClusterVersion { version: SCOPED_TOKENS - 1 });
+        assert_eq!(scoped(&request("a"), "alpha", &state), request("a"));
+        apply(&mut state, Command::Once { request: request("a"), command: Box::new(Command::UpdateEvals { evals: Vec::new() }) });
+        apply(&mut state, Command::SetClusterVersion { version: SCOPED_TOKENS });
+        assert_eq!(scoped(&request("a"), "alpha", &state), request("a"));
+        assert_eq!(scoped(&request("b"), "beta", &state).id, "beta\0deploy-42");
+    }
+}

@@ -1,0 +1,106 @@
+//! Open requests end when their token is deleted, expires or loses the permission.
+
+use crate::{
+    access::OPERATOR,
+    world::{Answer, World, job},
+};
+use floe_model::{Nanos, acl::Token};
+use floe_state::{Command, acl::AclChange};
+use futures::{StreamExt, poll};
+use serde_json::{Value, json};
+use std::{pin::pin, time::Duration};
+
+const READS_VARIABLES: &str = "namespace \"default\" {\n variables {\n path \"*\" { capabilities = [\"read\", \"list\"] }\n }\n}";
+
+async fn soon<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(20), future).await.expect("the request ends")
+}
+
+impl World {
+    async fn put_secret(&self, path: &str, value: &str) -> u64 {
+        self.send_as("PUT", &format!("/v1/var/{path}"), OPERATOR, &json!({"Items": {"a": value}})).await.index()
+    }
+
+    async fn read_after(&self, path: &str, index: u64, token: &str) -> Answer {
+        self.send_as("GET", &format!("{path}?index={index}&wait=5m"), token, &Value::Null).await
+    }
+
+    fn token_named(&self, name: &str) -> Token {
+        (**self.server.view().tokens().find(|token| token.name == name).unwrap()).clone()
+    }
+
+    async fn delete_token(&self, name: &str) {
+        self.as_operator("DELETE", &format!("/v1/acl/token/{}", self.token_named(name).accessor), &Value::Null).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blocking_read_does_not_return_what_was_written_after_its_token_was_deleted() {
+    let world = World::guarded(OPERATOR).await;
+    let token = world.token_with("reader", READS_VARIABLES).await;
+    let (index, idle_index) = (world.put_secret("db", "old").await, world.put_secret("idle", "old").await);
+    {
+        let mut rotated = pin!(world.read_after("/v1/var/db", index, &token));
+        let mut idle = pin!(world.read_after("/v1/var/idle", idle_index, &token));
+        assert!(poll!(&mut rotated).is_pending() && poll!(&mut idle).is_pending());
+        // Neither runs again before both changes are made.
+        world.delete_token("reader").await;
+        world.put_secret("db", "new").await;
+        soon(rotated).await.fails(403, "ACL token not found");
+        soon(idle).await.fails(403, "ACL token not found");
+    }
+    world.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blocking_read_goes_on_with_the_narrowed_policy() {
+    let world = World::guarded(OPERATOR).await;
+    let token = world.token_with("reader", READS_VARIABLES).await;
+    world.put_secret("mine", "old").await;
+    let index = world.put_secret("theirs", "old").await;
+    {
+        let mut list = pin!(world.read_after("/v1/vars", index, &token));
+        let mut mine = pin!(world.read_after("/v1/var/mine", index, &token));
+        let mut theirs = pin!(world.read_after("/v1/var/theirs", index, &token));
+        assert!(poll!(&mut list).is_pending() && poll!(&mut mine).is_pending() && poll!(&mut theirs).is_pending());
+        world.as_operator("PUT", "/v1/acl/policy/reader", &json!({"Rules": READS_VARIABLES.replace('*', "mine")})).await;
+        soon(theirs).await.fails_with(403, "read on the variable \"theirs\"");
+        assert!(poll!(&mut mine).is_pending());
+        world.put_secret("mine", "new").await;
+        assert_eq!(soon(mine).await.ok()["Items"]["a"], "new");
+        assert_eq!(soon(list).await.column("Path"), ["mine"]);
+    }
+    world.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_and_a_blocking_read_end_when_their_token_expires() {
+    let world = World::guarded(OPERATOR).await;
+    let secret = world.token_with("brief", "agent { policy = \"read\" }\nnode { policy = \"read\" }").await;
+    let token = world.token_named("brief");
+    world.delete_token("brief").await;
+    let expires = Some(world.server.consensus().now().plus(Nanos::from_secs(3)));
+    let (index, _) = world.server.propose(Command::Acl(Box::new(AclChange::CreateToken(Token { expires, ..token })))).await.unwrap();
+    let monitor = world.open("GET", "/v1/agent/monitor", &secret).await;
+    assert_eq!(monitor.status(), 200);
+    let (_, nodes) =
+        soon(async { tokio::join!(monitor.into_body().into_data_stream().count(), world.read_after("/v1/nodes", index, &secret)) }).await;
+    nodes.fails(403, "ACL token expired");
+    world.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_whose_body_arrives_after_the_deletion_is_refused() {
+    let world = World::guarded(OPERATOR).await;
+    let token = world.token_with("writer", "namespace \"default\" { policy = \"write\" }").await;
+    {
+        let (sender, body) = futures::channel::oneshot::channel::<String>();
+        let request = axum::http::Request::put("/v1/jobs").header("x-nomad-token", &token);
+        let mut write = pin!(world.send(request.body(axum::body::Body::from_stream(futures::stream::once(body))).unwrap()));
+        assert!(poll!(&mut write).is_pending());
+        world.delete_token("writer").await;
+        sender.send(json!({"Job": job("late", "batch", 1)}).to_string()).unwrap();
+        soon(write).await.fails(403, "ACL token not found");
+    }
+    world.end().await;
+}
