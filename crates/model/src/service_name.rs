@@ -1,9 +1,27 @@
-//! The name of an unnamed group service: `JOB-GROUP`, or `JOB-GROUP-group` up to cluster version 12. Each resolves to the other.
+//! Service names. An unnamed group service is called `JOB-GROUP`, or `JOB-GROUP-group` up to cluster version 12. Each resolves to the other.
 
 use crate::Job;
 
 const LEGACY_SUFFIX: &str = "-group";
 const NOMAD_NAMES_SINCE: u32 = 13;
+/// From this cluster version on, a service whose interpolated name is invalid is not registered.
+const CHECKED_NAMES_SINCE: u32 = 14;
+
+/// Whether a name is usable after interpolation.
+///
+/// Looser than the DNS label that a job file needs, so that a service can be named after a job such as `my_app`. An unknown variable stays in it.
+pub fn is_valid_interpolated(name: &str) -> bool {
+    let is_plain = |text: &str| text.chars().all(|c| c.is_alphanumeric() || matches!(c, '-' | '_'));
+    let mut parts = name.split("${");
+    let is_wellformed =
+        parts.next().is_some_and(is_plain) && parts.all(|part| part.split_once('}').is_some_and(|(_, rest)| is_plain(rest)));
+    is_wellformed && !name.is_empty() && !name.contains(char::is_control)
+}
+
+/// Whether servers register a service under this interpolated name.
+pub fn may_register(name: &str, cluster_version: u32) -> bool {
+    cluster_version < CHECKED_NAMES_SINCE || is_valid_interpolated(name)
+}
 
 /// The other names under which instances of `name` may be registered.
 pub fn aliases(name: &str) -> impl Iterator<Item = String> {
@@ -29,6 +47,21 @@ pub fn keep_legacy(job: &mut Job, stored: Option<&Job>, cluster_version: u32) {
         });
         if had_it || (1..NOMAD_NAMES_SINCE).contains(&cluster_version) {
             group.services.iter_mut().filter(|service| service.name.is_empty()).for_each(|service| "${BASE}".clone_into(&mut service.name));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_interpolated_names_are_refused_from_version_14() {
+        for name in ["web-1", "my_app", "web-${meta.unknown}-a"] {
+            assert!(may_register(name, 14), "{name}");
+        }
+        for name in ["", "db.alpha", "a\nb", "a b", "${a\n}", "${a}.b", "${a"] {
+            assert!(may_register(name, 13) && !may_register(name, 14), "{name:?}");
         }
     }
 }

@@ -154,6 +154,7 @@ async fn bring(
     draft.env = templates.ready(files).await?.env;
     crash::point("start: templates are rendered");
     let (declared, env) = (draft.task.clone(), draft.env.clone());
+    super::services::check_names(shared, alloc, &declared, &env).map_err(fatal)?;
     let mut spec = match draft.spec.driver {
         Driver::Image => image::bring(shared, alloc, draft, events).await?,
         Driver::Exec if draft.task.driver == NIX => packages::bring(shared, alloc, draft, events).await?,

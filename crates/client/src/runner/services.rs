@@ -1,15 +1,18 @@
 //! Interpolates an allocation's services and checks, for the checks that run here and the registrations that the servers derive.
 
-use super::{Runner, folders::Folders, spec};
+use super::{Runner, Shared, folders::Folders, spec};
 use floe_model::{
-    StringMap, Task,
+    Allocation, StringMap, Task,
     service::{Service, ServiceValues},
+    service_name,
 };
 use floe_tasks::env::{Paths, Source, TaskEnv};
 use std::collections::BTreeMap;
 
 /// How many bytes interpolation may add to an allocation's registrations, which are part of every status report. Further fields stay as written.
 const MAX_GROWTH_BYTES: usize = 64 << 10;
+/// How much of an invalid service name an error shows.
+const MAX_SHOWN_NAME_CHARS: usize = 100;
 
 /// The variables of an allocation's services.
 #[derive(Default)]
@@ -55,6 +58,27 @@ impl Runner {
         self.services.from_templates.remove(task);
         self.interpolate_services();
     }
+}
+
+/// Refuses to start a task if a service of it or of its group would get a name that the servers do not register.
+pub(super) fn check_names(shared: &Shared, alloc: &Allocation, task: &Task, env: &TaskEnv) -> Result<(), String> {
+    let check = |services: &[Service], env: &TaskEnv| {
+        services.iter().filter(|service| service.name.contains("${")).try_for_each(|service| match env.substitute(&service.name) {
+            name if service_name::is_valid_interpolated(&name) => Ok(()),
+            name => Err(format!(
+                "service name {:?} becomes {:?}, but may have only letters, digits, dashes and underscores: change the variable or the name",
+                service.name,
+                name.chars().take(MAX_SHOWN_NAME_CHARS).collect::<String>()
+            )),
+        })
+    };
+    check(&task.services, env)?;
+    let Some((job, group)) = alloc.job.as_deref().and_then(|job| Some((job, job.group(&alloc.task_group)?))) else { return Ok(()) };
+    if !group.services.iter().any(Service::has_variables) {
+        return Ok(());
+    }
+    let source = Source { node: &shared.node(), alloc, job, group, task: &Task::default(), region: &shared.config.region, path: "" };
+    check(&group.services, &TaskEnv::new(source, &Paths::default()))
 }
 
 /// Reads the rendered files, so that a restarted agent has the same values even while the servers are unreachable.

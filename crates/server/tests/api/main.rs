@@ -14,6 +14,7 @@ mod keyring;
 mod lists;
 mod locks;
 mod login;
+mod namespaces;
 mod nomad_clients;
 mod objects;
 mod plan;

@@ -144,6 +144,9 @@ fn wanted(alloc: &Allocation, node: &Node, version: u32, present: &[Arc<ServiceR
             wanted.lacks_values |= value.is_none();
             value.map_or(field, String::as_str).to_owned()
         });
+        if !floe_model::service_name::may_register(&service.name, version) {
+            return;
+        }
         let Some(mut registration) = registration(alloc, node, job, group, owner, &service) else { return };
         if version >= DYNAMIC_SERVICES {
             let previous = present.iter().find(|old| old.id == registration.id).map(|old| old.health());
