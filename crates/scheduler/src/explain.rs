@@ -3,7 +3,7 @@
 use floe_model::alloc::AllocationMetric;
 use std::collections::BTreeMap;
 
-/// The lines that say why an allocation of `group` found no node, the most telling first.
+/// The lines that say why an allocation of `group` found no node, the most telling first. Text from the job cannot add a line.
 pub fn explain(metric: &AllocationMetric, group: &str) -> Vec<String> {
     let mut lines = Vec::new();
     if metric.nodes_evaluated == 0 {
@@ -26,7 +26,7 @@ pub fn explain(metric: &AllocationMetric, group: &str) -> Vec<String> {
     if metric.coalesced_failures > 0 {
         lines.push(format!("* {} more in the group could not be placed either", metric.coalesced_failures));
     }
-    lines
+    lines.into_iter().map(|line| line.replace('\n', "\\n")).collect()
 }
 
 fn per_key(counts: &BTreeMap<String, u64>, line: impl Fn(&str, u64) -> String) -> Vec<String> {

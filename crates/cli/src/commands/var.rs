@@ -140,7 +140,7 @@ async fn get(client: &ApiClient, args: &VarGetArgs) -> anyhow::Result<ExitCode> 
     };
     let known = || variable.items.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
     let value = variable.items.get(item).ok_or_else(|| anyhow!("the variable {:?} has no item {item:?}; it has {}", args.path, known()))?;
-    output::line(value);
+    output::value(value);
     Ok(ExitCode::SUCCESS)
 }
 

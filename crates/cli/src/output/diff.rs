@@ -1,6 +1,6 @@
 //! What differs between two versions of a job, for people.
 
-use super::{GREEN, RED, YELLOW};
+use super::{GREEN, RED, YELLOW, one_line};
 use floe_model::diff::{DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDiff, TaskGroupDiff};
 use std::fmt::Write;
 
@@ -35,7 +35,7 @@ impl Lines {
         };
         let mark = style.map_or_else(String::new, |style| format!("{style}{mark}{style:#}"));
         // Writing to a text cannot fail.
-        let _ = writeln!(self.text, "{:width$}{mark}{text}", "", width = 2 * depth);
+        let _ = writeln!(self.text, "{:width$}{mark}{}", "", one_line(text), width = 2 * depth);
     }
 
     fn group(&mut self, group: &TaskGroupDiff) {

@@ -1,23 +1,24 @@
 //! What people see: colours where they help, columns, short ids, and one line for an error.
 
 pub(crate) mod diff;
+mod escape;
 mod progress;
 mod table;
 
+pub(crate) use escape::{for_terminal, one_line};
 pub(crate) use progress::Progress;
 pub(crate) use table::{columns, pairs};
 
 use crate::args::Global;
-use anstyle::{AnsiColor, Style};
+use escape::Style;
 use floe_model::{Timestamp, ids};
 use std::io::{IsTerminal, Write};
 
-/// Bold.
-pub(crate) const BOLD: Style = Style::new().bold();
-const DIM: Style = Style::new().dimmed();
-const GREEN: Style = AnsiColor::Green.on_default();
-const YELLOW: Style = AnsiColor::Yellow.on_default();
-const RED: Style = AnsiColor::Red.on_default();
+const BOLD: Style = Style(1);
+const DIM: Style = Style(2);
+const RED: Style = Style(31);
+const GREEN: Style = Style(32);
+const YELLOW: Style = Style(33);
 
 /// Decides once whether colours are used.
 pub(crate) fn choose_colours(global: &Global) {
@@ -36,9 +37,14 @@ pub(crate) fn is_terminal() -> bool {
 
 /// Prints a line. A reader that went away is no reason to go on, nor to complain.
 pub(crate) fn line(text: impl AsRef<str>) {
-    if writeln!(anstream::stdout(), "{}", text.as_ref()).is_err() {
+    if writeln!(anstream::stdout(), "{}", for_terminal(text.as_ref())).is_err() {
         std::process::exit(0);
     }
+}
+
+/// Prints a stored value and a line break: escaped on a terminal, and exactly as it is for a program.
+pub(crate) fn value(text: &str) {
+    if is_terminal() { line(text) } else { raw(format!("{text}\n").as_bytes()) }
 }
 
 /// Prints bytes as they are.
@@ -59,18 +65,18 @@ pub(crate) fn error(error: &anyhow::Error) {
             text.push_str(&cause);
         }
     }
-    // There is nobody to tell when this fails, too.
-    let _ = writeln!(anstream::stderr(), "{RED}Error:{RED:#} {text}");
+    note(&format!("{RED}Error:{RED:#} {text}"));
 }
 
 /// Prints a warning.
 pub(crate) fn warning(text: &str) {
-    let _ = writeln!(anstream::stderr(), "{YELLOW}Warning:{YELLOW:#} {text}");
+    note(&format!("{YELLOW}Warning:{YELLOW:#} {text}"));
 }
 
 /// Prints something beside the result, to standard error: what follows from it, or what to do with it.
 pub(crate) fn note(text: &str) {
-    let _ = writeln!(anstream::stderr(), "{text}");
+    // There is nobody to tell when this fails.
+    let _ = writeln!(anstream::stderr(), "{}", for_terminal(text));
 }
 
 /// Text in bold.
@@ -80,7 +86,7 @@ pub(crate) fn bold(text: &str) -> String {
 
 /// A title above a table.
 pub(crate) fn title(text: &str) {
-    line(format!("\n{}", bold(text)));
+    line(format!("\n{}", bold(&one_line(text))));
 }
 
 /// A status word in the colour of what it means.

@@ -23,7 +23,7 @@ impl Report {
 
     /// A deployment goes on when nobody reads its output any more.
     fn print(&self, event: &serde_json::Value, text: &str) {
-        let _ = writeln!(anstream::stdout(), "{}", if self.is_json { event.to_string() } else { text.to_owned() });
+        let _ = writeln!(anstream::stdout(), "{}", if self.is_json { event.to_string() } else { output::for_terminal(text) });
     }
 
     /// Work before the first step, such as `building`.

@@ -1,0 +1,87 @@
+//! Keeps text from jobs, tasks and nodes from controlling the terminal.
+//!
+//! Everything is escaped just before it is printed, when it is already mixed with floe's own colours. Those carry a random mark until then,
+//! so no other text can pass for them.
+
+use std::{
+    fmt::{self, Write},
+    hash::{BuildHasher, RandomState},
+    sync::LazyLock,
+};
+
+/// The start of a marked colour sequence. It is a valid one, so code that measures or strips colours needs no special case.
+static MARK: LazyLock<String> = LazyLock::new(|| format!("\u{1b}[{};", RandomState::new().hash_one(0)));
+
+/// A colour or weight, by its SGR code. `{}` starts it and `{:#}` ends it.
+#[derive(Clone, Copy)]
+pub(super) struct Style(pub(super) u8);
+
+impl fmt::Display for Style {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}m", *MARK, if f.alternate() { 0 } else { self.0 })
+    }
+}
+
+/// Control characters, and those that break a line or reverse its direction.
+fn is_unsafe(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Uses JSON's notation, so that a JSON document keeps its meaning.
+fn push_escaped(out: &mut String, c: char) {
+    match c {
+        '\n' => out.push_str("\\n"),
+        '\r' => out.push_str("\\r"),
+        '\t' => out.push_str("\\t"),
+        // Writing to a string cannot fail.
+        c if is_unsafe(c) => _ = write!(out, "\\u{:04x}", u32::from(c)),
+        c => out.push(c),
+    }
+}
+
+/// Escapes line breaks too, for text that must stay on one line. Keeps floe's colours marked.
+pub(crate) fn one_line(text: &str) -> String {
+    let escape = |part: &str| {
+        let mut out = String::with_capacity(part.len());
+        part.chars().for_each(|c| push_escaped(&mut out, c));
+        out
+    };
+    text.split(MARK.as_str()).map(escape).collect::<Vec<_>>().join(&MARK)
+}
+
+/// The text as it is printed: only floe's colours, line breaks and tabs have an effect.
+pub(crate) fn for_terminal(text: &str) -> String {
+    let escape = |part: &str| {
+        let (mut out, mut chars) = (String::with_capacity(part.len()), part.chars().peekable());
+        while let Some(c) = chars.next() {
+            match c {
+                '\n' | '\t' => out.push(c),
+                '\r' if chars.peek() == Some(&'\n') => out.push(c),
+                c => push_escaped(&mut out, c),
+            }
+        }
+        out
+    };
+    text.split(MARK.as_str()).map(escape).collect::<Vec<_>>().join("\u{1b}[")
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn only_own_colours_reach_the_terminal() {
+        let red = Style(31);
+        let text = format!("{red}a{red:#} \u{1b}[31m\u{1b}]0;x\u{7}\u{9b}\u{202e}é\r.\r\n\t");
+        let start = "\u{1b}[31ma\u{1b}[0m \\u001b[31m\\u001b]0;x\\u0007\\u009b\\u202eé\\r.";
+        assert_eq!(for_terminal(&text), format!("{start}\r\n\t"));
+        assert_eq!(for_terminal(&one_line(&one_line(&text))), format!("{start}\\r\\n\\t"));
+    }
+
+    #[test]
+    fn json_keeps_its_meaning() {
+        let value = serde_json::json!({ "a": "\u{1b}\u{7f}\u{9b}\u{2028}\n\\" });
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&for_terminal(&format!("{value:#}"))).unwrap(), value);
+    }
+}
