@@ -165,6 +165,9 @@ in
         example.web-1 = "client";
         description = "The hosts that may join with a host secret, with their roles. A host that is both server and client counts as a server. Requires `bootstrapSecretFile`.";
       };
+      ingressNodes =
+        maybe (types.listOf types.str) [ "edge-1" ]
+          "The names of the clients that may be ingress nodes, and so read the certificate keys. A server that is also a client needs no entry. An inventory sets this from the hosts with `ingress = true`.";
       retryJoin = mkOption {
         type = types.listOf address;
         default = [ ];

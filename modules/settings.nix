@@ -26,6 +26,7 @@ let
       bootstrap_expect = server.bootstrapExpect;
       bootstrap_secret_file = credential "bootstrap-secret" server.bootstrapSecretFile;
       inherit (server) hosts;
+      ingress_nodes = server.ingressNodes;
       retry_join = given server.retryJoin;
       oidc_issuer = server.oidcIssuer;
     };

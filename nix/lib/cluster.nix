@@ -30,6 +30,9 @@ let
       } cannot be used:\n${lib.concatMapStringsSep "\n" (e: "- ${e}") checked.errors}";
   inherit (found) cluster hosts servers;
   count = builtins.length servers;
+  ingressClients = builtins.attrNames (
+    lib.filterAttrs (_: host: host.ingress && !host.isServer) hosts
+  );
   addressOf = name: hosts.${name}.address;
   addresses = map addressOf servers;
   # Where a host's calls come from. In and outside of the tunnel, for one that moves into it calls others where they still are.
@@ -146,6 +149,7 @@ let
             lib.mkDefault cluster.keyringKeyFile
           );
         })
+        (lib.mkIf (host.isServer && ingressClients != [ ]) { server.ingressNodes = ingressClients; })
         (lib.mkIf (host.isServer && count > 1) {
           server = {
             bootstrapExpect = count;

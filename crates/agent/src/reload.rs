@@ -28,6 +28,7 @@ pub(super) const RELOADABLE: &[&str] = &[
     "keyring",
     "log_level",
     "server.hosts",
+    "server.ingress_nodes",
     "server.retry_join",
     "server.server_join",
     "snapshot",

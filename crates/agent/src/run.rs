@@ -163,6 +163,7 @@ impl Agent {
             let door = common.identity.as_ref().and_then(|i| Some(Doorkeeper::new(i.signers.clone()?, i.credentials.clone(), secret())));
             let server = Server::start(ServerConfig { keks, ..server_config(config) }, consensus, door);
             server.declare_hosts(config.hosts.clone());
+            server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
             self.server = Some(server.clone());
             if let Some(identity) = &common.identity {
                 identity.name_founders(&server).await?;
@@ -273,6 +274,7 @@ impl Agent {
             }
             server.keep_snapshots(config.snapshots());
             server.declare_hosts(config.hosts.clone());
+            server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
         }
         self.retry_join.send_replace(config.retry_join.clone());
         if let (Some(servers), None) = (&self.servers, &self.server) {

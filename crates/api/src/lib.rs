@@ -47,6 +47,10 @@ pub fn operator_token_file(port: u16) -> PathBuf {
 
 /// The attribute of a node that says where its agent listens for RPC, as `host:port`.
 pub const RPC_ADDRESS_ATTRIBUTE: &str = floe_model::node::RPC_ADDRESS_ATTRIBUTE;
+/// The attribute of a client that is configured with another name than the one under which it joined.
+pub const REQUESTED_NAME_ATTRIBUTE: &str = "unique.floe.requested_name";
+/// The member tag with a server's warnings about ingress nodes. Each line is a problem and its fix, separated by `; `.
+pub const INGRESS_WARNINGS_TAG: &str = "ingress_warnings";
 /// The member tag with a server's clock, in nanoseconds since 1970.
 pub const CLOCK_TAG: &str = "clock";
 /// The member tag with the time of the newest scheduled snapshot in the destination that is furthest behind, in nanoseconds since 1970. It is 0 if

@@ -5,7 +5,9 @@
 use crate::{
     Allocation, Node,
     network::{DEFAULT_HOST_NETWORK, NetworkMode, NetworkResource, PortMapping},
+    node::RPC_ADDRESS_ATTRIBUTE,
 };
+use std::net::{IpAddr, SocketAddr};
 
 /// The first cluster version whose schedulers read the addresses and reserved ports of host networks.
 pub const HOST_NETWORKS_SINCE: u32 = 13;
@@ -13,6 +15,10 @@ pub const HOST_NETWORKS_SINCE: u32 = 13;
 pub const BIND_WILDCARD: &str = "network.bind_wildcard";
 /// Node attribute: why bridge networking does not work, with the fix. One problem per line; absent on a healthy node.
 pub const NETWORK_PROBLEMS: &str = "unique.network.problems";
+/// Node attribute: a public address on which ports answer by default, although the node's agent uses a private network.
+pub const EXPOSED_ADDRESS: &str = "unique.network.exposed-address";
+/// A node attribute that only NixOS hosts have.
+const NIXOS_VERSION: &str = "os.nixos.version";
 
 /// The node attribute that holds the address of a configured host network.
 pub fn address_attribute(name: &str) -> String {
@@ -64,4 +70,60 @@ pub fn binds_wildcard(node: &Node) -> bool {
 pub fn mapped_address<'a>(alloc: &Allocation, node: &'a Node, port: &'a PortMapping) -> Option<&'a str> {
     let is_wildcard = binds_wildcard(node) && is_default(name_of(alloc, port));
     (!is_wildcard).then(|| current_address(alloc, node, port))
+}
+
+/// Whether `address` is an IP address outside the private, shared, link-local and loopback ranges.
+pub fn is_public(address: &str) -> bool {
+    match address.parse() {
+        Ok(IpAddr::V4(ip)) => !(ip.is_private() || ip.is_loopback() || ip.is_link_local() || matches!(ip.octets(), [100, 64..=127, ..])),
+        Ok(IpAddr::V6(ip)) => !(ip.is_unique_local() || ip.is_loopback() || ip.is_unicast_link_local()),
+        Err(_) => false,
+    }
+}
+
+/// The address at which other agents reach the node, if it is in a private network.
+pub fn private_address(node: &Node) -> Option<IpAddr> {
+    let ip = node.attributes.get(RPC_ADDRESS_ATTRIBUTE)?.parse::<SocketAddr>().ok()?.ip();
+    (!ip.is_loopback() && !is_public(&ip.to_string())).then_some(ip)
+}
+
+/// Whether ports without a host network are advertised on a public address.
+pub fn has_public_default(node: &Node) -> bool {
+    address(node, DEFAULT_HOST_NETWORK).is_some_and(is_public)
+}
+
+/// How to keep a node's ports off its public addresses, with the keys that its configuration takes.
+pub fn how_to_keep_private(node: &Node) -> String {
+    let (address_key, wildcard_key, apply) = if node.attributes.contains_key(NIXOS_VERSION) {
+        ("services.floe.client.advertiseAddress", "services.floe.client.bindWildcardDefaultHostNetwork", "deploy the host")
+    } else {
+        ("client.advertise_ip", "client.bind_wildcard_default_host_network", "restart the agent")
+    };
+    let set_address = has_public_default(node).then(|| match private_address(node) {
+        _ if node.host_networks.contains_key(DEFAULT_HOST_NETWORK) => "the host network \"default\" to a private address".to_owned(),
+        Some(ip) if ip.is_ipv4() => format!("{address_key} = \"{ip}\""),
+        _ => format!("{address_key} to a private IPv4 address"),
+    });
+    let set_wildcard = binds_wildcard(node).then(|| format!("{wildcard_key} = false"));
+    let settings = set_address.into_iter().chain(set_wildcard).collect::<Vec<_>>().join(" and ");
+    format!("set {settings}, then {apply}; publish ports with host_network")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn private_and_shared_ranges_are_not_public() {
+        assert_eq!(["10.0.0.1", "100.64.0.1", "fd00::1", "203.0.113.2", "2001:db8::1"].map(is_public), [false, false, false, true, true]);
+    }
+
+    #[test]
+    fn a_nixos_host_is_advised_its_options() {
+        let attributes = [(NIXOS_VERSION, "25.05"), (RPC_ADDRESS_ATTRIBUTE, "10.0.0.1:4647"), ("unique.network.ip-address", "203.0.113.1")];
+        let node = Node { attributes: attributes.map(|(name, value)| (name.to_owned(), value.to_owned())).into(), ..Node::default() };
+        let expected =
+            "set services.floe.client.advertiseAddress = \"10.0.0.1\" and services.floe.client.bindWildcardDefaultHostNetwork = false,";
+        assert!(how_to_keep_private(&node).starts_with(expected), "{}", how_to_keep_private(&node));
+    }
 }

@@ -1,8 +1,9 @@
 //! The network checks of a job submission that depend on the cluster's state.
 
+use crate::Server;
 use floe_model::{
-    Job, Node, container_network,
-    host_network::{self, HOST_NETWORKS_SINCE, NETWORK_PROBLEMS},
+    Job, Node, TaskGroup, container_network,
+    host_network::{self, EXPOSED_ADDRESS, HOST_NETWORKS_SINCE, NETWORK_PROBLEMS},
     network::{NetworkMode, NetworkResource},
     service::ingress::{INGRESS_PORT, claims},
 };
@@ -47,12 +48,37 @@ pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, cluster_version: u32) 
     Ok(container_network::relies_on_default(job).then(|| warning.to_owned()).into_iter().collect())
 }
 
-/// Warns about what would keep the job's ports or host names from being reached.
-pub(crate) fn warnings(job: &Job, state: &State) -> Vec<String> {
+/// Warns about what would keep the job's ports or host names from being reached, or would expose them.
+pub(crate) fn warnings(job: &Job, state: &State, server: &Server) -> Vec<String> {
     let unserved = claims(job).next().filter(|_| state.nodes().all(|node| !node.attributes.contains_key(INGRESS_PORT)));
     let no_ingress = unserved
         .map(|(host, _)| format!("no node serves {host}: set ingress = true for a host of the inventory, or configure client.ingress"));
-    no_ingress.into_iter().chain(broken_bridges(job, state)).collect()
+    let of_ingress = claims(job).next().into_iter().flat_map(|_| server.ingress_warnings(state)).take(MAX_NAMED_NODES);
+    no_ingress.into_iter().chain(of_ingress).chain(broken_bridges(job, state)).chain(exposed_ports(job, state)).collect()
+}
+
+/// Warns if a port that names no host network would answer on a public address of a node that could receive the job.
+fn exposed_ports(job: &Job, state: &State) -> Option<String> {
+    let has_default_port = |group: &&TaskGroup| {
+        group.networks.iter().flat_map(NetworkResource::ports).any(|port| host_network::is_default(&port.host_network))
+    };
+    let mut groups = job.task_groups.iter().filter(has_default_port).peekable();
+    groups.peek()?;
+    // In host mode nothing is mapped, so only the advertised address matters.
+    let maps_ports = groups.any(|group| !container_network::mapped_ports(group).is_empty());
+    let mut exposed = state.nodes().filter_map(|node| {
+        let address = node.attributes.get(EXPOSED_ADDRESS)?;
+        let applies =
+            node.is_schedulable() && floe_scheduler::covers_node(job, node) && (maps_ports || host_network::has_public_default(node));
+        applies.then_some((node, address))
+    });
+    let (node, address) = exposed.next()?;
+    let others = Some(exposed.count()).filter(|count| *count > 0).map(|count| format!(" (and of {count} more)")).unwrap_or_default();
+    Some(format!(
+        "the job's ports would answer on the public address {address} of node {:?}{others}: on that node, {}",
+        node.name,
+        host_network::how_to_keep_private(node)
+    ))
 }
 
 /// Warns about nodes that could receive the job and whose bridge network does not work.

@@ -65,6 +65,7 @@ mod index;
 pub mod keyring;
 pub mod locks;
 pub mod machines;
+mod node_trust;
 mod pack;
 pub mod plan;
 pub mod requests;

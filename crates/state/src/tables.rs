@@ -19,6 +19,7 @@ use crate::{
     index::Index,
     keyring::{SealedAuthority, WrappedKey, fingerprint},
     locks::Lock,
+    node_trust::LegacyNodeTrust,
     requests::Request,
     restore::{Restored, Staging},
     state::ServiceKey,
@@ -216,6 +217,10 @@ tables! {
         #[rows(PoolScaling, key = |row| row.pool.clone())]
         #[write(change = |row| Change::PoolScaling(row.pool.clone()))]
         pool_scaling: Rows<String, Arc<PoolScaling>>,
+
+        #[table(since = 14, backup = Replaced, redact = keep)]
+        #[rows(LegacyNodeTrust, key = |_| ())]
+        legacy_node_trust: Option<Arc<LegacyNodeTrust>>,
 
         // New tables go above this line.
     }

@@ -185,6 +185,7 @@ wire! {
         "bootstrap_expect" bootstrap_expect: Option<u16>,
         "bootstrap_secret_file" bootstrap_secret_file: String,
         "hosts" hosts: StringMap,
+        "ingress_nodes" ingress_nodes: Option<Vec<String>>,
         "retry_join" retry_join: Vec<String>,
         "server_join" server_join: ServerJoinBlock,
         "num_schedulers" num_schedulers: Option<u16>,

@@ -3,7 +3,7 @@
 use super::file::{ClientBlock, HostNetworkBlock};
 use anyhow::{Context, anyhow, bail};
 use floe_client::{HostInterface, HostNetwork, HostNetworks};
-use floe_model::node::parse_port_list;
+use floe_model::{network::DEFAULT_HOST_NETWORK, node::parse_port_list};
 use floe_network::{Subnet, config::MAX_INTERFACE_NAME};
 use std::net::IpAddr;
 
@@ -19,6 +19,8 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<HostNetworks> {
         named: client.host_networks.iter().map(entry).collect::<anyhow::Result<_>>()?,
         // As in Nomad: a wildcard would also take the port on the addresses of the named networks.
         binds_wildcard: client.bind_wildcard_default_host_network.unwrap_or(true) && client.host_networks.is_empty(),
+        is_wildcard_chosen: client.bind_wildcard_default_host_network.is_some(),
+        is_address_chosen: !client.advertise_ip.is_empty() || client.host_networks.contains_key(DEFAULT_HOST_NETWORK),
     })
 }
 

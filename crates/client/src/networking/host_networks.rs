@@ -3,7 +3,7 @@
 use crate::fingerprint::network::{self, Address};
 use floe_model::{
     Node,
-    host_network::{BIND_WILDCARD, address_attribute},
+    host_network::{self, BIND_WILDCARD, EXPOSED_ADDRESS, address_attribute},
     node::HostNetworkInfo,
 };
 use floe_network::Subnet;
@@ -16,6 +16,10 @@ pub struct HostNetworks {
     pub named: BTreeMap<String, HostNetwork>,
     /// Whether ports that name no host network are mapped on all addresses.
     pub binds_wildcard: bool,
+    /// Whether the configuration sets `bind_wildcard_default_host_network`.
+    pub is_wildcard_chosen: bool,
+    /// Whether the configuration sets the default address.
+    pub is_address_chosen: bool,
 }
 
 /// Selects one address of the node: an IPv4 address, unless a CIDR is IPv6.
@@ -84,6 +88,26 @@ impl HostNetworks {
                 node.attributes.remove(&address_attribute(&info.name));
             }
         }
+        self.note_exposure(node);
+    }
+
+    /// Warns if defaults put ports on a public address while the cluster has a private network. An explicit setting is taken as intended.
+    fn note_exposure(&self, node: &mut Node) {
+        let Some(address) = host_network::private_address(node).and_then(|_| self.public_address_by_default(node)) else {
+            node.attributes.remove(EXPOSED_ADDRESS);
+            return;
+        };
+        if node.attributes.insert(EXPOSED_ADDRESS.to_owned(), address.clone()).is_none() {
+            tracing::warn!("the ports of allocations answer on the public address {address}: {}", host_network::how_to_keep_private(node));
+        }
+    }
+
+    fn public_address_by_default(&self, node: &Node) -> Option<String> {
+        if !self.is_address_chosen && host_network::has_public_default(node) {
+            return host_network::address(node, "").map(str::to_owned);
+        }
+        let mapped = if self.binds_wildcard && !self.is_wildcard_chosen { network::interfaces() } else { Vec::new() };
+        mapped.into_iter().map(|address| address.ip).find(|ip| host_network::is_public(ip))
     }
 }
 

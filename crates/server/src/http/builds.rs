@@ -1,7 +1,7 @@
 //! Which build each server runs: during an upgrade they differ, and only the server itself knows its own.
 
 use super::{Ctx, proxy};
-use floe_api::{CLOCK_TAG, SNAPSHOT_TAG, types::AgentSelf};
+use floe_api::{CLOCK_TAG, INGRESS_WARNINGS_TAG, SNAPSHOT_TAG, types::AgentSelf};
 use floe_consensus::{Peer, ServerId};
 use floe_model::StringMap;
 use floe_rpc::Channels;
@@ -29,7 +29,7 @@ pub(super) async fn tags_of(ctx: &Ctx, peers: &[Peer], own: &ServerId) -> BTreeM
     join_all(peers.iter().map(ask)).await.into_iter().flatten().collect()
 }
 
-/// What only this server knows: its build, its NixOS generation, its clock, and as the leader its newest scheduled snapshot.
+/// What only this server knows: its build, its NixOS generation, its clock, its ingress warnings, and as the leader its newest scheduled snapshot.
 pub(super) async fn own_tags(ctx: &Ctx) -> StringMap {
     let mut tags = tokio::task::spawn_blocking(floe_api::nixos::attributes).await.unwrap_or_default();
     tags.insert("build".to_owned(), ctx.agent.version.to_owned());
@@ -37,6 +37,8 @@ pub(super) async fn own_tags(ctx: &Ctx) -> StringMap {
         tags.insert(CLOCK_TAG.to_owned(), server.now().0.to_string());
         let oldest = server.snapshots().into_iter().map(|(_, status)| status.last.map_or(0, |last| last.0)).min();
         tags.extend(oldest.map(|time| (SNAPSHOT_TAG.to_owned(), time.to_string())));
+        let warnings = server.ingress_warnings(&server.view());
+        tags.extend((!warnings.is_empty()).then(|| (INGRESS_WARNINGS_TAG.to_owned(), warnings.join("\n"))));
     }
     tags
 }

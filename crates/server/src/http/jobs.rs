@@ -84,7 +84,7 @@ pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Resul
     ctx.server()?.config().issuer.add_vault_identities(job);
     warnings.extend(admission::admit_with_networks(job, unknown).map_err(Failure::bad)?);
     super::identity::check_job(ctx.server()?, &state, job)?;
-    warnings.extend(job_network::warnings(job, &state));
+    warnings.extend(job_network::warnings(job, &state, ctx.server()?));
     warnings.extend(super::dependencies::check(ctx, job).await?);
     warnings.extend(crate::job_scope::check(job, &state, ctx.server()?.now()).map_err(Failure::bad)?);
     Ok(warnings)

@@ -12,8 +12,22 @@ use crate::server::{Server, ServerError};
 use axum::{body::Bytes, extract::State as Shared, http::StatusCode, response::Response};
 use floe_api::rpc::{Enroll, Standing};
 use floe_model::Timestamp;
-use floe_pki::{AgentId, HostSecret, Role};
-use floe_state::{Command, command::Refusal, digest::Digest, requests::RequestId, tokens::JoinRole};
+use floe_pki::{AgentId, HostSecret, Role, TokenHash};
+use floe_state::{Command, State, command::Refusal, digest::Digest, requests::RequestId, tokens::JoinRole};
+use sha2::{Digest as _, Sha256};
+
+/// From this cluster version on, the token of a host secret is valid only for its host's name. Older servers would not find such a token.
+const NAMED_TOKENS: u32 = 14;
+
+/// The hash under which a token for one name is stored.
+pub(super) fn named_hash(hash: &str, name: &str) -> String {
+    join::hex(TokenHash(Sha256::digest(format!("{hash}/{name}")).into()))
+}
+
+/// The hash under which a host's token is stored. One from before [`NAMED_TOKENS`] stays where it is, with the machine that used it.
+fn stored_hash(state: &State, hash: String, name: &str) -> String {
+    if state.cluster_version() < NAMED_TOKENS || state.join_token(&hash).is_some() { hash } else { named_hash(&hash, name) }
+}
 
 pub(super) async fn enroll(Shared(members): Shared<Members>, body: Bytes) -> Result<Response, Failure> {
     let door = join::door(&members)?;
@@ -46,7 +60,7 @@ async fn admit(server: &Server, door: &join::Doorkeeper, secret: &HostSecret, (n
         Ok(signer) => secret.join_token(signer.fingerprint()),
         Err((_, why)) => return Standing::NotNow { why },
     };
-    let hash = join::hex(token.hash());
+    let hash = stored_hash(&state, join::hex(token.hash()), name);
     let is_stored = state.join_token(&hash).is_some();
     match claim(server, hash, is_stored, if role == Role::Server { JoinRole::Server } else { JoinRole::Client }, id).await {
         Ok(()) => Standing::Member { token: token.text().to_string() },
@@ -69,4 +83,23 @@ async fn claim(server: &Server, hash: String, is_stored: bool, role: JoinRole, i
         server.propose(Command::Once { request, command: Box::new(create) }).await?;
     }
     server.propose(Command::UseJoinToken { hash, role, id: id.to_string() }).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use floe_state::{Entry, Stamp};
+
+    #[test]
+    fn a_token_is_bound_to_its_name_from_version_14_unless_it_is_already_stored() {
+        let mut state = State::default();
+        let apply = |state: &mut State, command| state.apply(state.index() + 1, &Entry { stamp: Stamp::default(), command });
+        apply(&mut state, Command::SetClusterVersion { version: NAMED_TOKENS - 1 });
+        assert_eq!(stored_hash(&state, "old".to_owned(), "web"), "old");
+        apply(&mut state, Command::CreateJoinToken { hash: "old".to_owned(), role: JoinRole::Client, expires: Timestamp(i64::MAX) });
+        apply(&mut state, Command::SetClusterVersion { version: NAMED_TOKENS });
+        assert_eq!(stored_hash(&state, "old".to_owned(), "web"), "old");
+        assert_eq!(stored_hash(&state, "new".to_owned(), "web"), named_hash("new", "web"));
+        assert_ne!(named_hash("new", "web"), named_hash("new", "edge"));
+    }
 }

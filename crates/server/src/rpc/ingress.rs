@@ -28,10 +28,16 @@ pub(super) async fn sync(Shared(members): Shared<Members>, Extension(caller): Ex
     let SyncIngress { node_id, known, obtained } = decode(&body)?;
     speaks_for(&caller, &node_id)?;
     let server = &members.server;
-    if !server.view().node(&node_id).is_some_and(|node| node.attributes.contains_key(INGRESS_PORT)) {
+    let view = server.view();
+    let Some(node) = view.node(&node_id).filter(|node| node.attributes.contains_key(INGRESS_PORT)) else {
         return Err((StatusCode::CONFLICT, format!("node {node_id} is not registered as an ingress node")));
+    };
+    server.warn_once_if_clients_are_trusted(&view);
+    if let Err(problem) = server.check_ingress_node(&view, node) {
+        // Nodes of every version report this field in their status.
+        return Ok(encode(&IngressState { problem, ..IngressState::default() })?.into_response());
     }
-    let (issuer, issuer_address) = issuer(&server.view()).unwrap_or_default();
+    let (issuer, issuer_address) = issuer(server, &view).unwrap_or_default();
     let mut state = IngressState { issuer, issuer_address, ..IngressState::default() };
     for certificate in obtained {
         if let Err(problem) = store(server, certificate).await {
@@ -57,10 +63,11 @@ pub(super) async fn sync(Shared(members): Shared<Members>, Extension(caller): Ex
 }
 
 /// The first ready node whose proxy runs.
-fn issuer(state: &State) -> Option<(NodeId, String)> {
+fn issuer(server: &Server, state: &State) -> Option<(NodeId, String)> {
     let mut running = state.nodes().filter(|node| node.status == NodeStatus::Ready && !node.attributes.contains_key(INGRESS_PROBLEM));
     running.find_map(|node| {
         let port = node.attributes.get(INGRESS_PORT)?.parse().ok()?;
+        server.check_ingress_node(state, node).ok()?;
         Some((node.id.clone(), SocketAddr::new(node_address(node).parse().ok()?, port).to_string()))
     })
 }

@@ -1,6 +1,6 @@
 //! The door: a machine with a token gets a certificate; a member gets its next one in time.
 
-use super::{Failure, Members, decode, encode};
+use super::{Failure, Members, decode, encode, enroll::named_hash, node_trust::IngressNodes};
 use crate::{server::ServerError, signers::Signers};
 use axum::{
     Extension,
@@ -11,7 +11,7 @@ use axum::{
 };
 use floe_api::rpc::{Join, Joined, Renew, Renewed};
 use floe_model::{Nanos, Timestamp};
-use floe_pki::{AgentId, Authority, BootstrapSecret, Credentials, JoinToken, Role, TokenHash};
+use floe_pki::{Authority, BootstrapSecret, Credentials, JoinToken, Role, TokenHash};
 use floe_rpc::Caller;
 use floe_state::{Command, State, tokens::JoinRole};
 use std::{
@@ -33,12 +33,13 @@ pub struct Doorkeeper {
     pub(super) secret: Option<BootstrapSecret>,
     /// The hosts that may join with a host secret, by name.
     hosts: Arc<RwLock<BTreeMap<String, Role>>>,
+    pub(super) ingress_nodes: Arc<IngressNodes>,
 }
 
 impl Doorkeeper {
     /// A doorkeeper with the cluster's authorities. `secret` is that of the servers that begin the cluster together, for as long as it is configured.
     pub fn new(signers: Signers, credentials: Credentials, secret: Option<BootstrapSecret>) -> Self {
-        Self { signers, credentials, secret, hosts: Arc::default() }
+        Self { signers, credentials, secret, hosts: Arc::default(), ingress_nodes: Arc::default() }
     }
 
     pub(crate) fn declare_hosts(&self, hosts: BTreeMap<String, Role>) {
@@ -75,11 +76,11 @@ impl Doorkeeper {
         }
     }
 
-    fn issue(&self, state: &State, request: &[u8], role: Role, now: Timestamp) -> Result<(Vec<u8>, AgentId), Failure> {
+    fn issue(&self, state: &State, request: &[u8], role: Role, now: Timestamp) -> Result<(Vec<u8>, floe_pki::Request), Failure> {
         let request = floe_pki::Request::verify(request).map_err(|e| (StatusCode::BAD_REQUEST, e.to_string()))?;
         let issued = self.signer(state)?.issue(&request, role, now, CERTIFICATE_LIFETIME);
         let certificate = issued.map_err(|e| (StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
-        Ok((certificate.to_vec(), request.id()))
+        Ok((certificate.to_vec(), request))
     }
 }
 
@@ -108,8 +109,10 @@ pub(super) async fn join(Shared(members): Shared<Members>, body: Bytes) -> Resul
         );
         return Err((StatusCode::FORBIDDEN, why));
     }
-    let (certificate, id) = door.issue(&state, &join.request, role, members.server.now())?;
-    let used = Command::UseJoinToken { hash: hex(token.hash()), role: as_role, id: id.to_string() };
+    let (certificate, request) = door.issue(&state, &join.request, role, members.server.now())?;
+    let (id, hash) = (request.id(), hex(token.hash()));
+    let hash = Some(named_hash(&hash, request.name().as_str())).filter(|named| state.join_token(named).is_some()).unwrap_or(hash);
+    let used = Command::UseJoinToken { hash, role: as_role, id: id.to_string() };
     members.server.propose(used).await.map_err(|error| match error {
         ServerError::Refused(why) => (StatusCode::FORBIDDEN, why.to_string()),
         ServerError::Propose(e) => (StatusCode::SERVICE_UNAVAILABLE, e.to_string()),
@@ -120,7 +123,7 @@ pub(super) async fn join(Shared(members): Shared<Members>, body: Bytes) -> Resul
     Ok(encode(&joined)?.into_response())
 }
 
-/// A member's next certificate, for the same key and the same role.
+/// A member's next certificate, for the same key, name and role.
 pub(super) async fn renew(
     Shared(members): Shared<Members>,
     Extension(caller): Extension<Caller>,
@@ -128,9 +131,10 @@ pub(super) async fn renew(
 ) -> Result<Response, Failure> {
     let door = door(&members)?;
     let Caller::Member(peer) = caller else { return Err((StatusCode::FORBIDDEN, IN_THE_CLEAR.to_owned())) };
-    let (certificate, id) = door.issue(&members.server.view(), &decode::<Renew>(&body)?.request, peer.role, members.server.now())?;
-    if id != peer.id {
-        return Err((StatusCode::FORBIDDEN, format!("{} cannot get a certificate for {id}", peer.id)));
+    let (certificate, request) = door.issue(&members.server.view(), &decode::<Renew>(&body)?.request, peer.role, members.server.now())?;
+    if (request.id(), request.name()) != (peer.id, &peer.name) {
+        let message = format!("{} ({}) cannot get a certificate for {} ({})", peer.id, peer.name, request.id(), request.name());
+        return Err((StatusCode::FORBIDDEN, message));
     }
     Ok(encode(&Renewed { certificate })?.into_response())
 }

@@ -13,6 +13,7 @@ mod enroll;
 mod identity;
 mod ingress;
 mod join;
+mod node_trust;
 mod nodes;
 mod raft;
 mod values;
@@ -307,6 +308,11 @@ mod tests {
 
     /// A server with the key of an authority, the authority's certificate, and its RPC port.
     async fn port_of(folder: &std::path::Path, key: &Keypair) -> (Server, Vec<u8>, Router) {
+        port_at_version(folder, key, CLUSTER_VERSION).await
+    }
+
+    /// As [`port_of`], for a server that supports cluster versions up to `version`.
+    pub(super) async fn port_at_version(folder: &std::path::Path, key: &Keypair, version: u32) -> (Server, Vec<u8>, Router) {
         let now = floe_model::Timestamp(1_767_225_600_000_000_000);
         let authority = Authority::create(ClusterId::draw(), now, CERTIFICATE_LIFETIME).unwrap();
         let certificate = authority.certificate().to_vec();
@@ -314,7 +320,7 @@ mod tests {
         let own = authority.issue(&request, Role::Server, now, CERTIFICATE_LIFETIME).unwrap();
         let trust = Trust::new(vec![authority.certificate().clone()]).unwrap();
         let credentials = Credentials::new(key.clone(), own, trust, Clock::new(move || now)).unwrap();
-        let address = ServerAddress::new("s1".to_owned(), "s1.test:4647".to_owned());
+        let address = ServerAddress { name: "s1".to_owned(), rpc: "s1.test:4647".to_owned(), version };
         let data = DataFolder::open(folder).unwrap();
         let consensus = Consensus::open(Config::single(ServerId::from(key.id().to_string()), data, address)).await.unwrap();
         let door = Doorkeeper::new(Signers::new(vec![authority], |_| Ok(())), credentials, None);

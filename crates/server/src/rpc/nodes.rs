@@ -27,8 +27,11 @@ pub(super) async fn register(
 ) -> Result<Response, Failure> {
     let node = decode::<RegisterNode>(&body)?.node;
     speaks_for(&caller, &node.id)?;
-    let node = nodes::check(node).map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
+    let mut node = nodes::check(node).map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
+    let is_renamed = members.server.decide_name(&caller, &mut node);
     if !members.server.leads() {
+        // The leader sees only this server's certificate.
+        let body = if is_renamed { encode(&RegisterNode { node })?.into() } else { body };
         return members.to_leader(rpc::REGISTER, &headers, body).await;
     }
     leased(members.server.register(node).await.map_err(unavailable)?)

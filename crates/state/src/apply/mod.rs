@@ -150,6 +150,7 @@ impl Writer<'_> {
             return Err(Refusal::VersionGoesBack { wanted: version, present });
         }
         self.state.cluster_version = version;
+        self.state.keep_trusting_nodes(present, self.now);
         Ok(Outcome::Done)
     }
 }

@@ -45,6 +45,7 @@ impl Writer<'_> {
         let backup = archive::decode(&staging.whole()?).map_err(|e| RestoreRefusal::Unreadable(floe_errors::chain(&e)))?;
         restore::check(&backup.metadata, self.state, &wish.cluster_id, wish.force)?;
         *self.state = self.state.with_content_of(backup.state, wish)?;
+        self.state.keep_trusting_nodes(backup.metadata.cluster_version, self.now);
         self.index = self.state.index();
         self.effects.changes.push(Change::Everything);
         Ok(Outcome::Restored(self.state.restored.clone()))

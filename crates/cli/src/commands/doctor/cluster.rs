@@ -3,12 +3,17 @@
 use super::{Finding, Outcome, finding, shared};
 use crate::{commands::operator, output};
 use floe_api::{
-    ApiClient, ApiError, CLOCK_TAG, Rows, SNAPSHOT_TAG, nixos,
+    ApiClient, ApiError, CLOCK_TAG, INGRESS_WARNINGS_TAG, REQUESTED_NAME_ATTRIBUTE, Rows, SNAPSHOT_TAG, nixos,
     types::{AgentHealth, AgentMember, OperatorHealthReply, ServerMembers},
 };
-use floe_model::{Allocation, Nanos, Node, NodeStatus, container_network::mapped_protocols, host_network};
+use floe_model::{
+    Allocation, Nanos, Node, NodeStatus,
+    container_network::{mapped_protocols, namespace_mode},
+    host_network,
+    network::NetworkMode,
+};
 use futures::{StreamExt, TryStreamExt, stream};
-use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 /// How many nodes are queried at once.
 const AT_A_TIME: usize = 16;
@@ -84,7 +89,11 @@ impl Cluster {
     pub(super) fn nodes(&self) -> Outcome {
         let absent = shared(&self.nodes)?.iter().filter(|node| node.status != NodeStatus::Ready);
         let fix = |node: &Node| format!("run floe doctor there; if it is gone for good: floe node revoke {} && floe system gc", node.id);
-        Ok(absent.map(|node| finding(format!("node {} is {}", node.name, node.status), fix(node))).collect())
+        let absent = absent.map(|node| finding(format!("node {} is {}", node.name, node.status), fix(node)));
+        let tags = self.members.iter().flatten().filter_map(|member| member.tags.get(INGRESS_WARNINGS_TAG));
+        let of_ingress: BTreeSet<_> = tags.flat_map(|text| text.lines()).filter_map(|line| line.split_once("; ")).collect();
+        let of_ingress = of_ingress.into_iter().map(|(problem, fix)| finding(problem, fix));
+        Ok(absent.chain(self.ready_nodes()?.filter_map(renamed)).chain(of_ingress).collect())
     }
 
     pub(super) async fn clocks(&self, client: &ApiClient) -> Outcome {
@@ -147,28 +156,32 @@ fn skew(host: &str, time: i64, asked: &RangeInclusive<i64>) -> Option<Finding> {
     })
 }
 
-/// Mapped ports that are reachable beyond the private network although their job did not ask for that.
+/// Ports that are reachable beyond the private network although their job did not ask for that.
 fn exposed(node: &Node, allocs: &[Allocation]) -> Option<Finding> {
+    // A task in host mode binds the address that it is given. That is a finding only on a node that has a private one.
+    let advertises_public = node.attributes.contains_key(host_network::EXPOSED_ADDRESS) && host_network::has_public_default(node);
     let mut ports = Vec::new();
     for alloc in allocs.iter().filter(|alloc| !alloc.is_terminal()) {
+        let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
+        let is_host_mode = group.is_some_and(|group| namespace_mode(group) == NetworkMode::Host);
         for (port, protocols) in mapped_protocols(alloc) {
-            let is_open = host_network::mapped_address(alloc, node, port).is_none_or(is_public);
-            if is_open && !protocols.is_empty() && host_network::is_default(host_network::name_of(alloc, port)) {
+            let is_mapped_openly =
+                !protocols.is_empty() && host_network::mapped_address(alloc, node, port).is_none_or(host_network::is_public);
+            if (is_mapped_openly || is_host_mode && advertises_public) && host_network::is_default(host_network::name_of(alloc, port)) {
                 ports.push(format!("{} (job {})", port.value, alloc.job_id));
             }
         }
     }
     let place = if host_network::binds_wildcard(node) { "on all addresses" } else { "on a public address" };
-    let fix = "set bindWildcardDefaultHostNetwork = false, give the node a private address, and publish ports with host_network";
-    (!ports.is_empty()).then(|| finding(format!("{} maps ports {place}, past the firewall: {}", node.name, ports.join(", ")), fix))
+    let problem = format!("{} maps ports {place}, past the firewall: {}", node.name, ports.join(", "));
+    (!ports.is_empty()).then(|| finding(problem, host_network::how_to_keep_private(node)))
 }
 
-fn is_public(address: &str) -> bool {
-    match address.parse() {
-        Ok(IpAddr::V4(ip)) => !(ip.is_private() || ip.is_loopback() || ip.is_link_local() || matches!(ip.octets(), [100, 64..=127, ..])),
-        Ok(IpAddr::V6(ip)) => !(ip.is_unique_local() || ip.is_loopback() || ip.is_unicast_link_local()),
-        Err(_) => false,
-    }
+/// A client whose configuration has another name than the one that the servers keep.
+fn renamed(node: &Node) -> Option<Finding> {
+    let requested = node.attributes.get(REQUESTED_NAME_ATTRIBUTE)?;
+    let fix = format!("set name = {:?} on it, or reset it (floe operator reset) and join again", node.name);
+    Some(finding(format!("node {} is configured as {requested:?}, but keeps the name under which it joined", node.name), fix))
 }
 
 #[cfg(test)]
@@ -182,10 +195,5 @@ mod tests {
         assert_eq!([at(98), at(105), at(112)], [None, None, None]);
         assert_eq!(at(97).as_deref(), Some("the clock of a is 3 s behind this machine's"));
         assert_eq!(at(140).as_deref(), Some("the clock of a is 30 s ahead of this machine's"));
-    }
-
-    #[test]
-    fn private_and_shared_ranges_are_not_public() {
-        assert_eq!(["10.0.0.1", "100.64.0.1", "fd00::1", "203.0.113.2", "2001:db8::1"].map(is_public), [false, false, false, true, true]);
     }
 }

@@ -83,6 +83,7 @@ mod slow {
                 c["client"]["ingress"] = json!({ "directory": dir.join(format!("caddy{n}")), "acme_directory": directory, "acme_ca_file": dir.join("acme.crt") });
                 if n == 0 {
                     c["keyring"] = json!({ "file": { "path": key } });
+                    c["server"]["ingress_nodes"] = json!(["n2"]);
                 }
             });
             let api = nodes[0].1.api();

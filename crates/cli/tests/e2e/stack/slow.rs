@@ -61,7 +61,8 @@ fn the_stack_survives_an_update_a_firewall_flush_a_server_stall_and_an_agent_sto
     let directory = prepared();
     world(|world| {
         let key = crate::keyring::kek(world, "a.kek");
-        let server = world.agent("s").server_only().set(|c| c["keyring"] = json!({ "file": { "path": key } })).start();
+        let server = world.agent("s").server_only().set(|c| c["keyring"] = json!({ "file": { "path": key } }));
+        let server = server.set(|c| c["server"]["ingress_nodes"] = json!(["c"])).start();
         let ingress = world.dir().join("ingress");
         std::fs::create_dir(&ingress).unwrap();
         std::os::unix::fs::chown(&ingress, Some(999), Some(999)).unwrap();
