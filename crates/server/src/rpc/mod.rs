@@ -313,16 +313,17 @@ mod tests {
 
     /// As [`port_of`], for a server that supports cluster versions up to `version`.
     pub(super) async fn port_at_version(folder: &std::path::Path, key: &Keypair, version: u32) -> (Server, Vec<u8>, Router) {
-        let now = floe_model::Timestamp(1_767_225_600_000_000_000);
+        let now = floe_model::Timestamp(std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos().try_into().unwrap());
         let authority = Authority::create(ClusterId::draw(), now, CERTIFICATE_LIFETIME).unwrap();
         let certificate = authority.certificate().to_vec();
         let request = floe_pki::Request::verify(&key.request(&"s1".parse().unwrap())).unwrap();
         let own = authority.issue(&request, Role::Server, now, CERTIFICATE_LIFETIME).unwrap();
         let trust = Trust::new(vec![authority.certificate().clone()]).unwrap();
         let credentials = Credentials::new(key.clone(), own, trust, Clock::new(move || now)).unwrap();
-        let address = ServerAddress { name: "s1".to_owned(), rpc: "s1.test:4647".to_owned(), version };
+        let address = ServerAddress::new("s1".to_owned(), "s1.test:4647".to_owned());
         let data = DataFolder::open(folder).unwrap();
-        let consensus = Consensus::open(Config::single(ServerId::from(key.id().to_string()), data, address)).await.unwrap();
+        let config = Config { known_version: version, ..Config::single(ServerId::from(key.id().to_string()), data, address) };
+        let consensus = Consensus::open(config).await.unwrap();
         let door = Doorkeeper::new(Signers::new(vec![authority], |_| Ok(())), credentials, None);
         let server = Server::start(ServerConfig::default(), consensus, Some(door));
         let (channels, security) = (Channels::new(Security::Plain), Security::Plain);

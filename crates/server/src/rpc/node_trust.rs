@@ -59,7 +59,9 @@ impl Server {
             return false;
         }
         let requested = std::mem::replace(&mut node.name, name.to_owned());
-        tracing::warn!(node = %node.id, name, ?requested, "a client keeps the name under which it joined; reset and rejoin it to rename it");
+        if state.node(&node.id).and_then(|known| known.attributes.get(REQUESTED_NAME_ATTRIBUTE)) != Some(&requested) {
+            tracing::warn!(node = %node.id, name, ?requested, "a client keeps the name under which it joined; reset and rejoin it to rename it");
+        }
         node.attributes.insert(REQUESTED_NAME_ATTRIBUTE.to_owned(), requested);
         true
     }

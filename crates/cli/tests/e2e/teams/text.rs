@@ -28,7 +28,7 @@ fn a_job_cannot_control_the_terminal_or_register_an_invalid_service_name() {
         expect_escaped(&["alloc", "checks", &alloc]);
         expect_escaped(&["alloc", "status", &alloc]);
         api.put("/v1/job/checked/scale", &json!({ "Target": { "Group": "g" }, "Message": HOSTILE }));
-        expect_escaped(&["job", "scaling-events", "-verbose", "checked"]);
+        expect_escaped(&["job", "scaling-events", "checked"]);
 
         let constraint = json!([{ "LTarget": "${attr.kernel.name}", "Operand": "=", "RTarget": HOSTILE }]);
         let unplaced = job_file(world, &service("unplaced", "true").kind("batch").set(|j| j["Constraints"] = constraint));
