@@ -68,6 +68,31 @@ let
         ]
       ];
     };
+    servers-allow-the-declared-ingress-clients = {
+      found =
+        map
+          (
+            ingress:
+            (self.lib.mkCluster {
+              inventory = only {
+                a = host "10.0.0.1";
+                edge = {
+                  inherit ingress;
+                  address = "10.0.0.2";
+                  role = "client";
+                };
+              };
+            }).nixosConfigurations.a.config.services.floe.configuration.server.ingress_nodes or null
+          )
+          [
+            true
+            false
+          ];
+      is = [
+        [ "edge" ]
+        null
+      ];
+    };
     servers-admit-the-declared-hosts = {
       found = ofTemplate (config: config.services.floe.configuration.server.hosts.worker-1 or null);
       is = [
