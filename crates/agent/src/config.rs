@@ -428,13 +428,13 @@ fn data_dir(args: &AgentArgs, file: &ConfigFile) -> anyhow::Result<Option<PathBu
 
 fn join_token(path: &Path) -> anyhow::Result<Option<String>> {
     let what = || format!("join token file {}", path.display());
-    let bytes = match crate::files::read_bounded(path, MAX_TOKEN_BYTES) {
-        Ok(bytes) => bytes,
+    let text = match crate::files::read_text(path, MAX_TOKEN_BYTES) {
+        Ok(text) => text,
         // A machine that has joined does not need its token any more.
         Err(_) if !path.exists() => return Ok(None),
         Err(error) => return Err(error).with_context(what),
     };
-    Ok(Some(String::from_utf8(bytes).with_context(what)?.trim().to_owned()).filter(|t| !t.is_empty()))
+    Ok(Some(text.trim().to_owned()).filter(|t| !t.is_empty()))
 }
 
 fn servers(args: &AgentArgs, file: &ConfigFile) -> Vec<String> {

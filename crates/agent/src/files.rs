@@ -25,6 +25,16 @@ pub fn read_bounded(path: &Path, max_bytes: usize) -> Result<Vec<u8>, FilesError
     if bytes.len() > max_bytes { Err(FilesError::TooLarge(max_bytes)) } else { Ok(bytes) }
 }
 
+/// Like [`read_bounded`], for a UTF-8 text file. The result has no byte order mark.
+pub fn read_text(path: &Path, max_bytes: usize) -> Result<String, FilesError> {
+    floe_jobspec::decode_text(read_bounded(path, max_bytes)?)
+}
+
+/// Whether the file name ends in one of these extensions, in any case.
+pub fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+    path.extension().is_some_and(|found| extensions.iter().any(|extension| found.eq_ignore_ascii_case(extension)))
+}
+
 /// Writes a file that appears only when it is whole and on disk, readable by its owner alone. One that is there stays, unless `overwrite` is set.
 pub fn write_whole(path: &Path, bytes: &[u8], overwrite: bool) -> anyhow::Result<()> {
     let folder = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));

@@ -2,17 +2,27 @@
 
 mod search_path;
 
+use anyhow::Context;
 use floe_agent::files::read_error as io;
-pub(crate) use floe_agent::files::{make_private_folder, read_bounded, write_whole};
+pub(crate) use floe_agent::files::{has_extension, make_private_folder, read_bounded, read_text, write_whole};
 use floe_jobspec::{Files, FilesError};
 pub(crate) use search_path::SearchPath;
 use std::{
     fs,
+    io::Read,
     path::{Path, PathBuf},
 };
 
 /// How deep folders are listed.
 const MAX_DEPTH: usize = 16;
+
+/// Reads standard input as [`read_text`] reads a file.
+pub(crate) fn read_stdin(max_bytes: usize) -> anyhow::Result<String> {
+    let mut bytes = Vec::new();
+    std::io::stdin().take(max_bytes as u64 + 1).read_to_end(&mut bytes).context("read standard input")?;
+    anyhow::ensure!(bytes.len() <= max_bytes, "standard input has more than {max_bytes} bytes");
+    floe_jobspec::decode_text(bytes).context("read standard input")
+}
 
 /// The folder of a job file.
 pub(crate) struct Folder {

@@ -80,7 +80,8 @@ pub fn client_trusting(pem: &str, settings: Settings<'_>) -> Result<Client, Trus
     if pem.is_empty() {
         return client(settings);
     }
-    let listed = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().map_err(|e| e.to_string());
+    let listed =
+        CertificateDer::pem_slice_iter(secret_file::without_bom(pem.as_bytes())).collect::<Result<_, _>>().map_err(|e| e.to_string());
     let verifier = listed.and_then(verify::CaFileVerifier::new).map_err(|why| TrustError::Named { path: "(inline)".to_owned(), why })?;
     let tls = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let tls = tls.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth();
@@ -105,12 +106,12 @@ pub fn trust(ca_cert: Option<&Path>) -> Result<ClientConfig, TrustError> {
 /// When one of them cannot be read, or they do not belong together.
 pub fn serve(certificate: &Path, key: &Path) -> Result<ServerConfig, String> {
     let fail = |path: &Path, why: String| format!("{}: {why}", path.display());
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
-    let chain = chain.map_err(|e| fail(certificate, e.to_string()))?;
+    let chain = certificates(certificate).map_err(|why| fail(certificate, why))?;
     if chain.is_empty() {
         return Err(fail(certificate, "contains no certificate in PEM".to_owned()));
     }
-    let secret = PrivateKeyDer::from_pem_file(key).map_err(|e| fail(key, e.to_string()))?;
+    let pem = zeroize::Zeroizing::new(std::fs::read(key).map_err(|e| fail(key, e.to_string()))?);
+    let secret = PrivateKeyDer::from_pem_slice(secret_file::without_bom(&pem)).map_err(|e| fail(key, e.to_string()))?;
     let tls = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(|e| e.to_string())?;
     let mut tls = tls.with_no_client_auth().with_single_cert(chain, secret).map_err(|e| fail(certificate, e.to_string()))?;
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
@@ -127,7 +128,8 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     if !about.is_file() || about.len() > MAX_CA_BYTES {
         return Err("is no PEM file of certificates".to_owned());
     }
-    CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(|e| e.to_string())
+    let pem = std::fs::read(path).map_err(|e| e.to_string())?;
+    CertificateDer::pem_slice_iter(secret_file::without_bom(&pem)).collect::<Result<_, _>>().map_err(|e| e.to_string())
 }
 
 /// Whether a URL's host is this machine.

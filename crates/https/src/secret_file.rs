@@ -67,7 +67,7 @@ pub enum SecretFileError {
     BesideTheData,
 }
 
-/// Reads at most `max_bytes` from `path`.
+/// Reads at most `max_bytes` from `path`, without a byte order mark.
 ///
 /// # Errors
 /// [`SecretFileError`], in words that follow the file's name.
@@ -89,7 +89,17 @@ pub fn read(path: &Path, readers: Readers, max_bytes: usize) -> Result<Zeroizing
     // All that it may take at once: a buffer that grows leaves copies behind.
     let mut bytes = Zeroizing::new(Vec::with_capacity(max_bytes + 1));
     file.take(max_bytes as u64 + 1).read_to_end(&mut bytes).map_err(SecretFileError::Io)?;
-    if bytes.len() > max_bytes { Err(SecretFileError::TooLarge(max_bytes)) } else { Ok(bytes) }
+    if bytes.len() > max_bytes {
+        return Err(SecretFileError::TooLarge(max_bytes));
+    }
+    let mark = bytes.len() - without_bom(&bytes).len();
+    bytes.drain(..mark);
+    Ok(bytes)
+}
+
+/// Skips the byte order mark that some editors put before UTF-8 text. Binary content, such as a raw key, is returned whole.
+pub fn without_bom(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix(b"\xef\xbb\xbf").filter(|rest| std::str::from_utf8(rest).is_ok()).unwrap_or(bytes)
 }
 
 /// Refuses a file in `data_dir`, whichever way its name leads there.

@@ -76,7 +76,7 @@ impl DockerAuth {
 
 fn read(path: &std::path::Path) -> Result<ConfigFile, String> {
     let bytes = secret_file::read(path, Readers::Group, MAX_BYTES).map_err(|error| format!("auth_config {}: {error}", path.display()))?;
-    serde_json::from_slice(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes))
+    serde_json::from_slice(&bytes)
         .map_err(|error| format!("auth_config {}: line {} is not valid Docker configuration", path.display(), error.line()))
 }
 

@@ -170,8 +170,9 @@ impl Parser<'_> {
         let number = serde_json::from_str::<serde_json::Number>(text).ok().and_then(|_| Number::parse(text));
         match number {
             Some(number) => {
+                let node = if Number::is_long_integer(text) { Node::Text(text.into()) } else { Node::Number(number) };
                 self.at += len;
-                Ok(Node::Number(number))
+                Ok(node)
             }
             None => Err(self.fault(start, len.max(1), "this JSON number is invalid or too large")),
         }
@@ -244,6 +245,7 @@ mod tests {
         use serde_json::Value as Json;
         match (a, b) {
             (Json::Number(a), Json::Number(b)) => a.as_f64() == b.as_f64(),
+            (Json::String(a), Json::Number(_)) => Number::is_long_integer(a),
             (Json::Array(a), Json::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b)),
             (Json::Object(a), Json::Object(b)) => a.len() == b.len() && a.iter().zip(b).all(|((k, a), (l, b))| k == l && same(a, b)),
             _ => a == b,

@@ -34,6 +34,7 @@ mod nix_places;
 mod parse;
 mod schema;
 mod specification;
+mod text;
 mod tree;
 mod value;
 
@@ -44,6 +45,7 @@ pub use hcl::{format::format_hcl, legacy::parse_hcl1};
 pub use limits::Limits;
 pub use parse::parse;
 pub use specification::{VolumeSpec, parse_any_volume, parse_namespace, parse_node_pools, parse_policy, parse_volume};
+pub use text::decode_text;
 
 use floe_model::Job;
 use std::collections::BTreeMap;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use floe_nixlang::{EvalError, Evaluation, NixPath, Request};
+use floe_nixlang::{DefaultType, EvalError, Evaluation, NixPath, Request};
 use serde_json::{Map, Value as Json};
 
 use crate::{
     ParseInput,
     data::{Data, Entry, Node},
-    diagnostic::{At, Diagnostic, Fallible, Fault, ParseErrors, Place},
+    diagnostic::{At, Diagnostic, Fallible, Fault, ParseErrors, Place, quoted},
     files::{Files, FilesError},
     limits::{Limits, MAX_DEPTH, MAX_VARIABLES},
     value::Number,
@@ -32,7 +32,7 @@ impl floe_nixlang::Files for Folder<'_> {
             FilesError::TooLarge(most) => floe_nixlang::FilesError::TooLarge(most),
             other @ (FilesError::Refused | FilesError::Other(_)) => floe_nixlang::FilesError::Other(other.to_string()),
         })?;
-        String::from_utf8(bytes).map_err(|_| floe_nixlang::FilesError::NotText)
+        crate::decode_text(bytes).map_err(|_| floe_nixlang::FilesError::NotText)
     }
     fn exists(&self, path: &NixPath) -> bool {
         path.as_str() == self.name || self.files.exists(path.as_str()).unwrap_or(false)
@@ -50,64 +50,73 @@ fn limits(ours: &Limits) -> floe_nixlang::Limits {
     }
 }
 
-/// The value of the file, and what `builtins.trace` and `builtins.warn` said.
+/// The value of the file, and warnings, including those of `builtins.trace` and `builtins.warn`.
 pub(crate) fn evaluate(input: &ParseInput<'_>) -> Result<(Json, Vec<String>), ParseErrors> {
     // The job's folder is where the job file is: within it the file has only its own name.
     let name = input.name.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("job.nix");
     let folder = Folder { files: input.files, name, source: input.source };
-    let args = arguments(input, &folder)?;
+    let mut warnings = Vec::new();
+    let args = arguments(input, &folder, &mut warnings)?;
     let run = |source: &str, args: Option<&Map<String, Json>>| -> Result<Evaluation, EvalError> {
         floe_nixlang::evaluate(&Request { source_name: name, source, files: &folder, limits: &limits(&input.limits), args })
     };
     let evaluation = run(input.source, (!args.is_empty()).then_some(&args)).map_err(|error| report(&error, name, input.name))?;
-    Ok((evaluation.value, evaluation.messages))
+    warnings.extend(evaluation.messages);
+    Ok((evaluation.value, warnings))
 }
 
 fn refuse(input: &ParseInput<'_>, message: String) -> ParseErrors {
     ParseErrors { errors: vec![Diagnostic { file: input.name.to_owned(), place: None, message }], truncated: false }
 }
 
-/// Variables are the arguments of a file that is a function. They are text, or JSON where they begin with `[` or `{`.
-fn arguments(input: &ParseInput<'_>, folder: &Folder<'_>) -> Result<Map<String, Json>, ParseErrors> {
-    let mut args = Map::new();
-    if input.variables.flags.len() + input.variables.environment.len() > MAX_VARIABLES {
+/// The job's variables, as the arguments of a file that is a function.
+fn arguments(input: &ParseInput<'_>, folder: &Folder<'_>, warnings: &mut Vec<String>) -> Result<Map<String, Json>, ParseErrors> {
+    let (mut args, variables) = (Map::new(), &input.variables);
+    if variables.flags.len() + variables.environment.len() > MAX_VARIABLES {
         return Err(refuse(input, format!("more than {MAX_VARIABLES} variables are given, the limit")));
     }
-    if !input.variables.environment.is_empty() {
-        let wanted = wanted_arguments(input, folder)?;
-        add(&mut args, input.variables.environment.iter().filter(|(name, _)| wanted.contains(name)));
+    if variables.flags.is_empty() && variables.environment.is_empty() && variables.files.is_empty() {
+        return Ok(args);
     }
-    for file in &input.variables.files {
-        if !file.name.ends_with(".json") {
+    let request = Request { source_name: folder.name, source: input.source, files: folder, limits: &limits(&input.limits), args: None };
+    let parameters = floe_nixlang::parameters(&request).map_err(|error| report(&error, folder.name, input.name))?;
+    let typed = |(name, text): (&String, &String)| match argument(text, parameters.named.get(name).copied()) {
+        Ok(value) => Ok((name.clone(), value)),
+        Err(expected) => Err(refuse(input, format!("variable {name}: expected {expected}, like its default, found {}", quoted(text)))),
+    };
+    for pair in variables.environment.iter().filter(|(name, _)| parameters.named.contains_key(*name)) {
+        args.extend([typed(pair)?]);
+    }
+    for file in &variables.files {
+        if !file.is_json() {
             let message = format!("not supported yet: the variable file {} in HCL for a job in Nix: write it in JSON", file.name);
             return Err(refuse(input, message));
         }
-        match serde_json::from_str::<Map<String, Json>>(&file.text) {
+        match serde_json::from_str::<Map<String, Json>>(file.content()) {
             Ok(map) => args.extend(map),
             Err(error) => return Err(refuse(input, format!("the variable file {}: {error}", file.name))),
         }
     }
-    add(&mut args, input.variables.flags.iter());
+    for pair in &variables.flags {
+        args.extend([typed(pair)?]);
+    }
+    for message in args.keys().filter_map(|name| parameters.ignored(name)) {
+        if variables.strict {
+            return Err(refuse(input, message));
+        }
+        warnings.push(message);
+    }
     Ok(args)
 }
 
-fn add<'v>(args: &mut Map<String, Json>, values: impl Iterator<Item = (&'v String, &'v String)>) {
-    for (name, text) in values {
-        let parsed = if text.starts_with(['[', '{']) { serde_json::from_str(text).ok() } else { None };
-        args.insert(name.clone(), parsed.unwrap_or_else(|| Json::from(text.as_str())));
+/// Converts the text of a `-var` to the type of the parameter's default. The error is the expected form.
+fn argument(text: &str, default: Option<DefaultType>) -> Result<Json, &'static str> {
+    let json = || serde_json::from_str::<Json>(text).ok();
+    match default {
+        Some(DefaultType::Bool) => json().filter(Json::is_boolean).ok_or("true or false"),
+        Some(DefaultType::Number) => json().filter(|n| n.is_number() && !Number::is_long_integer(text)).ok_or("a number"),
+        _ => Ok(text.starts_with(['[', '{']).then(json).flatten().unwrap_or_else(|| Json::from(text))),
     }
-}
-
-/// The arguments that the file names: variables of the environment that it does not name are none of its business.
-fn wanted_arguments(input: &ParseInput<'_>, folder: &Folder<'_>) -> Result<Vec<String>, ParseErrors> {
-    let question = format!(
-        "let job = import (./. + {}); in if builtins.isFunction job then builtins.attrNames (builtins.functionArgs job) else [ ]",
-        Json::from(format!("/{}", folder.name)).to_string().replace("${", "\\${")
-    );
-    let request = Request { source_name: "arguments.nix", source: &question, files: folder, limits: &limits(&input.limits), args: None };
-    let answer = floe_nixlang::evaluate(&request).map_err(|error| report(&error, folder.name, input.name))?;
-    let names = answer.value.as_array().map(Vec::as_slice).unwrap_or_default();
-    Ok(names.iter().filter_map(|name| name.as_str().map(str::to_owned)).collect())
 }
 
 fn report(error: &EvalError, name: &str, given: &str) -> ParseErrors {

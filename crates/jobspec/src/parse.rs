@@ -161,6 +161,9 @@ impl<'i> Run<'i, '_> {
             Some(Json::Array(jobs)) => jobs.into_iter().next(),
             _ => None,
         };
+        if let Some(warning) = job.as_ref().and_then(|job| crate::text::crlf_warning(job, self.input.source, self.input.format)) {
+            self.warnings.add(&At::File(0), warning);
+        }
         let job = job.filter(|_| self.faults.is_empty()).and_then(|json| self.decode(json, body));
         Outcome { job, variables }
     }

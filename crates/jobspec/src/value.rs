@@ -35,6 +35,11 @@ impl Number {
             Self::Float(f) => f,
         }
     }
+    /// Whether `text` is an integer that an `i64` cannot hold. Such a literal is kept as a string, because a float would change its digits.
+    pub(crate) fn is_long_integer(text: &str) -> bool {
+        let digits = text.strip_prefix('-').unwrap_or(text);
+        !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()) && text.parse::<i64>().is_err()
+    }
     /// Reads what HCL and JSON write.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         if let Ok(int) = text.parse::<i64>() {

@@ -6,7 +6,7 @@
 //! refuse honest files. So each evaluation runs on a thread whose stack is
 //! reserved for the limits. Only what is used of it is ever touched.
 
-use std::thread;
+use std::{mem::take, thread};
 
 use serde_json::{Map, Value as Json};
 
@@ -90,6 +90,19 @@ pub fn eval_with_args(
 /// # Errors
 /// As [`eval_with_args`].
 pub fn evaluate(request: &Request<'_>) -> Result<Evaluation, EvalError> {
+    with_root(request, |evaluator, value, root| {
+        let value = call_file(evaluator, value, root, request.args)?;
+        let thunk = evaluator.done(value, root)?;
+        let value = crate::json::render(evaluator, thunk, root)?;
+        Ok(Evaluation { value, messages: take(&mut evaluator.messages), read: take(&mut evaluator.imports.read) })
+    })
+}
+
+/// Evaluates the file on the evaluation thread, and passes its value to `finish` there.
+pub(crate) fn with_root<T: Send>(
+    request: &Request<'_>,
+    finish: impl FnOnce(&mut Evaluator<'_>, Value, ExprId) -> Fallible<T> + Send,
+) -> Result<T, EvalError> {
     let name = request.source_name;
     request.limits.check().map_err(|message| EvalError::whole_file(ErrorKind::Limit, name, message))?;
     let path = NixPath::new(name).map_err(|error| EvalError::whole_file(ErrorKind::File, name, error.to_string()))?;
@@ -98,27 +111,24 @@ pub fn evaluate(request: &Request<'_>) -> Result<Evaluation, EvalError> {
     thread::scope(|scope| {
         let builder = thread::Builder::new().name("nix-eval".into()).stack_size(stack);
         let thread = builder
-            .spawn_scoped(scope, || run(request, &path))
+            .spawn_scoped(scope, || run(request, &path, finish))
             .map_err(|error| failed(format!("cannot start a thread to evaluate on: {error}")))?;
         thread.join().unwrap_or_else(|_| Err(failed("the evaluator failed: please report this file".into())))
     })
 }
 
-fn run(request: &Request<'_>, path: &NixPath) -> Result<Evaluation, EvalError> {
+fn run<T>(
+    request: &Request<'_>,
+    path: &NixPath,
+    finish: impl FnOnce(&mut Evaluator<'_>, Value, ExprId) -> Fallible<T>,
+) -> Result<T, EvalError> {
     let early = |failure: Box<Failure>| EvalError::whole_file(failure.kind, request.source_name, failure.message.clone());
     let mut evaluator = Evaluator::new(request.limits, request.files).map_err(early)?;
-    match render(&mut evaluator, request, path) {
-        Ok(value) => Ok(Evaluation { value, messages: evaluator.messages, read: evaluator.imports.read }),
+    match evaluator.evaluate_root(path, request.source).and_then(|(value, root)| finish(&mut evaluator, value, root)) {
+        Ok(result) => Ok(result),
         Err(failure) if evaluator.program.sources.is_empty() => Err(early(failure)),
         Err(failure) => Err(EvalError::locate(*failure, &evaluator.program.sources)),
     }
-}
-
-fn render(evaluator: &mut Evaluator<'_>, request: &Request<'_>, path: &NixPath) -> Fallible<Json> {
-    let (value, root) = evaluator.evaluate_root(path, request.source)?;
-    let value = call_file(evaluator, value, root, request.args)?;
-    let thunk = evaluator.done(value, root)?;
-    crate::json::render(evaluator, thunk, root)
 }
 
 /// Calls the file's value if it is a function, with what it can be given.

@@ -35,6 +35,7 @@ mod files;
 mod heap;
 mod json;
 pub mod limits;
+mod parameters;
 mod syntax;
 mod value;
 
@@ -42,3 +43,4 @@ pub use error::{ErrorKind, EvalError, Report, TraceEntry};
 pub use evaluation::{Evaluation, Request, eval_file, eval_with_args, evaluate};
 pub use files::{Files, FilesError, MAX_PATH_BYTES, MemoryFiles, NixPath, PathError};
 pub use limits::Limits;
+pub use parameters::{DefaultType, Parameters, parameters};

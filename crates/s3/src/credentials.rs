@@ -92,7 +92,7 @@ fn read_file(path: &Path) -> Result<Text, S3Error> {
     if bytes.len() > MAX_FILE_BYTES {
         return Err(wrong(path, "it is larger than 64 KiB, too large for a credentials file"));
     }
-    let text = std::str::from_utf8(&bytes).map_err(|_| wrong(path, "it is not text"))?;
+    let text = std::str::from_utf8(floe_https::secret_file::without_bom(&bytes)).map_err(|_| wrong(path, "it is not text"))?;
     Ok(Zeroizing::new(text.to_owned()))
 }
 

@@ -64,9 +64,9 @@ where
     if path.metadata().with_context(what)?.mode() & others != 0 {
         bail!("{} is readable by other users: chmod 0600 it, and generate a new secret if it may have been exposed", what());
     }
-    let bytes = Zeroizing::new(crate::files::read_bounded(path, MAX_SECRET_BYTES).with_context(what)?);
-    if bytes.trim_ascii().is_empty() {
+    let text = Zeroizing::new(crate::files::read_text(path, MAX_SECRET_BYTES).with_context(what)?);
+    if text.trim_ascii().is_empty() {
         return Ok(None);
     }
-    std::str::from_utf8(&bytes).with_context(what)?.parse::<T>().map(Some).with_context(what)
+    text.parse::<T>().map(Some).with_context(what)
 }

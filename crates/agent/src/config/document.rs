@@ -1,5 +1,6 @@
 //! Configuration files as one JSON document, before it is decoded.
 
+use crate::files::{has_extension, read_text};
 use anyhow::{Context, anyhow, bail};
 use serde_json::{Map, Value, json};
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ pub(super) fn read(paths: &[PathBuf]) -> anyhow::Result<Value> {
 
 /// The configuration files that a path names: itself, or the `.hcl` and `.json` files of a folder in order of name.
 fn files_of(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let wanted = |p: &Path| p.extension().is_some_and(|e| e == "hcl" || e == "json");
+    let wanted = |p: &Path| has_extension(p, &["hcl", "json"]);
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
@@ -34,9 +35,8 @@ fn files_of(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 fn read_file(path: &Path) -> anyhow::Result<Value> {
-    let text = String::from_utf8(crate::files::read_bounded(path, MAX_FILE_BYTES)?)?;
-    let text = text.trim_start_matches('\u{feff}');
-    let mut document = if path.extension().is_some_and(|e| e == "json") || text.trim_start().starts_with('{') {
+    let text = &read_text(path, MAX_FILE_BYTES)?;
+    let mut document = if has_extension(path, &["json"]) || text.trim_start().starts_with('{') {
         serde_json::from_str(text)?
     } else {
         // Nomad reads HCL1, and floe also takes HCL2. The error omits the source line, which may hold a secret.

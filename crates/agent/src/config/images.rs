@@ -61,8 +61,8 @@ fn password(path: &str) -> anyhow::Result<String> {
     if Path::new(path).metadata().with_context(what)?.mode() & others != 0 {
         bail!("{} is readable by other users: chmod 0600 it, and change the password if it may have been exposed", what());
     }
-    let bytes = crate::files::read_bounded(Path::new(path), MAX_PASSWORD_BYTES).with_context(what)?;
-    let password = std::str::from_utf8(&bytes).with_context(what)?.trim_end_matches(['\r', '\n']);
+    let text = crate::files::read_text(Path::new(path), MAX_PASSWORD_BYTES).with_context(what)?;
+    let password = text.trim_end_matches(['\r', '\n']);
     if password.is_empty() {
         bail!("{} is empty", what());
     }

@@ -46,7 +46,7 @@ pub(crate) struct VarPutArgs {
     #[arg(value_name = "PATH | @FILE | -")]
     pub(crate) target: String,
     /// KEY=VALUE, or KEY=@FILE to read the value from a file (write \@ for a literal leading @); @FILE or - reads a specification in
-    /// HCL or JSON, as floe var init writes it
+    /// HCL or JSON, as floe var init writes it, or items from a .env file or a flat JSON object
     #[arg(value_name = "ITEM")]
     pub(crate) items: Vec<String>,
     /// Write only if the modify index matches; 0 requires a new variable
@@ -55,9 +55,9 @@ pub(crate) struct VarPutArgs {
     /// Ignore the modify index in the specification
     #[arg(long)]
     pub(crate) force: bool,
-    /// Output format
-    #[arg(long, value_name = "FORMAT", default_value = "table")]
-    pub(crate) out: VarForm,
+    /// Output format; the default is a table without the values
+    #[arg(long, value_name = "FORMAT")]
+    pub(crate) out: Option<VarForm>,
 }
 
 #[derive(Debug, Args)]

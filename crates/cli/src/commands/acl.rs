@@ -2,17 +2,17 @@
 
 use crate::{
     args::{AclCommand, PolicyCommand, TokenArgs, TokenCommand, TokenCreateArgs},
-    files::read_bounded,
+    files::read_text,
     output::{self, columns, pairs},
 };
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use floe_api::{
     ApiClient,
     client::escape,
     types::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken},
 };
 use floe_model::acl::{JobAcl, MAX_RULES_BYTES, TokenKind};
-use std::{io::Read, path::Path, process::ExitCode};
+use std::{path::Path, process::ExitCode};
 
 /// `namespace` is the flag alone: a variable in the environment must not attach a policy to jobs.
 pub(super) async fn command(client: &ApiClient, command: &AclCommand, namespace: Option<&str>) -> anyhow::Result<ExitCode> {
@@ -89,17 +89,10 @@ fn selection(acl: &JobAcl) -> String {
 }
 
 fn read(file: &Path) -> anyhow::Result<String> {
-    let bytes = if file == Path::new("-") {
-        let mut bytes = Vec::new();
-        std::io::stdin().take(MAX_RULES_BYTES as u64 + 1).read_to_end(&mut bytes).context("read standard input")?;
-        if bytes.len() > MAX_RULES_BYTES {
-            bail!("standard input has more than {MAX_RULES_BYTES} bytes");
-        }
-        bytes
-    } else {
-        read_bounded(file, MAX_RULES_BYTES).with_context(|| format!("read the policy {}", file.display()))?
-    };
-    String::from_utf8(bytes).map_err(|_| anyhow!("the policy {} is not valid UTF-8", file.display()))
+    if file == Path::new("-") {
+        return crate::files::read_stdin(MAX_RULES_BYTES);
+    }
+    read_text(file, MAX_RULES_BYTES).with_context(|| format!("read the policy {}", file.display()))
 }
 
 async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()> {

@@ -11,7 +11,6 @@ use floe_model::{
     wire,
 };
 use serde::Serialize;
-use std::io::Read;
 
 /// The fields of an object, by their headings.
 type Fields = Vec<(&'static str, String)>;
@@ -36,16 +35,11 @@ fn list<T: Serialize + Default>(objects: &[T], json: bool, fields: fn(&T) -> Fie
 
 /// The text of a flag that may also be `@FILE`, or `-` for standard input.
 pub(super) fn text_of(argument: &str) -> anyhow::Result<String> {
-    let mut bytes = Vec::new();
     match argument.strip_prefix('@') {
-        Some(file) => bytes = crate::files::read_bounded(file.as_ref(), MAX_RULES_BYTES).with_context(|| format!("read {file}"))?,
-        None if argument == "-" => {
-            _ = std::io::stdin().take(MAX_RULES_BYTES as u64 + 1).read_to_end(&mut bytes).context("read standard input")?
-        }
-        None => return Ok(argument.to_owned()),
+        Some(file) => crate::files::read_text(file.as_ref(), MAX_RULES_BYTES).with_context(|| format!("read {file}")),
+        None if argument == "-" => crate::files::read_stdin(MAX_RULES_BYTES),
+        None => Ok(argument.to_owned()),
     }
-    anyhow::ensure!(bytes.len() <= MAX_RULES_BYTES, "standard input has more than {MAX_RULES_BYTES} bytes");
-    String::from_utf8(bytes).with_context(|| format!("read {argument}"))
 }
 
 fn set(field: &mut String, flag: Option<&String>) {

@@ -37,7 +37,7 @@ fn collect(directory: &Path, recursive: bool, files: &mut Vec<PathBuf>) -> io::R
         let (path, kind) = (entry.path(), entry.file_type()?);
         if kind.is_dir() && recursive {
             collect(&path, recursive, files)?;
-        } else if kind.is_file() && path.extension().is_some_and(|e| e.eq_ignore_ascii_case("hcl") || e.eq_ignore_ascii_case("nomad")) {
+        } else if kind.is_file() && crate::files::has_extension(&path, &["hcl", "nomad"]) {
             files.push(path);
         }
     }

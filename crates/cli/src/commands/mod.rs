@@ -238,8 +238,8 @@ fn client_from(global: &Global, variables: Variables) -> anyhow::Result<ApiClien
 
 /// The token in a file.
 fn token_in(file: &Path) -> anyhow::Result<String> {
-    let bytes = crate::files::read_bounded(file, MAX_TOKEN_BYTES).with_context(|| format!("read the token in {}", file.display()))?;
-    Ok(String::from_utf8(bytes).with_context(|| format!("read the token in {}", file.display()))?.trim().to_owned())
+    let text = crate::files::read_text(file, MAX_TOKEN_BYTES).with_context(|| format!("read the token in {}", file.display()))?;
+    Ok(text.trim().to_owned())
 }
 
 /// Runs a command that talks to an agent; one thread is enough for that.

@@ -183,8 +183,7 @@ pub(super) fn job_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(folder).with_context(what)? {
         let path = entry.with_context(what)?.path();
-        let is_job = path.extension().and_then(|e| e.to_str()).is_some_and(|e| ENDINGS.contains(&e));
-        if is_job && !path.is_dir() {
+        if crate::files::has_extension(&path, &ENDINGS) && !path.is_dir() {
             files.push(path);
         }
         if files.len() > MAX_FILES {

@@ -2,13 +2,13 @@
 
 use crate::{
     args::{JobFileArgs, VariableArgs},
-    files::{Folder, SearchPath, read_bounded},
+    files::{Folder, SearchPath, read_stdin, read_text},
     output,
 };
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use floe_jobspec::{Format, Limits, NoFiles, ParseInput, VariableFile, Variables, limits::MAX_SOURCE_BYTES};
 use floe_model::{Job, job::JobSubmission};
-use std::{io::Read, path::Path};
+use std::path::Path;
 
 /// The variables of the environment that are meant for job files.
 const ENV_PREFIXES: [&str; 2] = ["NOMAD_VAR_", "FLOE_VAR_"];
@@ -51,17 +51,11 @@ pub(super) fn read(args: &JobFileArgs) -> anyhow::Result<Source> {
 }
 
 pub(super) fn file(path: &Path) -> anyhow::Result<String> {
-    let bytes = read_bounded(path, MAX_SOURCE_BYTES).with_context(|| format!("read file {}", path.display()))?;
-    String::from_utf8(bytes).with_context(|| format!("file {} is not text", path.display()))
+    read_text(path, MAX_SOURCE_BYTES).with_context(|| format!("read file {}", path.display()))
 }
 
 pub(super) fn standard_input() -> anyhow::Result<String> {
-    let mut text = String::new();
-    std::io::stdin().take(MAX_SOURCE_BYTES as u64 + 1).read_to_string(&mut text).context("read standard input")?;
-    if text.len() > MAX_SOURCE_BYTES {
-        bail!("standard input has more than {MAX_SOURCE_BYTES} bytes");
-    }
-    Ok(text)
+    read_stdin(MAX_SOURCE_BYTES)
 }
 
 fn variables(args: &VariableArgs) -> anyhow::Result<Variables> {
@@ -72,8 +66,7 @@ fn variables(args: &VariableArgs) -> anyhow::Result<Variables> {
     }
     for path in &args.var_file {
         let name = path.to_string_lossy().into_owned();
-        let bytes = read_bounded(path, MAX_SOURCE_BYTES).with_context(|| format!("read variable file {name}"))?;
-        let text = String::from_utf8(bytes).with_context(|| format!("variable file {name} is not text"))?;
+        let text = read_text(path, MAX_SOURCE_BYTES).with_context(|| format!("read variable file {name}"))?;
         variables.files.push(VariableFile { name, text });
     }
     for prefix in ENV_PREFIXES {

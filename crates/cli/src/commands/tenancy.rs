@@ -153,7 +153,7 @@ fn read_namespaces(path: &Path, json: bool) -> anyhow::Result<Vec<NamespaceSpec>
 fn read<T: DeserializeOwned>(path: &Path, json: bool, parse: fn(&ParseInput<'_>) -> Result<Vec<T>, ParseErrors>) -> anyhow::Result<Vec<T>> {
     let name = path.to_string_lossy();
     let text = if name == "-" { source::standard_input()? } else { source::file(path)? };
-    let text = text.trim_start_matches('\u{feff}');
+    let text = text.as_str();
     if serde_json::from_str::<Value>(text).is_ok_and(|value| value.get("Name").is_some()) {
         let decoded = floe_model::tenancy::decode(text.as_bytes()).map_err(|error| anyhow!("{name}: {error}"))?;
         return Ok(vec![decoded]);

@@ -1,23 +1,20 @@
 //! `floe var ...`: variables, which the servers keep sealed.
 
+mod file;
+
 use crate::{
     args::{ListForm, VarCommand, VarForm, VarGetArgs, VarPutArgs},
     files::read_bounded,
     output::{self, columns},
 };
 use anyhow::{Context, anyhow, bail};
+pub(super) use file::specification;
 use floe_api::{
     ApiClient, ApiError, Rows,
     types::{Variable, VariableMetadata},
 };
-use floe_model::{StringMap, Value, wire};
-use std::{
-    fs::OpenOptions,
-    io::{Read, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
-    process::ExitCode,
-};
+use floe_model::StringMap;
+use std::{fs::OpenOptions, io::Write, os::unix::fs::OpenOptionsExt, path::Path, process::ExitCode};
 
 /// The most bytes of a specification, as of a request.
 const MAX_SPEC_BYTES: usize = floe_api::MAX_BODY_BYTES;
@@ -52,8 +49,11 @@ async fn put(client: &ApiClient, args: &VarPutArgs) -> anyhow::Result<ExitCode> 
     let wish = wish(args)?;
     let seen = (wish.modify_index > 0).then_some(wish.modify_index);
     let check_index = if args.force { None } else { args.check_index.or(seen) };
-    let written = client.put_variable(&wish, check_index).await.map_err(in_words)?;
-    show(&written, args.out)?;
+    let mut written = client.put_variable(&wish, check_index).await.map_err(in_words)?;
+    if args.out.is_none() {
+        written.items.values_mut().for_each(|value| *value = format!("(hidden, {} bytes)", value.len()));
+    }
+    show(&written, args.out.unwrap_or(VarForm::Table))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -84,50 +84,16 @@ fn wish(args: &VarPutArgs) -> anyhow::Result<Variable> {
     Ok(wish)
 }
 
-pub(super) fn specification(word: &str) -> anyhow::Result<Variable> {
-    let bytes = match word.strip_prefix('@') {
-        Some(file) => read_bounded(Path::new(file), MAX_SPEC_BYTES).with_context(|| format!("read the specification {file}"))?,
-        None => standard_input()?,
-    };
-    let what = if word == "-" { "the specification on standard input" } else { word };
-    let decoded = if bytes.trim_ascii_start().starts_with(b"{") {
-        wire::from_slice::<Variable>(&bytes)
-    } else {
-        wire::from_value(from_hcl(&bytes, what)?)
-    };
-    let decoded = decoded.map_err(|error| anyhow!("{what} is not a variable specification (see floe var init): {error}"))?;
-    if let Some(unknown) = decoded.unknown.first() {
-        bail!("{what} has an unknown key: {unknown}");
-    }
-    Ok(decoded.value)
-}
-
-/// An HCL specification in the form of a JSON one.
-fn from_hcl(bytes: &[u8], what: &str) -> anyhow::Result<Value> {
-    let text = std::str::from_utf8(bytes).with_context(|| format!("read {what}"))?;
-    // The error omits the source line, which may hold a secret.
-    let first_line = |error: floe_jobspec::ParseErrors| anyhow!("{}", error.to_string().lines().next().unwrap_or_default());
-    let Value::Object(fields) = floe_jobspec::parse_hcl1(text, what).map_err(first_line)? else { bail!("{what} is not an HCL body") };
-    let field = |(name, value): (String, Value)| match value {
-        Value::Array(mut blocks) if blocks.len() == 1 => (name, blocks.remove(0)),
-        value => (name.replace('_', ""), value),
-    };
-    Ok(fields.into_iter().map(field).collect())
-}
-
-fn standard_input() -> anyhow::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    std::io::stdin().take(MAX_SPEC_BYTES as u64 + 1).read_to_end(&mut bytes).context("read standard input")?;
-    if bytes.len() > MAX_SPEC_BYTES {
-        bail!("standard input has more than {MAX_SPEC_BYTES} bytes");
-    }
-    Ok(bytes)
-}
-
 fn value_of(key: &str, word: &str) -> anyhow::Result<String> {
     if let Some(file) = word.strip_prefix('@') {
         let bytes = read_bounded(Path::new(file), MAX_SPEC_BYTES).with_context(|| format!("read the value of {key:?} from {file}"))?;
-        return String::from_utf8(bytes).map_err(|_| anyhow!("{file} is not valid UTF-8: encode it first, for example with base64"));
+        let value = floe_jobspec::decode_text(bytes).map_err(|why| anyhow!("{file}: {why}, or encode binary data with base64"))?;
+        if value.ends_with('\n') && value.lines().count() == 1 {
+            output::warning(&format!(
+                "the value of {key:?} ends with the newline of {file}; if it should not, write the file with printf instead of echo"
+            ));
+        }
+        return Ok(value);
     }
     Ok(if word.starts_with("\\@") { word.replacen('\\', "", 1) } else { word.to_owned() })
 }
@@ -218,7 +184,7 @@ mod tests {
             items: items.iter().map(|&word| word.to_owned()).collect(),
             check_index: None,
             force: false,
-            out: VarForm::None,
+            out: None,
         }
     }
 

@@ -47,7 +47,7 @@ fn files_of(folder: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// `None` for a file that says nothing about devices.
 fn format_of(path: &Path) -> Option<Format> {
-    match path.extension()?.to_str()? {
+    match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
         "json" => Some(Format::Json),
         "yaml" | "yml" => Some(Format::Yaml),
         _ => None,
@@ -65,7 +65,7 @@ fn read_file(path: &Path) -> Result<Specification, String> {
     // One byte more than may be there tells that it is too large.
     let most = MAX_FILE_BYTES as u64 + 1;
     File::open(path).and_then(|file| file.take(most).read_to_string(&mut text)).map_err(unreadable)?;
-    floe_cdi::read(&text, format_of(path).unwrap_or(Format::Json))
+    floe_cdi::read(text.trim_start_matches('\u{feff}'), format_of(path).unwrap_or(Format::Json))
 }
 
 /// What others could have written would let them run programs as root.

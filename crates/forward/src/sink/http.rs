@@ -183,7 +183,7 @@ fn secret(path: &Path) -> Result<String, String> {
     }
     let mut text = String::new();
     file.take(MAX_SECRET_BYTES).read_to_string(&mut text).map_err(|e| failed(e.to_string()))?;
-    match text.trim_end_matches(['\r', '\n']) {
+    match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
         "" => Err(failed("is empty".to_owned())),
         text => Ok(text.to_owned()),
     }

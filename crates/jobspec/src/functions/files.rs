@@ -59,9 +59,9 @@ fn read(c: &Call<'_>) -> Result<Vec<u8>, Failure> {
 }
 
 fn file(c: &Call<'_>) -> Done {
-    match String::from_utf8(read(c)?) {
+    match crate::decode_text(read(c)?) {
         Ok(text) => c.make_text(text),
-        Err(_) => Err(format!("{} is not UTF-8 text: use filebase64", c.arg(0).describe()).into()),
+        Err(why) => Err(format!("{} is not UTF-8 text: use filebase64 ({why})", c.arg(0).describe()).into()),
     }
 }
 

@@ -120,7 +120,10 @@ impl<'a> Context<'a> {
         match expression {
             Expression::Null(_) => Ok(Value::Null),
             Expression::Bool(b) => Ok(Value::Bool(*b.value())),
-            Expression::Number(n) => number(n.value(), &unit.at_node(expression)),
+            Expression::Number(n) => match hcl_edit::Span::span(expression).and_then(|span| unit.text.get(span)) {
+                Some(literal) if Number::is_long_integer(literal) => self.text(literal, &unit.at_node(expression)),
+                _ => number(n.value(), &unit.at_node(expression)),
+            },
             Expression::String(s) => self.text(s.as_str(), &unit.at_node(expression)),
             Expression::Array(items) => self.array(items.iter(), unit, env, &unit.at_node(expression)),
             Expression::Object(object) => self.object(object, unit, env, &unit.at_node(expression)),

@@ -110,6 +110,7 @@ impl Type {
         match (self, value) {
             (_, Value::Null) | (Type::Any, _) => Ok(value.clone()),
             (Type::Text, _) => value.to_text().map_or_else(|| wrong("text"), |text| Ok(Value::Text(text))),
+            (Type::Number, Value::Text(text)) if crate::value::Number::is_long_integer(text) => Ok(value.clone()),
             (Type::Number, _) => value.to_number().map_or_else(|| wrong("a number"), |n| Ok(Value::Number(n))),
             (Type::Bool, _) => value.to_bool().map_or_else(|| wrong("true or false"), |b| Ok(Value::Bool(b))),
             (Type::List(inner), Value::List(list)) => {

@@ -36,6 +36,17 @@ pub struct VariableFile {
     pub text: String,
 }
 
+impl VariableFile {
+    pub(crate) fn is_json(&self) -> bool {
+        crate::Format::from_path(&self.name) == crate::Format::Json
+    }
+
+    /// The text without a byte order mark.
+    pub(crate) fn content(&self) -> &str {
+        self.text.strip_prefix('\u{feff}').unwrap_or(&self.text)
+    }
+}
+
 /// `variable "name" { ... }`.
 pub(crate) struct Declaration<'a> {
     pub(crate) name: Rc<str>,
@@ -127,7 +138,7 @@ pub(crate) fn resolve<'v>(
     let mut inputs = Inputs::new();
     flags(cx, &variables.environment, &declared, ENVIRONMENT, sources, &mut inputs, faults);
     for file in &variables.files {
-        let source = sources.add(&file.name, file.text.as_str());
+        let source = sources.add(&file.name, file.content());
         for (name, at, value) in faults.take(read_file(cx, file, source)).unwrap_or_default() {
             if declared.contains_key(&*name) {
                 inputs.insert(name.to_string(), Given { value, at });
@@ -162,11 +173,11 @@ fn read_file(cx: &Context<'_>, file: &VariableFile, source: u32) -> Fallible<Pai
     if file.text.len() > limit {
         return Err(Fault::fatal(&At::File(source), format!("the file has more than {limit} bytes, the limit")));
     }
-    if file.name.ends_with(".json") {
-        return json_file(cx, &file.text, source);
+    if file.is_json() {
+        return json_file(cx, file.content(), source);
     }
-    let body = super::parse_body(&file.text, source)?;
-    let unit = Unit { source, text: &file.text, fixed: None };
+    let body = super::parse_body(file.content(), source)?;
+    let unit = Unit { source, text: file.content(), fixed: None };
     let mut pairs = Pairs::new();
     for structure in body.iter() {
         match structure {

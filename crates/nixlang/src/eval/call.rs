@@ -94,7 +94,14 @@ impl Evaluator<'_> {
         self.fill_pattern(pattern, &found, env, arg, site)
     }
 
-    fn fill_pattern(&mut self, pattern: &Pattern, found: &[Option<ThunkId>], env: EnvId, arg: ThunkId, site: ExprId) -> Fallible<EnvId> {
+    pub(crate) fn fill_pattern(
+        &mut self,
+        pattern: &Pattern,
+        found: &[Option<ThunkId>],
+        env: EnvId,
+        arg: ThunkId,
+        site: ExprId,
+    ) -> Fallible<EnvId> {
         // Defaults see all arguments, so they belong to the new environment.
         let inner = self.open_env(env, &[], site)?;
         self.charge((found.len() as u64 + 1) * crate::heap::SLOT_BYTES, site)?;

@@ -38,6 +38,11 @@ pub(crate) fn parse(program: &mut Program, unit: &Unit<'_>, globals: &dyn Fn(&st
         let message = format!("the source has {} bytes, limit source_bytes is {}", unit.text.len(), limits.source_bytes);
         return Err(Failure::new(ErrorKind::Limit, start, message));
     }
+    // Nix refuses it too, and a host's configuration must also pass there.
+    if unit.text.starts_with('\u{feff}') {
+        let message = "the file starts with a byte order mark (BOM), which Nix does not accept: save it as UTF-8 without a BOM";
+        return Err(Failure::new(ErrorKind::Syntax, start, message));
+    }
     let tokens = scan::tokens(unit.text, unit.file)?;
     let (tree, root) = parser::Parser::new(program, unit, &tokens).file()?;
     Lowering::new(program, unit, &tree, globals).expr(root)

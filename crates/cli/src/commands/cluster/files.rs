@@ -57,7 +57,7 @@ fn nix_files(folder: &Path) -> anyhow::Result<Vec<std::path::PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).with_context(listing)? {
         let path = entry.with_context(listing)?.path();
-        if path.extension().is_some_and(|e| e == "nix") && path.is_file() {
+        if crate::files::has_extension(&path, &["nix"]) && path.is_file() {
             files.push(path);
         }
         if files.len() > MAX_FILES {

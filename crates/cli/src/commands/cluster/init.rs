@@ -83,8 +83,8 @@ fn ssh_keys(given: &[PathBuf]) -> anyhow::Result<Vec<String>> {
     }
     let mut keys = Vec::new();
     for path in &paths {
-        let bytes = files::read_bounded(path, MAX_KEY_FILE_BYTES).with_context(|| format!("read {}", path.display()))?;
-        for line in String::from_utf8_lossy(&bytes).lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let text = files::read_text(path, MAX_KEY_FILE_BYTES).with_context(|| format!("read {}", path.display()))?;
+        for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let is_public = ["ssh-", "ecdsa-", "sk-"].iter().any(|kind| line.starts_with(kind)) && line.contains(' ');
             ensure!(is_public, "{} is not an SSH public key: use the file that ends in .pub", path.display());
             keys.push(line.to_owned());

@@ -1,0 +1,65 @@
+//! The parameters of a file that is a function, so that a caller can check and convert arguments that it has as text.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    error::EvalError,
+    evaluation::{Request, with_root},
+    syntax::{Param, nearest},
+    value::Value,
+};
+
+/// The type of a parameter's default value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DefaultType {
+    /// `true` or `false`.
+    Bool,
+    /// An integer or a float.
+    Number,
+    /// Any other type, no default, or a default that cannot be evaluated without the required arguments.
+    Other,
+}
+
+/// The set pattern of a file; empty if it has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Parameters {
+    /// The parameters that the pattern names.
+    pub named: BTreeMap<String, DefaultType>,
+    /// The pattern has `...` and no `@` binding, so other arguments are accepted but cannot be read.
+    ignores_others: bool,
+}
+
+impl Parameters {
+    /// An error message if the file would silently ignore the argument `name`.
+    pub fn ignored(&self, name: &str) -> Option<String> {
+        (self.ignores_others && !self.named.contains_key(name)).then(|| match nearest(name, self.named.keys().map(String::as_str)) {
+            Some(near) => format!("the job has no variable {name}: did you mean {near}?"),
+            None => format!("the job has no variable {name}: declare it, as in {{ {name}, ... }}:"),
+        })
+    }
+}
+
+/// Evaluates the file without calling it. `request.args` is not used.
+///
+/// # Errors
+/// As [`crate::evaluate`].
+pub fn parameters(request: &Request<'_>) -> Result<Parameters, EvalError> {
+    with_root(request, |evaluator, value, root| {
+        let Value::Lambda(lambda, env) = value else { return Ok(Parameters::default()) };
+        let Param::Pattern(pattern) = &lambda.param else { return Ok(Parameters::default()) };
+        // Defaults may refer to each other. A required parameter is bound to an empty set.
+        let empty = evaluator.attrs(Vec::new(), root)?;
+        let empty = evaluator.done(empty, root)?;
+        let scope = evaluator.fill_pattern(pattern, &vec![None; pattern.formals.len()], env, empty, root)?;
+        let named = pattern.formals.iter().map(|&(name, default)| {
+            let kind = match default.map(|default| evaluator.eval(default, scope)) {
+                Some(Ok(Value::Bool(_))) => DefaultType::Bool,
+                Some(Ok(Value::Int(_) | Value::Float(_))) => DefaultType::Number,
+                // A default that fails is reported by the evaluation that needs it.
+                _ => DefaultType::Other,
+            };
+            (evaluator.program.name(name).to_string(), kind)
+        });
+        Ok(Parameters { named: named.collect(), ignores_others: pattern.has_ellipsis && !pattern.binds_whole })
+    })
+}
