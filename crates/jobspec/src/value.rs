@@ -217,6 +217,10 @@ impl Value {
             Json::Bool(b) => Self::Bool(*b),
             Json::Number(n) => match n.as_i64() {
                 Some(int) => Self::Number(Number::Int(int)),
+                None if n.is_u64() => Self::text(n.to_string(), budget)?,
+                None if n.as_f64().is_some_and(|float| float.abs() >= i64::MAX as f64) => {
+                    return Err(Exhausted(format!("the number {n} has too many digits to be exact: put it in quotes")));
+                }
                 None => n.as_f64().and_then(Number::from_f64).map_or(Self::Null, Self::Number),
             },
             Json::String(text) => Self::text(text.as_str(), budget)?,

@@ -69,10 +69,13 @@ fn crlf_in_a_script_is_reported() {
 fn long_integers_keep_their_digits() {
     world(|world| {
         for long in ["12345678901234567890", "123456789012345678901234567890", "-9223372036854775809"] {
-            let task = format!("env {{\n A = {long}\n B = \"x${{var.n}}\"\n C = jsondecode(\"{long}\")\n}}");
+            let task = format!("env {{\n A = {long}\n B = \"x${{var.n}}\"\n}}");
             let parsed = parse(world, "j.hcl", &hcl_job("variable \"n\" { type = number }", &task), &["-var", &format!("n={long}")]);
-            assert_eq!(env(parsed), json!({"A": long, "B": format!("x{long}"), "C": long}));
+            assert_eq!(env(parsed), json!({"A": long, "B": format!("x{long}")}));
         }
+        let decoded = |long: &str| parse(world, "j.hcl", &hcl_job("", &format!("env {{ A = jsondecode(\"{long}\") }}")), &[]);
+        assert_eq!(env(decoded("12345678901234567890")), json!({"A": "12345678901234567890"}));
+        decoded("123456789012345678901234567890").fails(1, &["put it in quotes"]);
     });
 }
 
