@@ -88,6 +88,10 @@ impl TaskEnv {
         env.limits(source);
         env.ports(source);
         env.upstreams(source.group);
+        for key in source.job.parameterized_job.iter().flat_map(|config| &config.meta_optional) {
+            env.set_labelled("META", &key.to_uppercase(), "");
+            env.set_labelled("META", key, "");
+        }
         for (key, value) in canonical::combined_meta(source.job, source.group, source.task) {
             let value = env.substitute(&value);
             env.set_labelled("META", &key.to_uppercase(), &value);
