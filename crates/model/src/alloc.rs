@@ -1,6 +1,9 @@
 //! The allocation: a group of a job placed on a node, and what became of it.
 
+mod outcome;
 mod reason;
+
+pub use outcome::{BatchOutcome, INTERRUPTED, TIMED_OUT};
 
 use crate::{
     AllocId, DeploymentId, EvalId, Job, JobId, JobKey, Namespace, NodeId, StringMap, Task,
@@ -269,7 +272,7 @@ impl Allocation {
     pub fn index(&self) -> Option<u32> {
         crate::ids::alloc_index(&self.name)
     }
-    /// True when its tasks ended well.
+    /// True when it ended without a failed task, even if it was stopped. [`Allocation::batch_outcome`] tells whether the work was done.
     pub fn ran_successfully(&self) -> bool {
         self.client_status == AllocClientStatus::Complete
     }

@@ -1,13 +1,14 @@
 //! Canaries, and whether a replacement may run beside the allocation that it replaces.
 
 use crate::{
-    Allocation, Deployment, Job, Task, TaskGroup, Value,
+    AllocClientStatus, Allocation, Deployment, Job, Task, TaskGroup, Value,
+    alloc::TaskPhase,
     bind_mount::BindMount,
     container::{blocks, needs::is_volume, setting, strings},
     container_network::is_isolated,
     deployment::DeploymentState,
     group::{HealthCheck, UpdateStrategy},
-    service::Service,
+    service::{CheckStatus, Service},
     validate::runs_images,
 };
 
@@ -134,7 +135,48 @@ impl Allocation {
 
     /// Whether it is wanted, running and healthy.
     pub fn is_available(&self) -> bool {
-        self.is_healthy() && !self.is_server_terminal() && self.client_status == crate::AllocClientStatus::Running
+        self.is_healthy() && !self.is_server_terminal() && self.client_status == AllocClientStatus::Running
+    }
+
+    /// Whether it runs and passes its checks now. A health verdict is given once, so it may be out of date in either direction.
+    pub fn is_healthy_now(&self) -> bool {
+        let Some(group) = crate::disconnect::group_of(self).filter(|_| self.client_status == AllocClientStatus::Running) else {
+            return false;
+        };
+        let main_tasks = || group.tasks.iter().filter(|task| task.lifecycle.is_none()).filter_map(|task| self.task_states.get(&task.name));
+        let checks = self.awaited_checks(group);
+        if main_tasks().any(|task| task.state != TaskPhase::Running) || checks.contains(&Some(false)) {
+            return false;
+        }
+        if self.is_unhealthy() {
+            // Without checks, a task in a crash loop looks healthy between its crashes.
+            let has_recovered = if checks.is_empty() { main_tasks().all(|task| task.restarts == 0) } else { !checks.contains(&None) };
+            return has_recovered && !self.has_manual_health();
+        }
+        // System allocations get no verdict outside a deployment.
+        self.is_healthy() || (self.deployment_id.is_empty() && self.job.as_ref().is_some_and(|job| job.job_type.is_system()))
+    }
+
+    /// Whether each check that counts for its health passes; `None` for one that its client has not reported.
+    fn awaited_checks(&self, group: &TaskGroup) -> Vec<Option<bool>> {
+        if group.update.as_ref().and_then(|update| update.health_check).is_some_and(|kind| kind != HealthCheck::Checks) {
+            return Vec::new();
+        }
+        let group_owner = format!("group-{}", group.name);
+        let lasting = group.tasks.iter().filter(|task| task.lifecycle.as_ref().is_none_or(|lifecycle| lifecycle.sidecar));
+        let owners = lasting.map(|task| (task.name.as_str(), task.name.as_str(), &task.services));
+        let mut results = Vec::new();
+        for (task, owner, services) in owners.chain([("", group_owner.as_str(), &group.services)]) {
+            for mut service in services.iter().cloned() {
+                let values = self.service_values.get(task);
+                service.interpolate(|field| values.and_then(|values| values.get(field)).map_or(field, String::as_str).to_owned());
+                for (position, check) in service.checks.iter().enumerate().filter(|(_, check)| check.on_update != "ignore") {
+                    let least = if check.on_update == "ignore_warnings" { CheckStatus::Warning } else { CheckStatus::Passing };
+                    results.push(self.checks.get(&service.check_id(owner, position)).map(|state| state.status >= least));
+                }
+            }
+        }
+        results
     }
 
     /// Whether only an operator sets its health.

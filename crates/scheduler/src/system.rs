@@ -13,7 +13,8 @@ use crate::{
     words,
 };
 use floe_model::{
-    AllocClientStatus, AllocId, Allocation, EvalTrigger, Job, JobType, NodeId, TaskGroup, change::needs_replacement, ids::alloc_name,
+    AllocClientStatus, AllocId, Allocation, EvalTrigger, Job, JobType, NodeId, TaskGroup, alloc::BatchOutcome, change::needs_replacement,
+    ids::alloc_name,
 };
 use floe_state::{ids::IdSource, plan::Stop};
 use rollout::{Rollout, is_suspect};
@@ -170,11 +171,13 @@ impl<'a> Run<'a, '_> {
     fn ended(&mut self, group: &TaskGroup, allocs: &[&'a Allocation]) -> Option<Present<'a>> {
         let newest = allocs.iter().filter(|a| a.next_allocation.is_empty()).max_by_key(|a| (a.create_index, a.id.clone()))?;
         let current = is_current(newest, self.job);
-        let ended = matches!(newest.client_status, AllocClientStatus::Complete | AllocClientStatus::Failed);
         // A sysbatch runs once per node and version. What failed in a system job is tried again when something else calls for a look,
         // not at once: its own restart policy has given up just now.
         let rests = match self.job.job_type {
-            JobType::Sysbatch => ended && !newest.is_server_terminal(),
+            JobType::Sysbatch => match newest.batch_outcome() {
+                Some(outcome) => outcome != BatchOutcome::Interrupted,
+                None => newest.client_status == AllocClientStatus::Failed && !newest.is_server_terminal(),
+            },
             _ => {
                 let follows_failure =
                     matches!(self.request.eval.triggered_by, EvalTrigger::RetryFailedAlloc | EvalTrigger::DeploymentWatcher);

@@ -1,8 +1,9 @@
 //! Whether the `depends_on` blocks of a group are met.
 
-use crate::State;
+use crate::{State, rollout::PRESENT_OUTCOMES};
 use floe_model::{
-    AllocClientStatus, Allocation, Evaluation, Job, JobKey, JobStatus, TaskGroup,
+    AllocClientStatus, AllocDesiredStatus, Allocation, Evaluation, Job, JobKey, JobStatus, TaskGroup,
+    alloc::BatchOutcome,
     dependency::{Condition, Dependency, DependencyStatus},
     deployment::DeploymentStatus,
 };
@@ -87,25 +88,32 @@ impl State {
     }
 
     fn shortfall(&self, job: &Job, group: &TaskGroup, condition: Condition, any_version: bool) -> Option<String> {
-        let (mut present, mut reached, mut failed) = (0, 0, 0);
+        let (mut present, mut reached, mut failed, mut timed_out) = (0, 0, 0, 0);
+        let is_present = self.cluster_version() >= PRESENT_OUTCOMES;
         for alloc in self.allocs_of_job(&job.key()).filter(|a| a.task_group == group.name && a.next_allocation.is_empty()) {
             let counts = (any_version || runs_version(alloc, job)) && !alloc.is_canary();
-            if alloc.is_server_terminal() || (alloc.is_terminal() && !counts) {
+            let outcome = if is_present { alloc.batch_outcome() } else { alloc.ran_successfully().then_some(BatchOutcome::Succeeded) };
+            // It ended before the stop reached it, so the scheduler does not run it again.
+            let ended_first = is_present && alloc.desired_status == AllocDesiredStatus::Stop && outcome == Some(BatchOutcome::Succeeded);
+            if (alloc.is_server_terminal() && !ended_first) || (alloc.is_terminal() && !counts) {
                 continue;
             }
             let is_running = alloc.client_status == AllocClientStatus::Running;
             let has_reached = match condition {
-                Condition::Started => is_running || (job.job_type.is_batch() && alloc.ran_successfully()),
+                Condition::Started => is_running || (job.job_type.is_batch() && outcome.is_some_and(|o| o != BatchOutcome::Interrupted)),
+                Condition::Healthy if is_present => alloc.is_healthy_now(),
                 // System allocations report no health outside a deployment.
                 Condition::Healthy => is_running && (alloc.is_healthy() || (job.job_type.is_system() && alloc.deployment_id.is_empty())),
-                Condition::Complete => alloc.ran_successfully(),
+                Condition::Complete => outcome == Some(BatchOutcome::Succeeded),
             };
             present += 1;
             reached += u32::from(counts && has_reached);
             failed += u32::from(alloc.client_status == AllocClientStatus::Failed);
+            timed_out += u32::from(outcome == Some(BatchOutcome::TimedOut));
         }
         let wanted = if job.job_type.is_system() { group.count().max(present) } else { group.count() };
-        let failures = if failed > 0 { format!(", {failed} failed") } else { String::new() };
+        let note = |count: u32, what: &str| if count > 0 { format!(", {count} {what}") } else { String::new() };
+        let failures = note(failed, "failed") + &note(timed_out, "exceeded max_run_duration");
         (reached < wanted).then(|| format!("group {:?}: {reached} of {wanted} {condition}{failures}", group.name))
     }
 }

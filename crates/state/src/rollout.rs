@@ -1,11 +1,18 @@
 //! Operator commands on deployments, job versions and evaluations.
 
 use crate::State;
-use floe_model::{AllocClientStatus, AllocId, Allocation, DeploymentId, EvalId, Evaluation, JobKey, deployment::DeploymentState};
+use floe_model::{
+    AllocClientStatus, AllocId, Allocation, DeploymentId, EvalId, Evaluation, Job, JobKey,
+    deployment::{DeploymentState, DeploymentStatus},
+};
 use serde::{Deserialize, Serialize};
 
 /// The cluster version that adds these commands, canaries, rollbacks, start-first replacement and `depends_on`.
 pub const ROLLOUTS: u32 = 13;
+/// The cluster version from which submitting a service job again retries its failed deployment, and an update that cannot be placed has a deadline.
+pub const DEPLOYMENT_RETRIES: u32 = 14;
+/// The cluster version from which `depends_on` uses the target's present health, and interrupted or timed-out batch work does not count as done.
+pub const PRESENT_OUTCOMES: u32 = 14;
 /// The most tagged versions of one job.
 pub const MAX_VERSION_TAGS: usize = 1_000;
 
@@ -108,6 +115,14 @@ pub enum RolloutRefusal {
 }
 
 impl State {
+    /// Whether the job's latest deployment is of this version and has failed.
+    pub(crate) fn has_failed_deployment(&self, job: &Job) -> bool {
+        self.latest_deployment(&job.key()).is_some_and(|deployment| {
+            deployment.status == DeploymentStatus::Failed
+                && (deployment.job_create_index, deployment.job_version) == (job.create_index, job.version)
+        })
+    }
+
     /// How many canaries of a deployment's group are running and healthy.
     pub fn healthy_canaries(&self, group: &DeploymentState) -> i64 {
         group.placed_canaries.iter().filter_map(|id| self.alloc(id)).map(|alloc| i64::from(alloc.is_available())).sum()

@@ -30,7 +30,7 @@
 //! | the servers stop it, or the agent ends | the reason | complete, unless a task had failed |
 //! | its leader ended | Leader Task Dead | complete, or failed with the leader |
 //! | a task failed for good | Sibling Task Failed | failed |
-//! | it ran for `max_run_duration` | Not Restarting | failed |
+//! | it ran for `max_run_duration` | Not Restarting | complete |
 //! | it takes more of the disk than its `ephemeral_disk` | Disk Resources Exceeded | failed |
 //! | its node had no servers for `stop_on_client_after` | Not Restarting | failed |
 //! | nothing is left but sidecars | Main Tasks Dead | complete |
@@ -51,7 +51,7 @@ use crate::{
 use end::{Cause, End};
 use floe_model::{
     AllocClientStatus, Allocation, Nanos, TaskEvent, TaskState, Timestamp,
-    alloc::{AllocDeploymentStatus, TaskPhase, event},
+    alloc::{AllocDeploymentStatus, INTERRUPTED, TIMED_OUT, TaskPhase, event},
     service::CheckStates,
 };
 use health::{Sight, Watch};
@@ -256,6 +256,7 @@ pub struct AllocMachine {
     order: Order,
     end: Option<End>,
     shutdown_delay: Nanos,
+    is_batch: bool,
     max_run: Option<Nanos>,
     /// When its first task started.
     began: Option<Timestamp>,
@@ -277,6 +278,7 @@ impl AllocMachine {
             end: None,
             shutdown_delay: group.and_then(|g| g.shutdown_delay).unwrap_or_default(),
             max_run: group.and_then(|g| g.max_run_duration).filter(|m| *m > Nanos::ZERO),
+            is_batch: alloc.job.as_ref().is_some_and(|job| job.job_type.is_batch()),
             began: None,
             watch: Watch::over(alloc, now),
             checks: Checks::of(group),
@@ -362,10 +364,22 @@ impl AllocMachine {
             }
             return (AllocClientStatus::Pending, stopping.unwrap_or_else(|| "No tasks have started".to_owned()));
         }
-        match self.failure() {
-            Some(words) => (AllocClientStatus::Failed, words),
-            None => (AllocClientStatus::Complete, "All tasks have completed".to_owned()),
+        if any(|t| t.state().events.iter().any(|e| e.details.contains_key(events::TIMEOUT_DETAIL))) {
+            return (AllocClientStatus::Complete, TIMED_OUT.to_owned());
         }
+        match (self.failure(), self.end.as_ref().map(|end| &end.cause)) {
+            (Some(words), _) => (AllocClientStatus::Failed, words),
+            (None, Some(Cause::Stopped(why))) if self.is_batch && self.is_work_killed() => {
+                (AllocClientStatus::Complete, format!("{INTERRUPTED}: {why}"))
+            }
+            (None, _) => (AllocClientStatus::Complete, "All tasks have completed".to_owned()),
+        }
+    }
+
+    /// Whether a main task was killed, other than for the end of the group's leader. After a restart of the agent, only the events tell.
+    fn is_work_killed(&self) -> bool {
+        let has = |task: &TaskMachine, kind: &str| task.state().events.iter().any(|e| e.event_type == kind);
+        self.order.work(&self.tasks).any(|(_, task)| has(task, event::KILLED) && !has(task, event::LEADER_DEAD))
     }
 
     /// What failed first, and why.

@@ -178,9 +178,13 @@ pub fn skipping_shutdown_delay(now: Timestamp) -> TaskEvent {
     base(event::SKIPPING_SHUTDOWN_DELAY, now, "Skipping shutdown_delay as requested".to_owned())
 }
 
-/// The allocation ran for as long as it may; the task fails.
+/// Marks the event of [`ran_too_long`].
+pub(crate) const TIMEOUT_DETAIL: &str = "max_run_duration";
+
+/// The allocation ran for as long as it may. The task does not fail, because the work would then be rescheduled.
 pub fn ran_too_long(now: Timestamp, most: Nanos) -> TaskEvent {
-    TaskEvent { fails_task: true, ..base(event::NOT_RESTARTING, now, format!("The group ran longer than its max_run_duration of {most}")) }
+    let details = [(TIMEOUT_DETAIL.to_owned(), most.to_string())].into();
+    TaskEvent { details, ..base(event::NOT_RESTARTING, now, format!("The group ran longer than its max_run_duration of {most}")) }
 }
 
 /// The node was without servers for as long as the job allows; the task fails, so that it is replaced.

@@ -11,7 +11,7 @@ use floe_api::{
     client::escape,
     types::{JobDispatchRequest, JobDispatchResponse, JobListStub},
 };
-use floe_model::{AllocClientStatus, AllocDesiredStatus, Job, JobStatus, Nanos, Timestamp, child_job::MAX_PAYLOAD_BYTES};
+use floe_model::{Job, JobStatus, Nanos, Timestamp, child_job::MAX_PAYLOAD_BYTES};
 use std::{io::Read, path::Path, process::ExitCode};
 
 /// The exit code when the child was created but did not start or succeed.
@@ -80,8 +80,7 @@ async fn wait_for_end(client: &ApiClient, id: &str) -> anyhow::Result<bool> {
         job = client.get_after(&format!("/v1/job/{}", escape(id)), &[], job.modify_index, Nanos::from_secs(20)).await?.value;
     }
     let allocs = client.job_allocations(id, 0, Nanos::ZERO).await?.value;
-    let mut last = allocs.iter().filter(|alloc| alloc.next_allocation.is_empty() && alloc.desired_status != AllocDesiredStatus::Evict);
-    Ok(!job.stop && last.all(|alloc| alloc.client_status == AllocClientStatus::Complete))
+    Ok(super::work::has_succeeded(&job, &allocs))
 }
 
 /// Describes how a periodic or parameterized job is launched.

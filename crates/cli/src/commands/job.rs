@@ -3,7 +3,7 @@
 use super::{
     client, monitor,
     monitor::{Came, Monitor},
-    reasons, resolve, source, wait,
+    reasons, resolve, source, wait, work,
 };
 use crate::{
     args::{Global, JobFileArgs, JobInspectArgs, JobRunArgs, JobStatusArgs, JobStopArgs},
@@ -132,7 +132,7 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
     if job.is_template() {
         return super::batch::show_parent(client, &job, args.verbose).await;
     }
-    summary(&client.job_summary(&id).await?);
+    summary(&client.job_summary(&id).await?, &allocs);
     let evals = client.job_evaluations(&id).await?;
     if args.evals {
         evaluations(&evals, args.verbose);
@@ -200,12 +200,17 @@ fn head(job: &Job) {
     }
 }
 
-fn summary(summary: &JobSummary) {
+/// The API counts interrupted batch allocations as complete. Here they get a column of their own, if there are any.
+fn summary(summary: &JobSummary, allocs: &[AllocationListStub]) {
     output::title("Summary");
-    let mut rows = vec![row(&["Task Group", "Queued", "Starting", "Running", "Failed", "Complete", "Lost", "Unknown"])];
+    let mut rows = vec![row(&["Task Group", "Queued", "Starting", "Running", "Failed", "Complete", "Lost", "Unknown", "Interrupted"])];
     for (group, s) in &summary.summary {
-        let counts = [s.queued, s.starting, s.running, s.failed, s.complete, s.lost, s.unknown];
+        let interrupted: i64 = allocs.iter().map(|a| i64::from(a.task_group == *group && work::is_interrupted(a))).sum();
+        let counts = [s.queued, s.starting, s.running, s.failed, (s.complete - interrupted).max(0), s.lost, s.unknown, interrupted];
         rows.push(std::iter::once(group.clone()).chain(counts.iter().map(i64::to_string)).collect());
+    }
+    if !allocs.iter().any(work::is_interrupted) {
+        rows.iter_mut().for_each(|cells| _ = cells.pop());
     }
     output::line(columns(&rows));
 }
@@ -267,7 +272,7 @@ pub(super) fn allocations(mut allocs: Vec<AllocationListStub>, verbose: bool) {
             a.task_group.clone(),
             format!("{}{}", a.job_version, if a.deployment_status.as_ref().is_some_and(|s| s.canary) { " (canary)" } else { "" }),
             a.desired_status.to_string(),
-            output::status(a.client_status.as_str()),
+            output::status(if work::is_interrupted(a) { "interrupted" } else { a.client_status.as_str() }),
             output::ago(a.create_time, now),
             output::ago(a.modify_time, now),
         ]);

@@ -40,6 +40,7 @@ mod var;
 mod var_lock;
 mod versions;
 mod volume;
+mod work;
 
 use crate::args::{
     AllocCommand, AutopilotCommand, CaCommand, Cli, Command, ConfigCommand, Global, JobCommand, NodeCommand, OperatorCommand, RaftCommand,

@@ -1,5 +1,6 @@
 //! Watching a job come up: its evaluation, its allocations, its deployment.
 
+use super::work;
 use crate::output::{self, Progress};
 use floe_api::{ApiClient, types::AllocationListStub};
 use floe_model::{
@@ -185,6 +186,13 @@ impl<'a> Monitor<'a> {
             self.progress.failed(&format!("allocation {} failed: {}", self.id(failed.id.as_str()), failed.client_description));
             return Some(Came::Short);
         }
+        for alloc in work::last_attempts(wanted.iter().map(|alloc| **alloc)) {
+            let is_lost = alloc.job_type.is_batch() && alloc.client_status == AllocClientStatus::Lost;
+            if let Some(why) = work::why_unfinished(alloc).or_else(|| is_lost.then(|| alloc.desired_description.clone())) {
+                self.progress.failed(&format!("allocation {} did not finish: {why}", self.id(alloc.id.as_str())));
+                return Some(Came::Short);
+            }
+        }
         self.progress.waiting("waiting for allocations to start");
         wanted.iter().all(|a| a.client_status != AllocClientStatus::Pending).then_some(Came::Up)
     }
@@ -199,6 +207,8 @@ impl<'a> Monitor<'a> {
             news.push((true, format!("placed: allocation {id} ({}) on node {}", alloc.name, alloc.node_name)));
         }
         for (task, state) in &alloc.task_states {
+            // A task may exit with 0 because it was told to stop.
+            let stopped_at = state.events.iter().find(|e| e.event_type == event::KILLING).map_or(i64::MAX, |e| e.time);
             for happened in &state.events {
                 let key = format!("{task} {} {}", happened.event_type, happened.time);
                 let (well, words) = match happened.event_type.as_str() {
@@ -206,7 +216,7 @@ impl<'a> Monitor<'a> {
                     event::TASK_SETUP => (true, format!("ready: {} (task {task:?} of {id})", happened.display_message.to_lowercase())),
                     // The root file system is made together with the process, so both are said at once.
                     event::STARTED => (true, format!("started: task {task:?} of {id}, in its own root file system")),
-                    event::TERMINATED if happened.exit_code == 0 && happened.signal == 0 => {
+                    event::TERMINATED if happened.exit_code == 0 && happened.signal == 0 && happened.time < stopped_at => {
                         (true, format!("ended: task {task:?} of {id}, successfully"))
                     }
                     event::DRIVER | event::DOWNLOADING_ARTIFACTS | event::FETCHED => {

@@ -19,6 +19,9 @@ pub(super) fn show(allocs: &[AllocationListStub], verbose: bool) {
 
 /// Task, restarts and reason of what is not well with an allocation.
 fn reasons(alloc: &AllocationListStub) -> Vec<[String; 3]> {
+    if let Some(why) = super::work::why_unfinished(alloc) {
+        return vec![["-".to_owned(), "-".to_owned(), why]];
+    }
     let ended_badly = matches!(alloc.client_status, AllocClientStatus::Failed | AllocClientStatus::Lost);
     if !ended_badly && (alloc.desired_status != AllocDesiredStatus::Run || alloc.client_status == AllocClientStatus::Complete) {
         return Vec::new();

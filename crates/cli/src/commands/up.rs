@@ -175,8 +175,15 @@ async fn until_over(client: &ApiClient, job: &str, job_type: JobType) -> anyhow:
     loop {
         let answer = client.job_allocations(job, index, LOOK).await?;
         if monitor::is_over(job_type, &answer.value) {
-            let well = answer.value.iter().all(|a| a.client_status == floe_model::AllocClientStatus::Complete);
-            return Ok(if well { ExitCode::SUCCESS } else { ExitCode::from(2) });
+            let has_succeeded = |a: &&_| super::work::outcome(a) == Some(floe_model::alloc::BatchOutcome::Succeeded);
+            if !super::work::last_attempts(&answer.value).iter().all(has_succeeded) {
+                return Ok(ExitCode::from(2));
+            }
+            // Groups that depend on the finished ones may have yet to start.
+            let job = client.job(job).await?;
+            if job.status == floe_model::JobStatus::Dead && super::work::has_succeeded(&job, &answer.value) {
+                return Ok(ExitCode::SUCCESS);
+            }
         }
         index = answer.index;
     }

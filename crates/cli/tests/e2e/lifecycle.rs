@@ -251,9 +251,9 @@ fn delays_pass_before_the_signal_and_a_run_has_its_longest_time() {
         assert!(passed >= 100_000_000, "{full:#}");
 
         let job = batch("b", &format!("{SAYS}{STAYS}")).group(|g| g["MaxRunDuration"] = json!(seconds(1)));
-        let alloc = until(&agent, &job, "failed");
+        let alloc = until(&agent, &job, "complete");
         let full = agent.api().alloc(&alloc);
-        assert!(text(&full["ClientDescription"]).contains("max_run_duration of 1s"), "{}", full["ClientDescription"]);
+        assert!(text(&full["ClientDescription"]).contains("exceeded max_run_duration"), "{}", full["ClientDescription"]);
         assert_eq!(order(&agent, &alloc), ["t up", "t down"]);
     });
 }

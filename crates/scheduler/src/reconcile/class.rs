@@ -7,6 +7,7 @@ use super::{
 use crate::words;
 use floe_model::{
     AllocClientStatus, Allocation, JobType, Nanos, NodeStatus, Timestamp,
+    alloc::BatchOutcome,
     disconnect::{Policy, Replace},
 };
 
@@ -38,7 +39,7 @@ pub(super) fn classify(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
     let waits = !alloc.followup_eval_id.is_empty() && (current || !inputs.may_update() && !was_restarted(inputs, alloc));
     match alloc.client_status {
         _ if alloc.desired_status == floe_model::AllocDesiredStatus::Evict => Class::Gone,
-        AllocClientStatus::Complete if is_batch => Class::Done,
+        AllocClientStatus::Complete if is_batch && alloc.batch_outcome() != Some(BatchOutcome::Interrupted) => Class::Done,
         AllocClientStatus::Complete | AllocClientStatus::Lost => Class::Gone,
         AllocClientStatus::Failed if alloc.is_server_terminal() && !waits => Class::Gone,
         AllocClientStatus::Failed => classify_failed(inputs, alloc),

@@ -32,8 +32,10 @@ impl Writer<'_> {
                 alloc = self.reconcile_reported(alloc);
                 reconnected.insert(key.clone(), old.node_id.clone());
             }
-            let is_failed =
-                alloc.client_status == AllocClientStatus::Failed || self.ended_unseen(&old, &alloc) || self.is_ended_service(&alloc);
+            let is_failed = alloc.client_status == AllocClientStatus::Failed
+                || self.ended_unseen(&old, &alloc)
+                || self.is_ended_service(&alloc)
+                || self.is_unfinished_batch(&alloc);
             if is_failed && !alloc.is_server_terminal() {
                 ended_badly.insert(key.clone());
             }
@@ -66,6 +68,12 @@ impl Writer<'_> {
     fn is_ended_service(&self, alloc: &Allocation) -> bool {
         let is_service = alloc.job.as_ref().is_some_and(|job| job.job_type == floe_model::JobType::Service);
         self.has_rollouts() && is_service && alloc.client_status.is_terminal()
+    }
+
+    /// Interrupted work is placed again, and a timeout ends the groups that depend on the work. Both need an evaluation.
+    fn is_unfinished_batch(&self, alloc: &Allocation) -> bool {
+        self.state.cluster_version() >= crate::rollout::PRESENT_OUTCOMES
+            && alloc.batch_outcome().is_some_and(|outcome| outcome != floe_model::alloc::BatchOutcome::Succeeded)
     }
 
     fn merge_update(&self, old: &Arc<Allocation>, update: &AllocUpdate) -> Allocation {

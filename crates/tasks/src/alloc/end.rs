@@ -30,10 +30,9 @@ impl Cause {
     }
     fn event(&self, now: Timestamp) -> Option<TaskEvent> {
         match self {
-            Cause::Stopped(_) => None,
+            Cause::Stopped(_) | Cause::TooLong(_) => None,
             Cause::LeaderDead(leader) => Some(events::leader_dead(now, leader)),
             Cause::Failed(task) => Some(events::sibling_failed(now, task)),
-            Cause::TooLong(most) => Some(events::ran_too_long(now, *most)),
             Cause::DiskExceeded { used_mb, size_mb } => Some(events::disk_exceeded(now, *used_mb, *size_mb)),
             Cause::CutOff(after) => Some(events::cut_off(now, *after)),
             Cause::WorkOver => Some(events::main_dead(now)),
@@ -76,6 +75,11 @@ impl AllocMachine {
     /// The first cause stays.
     pub(super) fn begin_end(&mut self, cause: Cause, now: Timestamp) {
         if self.end.is_none() {
+            if let Cause::TooLong(most) = cause {
+                // Recorded before any shutdown delay, so that the outcome survives a restart of the agent.
+                let unfinished = self.tasks.iter_mut().filter(|(name, task)| !task.is_dead() && !self.order.is_poststop(name));
+                unfinished.for_each(|(_, task)| task.note(events::ran_too_long(now, most)));
+            }
             let serves = self.order.is_work_running(&self.tasks);
             let delay = if serves { self.shutdown_delay } else { Nanos::ZERO };
             self.end = Some(End { cause, from: now.plus(delay) });

@@ -315,7 +315,7 @@ fn nobody_waits_for_shutdown_delays_once_that_is_said() {
 }
 
 #[test]
-fn a_group_that_runs_for_too_long_fails() {
+fn a_group_that_runs_for_too_long_is_complete_and_names_the_limit() {
     let tasks = vec![task("work", None, 3), task("bye", STOP, 0)];
     let group = || TaskGroup { tasks: tasks.clone(), max_run_duration: Some(Nanos::from_secs(30)), ..TaskGroup::default() };
     let mut life = Life::of(&with_group(JobType::Batch, group()));
@@ -332,8 +332,26 @@ fn a_group_that_runs_for_too_long_fails() {
     assert_eq!(life.exited("work", 0), "start bye");
     life.started("bye");
     life.exited("bye", 0);
-    let why = "Failed tasks: work (The group ran longer than its max_run_duration of 30s)";
-    assert_eq!(life.machine.status(), (AllocClientStatus::Failed, why.to_owned()));
+    assert_eq!(life.machine.status(), (AllocClientStatus::Complete, "allocation exceeded max_run_duration".to_owned()));
+}
+
+#[test]
+fn a_stopped_batch_group_reports_whether_its_work_was_done() {
+    for (is_done, description) in [(false, "Tasks were interrupted: the agent stops"), (true, "All tasks have completed")] {
+        let mut life = Life::of(&alloc(JobType::Batch, vec![task("work", None, 3), task("bye", STOP, 0)]));
+        life.prepared();
+        life.started("work");
+        if is_done {
+            life.exited("work", 0);
+        }
+        life.machine.handle(Input::Stop { reason: "the agent stops".to_owned() }, at(life.now), 0);
+        if !is_done {
+            life.exited("work", 0);
+        }
+        life.started("bye");
+        life.exited("bye", 0);
+        assert_eq!(life.machine.status(), (AllocClientStatus::Complete, description.to_owned()));
+    }
 }
 
 #[test]

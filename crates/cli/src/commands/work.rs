@@ -1,0 +1,46 @@
+//! Whether the work of a batch job was done. An allocation that was stopped early has the status `complete` too.
+
+use floe_api::types::AllocationListStub;
+use floe_model::{AllocClientStatus, AllocDesiredStatus, Job, alloc::BatchOutcome};
+use std::collections::BTreeMap;
+
+/// `None` unless it is a `complete` allocation of a batch or sysbatch job.
+pub(super) fn outcome(alloc: &AllocationListStub) -> Option<BatchOutcome> {
+    (alloc.job_type.is_batch() && alloc.client_status == AllocClientStatus::Complete)
+        .then(|| BatchOutcome::of(alloc.desired_status, &alloc.client_description, &alloc.task_states))
+}
+
+/// Whether it is a batch allocation that was stopped before its tasks ended.
+pub(super) fn is_interrupted(alloc: &AllocationListStub) -> bool {
+    outcome(alloc) == Some(BatchOutcome::Interrupted)
+}
+
+/// Why a `complete` allocation did not finish its work.
+pub(super) fn why_unfinished(alloc: &AllocationListStub) -> Option<String> {
+    match outcome(alloc)? {
+        BatchOutcome::Succeeded => None,
+        BatchOutcome::Interrupted if alloc.desired_status != AllocDesiredStatus::Run => {
+            Some(format!("interrupted: {}", alloc.desired_description))
+        }
+        BatchOutcome::Interrupted | BatchOutcome::TimedOut => Some(alloc.client_description.clone()),
+    }
+}
+
+/// The last attempt at each unit of work: one per allocation name, and per node in a sysbatch job.
+pub(super) fn last_attempts<'a>(allocs: impl IntoIterator<Item = &'a AllocationListStub>) -> Vec<&'a AllocationListStub> {
+    let mut open: Vec<_> = allocs.into_iter().filter(|alloc| alloc.next_allocation.is_empty()).collect();
+    open.sort_by_key(|alloc| alloc.create_index);
+    let last: BTreeMap<_, _> = open.into_iter().map(|a| ((&a.name, a.job_type.is_system().then_some(&a.node_id)), a)).collect();
+    last.into_values().collect()
+}
+
+/// Whether all the work of a dead batch or sysbatch job ran to its end.
+pub(super) fn has_succeeded(job: &Job, allocs: &[AllocationListStub]) -> bool {
+    let attempts = last_attempts(allocs);
+    let is_done = |group: &floe_model::TaskGroup| {
+        let own = || attempts.iter().filter(|alloc| alloc.task_group == group.name);
+        let wanted = if job.job_type.is_system() { own().count() } else { group.count() as usize };
+        own().filter(|alloc| outcome(alloc) == Some(BatchOutcome::Succeeded)).count() >= wanted
+    };
+    !job.stop && job.task_groups.iter().all(is_done)
+}
