@@ -73,7 +73,10 @@ fn turns(view: &State, key: &JobKey, name: &str, now: Timestamp) -> Vec<AllocId>
     let live: Vec<&Arc<Allocation>> =
         view.allocs_of_job(key).filter(|a| a.task_group == name && !a.is_terminal() && !is_marked(a)).collect();
     let serving = live.iter().filter(|a| !a.is_canary() && serves(a, patience, now)).map(|a| &a.name).collect::<BTreeSet<_>>().len();
-    let mut room = serving.saturating_sub(wanted(group).saturating_sub(parallel));
+    // A lower count does not apply until its version's canaries are promoted.
+    let present = view.allocs_of_job(key).filter(|a| a.task_group == name && !a.is_terminal() && !a.is_canary());
+    let wanted = wanted(group).max(present.map(|a| &a.name).collect::<BTreeSet<_>>().len());
+    let mut room = serving.saturating_sub(wanted.saturating_sub(parallel));
     let drains = |a: &&&Arc<Allocation>| view.node(&a.node_id).is_some_and(|node| node.drain);
     let mut may_go = Vec::new();
     for alloc in live.iter().filter(drains) {

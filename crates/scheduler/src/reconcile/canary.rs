@@ -3,11 +3,12 @@
 use super::{
     Inputs, Needs, Slots,
     class::{Class, classify},
+    fallback::earlier_version,
     is_current,
     rollout::Standing,
     updates,
 };
-use floe_model::{AllocClientStatus, Allocation, Job, Nanos};
+use floe_model::{Allocation, Nanos};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -41,29 +42,12 @@ pub(super) fn desired(inputs: &Inputs<'_>, allocs: &[&Arc<Allocation>], stays: &
             let is_abandoned = |a: &Allocation| !a.is_available() && serving.get(&a.name).is_some_and(|index| *index < a.create_index);
             let live = allocs.iter().filter(|a| !a.is_terminal() && !is_abandoned(a));
             let mut outdated = live.filter(|a| earlier_version(a, inputs.job).is_some() && !updated.contains(&a.name));
-            outdated.any(|alloc| updates::change(inputs, alloc, &mut known).or_else(|| stays(alloc)).is_some())
+            // Once the group is complete, the rest is only left over from a higher count.
+            updated.len() < inputs.group.count() as usize
+                && outdated.any(|alloc| updates::change(inputs, alloc, &mut known).or_else(|| stays(alloc)).is_some())
         }
     };
     if is_needed { count } else { 0 }
-}
-
-fn earlier_version<'a>(alloc: &'a Allocation, job: &Job) -> Option<&'a Arc<Job>> {
-    alloc.job.as_ref().filter(|old| old.create_index == job.create_index && old.version != job.version)
-}
-
-/// The version that replaces failed, lost and drained allocations while the current one is held back or has failed beside them.
-pub(super) fn fallback<'a>(inputs: &Inputs<'a>, allocs: &[&'a Arc<Allocation>]) -> Option<&'a Arc<Job>> {
-    if !inputs.is_held && inputs.standing.failed().is_none() {
-        return None;
-    }
-    let awaits_replacement = |a: &Allocation| {
-        !a.followup_eval_id.is_empty() || a.client_status == AllocClientStatus::Lost || !a.preempted_by_allocation.is_empty()
-    };
-    let is_stable = |job: &Job| inputs.view.job_version(&job.key(), job.version).is_some_and(|stored| stored.stable);
-    let open = allocs.iter().copied().filter(|a| a.next_allocation.is_empty() && (!a.is_server_terminal() || awaits_replacement(a)));
-    let versions = open.filter_map(|alloc| Some((alloc, earlier_version(alloc, inputs.job)?)));
-    let (_, job) = versions.max_by_key(|(alloc, job)| (!alloc.is_terminal(), is_stable(job), job.version))?;
-    (inputs.is_held || inputs.group.starts_before(job.group(&inputs.group.name)?, false)).then_some(job)
 }
 
 /// Stops the canaries of other and failed deployments, and finds those to place.

@@ -3,7 +3,7 @@
 //! | an allocation is | when | then |
 //! |---|---|---|
 //! | gone | it is over and needs no successor (or has one) | its index is free |
-//! | done | a batch ended well under the present version | it keeps its index, nothing is placed |
+//! | done | a batch ran to its end, or to its `max_run_duration`, under the present version | it keeps its index, nothing is placed |
 //! | live | it runs or will run on a node that answers | kept, updated in place or replaced |
 //! | moving | a user (or a drain) wants it elsewhere | stopped and placed again |
 //! | lost | its node is down or gone | stopped as lost and placed again |
@@ -14,6 +14,7 @@
 
 mod canary;
 mod class;
+mod fallback;
 mod names;
 mod overlap;
 pub(crate) mod retry;
@@ -145,7 +146,8 @@ pub(crate) fn reconcile<'a>(
     let has_rollouts = has_rollouts(inputs.view, inputs.job);
     needs.desired_canaries = if has_rollouts { canary::desired(inputs, &allocs, stays) } else { 0 };
     let inputs = &Inputs { is_held: inputs.is_held || needs.desired_canaries > 0, ..*inputs };
-    needs.fallback = canary::fallback(inputs, &allocs).filter(|_| has_rollouts);
+    needs.fallback = fallback::version(inputs, &allocs).filter(|_| has_rollouts);
+    let count = fallback::count(inputs, needs.fallback);
     let mut orphans: BTreeMap<u32, &Allocation> = BTreeMap::new();
     let mut slots = Slots::default();
     let mut vacant: Vec<&Allocation> = Vec::new();
@@ -171,12 +173,12 @@ pub(crate) fn reconcile<'a>(
     if has_rollouts {
         overlap::resolve(inputs, &mut slots, &mut needs);
     }
-    remove_surplus(inputs, &mut slots, &mut needs);
+    remove_surplus(inputs, count, &mut slots, &mut needs);
     overlap::trim(&slots, &mut needs);
     needs.lost.sort_by_key(|(a, _)| (a.index(), a.id.clone()));
     vacant.extend(needs.lost.iter().map(|(a, _)| *a).filter(|a| a.next_allocation.is_empty()));
     vacant.sort_by_key(|a| (a.index(), a.id.clone()));
-    fill(inputs, &slots, &vacant, orphans, &mut needs);
+    fill(inputs, count, &slots, (&vacant, orphans), &mut needs);
     canary::plan(inputs, &canaries, &mut slots, &mut needs);
     updates::plan(inputs, slots, stays, &mut needs);
     if inputs.is_held && needs.fallback.is_none() && (inputs.waits_for_dependency || !inputs.standing.may_go_on()) {
@@ -210,11 +212,17 @@ fn superseded<'a>(allocs: &[&'a Arc<Allocation>]) -> BTreeSet<&'a AllocId> {
     waiting.iter().filter(is_older).map(|a| &a.id).collect()
 }
 
-/// Remembers allocations that were lost and found no successor yet, so that the one that comes carries their history.
+/// Whether the allocation was lost, preempted or migrated away, so that it needs a successor although it did not fail.
+fn is_displaced(alloc: &Allocation) -> bool {
+    alloc.client_status == floe_model::AllocClientStatus::Lost
+        || !alloc.preempted_by_allocation.is_empty()
+        || (alloc.is_server_terminal() && alloc.desired_description == crate::words::MOVED)
+}
+
+/// Remembers allocations that were displaced and found no successor yet, so that the one that comes carries their history.
 fn note_orphan<'a>(orphans: &mut BTreeMap<u32, &'a Allocation>, alloc: &'a Allocation, job: &Job) {
     let of_job = alloc.job.as_ref().is_some_and(|j| j.create_index == job.create_index);
-    let is_lost = alloc.client_status == floe_model::AllocClientStatus::Lost;
-    if let Some(index) = alloc.index().filter(|_| is_lost && of_job && alloc.next_allocation.is_empty()) {
+    if let Some(index) = alloc.index().filter(|_| is_displaced(alloc) && of_job && alloc.next_allocation.is_empty()) {
         let newest = orphans.entry(index).or_insert(alloc);
         if alloc.create_index > newest.create_index {
             *newest = alloc;
@@ -222,15 +230,15 @@ fn note_orphan<'a>(orphans: &mut BTreeMap<u32, &'a Allocation>, alloc: &'a Alloc
     }
 }
 
-/// Takes out as many as are too many: those that do not run first, then the highest indexes.
-fn remove_surplus<'a>(inputs: &Inputs<'a>, slots: &mut Slots<'a>, needs: &mut Needs<'a>) {
-    let surplus = slots.len().saturating_sub(inputs.group.count() as usize);
+/// Takes out as many as are too many: those that do not run first, then those of earlier versions, then the highest indexes.
+fn remove_surplus<'a>(inputs: &Inputs<'a>, count: u32, slots: &mut Slots<'a>, needs: &mut Needs<'a>) {
+    let surplus = slots.len().saturating_sub(count as usize);
     if surplus == 0 {
         return;
     }
     let is_done = |a: &Allocation| inputs.job.job_type == JobType::Batch && a.ran_successfully();
     let mut order: Vec<&Allocation> = slots.iter().filter(|a| !is_done(a)).collect();
-    order.sort_by_key(|a| (class::worth(a), std::cmp::Reverse(a.index()), a.id.clone()));
+    order.sort_by_key(|a| (class::worth(a), is_current(a, inputs.job), std::cmp::Reverse(a.index()), a.id.clone()));
     order.truncate(surplus);
     slots.remove(&order.iter().map(|a| &a.id).collect());
     // One that waits for its successor is stopped already.
@@ -240,15 +248,15 @@ fn remove_surplus<'a>(inputs: &Inputs<'a>, slots: &mut Slots<'a>, needs: &mut Ne
 /// Finds indexes for what is missing: successors of the lost and disconnected (`vacant`) first, then new ones.
 fn fill<'a>(
     inputs: &Inputs<'a>,
+    count: u32,
     slots: &Slots<'a>,
-    vacant: &[&'a Allocation],
-    mut orphans: BTreeMap<u32, &'a Allocation>,
+    (vacant, mut orphans): (&[&'a Allocation], BTreeMap<u32, &'a Allocation>),
     needs: &mut Needs<'a>,
 ) {
-    let count = inputs.group.count();
     let mut missing = (count as usize).saturating_sub(slots.len());
     let mut names = Names::new(slots.iter().filter_map(Allocation::index));
-    let may_grow = (inputs.standing.may_go_on() || needs.fallback.is_some()) && !inputs.waits_for_dependency;
+    let may_grow =
+        (inputs.standing.may_go_on() || (needs.fallback.is_some() && fallback::may_fill(inputs))) && !inputs.waits_for_dependency;
     for alloc in vacant.iter().take(missing) {
         needs.place.push((names.take(alloc.index(), count), Some(alloc)));
     }

@@ -1,7 +1,10 @@
 //! What a new version of the job means for allocations that run an older one.
 
 use super::{Inputs, Needs, Slots, is_current, rollout};
-use floe_model::{Allocation, change::needs_replacement};
+use floe_model::{
+    Allocation,
+    change::{needs_replacement, spec_changed},
+};
 use std::collections::BTreeMap;
 
 /// Sorts what holds an index into what stays, what is changed in place and what is replaced (as many as may be now).
@@ -18,6 +21,8 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, slots: Slots<'a>, stays: &mut dyn Fn
             needs.held_back += 1;
         } else if let Some(why) = change(inputs, alloc, &mut known).or_else(|| stays(alloc)) {
             replace.push((*alloc, why));
+        } else if is_retried(inputs, alloc) {
+            replace.push((*alloc, "it did not become healthy".to_owned()));
         } else {
             needs.in_place.push(alloc);
         }
@@ -29,7 +34,8 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, slots: Slots<'a>, stays: &mut dyn Fn
             replace.push((*alloc, "it failed under an older version".to_owned()));
         }
     }
-    replace.sort_by_key(|(a, _)| (a.index(), a.id.clone()));
+    // Broken allocations go first, so that a second bad version takes down no further instance.
+    replace.sort_by_key(|(a, _)| (!a.is_terminal() && !a.is_unhealthy(), a.index(), a.id.clone()));
     needs.held_back += replace.len().saturating_sub(room) as u64;
     replace.truncate(room);
     needs.replace = replace;
@@ -38,6 +44,11 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, slots: Slots<'a>, stays: &mut dyn Fn
     needs.moving = slots.moving;
     needs.failed_now = slots.failed_now;
     needs.failed_later = slots.failed_later;
+}
+
+/// Whether the job was submitted again, unchanged, after this allocation failed to become healthy. An update in place would leave it as it is.
+fn is_retried(inputs: &Inputs<'_>, alloc: &Allocation) -> bool {
+    alloc.is_unhealthy() && !alloc.is_healthy_now() && alloc.job.as_ref().is_some_and(|old| !spec_changed(old, inputs.job))
 }
 
 /// Whether the allocation belongs to an earlier deployment of its version, such as one that a restore cancelled. The active one needs it to finish.

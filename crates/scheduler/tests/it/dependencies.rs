@@ -1,19 +1,22 @@
 //! `depends_on` between groups and jobs.
 
 use crate::{
+    failed_updates::at_version,
     rollouts::{heal, latest, submit, tick, versions, with},
-    support::{World, changed, job, key, service},
+    support::{World, changed, job, key, node, service},
 };
 use floe_control::garbage::{self, Thresholds};
 use floe_model::{
     AllocClientStatus::{Complete, Failed, Running},
     Job, JobStatus, JobType, NodeStatus, TaskGroup,
     deployment::DeploymentStatus,
+    service::{CheckState, CheckStatus, needs::SERVICE_HEALTH},
 };
+use floe_state::{Command, command::AllocUpdate};
 use serde_json::json;
 
 /// Group `g` depends on its copy `first`.
-fn stages(base: &Job) -> Job {
+pub(crate) fn stages(base: &Job) -> Job {
     let mut job = with(base, json!({"DependsOn": [{"Group": "first"}]}));
     job.task_groups.push(TaskGroup { name: "first".to_owned(), ..base.task_groups[0].clone() });
     job
@@ -86,4 +89,38 @@ fn a_waiting_update_keeps_repairing_the_old_version_and_completion_survives_coll
     }
     tick(&mut w);
     assert_eq!(versions(&w), [1]);
+}
+
+#[test]
+fn healthy_means_passing_now_from_cluster_version_14() {
+    use CheckStatus::{Critical, Passing, Warning};
+    for (health_check, on_update, verdict, check, met_in_13, met_in_14) in [
+        ("checks", "require_healthy", Some(true), Some(Critical), true, false),
+        ("checks", "require_healthy", Some(true), Some(Warning), true, false),
+        ("checks", "require_healthy", Some(true), None, true, true),
+        ("checks", "require_healthy", Some(false), Some(Passing), false, true),
+        ("checks", "require_healthy", Some(false), None, false, false),
+        ("checks", "require_healthy", None, Some(Passing), false, false),
+        ("checks", "ignore_warnings", Some(true), Some(Warning), true, true),
+        ("checks", "ignore", Some(true), Some(Critical), true, true),
+        ("task_states", "require_healthy", Some(true), Some(Critical), true, true),
+    ] {
+        for (cluster, is_met) in [(13, met_in_13), (14, met_in_14)] {
+            let services = json!([{"Name": "db", "Provider": "nomad", "Checks": [{"Type": "tcp", "OnUpdate": on_update}]}]);
+            let (mut w, mut client) = (at_version(0, cluster), node(1));
+            client.attributes.insert(SERVICE_HEALTH.to_owned(), "true".to_owned());
+            w.add(client);
+            submit(&mut w, &with(&job("db", JobType::Service, 1), json!({"Services": services, "Update": {"HealthCheck": health_check}})));
+            let alloc = w.find("db.g[0]");
+            w.report_alloc(&alloc, Running, verdict);
+            let checks =
+                check.map(|status| ("group-g/db//0".to_owned(), CheckState { status, ..CheckState::default() })).into_iter().collect();
+            let (id, node_id) = (alloc.id.clone(), alloc.node_id.clone());
+            w.run(Command::UpdateAllocs {
+                updates: vec![AllocUpdate { id, node_id, client_status: Running, checks, ..AllocUpdate::default() }],
+            });
+            submit(&mut w, &with(&service(1), json!({"DependsOn": [{"Job": "db"}]})));
+            assert_eq!(versions(&w).len(), usize::from(is_met), "{cluster} {health_check} {on_update} {verdict:?} {check:?}");
+        }
+    }
 }

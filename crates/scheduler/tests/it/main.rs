@@ -3,12 +3,14 @@
 
 mod support;
 
+mod batch;
 mod convergence;
 mod csi;
 mod dependencies;
 mod devices;
 mod disconnect;
 mod drain;
+mod failed_updates;
 mod golden;
 mod node_scaling;
 mod preemption;

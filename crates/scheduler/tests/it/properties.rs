@@ -188,7 +188,7 @@ fn check_plan(state: &State, decision: &Decision) {
     let plan = &decision.plan;
     let job = plan.job.as_deref();
     for p in plan.placements.iter().filter(|p| state.alloc(&p.id).is_none()) {
-        let (job, node) = (job.unwrap(), state.node(&p.node_id).unwrap());
+        let (job, node) = (p.job.as_deref().or(job).unwrap(), state.node(&p.node_id).unwrap());
         let asked = job.task_groups[0].tasks[0].resources.as_ref().unwrap().devices.iter().filter_map(|d| d.count).sum::<u64>();
         let given: Vec<_> = p.allocated_resources.tasks["task"].devices.iter().flat_map(|d| &d.device_ids).collect();
         assert_eq!(given.len() as u64, asked, "other devices than were asked for");

@@ -52,14 +52,14 @@ pub(crate) fn heal(w: &mut World, rounds: usize) {
     }
 }
 
-fn running(nodes: usize, job: &Job) -> World {
+pub(crate) fn running(nodes: usize, job: &Job) -> World {
     let mut w = World::with_nodes(nodes).of_today();
     submit(&mut w, job);
     heal(&mut w, 1);
     w
 }
 
-fn updating(nodes: usize, job: &Job) -> World {
+pub(crate) fn updating(nodes: usize, job: &Job) -> World {
     let mut w = running(nodes, job);
     submit(&mut w, &changed(job, "1"));
     w
@@ -71,7 +71,7 @@ pub(crate) fn versions(w: &World) -> Vec<u64> {
     versions
 }
 
-fn of_version(w: &World, version: u64) -> Arc<Allocation> {
+pub(crate) fn of_version(w: &World, version: u64) -> Arc<Allocation> {
     w.live("web").into_iter().filter(|a| a.job_version() == version).min_by_key(|a| a.index()).unwrap()
 }
 
@@ -79,13 +79,13 @@ pub(crate) fn latest(w: &World) -> Arc<Deployment> {
     w.state.latest_deployment(&key("web")).unwrap().clone()
 }
 
-fn act(w: &mut World, action: DeploymentAction) -> Outcome {
+pub(crate) fn act(w: &mut World, action: DeploymentAction) -> Outcome {
     let outcome = w.run(Command::Rollout(Box::new(RolloutChange::Deployment(latest(w).id.clone(), action))));
     tick(w);
     outcome
 }
 
-fn promote(w: &mut World) -> bool {
+pub(crate) fn promote(w: &mut World) -> bool {
     matches!(act(w, DeploymentAction::Promote(Vec::new())), Outcome::Deployment { .. })
 }
 
@@ -98,7 +98,7 @@ fn set_drain(w: &mut World, node: &str, is_on: bool) {
     tick(w);
 }
 
-fn after(w: &mut World, seconds: i64) {
+pub(crate) fn after(w: &mut World, seconds: i64) {
     w.wait(seconds);
     tick(w);
 }

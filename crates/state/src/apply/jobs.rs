@@ -1,8 +1,11 @@
 //! Jobs: register, stop, evaluate, and the status that follows from allocations and evaluations.
 
 use super::writer::Writer;
-use crate::command::{Outcome, Refusal, RegisterJob};
-use floe_model::{EvalId, EvalTrigger, Job, JobKey, JobStatus, change};
+use crate::{
+    command::{Outcome, Refusal, RegisterJob},
+    rollout::DEPLOYMENT_RETRIES,
+};
+use floe_model::{EvalId, EvalTrigger, Job, JobKey, JobStatus, JobType, change};
 use std::sync::Arc;
 
 impl Writer<'_> {
@@ -24,7 +27,7 @@ impl Writer<'_> {
         if let Some(present) = &present {
             self.keep_counts(&mut job, present);
         }
-        let unchanged = |old: &&Arc<Job>| !change::spec_changed(old, &job) && old.stop == job.stop;
+        let unchanged = |old: &&Arc<Job>| !change::spec_changed(old, &job) && old.stop == job.stop && !self.awaits_retry(old);
         let job = match present.as_ref().filter(unchanged) {
             // The same job again is another look at it and nothing else: its index stays, so that what was read before is still current.
             Some(old) => old.clone(),
@@ -48,6 +51,12 @@ impl Writer<'_> {
         };
         self.refresh_job_status(&key);
         Ok(Outcome::Job { eval_id, job_modify_index: job.job_modify_index })
+    }
+
+    /// Whether it is a service job whose deployment failed. The same job again is then a new version, with its own canaries, deadline and
+    /// dependencies. Nothing else retries: an evaluation must not resume a broken update.
+    fn awaits_retry(&self, job: &Job) -> bool {
+        self.state.cluster_version() >= DEPLOYMENT_RETRIES && job.job_type == JobType::Service && self.state.has_failed_deployment(job)
     }
 
     /// Fills in what the servers know of a job that is registered, or registered again with changes.
@@ -123,6 +132,9 @@ impl Writer<'_> {
         let derived = self.state.derived.job(&key);
         if derived.is_some_and(|d| d.running > 0) {
             return JobStatus::Running;
+        }
+        if self.awaits_retry(job) {
+            return JobStatus::Pending;
         }
         let any = derived.is_some_and(|d| !d.allocs.is_empty());
         if derived.is_some_and(|d| !d.open_evals.is_empty()) {

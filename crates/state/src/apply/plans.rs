@@ -58,6 +58,7 @@ impl Writer<'_> {
         }
         if rejected.is_empty() {
             self.update_evals(&plan.on_commit)?;
+            plan.on_commit.iter().for_each(|eval| self.start_deadline_of_unplaced(eval));
         }
         for key in &touched {
             self.refresh_job_status(key);
@@ -239,6 +240,8 @@ impl Writer<'_> {
             group.placed_canaries.extend(is_canary.then(|| alloc.id.clone()));
             // The deadline may have passed while a canary that is now drained or lost waited for promotion.
             let restarts = is_canary && alloc.reschedule_tracker.is_none();
+            // Time spent waiting for capacity must not shorten the first allocation's time to become healthy.
+            let restarts = restarts || (group.placed_allocs == 1 && self.state.cluster_version() >= crate::rollout::DEPLOYMENT_RETRIES);
             if (restarts || group.require_progress_by.is_never()) && group.progress_deadline.0 > 0 {
                 group.require_progress_by = now.plus(group.progress_deadline);
             }

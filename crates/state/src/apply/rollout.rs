@@ -4,11 +4,11 @@
 use super::writer::Writer;
 use crate::{
     command::{Outcome, Refusal, RegisterJob},
-    rollout::{DeploymentAction, ROLLOUTS, RolloutChange, RolloutRefusal},
+    rollout::{DEPLOYMENT_RETRIES, DeploymentAction, ROLLOUTS, RolloutChange, RolloutRefusal},
 };
 use floe_model::{
-    AllocClientStatus, AllocId, Allocation, Deployment, DeploymentId, EvalId, EvalTrigger, Job, JobKey, JobType, Timestamp, change,
-    dependency,
+    AllocClientStatus, AllocId, Allocation, Deployment, DeploymentId, EvalId, EvalTrigger, Evaluation, Job, JobKey, JobType, Timestamp,
+    change, dependency,
     deployment::{DeploymentState, DeploymentStatus},
 };
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ impl Writer<'_> {
                 if let Outcome::Job { eval_id, .. } = &outcome
                     && let Some(eval) = self.state.eval(eval_id).cloned()
                 {
-                    self.put_eval(floe_model::Evaluation { priority: *eval_priority, ..(*eval).clone() });
+                    self.put_eval(Evaluation { priority: *eval_priority, ..(*eval).clone() });
                 }
                 Ok(outcome)
             }
@@ -130,6 +130,31 @@ impl Writer<'_> {
             self.continue_deployment(&deployment.job_key(), deployment.id.clone());
         }
         deployment.running_description().clone_into(&mut deployment.status_description);
+    }
+
+    /// Starts the progress deadline of each group whose update the evaluation could not place. A group that has no earlier version running
+    /// waits without a deadline: it has nothing to return to, and must still start when capacity appears.
+    pub(super) fn start_deadline_of_unplaced(&mut self, eval: &Evaluation) {
+        if self.state.cluster_version() < DEPLOYMENT_RETRIES || eval.failed_tg_allocs.is_empty() {
+            return;
+        }
+        let Some(present) = self.state.deployment(&eval.deployment_id).filter(|deployment| deployment.is_active()) else { return };
+        let key = present.job_key();
+        let Some(job) = self.state.job(&key).filter(|job| job.version == present.job_version) else { return };
+        let mut deployment = (**present).clone();
+        for group in job.task_groups.iter().filter(|group| eval.failed_tg_allocs.contains_key(&group.name)) {
+            let Some(state) = deployment.task_groups.get_mut(&group.name) else { continue };
+            if state.require_progress_by.is_never()
+                && state.progress_deadline.0 > 0
+                && self.state.blocking_dependency(job, group).is_none()
+                && self.state.allocs_of_job(&key).any(|a| a.task_group == group.name && !a.is_terminal() && a.job_version() != job.version)
+            {
+                state.require_progress_by = self.now.plus(state.progress_deadline);
+            }
+        }
+        if deployment != **present {
+            self.put_deployment(deployment);
+        }
     }
 
     /// Whether two of a service job's live allocations that match `counts` share a name.
