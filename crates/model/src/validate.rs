@@ -6,6 +6,7 @@
 
 mod artifact;
 mod bounds;
+mod compose;
 mod constraint;
 mod credentials;
 mod csi;

@@ -65,6 +65,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
     driver::name(report, driver);
     driver::config(report, driver, config);
     driver::memory(report, task);
+    super::compose::config(report, group, task);
     constraint::task_constraints(report, constraints);
     constraint::affinities(report, affinities);
     names::environment(report, "env", env);

@@ -1,0 +1,67 @@
+//! `volumes` and `ports` entries that mean something else in a Compose file.
+
+use super::runs_images;
+use crate::{
+    Task, TaskGroup,
+    bind_mount::BindMount,
+    container::{is_name, setting, strings},
+    report::{Report, quoted},
+    task_path::unmounted_entry,
+};
+use std::path::{Component, Path, PathBuf};
+
+pub(super) fn config(report: &mut Report, group: &TaskGroup, task: &Task) {
+    if !runs_images(&task.driver) {
+        return;
+    }
+    report.within("config", |r| {
+        let is_declared = |label: &str| group.networks.iter().flat_map(|network| network.ports()).any(|port| port.label == label);
+        strings(task, "ports").into_iter().filter(|label| !is_declared(label)).for_each(|text| undeclared_port(r, text));
+        strings(task, "volumes").into_iter().filter_map(|text| BindMount::parse(text).ok()).for_each(|mount| volume(r, task, &mount));
+    });
+}
+
+fn undeclared_port(report: &mut Report, text: &str) {
+    let mut numbers = text.split('/').next().unwrap_or_default().rsplit(':').map(|part| part.parse::<u16>().ok());
+    let (inner, outer) = (numbers.next().flatten(), numbers.next().flatten());
+    if inner.is_some() || (text.contains(':') && !text.contains("${")) {
+        let fixed = outer.map(|port| format!("static = {port}, ")).unwrap_or_default();
+        report.say(format_args!(
+            "ports: {} is not a port label; in the group's network block, add port \"http\" {{ {fixed}to = {} }} with each setting on its \
+             own line, and write ports = [\"http\"]",
+            quoted(text),
+            inner.unwrap_or(80)
+        ));
+    } else if !text.contains("${") {
+        report.warn(format_args!("ports: the group's network has no port {}, so the task cannot start; add a port block", quoted(text)));
+    }
+}
+
+/// A relative source that nothing fills is an empty directory of the allocation.
+fn volume(report: &mut Report, task: &Task, mount: &BindMount) {
+    let source = mount.source.as_str();
+    let is_named = setting(task, "volume_driver").is_some() && is_name(source);
+    if is_named || source.starts_with(['/', '$']) || source.starts_with("..") || unmounted_entry(source).is_none() {
+        return;
+    }
+    let path = relative(source);
+    let mut files =
+        task.templates.iter().map(|t| &t.dest_path).chain(task.artifacts.iter().map(|a| &a.relative_dest)).map(|to| relative(to));
+    if path.as_os_str().is_empty() || files.any(|file| file.starts_with(&path) || path.starts_with(&file)) {
+        return;
+    }
+    let advice = if mount.read_only || !is_name(source) {
+        "For data, use a host volume or mount { type = \"volume\" }; for a file of your own, a template or an artifact"
+    } else {
+        "To keep the data, set volume_driver = \"local\", which makes it a named volume, or use a host volume"
+    };
+    report.warn(format_args!(
+        "volumes: {} is a directory of the allocation, and starts empty after every update or reschedule. {advice}. For scratch space, use \
+         a path below local/",
+        quoted(source)
+    ));
+}
+
+fn relative(path: &str) -> PathBuf {
+    Path::new(path).components().filter(|part| matches!(part, Component::Normal(_))).collect()
+}
