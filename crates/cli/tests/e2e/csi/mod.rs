@@ -2,6 +2,7 @@
 //!
 //! With `FLOE_CSI_HOSTPATH` set to the binary of kubernetes-csi/csi-driver-host-path, the tests that inject no faults run that instead.
 
+mod clones;
 mod plugin;
 mod slow;
 

@@ -49,10 +49,25 @@ pub(in crate::http) async fn put(ctx: &Ctx, id: String, wish: Wish) -> Result<Re
     if volume.id != id {
         return Err(Failure::bad(format!("the ID {:?} in the body does not match the request path {id:?}", volume.id)));
     }
+    check_clone_source(ctx, &volume).await?;
     let (server, agent) = (ctx.server()?.clone(), ctx.agent.clone());
     let (index, mut volume) = finish(async move { apply(&server, &agent, volume, wish).await }).await?;
     volume.secrets.clear();
     Reply::written(&CsiVolumes { volumes: vec![details(&volume, &BTreeMap::new()).volume], warnings: warnings.join("\n") }, index)
+}
+
+/// A clone has its source's data, so the caller needs the same permission in the source's namespace.
+async fn check_clone_source(ctx: &Ctx, volume: &CsiVolume) -> Result<(), Failure> {
+    if volume.clone_id.is_empty() {
+        return Ok(());
+    }
+    let state = linearizable(ctx.server()?).await?;
+    // An update copies nothing.
+    if state.csi_volume(&volume.key()).is_some_and(|old| !old.external_id.is_empty() && old.clone_id == volume.clone_id) {
+        return Ok(());
+    }
+    let mut sources = state.csi_volumes().filter(|source| source.plugin_id == volume.plugin_id && source.external_id == volume.clone_id);
+    sources.try_for_each(|source| ctx.check_namespace(&source.namespace))
 }
 
 async fn store(server: &Server, volume: &CsiVolume) -> Result<u64, Failure> {
