@@ -80,8 +80,20 @@ wire! {
         "AllocID" alloc_id: AllocId,
         /// What it is called, as whatever takes its place. (This one is floe's own.)
         "AllocName" alloc_name: String,
+        /// Empty for a static or named volume.
         "VolumeID" volume_id: VolumeId,
         "VolumeName" volume_name: String,
+        /// Whether it is a container's named volume.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        "NamedVolume" named_volume: bool,
+        /// The node that has the data.
+        #[serde(default, skip_serializing_if = "NodeId::is_empty")]
+        "NodeID" node_id: NodeId,
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        "NodeName" node_name: String,
+        /// It was deleted, or its job purged. It is not listed, and only makes replacements prefer the node.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        "Released" released: bool,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
     }

@@ -40,6 +40,7 @@ pub mod consul;
 pub mod container;
 pub mod container_network;
 pub mod csi;
+pub mod data_volume;
 pub mod declared;
 pub mod dependency;
 pub mod deployment;

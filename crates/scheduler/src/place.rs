@@ -1,5 +1,6 @@
 //! Finds a node for an allocation: walks the candidates in the seed's order, scores the first few that can take it, takes the best.
 
+mod claims;
 mod overlap;
 mod preempt;
 
@@ -210,8 +211,14 @@ impl<'a> Placer<'a> {
     /// # Errors
     /// Says what was found instead.
     pub(crate) fn place(&mut self, want: &Want) -> Result<(), Box<AllocationMetric>> {
+        let data = self.data_locations(want);
+        let binding: Vec<_> = data.iter().filter(|data| data.is_binding).collect();
+        if let Some(first) = binding.first() {
+            return self.place_with_data(want, first, &binding);
+        }
         let mut seen = Seen::default();
-        let mut offers = self.preferred(want, &mut seen);
+        let with_data = data.iter().map(|data| data.node).find(|node| !want.avoid.contains(node));
+        let mut offers = self.preferred(with_data.or(want.prefer.as_ref()), want, &mut seen);
         if offers.is_empty() {
             offers = match self.rules.get(want.group).and_then(|r| r.exhausted_since) {
                 Some(mark) => self.search_freed(mark, want, &mut seen),
@@ -254,9 +261,8 @@ impl<'a> Placer<'a> {
     }
 
     /// The node that holds the predecessor's data, when it can take the successor.
-    fn preferred(&mut self, want: &Want, seen: &mut Seen) -> Vec<Offer<'a>> {
-        let Some(wanted) = &want.prefer else { return Vec::new() };
-        let Some(position) = self.candidates.position(wanted) else { return Vec::new() };
+    fn preferred(&mut self, node: Option<&NodeId>, want: &Want, seen: &mut Seen) -> Vec<Offer<'a>> {
+        let Some(position) = node.and_then(|id| self.candidates.position(id)) else { return Vec::new() };
         self.candidates.get(position).and_then(|node| self.offer(position, node, want, seen)).into_iter().collect()
     }
 
@@ -394,6 +400,7 @@ impl<'a> Placer<'a> {
             deployment_status: want.is_canary.then(|| AllocDeploymentStatus { canary: true, ..AllocDeploymentStatus::default() }),
             previous_allocation: want.previous.clone(),
             reschedule_tracker: want.tracker.clone(),
+            desired_description: self.describe_missing_data(want, node),
             ..Allocation::default()
         };
         self.note(Motion::Come, &alloc);

@@ -34,6 +34,8 @@ pub struct Preview {
     pub evals: Vec<Evaluation>,
     /// The allocations that would be evicted, by the group that needs their resources.
     pub preempted: BTreeMap<String, Vec<floe_model::AllocId>>,
+    /// The allocations that would be created.
+    pub placed: Vec<floe_model::Allocation>,
 }
 
 /// Decides what registering `job` (canonical) would come to in `view`. The seed is as in [`Request::seed`].
@@ -64,10 +66,11 @@ impl Preview {
         let (answered, others): (Vec<_>, Vec<_>) = plan.on_commit.into_iter().partition(|e| e.id == eval.id);
         let failed = answered.into_iter().next().map(|e| e.failed_tg_allocs).unwrap_or_default();
         let mut preempted: BTreeMap<String, Vec<_>> = BTreeMap::new();
-        for new in plan.placements.into_iter().filter(|alloc| alloc.create_index == 0 && !alloc.preempted_allocations.is_empty()) {
-            preempted.entry(new.task_group).or_default().extend(new.preempted_allocations);
+        let placed: Vec<_> = plan.placements.into_iter().filter(|alloc| alloc.create_index == 0).collect();
+        for new in placed.iter().filter(|alloc| !alloc.preempted_allocations.is_empty()) {
+            preempted.entry(new.task_group.clone()).or_default().extend(new.preempted_allocations.iter().cloned());
         }
-        Preview { preempted, explanation, failed, evals: plan.evals.into_iter().chain(others).collect(), ..self }
+        Preview { preempted, placed, explanation, failed, evals: plan.evals.into_iter().chain(others).collect(), ..self }
     }
 
     /// What the scheduler wants for each group, as clients of the API read it.

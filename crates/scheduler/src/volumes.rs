@@ -1,5 +1,9 @@
 //! Where a volume is made that names no node.
 
+mod changes;
+
+pub use changes::data_left_behind;
+
 use crate::feasible::{condition::Condition, pool_of};
 use floe_model::{
     Node, NodeId,

@@ -6,6 +6,7 @@
 use crate::State;
 use floe_model::{
     Allocation, Job, JobKey, Node, NodeId, NodeStatus, TaskGroup, VolumeId,
+    data_volume::DataVolume,
     host_volume::{AccessMode, HostVolume, HostVolumeState, VolumeClaim, used_by},
     ids::{alloc_index, short},
     volume::{HOST_VOLUME, VolumeRequest},
@@ -117,7 +118,14 @@ pub(crate) struct ClaimKey(JobKey, String, String);
 
 impl ClaimKey {
     pub(crate) fn of(claim: &VolumeClaim) -> Self {
-        Self(claim.job_key(), claim.alloc_name.clone(), claim.volume_name.clone())
+        Self(claim.job_key(), claim.alloc_name.clone(), Self::name(&claim.volume_name, claim.named_volume))
+    }
+    pub(crate) fn for_volume(job: &JobKey, alloc_name: &str, volume: &DataVolume) -> Self {
+        Self(job.clone(), alloc_name.to_owned(), Self::name(&volume.name, volume.is_named))
+    }
+    /// No host volume's name has a control character, so the two kinds never collide.
+    fn name(volume: &str, is_named: bool) -> String {
+        if is_named { format!("\0{volume}") } else { volume.to_owned() }
     }
     pub(crate) fn new(job: &JobKey, alloc_name: &str, volume: &str) -> Self {
         Self(job.clone(), alloc_name.to_owned(), volume.to_owned())
@@ -157,7 +165,7 @@ impl State {
         self.host_volumes.values()
     }
 
-    /// Which volumes allocations keep coming back to, by job and allocation.
+    /// Which volumes allocations keep coming back to, by job and allocation. Released claims are included.
     pub fn volume_claims(&self) -> impl Iterator<Item = &Arc<VolumeClaim>> {
         self.volume_claims.values()
     }
@@ -230,7 +238,7 @@ impl State {
         if !volume.allows(mode) {
             return Some(format!(" with access mode {mode}"));
         }
-        let claim = self.volume_claims.get(&ClaimKey::new(&who.job.key(), who.name, name)).filter(|_| keeps);
+        let claim = self.volume_claims.get(&ClaimKey::new(&who.job.key(), who.name, name)).filter(|claim| keeps && !claim.released);
         if let Some(claim) = claim.filter(|claim| claim.volume_id != volume.id) {
             return Some(format!(" of claim {}", short(&claim.id)));
         }

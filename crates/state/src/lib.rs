@@ -83,6 +83,7 @@ pub mod tokens;
 mod topic;
 mod unpack;
 pub mod variables;
+pub mod volume_claims;
 
 pub use apply::{Applied, Change, Effects};
 pub use command::{Command, Entry, Outcome, Stamp};

@@ -96,9 +96,13 @@ impl State {
         self.pool_scaling.values()
     }
 
-    /// The name of a host volume that may hold data on the node: a dynamic one, or a writable one of its configuration.
+    /// The name of a host volume that may hold data on the node: a dynamic one, a writable one of its configuration, or a claimed
+    /// named volume.
     pub fn volume_with_data(&self, id: &NodeId) -> Option<&str> {
         let dynamic = self.host_volumes().find(|volume| !id.is_empty() && volume.node_id == *id).map(|volume| volume.name.as_str());
-        dynamic.or_else(|| self.node(id)?.host_volumes.iter().find(|(_, volume)| !volume.read_only).map(|(name, _)| name.as_str()))
+        let named = || self.volume_claims().find(|c| c.named_volume && !c.released && c.node_id == *id).map(|c| c.volume_name.as_str());
+        dynamic
+            .or_else(named)
+            .or_else(|| self.node(id)?.host_volumes.iter().find(|(_, volume)| !volume.read_only).map(|(name, _)| name.as_str()))
     }
 }

@@ -53,7 +53,7 @@ pub(crate) enum VolumeCommand {
         #[command(subcommand)]
         command: VolumeSnapshotCommand,
     },
-    /// Manage the claims that bind allocations to sticky volumes
+    /// Manage the claims that keep allocations with their data
     Claim {
         #[command(subcommand)]
         command: ClaimCommand,
@@ -98,7 +98,7 @@ pub(crate) struct VolumeStatusArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClaimCommand {
-    /// List sticky volume claims
+    /// List volume claims
     List {
         /// Filter by job
         #[arg(long, value_name = "ID")]
@@ -116,7 +116,7 @@ pub(crate) enum ClaimCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Delete a claim, so that the next replacement allocation may use another volume
+    /// Delete a claim, so that the next replacement may start on another node without the data
     Delete {
         /// ID or ID prefix
         claim: String,

@@ -1,5 +1,7 @@
 //! `floe node drain` and `floe node eligibility`.
 
+mod pinned;
+
 use super::{node::own_id, resolve};
 use crate::{
     args::{NodeDrainArgs, NodeEligibilityArgs, WhichNode},
@@ -69,7 +71,11 @@ pub(super) async fn drain(client: &ApiClient, args: &NodeDrainArgs) -> anyhow::R
         return Ok(ExitCode::SUCCESS);
     }
     output::line(format!("Node {} ({}) is draining", node.name, node.id));
-    if args.detach { Ok(ExitCode::SUCCESS) } else { watch(client, &node.id).await }
+    if !args.detach {
+        return watch(client, &node.id).await;
+    }
+    pinned::report(client, &node.id).await;
+    Ok(ExitCode::SUCCESS)
 }
 
 fn meta(args: &NodeDrainArgs) -> anyhow::Result<StringMap> {
@@ -86,6 +92,7 @@ fn meta(args: &NodeDrainArgs) -> anyhow::Result<StringMap> {
 async fn watch(client: &ApiClient, id: &NodeId) -> anyhow::Result<ExitCode> {
     let mut told = BTreeSet::new();
     let mut waits = BTreeSet::new();
+    let pinned = pinned::report(client, id).await;
     loop {
         // In this order: what left last is told before the end.
         let node = client.node(id.as_str()).await?;
@@ -100,6 +107,9 @@ async fn watch(client: &ApiClient, id: &NodeId) -> anyhow::Result<ExitCode> {
         if !node.drain {
             let is_complete = node.last_drain.as_ref().is_some_and(|last| last.status == DrainStatus::Complete);
             output::line(if is_complete { "The drain is complete" } else { "The drain was cancelled" });
+            if is_complete {
+                pinned::report_stopped(client, &node, &pinned).await;
+            }
             return Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
         tokio::time::sleep(LOOK_AGAIN).await;

@@ -1,5 +1,7 @@
 //! Volumes of nodes: placed where they are, one by one where each allocation has its own; and words for what is not there.
 
+mod claims;
+
 use crate::support::{World, job, node};
 use floe_model::{
     HostVolume, Job, JobType, Node, NodeStatus,

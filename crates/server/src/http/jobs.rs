@@ -87,6 +87,7 @@ pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Resul
     warnings.extend(job_network::warnings(job, &state));
     warnings.extend(super::dependencies::check(ctx, job).await?);
     warnings.extend(crate::job_scope::check(job, &state, ctx.server()?.now()).map_err(Failure::bad)?);
+    warnings.extend(super::volumes::data_left_behind(ctx, job).await?);
     Ok(warnings)
 }
 

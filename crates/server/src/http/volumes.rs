@@ -16,8 +16,10 @@ use floe_api::{
     rpc::{self, AskVolume, VolumeAnswer},
     types::{AllocationListStub, HostVolumeDetails, HostVolumeRequest, HostVolumeResponse, HostVolumeStub},
 };
+use floe_consensus::executor;
 use floe_model::{
-    HostVolume, Node, NodeStatus, VolumeId,
+    HostVolume, Job, Node, NodeStatus, VolumeId,
+    data_volume::DataVolume,
     host_volume::{HostVolumeState, MKDIR, VolumeClaim, Wish},
     volume::HOST_VOLUME,
 };
@@ -75,7 +77,7 @@ pub(super) async fn claims(ctx: &Ctx) -> Result<Reply, Failure> {
     let wants = |name: &str, value: &str| ctx.query.get(name).is_none_or(|wanted| wanted.is_empty() || wanted == value);
     let wanted = |c: &&Arc<VolumeClaim>| {
         let named = wants("job_id", c.job_id.as_str()) && wants("task_group", &c.task_group) && wants("volume_name", &c.volume_name);
-        named && ctx.wants_namespace(&c.namespace) && ctx.wants_id(&c.id)
+        named && !c.released && ctx.wants_namespace(&c.namespace) && ctx.wants_id(&c.id)
     };
     let rows = |state: &State| Ok(state.volume_claims().filter(wanted).cloned().collect());
     ctx.list(&[Table::VolumeClaims], Order::Id, rows, |_, claim: &Arc<VolumeClaim>| claim.clone()).await
@@ -108,9 +110,37 @@ pub(super) async fn put(ctx: &Ctx, wish: Wish) -> Result<Reply, Failure> {
     if volume.plugin_id == MKDIR && (volume.min_bytes > 0 || volume.max_bytes > 0) {
         warnings.push("the mkdir plugin does not enforce capacity: the volume is limited only by its disk".to_owned());
     }
-    let agent = ctx.agent.clone();
+    let (agent, is_new) = (ctx.agent.clone(), volume.id.is_empty());
     let (index, volume) = finish(async move { make(&agent, volume).await }).await?;
+    warnings.extend(namesakes(&ctx.server()?.view(), &volume).filter(|_| is_new));
     Reply::written(&HostVolumeResponse { volume, warnings: warnings.join("\n") }, index)
+}
+
+/// A warning if other nodes have a volume that jobs request by the same name.
+fn namesakes(view: &State, volume: &HostVolume) -> Option<String> {
+    let dynamic = view.host_volumes().filter(|v| v.name == volume.name && v.namespace == volume.namespace && v.id != volume.id);
+    let is_static = |node: &&Arc<Node>| node.host_volumes.get(&volume.name).is_some_and(|info| info.id.is_empty());
+    let ids = dynamic.map(|v| &v.node_id).chain(view.nodes().filter(is_static).map(|node| &node.id));
+    let nodes: Vec<&str> = ids.map(|id| view.node(id).map_or(id.as_str(), |node| node.name.as_str())).collect();
+    let more = if nodes.len() > 1 { format!(" and {} more", nodes.len() - 1) } else { String::new() };
+    Some(format!(
+        "a volume named {:?} already exists on node {}{more}. This is a separate volume without its data; allocations stay with the one \
+         that they have written. To undo this, run `floe volume delete {}`; to update a volume, pass its ID with -id",
+        volume.name,
+        nodes.first()?,
+        volume.id
+    ))
+}
+
+/// Warnings about data that registering `job` would leave behind.
+pub(super) async fn data_left_behind(ctx: &Ctx, job: &Job) -> Result<Vec<String>, Failure> {
+    if job.task_groups.iter().all(|group| DataVolume::all(job, group, "").is_empty()) {
+        return Ok(Vec::new());
+    }
+    let (state, job, consensus) = (ctx.present_state().await?, job.clone(), ctx.server()?.consensus());
+    let (now, seed) = (consensus.now(), consensus.draw());
+    let work = executor::blocking_or_lost(move || floe_scheduler::volumes::data_left_behind(&state, &job, now, seed));
+    work.await.map_err(|error| internal(format!("check the job's volumes: {error}")))
 }
 
 /// Removes a volume with what is in it.

@@ -56,6 +56,11 @@ impl Writer<'_> {
         node.scheduling_eligibility = SchedulingEligibility::Ineligible;
         self.note_drain(&mut node, started_at, DrainStatus::Draining, Some(meta));
         node.push_event(self.node_event("Node drain began", SUBSYSTEM));
+        let pinned = self.state.allocs_of_node(id).filter(|alloc| !alloc.is_terminal() && self.state.is_pinned(alloc)).count();
+        if pinned > 0 {
+            let message = format!("Allocations that cannot move, because their volumes are on this node: {pinned}");
+            node.push_event(self.node_event(&message, SUBSYSTEM));
+        }
         self.put_node(node);
         Ok(Outcome::Evals(Vec::new()))
     }

@@ -31,10 +31,10 @@ impl Writer<'_> {
                 self.forget_claims(|claim| claim.volume_id == *id);
             }
             HostVolumeChange::DeleteClaim { id } => {
-                if !self.state.volume_claims().any(|claim| claim.id == *id) {
+                if !self.state.volume_claims().any(|claim| claim.id == *id && !claim.released) {
                     return Err(HostVolumeRefusal::ClaimNotFound(id.clone()).into());
                 }
-                self.forget_claims(|claim| claim.id == *id);
+                self.release_claims(|claim| claim.id == *id);
             }
         }
         Ok(Outcome::Done)
@@ -110,6 +110,9 @@ impl Writer<'_> {
 
     /// Notes which volumes a new allocation has, for whatever takes its place.
     pub(super) fn claim_volumes(&mut self, alloc: &Allocation) {
+        if self.has_data_claims() {
+            return self.claim_data(alloc);
+        }
         let Some((job, node)) = alloc.job.as_deref().zip(self.state.node(&alloc.node_id).cloned()) else { return };
         let requests = job.group(&alloc.task_group).into_iter().flat_map(|group| group.volumes.values());
         for request in requests.filter(|request| keeps(job, request)) {
@@ -127,7 +130,7 @@ impl Writer<'_> {
                 volume_id: offered.id.as_str().into(),
                 volume_name,
                 create_index,
-                modify_index: 0,
+                ..VolumeClaim::default()
             });
         }
     }

@@ -30,6 +30,7 @@ mod tokens;
 mod variables;
 mod versions;
 mod volume_adoption;
+mod volume_claims;
 mod writer;
 
 use crate::{
@@ -150,6 +151,9 @@ impl Writer<'_> {
             return Err(Refusal::VersionGoesBack { wanted: version, present });
         }
         self.state.cluster_version = version;
+        if present < crate::volume_claims::DATA_CLAIMS && self.has_data_claims() {
+            self.reassign_volumes();
+        }
         Ok(Outcome::Done)
     }
 }

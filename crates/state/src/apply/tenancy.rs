@@ -71,6 +71,9 @@ impl Writer<'_> {
         for key in &dead {
             self.remove_job(key);
         }
+        if self.has_data_claims() {
+            self.forget_claims(|claim| claim.namespace == *name);
+        }
         self.remove::<NamespaceSpec>(name);
         Ok(())
     }

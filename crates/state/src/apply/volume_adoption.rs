@@ -24,11 +24,13 @@ impl Writer<'_> {
                 self.put_host_volume(HostVolume { node_id, node_pool, host_path, ..(*volume).clone() });
             }
         }
+        self.refresh_claims(id);
     }
 
-    /// After a revocation: the machine may have rejoined already.
+    /// After a revocation, when the machine may have rejoined already, and when the cluster begins to claim data.
     pub(super) fn reassign_volumes(&mut self) {
-        let nodes: Vec<NodeId> = self.state.nodes().filter(|node| !node.host_volumes.is_empty()).map(|node| node.id.clone()).collect();
+        let nodes = self.state.nodes().filter(|node| self.has_data_claims() || !node.host_volumes.is_empty());
+        let nodes: Vec<NodeId> = nodes.map(|node| node.id.clone()).collect();
         nodes.iter().for_each(|id| self.adopt_volumes(id));
     }
 }

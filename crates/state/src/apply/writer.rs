@@ -63,7 +63,17 @@ impl Writer<'_> {
         job
     }
 
+    /// Purges a job, which releases its volume claims.
     pub(super) fn remove_job(&mut self, key: &JobKey) {
+        if self.state.job(key).is_some() {
+            self.release_claims(|claim| claim.job_key() == *key);
+        }
+        self.collect_job(key);
+    }
+
+    /// Removes a job, and keeps its volume claims.
+    pub(super) fn collect_job(&mut self, key: &JobKey) {
+        let is_child = self.state.job(key).is_some_and(|job| !job.parent_id.is_empty());
         if !self.state.unset_job(key) {
             return;
         }
@@ -75,7 +85,7 @@ impl Writer<'_> {
         self.touch(Change::Job(key.clone()));
         self.remove::<JobScalingEvents>(key);
         self.remove::<crate::children::PeriodicLaunch>(key);
-        self.forget_claims(|claim| claim.job_key() == *key);
+        self.retain_claims(key, is_child);
     }
 
     pub(super) fn put_node(&mut self, mut node: Node) {
@@ -101,6 +111,7 @@ impl Writer<'_> {
         self.touch(Change::Alloc(id));
         self.sync_services(&alloc);
         self.relieve(&alloc);
+        self.settle_claims(old.as_deref(), &alloc);
         self.count_health(old.as_deref(), &alloc);
     }
 

@@ -23,11 +23,11 @@ routes! {
     DeleteHostVolume(id): Delete "/v1/volume/host/{id}", Namespace(Cap::HostVolumeDelete), Server,
         () => Value, [query("force:bool"), aliases(&[(Method::Delete, "/v1/volume/host/{id}/delete")])], volumes::delete(id).await;
 
-    /// List sticky volume claims. Parameters: `job_id`, `task_group`, `volume_name`.
+    /// List volume claims. Parameters: `job_id`, `task_group`, `volume_name`.
     VolumeClaims: Get "/v1/volumes/claims", Namespace(Cap::HostVolumeRead), Server,
         () => Vec<model::host_volume::VolumeClaim>, [list, query("job_id task_group volume_name")], volumes::claims().await;
 
-    /// Delete a claim.
+    /// Delete a claim, so that a replacement may start on another node.
     DeleteVolumeClaim(id): Delete "/v1/volumes/claim/{id}", Namespace(Cap::HostVolumeDelete), Server,
         () => Value, [], volumes::delete_claim(id).await;
 }

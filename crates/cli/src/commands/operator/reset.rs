@@ -95,8 +95,8 @@ fn move_into(backup: &Path, path: &Path) -> anyhow::Result<()> {
     [backup].into_iter().chain(path.parent()).try_for_each(|dir| fs::File::open(dir)?.sync_all()).with_context(what)
 }
 
-const VOLUME_CAUTION: &str = "The node's allocations will be rescheduled. If another node has a host volume with the same name, a job can start there\n\
-    without its data, unless its volume is sticky. Constrain such jobs to this machine (${node.unique.name}) first.\n";
+const VOLUME_CAUTION: &str = "The node's allocations will be rescheduled. Those that `floe volume claim list` shows wait until this machine rejoins\n\
+    under the same name and its old ID is revoked. Others can start on another node's host volume of the same name, without their data.\n";
 
 const NEW_CLUSTER: &str = "After the reset, start the agent without join_token_file and server.retry_join. It bootstraps an empty cluster.\n\
     Reset the other machines and let them join it. To use the old dynamic host volumes, register their directories with `floe volume register`;\n\

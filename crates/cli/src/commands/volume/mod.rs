@@ -70,6 +70,7 @@ pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyh
             let id = resolve::one("volume claim", claim, found.into_iter().map(|c| c.id).collect())?;
             client.delete_volume_claim(&id).await?;
             output::line(format!("Volume claim {id} is deleted"));
+            output::note("the next replacement starts on another node, without the data, if it cannot stay on this one");
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -256,10 +257,15 @@ fn claims(found: &[VolumeClaim], verbose: bool) {
     if found.is_empty() {
         return output::line("No volume claims found");
     }
-    let mut rows = vec![["ID", "Allocation", "Alloc ID", "Volume", "Volume ID"].map(output::bold).to_vec()];
+    let mut rows = vec![["ID", "Allocation", "Alloc ID", "Volume", "Volume ID", "Node"].map(output::bold).to_vec()];
     for c in found {
         let id = |id: &str| output::id(id, verbose);
-        rows.push(vec![id(&c.id), c.alloc_name.clone(), id(c.alloc_id.as_str()), c.volume_name.clone(), id(c.volume_id.as_str())]);
+        let volume = match (c.named_volume, c.volume_id.is_empty()) {
+            (true, _) => "(named)".to_owned(),
+            (false, true) => "(static)".to_owned(),
+            (false, false) => id(c.volume_id.as_str()),
+        };
+        rows.push(vec![id(&c.id), c.alloc_name.clone(), id(c.alloc_id.as_str()), c.volume_name.clone(), volume, c.node_name.clone()]);
     }
     output::line(columns(&rows));
 }

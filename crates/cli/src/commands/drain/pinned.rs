@@ -1,0 +1,69 @@
+//! Tells the operator which allocations a drain cannot move, because their data is on the node.
+
+use crate::output;
+use floe_api::{ApiClient, ApiError, Rows};
+use floe_model::{
+    Allocation, Node, NodeId,
+    data_volume::{DataVolume, Mobility},
+    disconnect::group_of,
+};
+
+/// Prints the pinned allocations, and returns them.
+pub(super) async fn report(client: &ApiClient, node: &NodeId) -> Vec<Allocation> {
+    let found = or_warn(find(client, node).await);
+    for (alloc, volume, claim) in &found {
+        output::warning(&format!(
+            "{} ({}) cannot move: its data is in {volume} on this node. It runs until the drain's deadline, if there is one, and starts again \
+             when the node is eligible. Use -force to stop it now, or `floe volume claim delete -namespace {} {}` to move it without its data",
+            alloc.name,
+            output::id(alloc.id.as_str(), false),
+            alloc.namespace,
+            output::id(claim, false)
+        ));
+    }
+    let mut allocs: Vec<_> = found.into_iter().map(|(alloc, ..)| alloc).collect();
+    allocs.dedup_by(|a, b| a.id == b.id);
+    allocs
+}
+
+/// After the drain, prints those of `pinned` that have no replacement.
+pub(super) async fn report_stopped(client: &ApiClient, node: &Node, pinned: &[Allocation]) {
+    if pinned.is_empty() {
+        return;
+    }
+    let allocs = or_warn(client.node_allocations(node.id.as_str()).await);
+    let was_moved = |alloc: &&Allocation| alloc.desired_transition.migrate == Some(true) && pinned.iter().any(|p| p.id == alloc.id);
+    for alloc in allocs.iter().filter(was_moved).filter(|alloc| alloc.next_allocation.is_empty()) {
+        output::warning(&format!("{} is stopped until you run `floe node eligibility -enable {}`", alloc.name, node.name));
+    }
+}
+
+/// The drain goes on whether or not the token may read these.
+fn or_warn<T>(result: Result<Vec<T>, ApiError>) -> Vec<T> {
+    result.unwrap_or_else(|error| {
+        output::warning(&format!("cannot check whether volumes pin allocations to the node: {error}"));
+        Vec::new()
+    })
+}
+
+/// Each with its volume and the claim's ID.
+async fn find(client: &ApiClient, node: &NodeId) -> Result<Vec<(Allocation, DataVolume, String)>, ApiError> {
+    let allocs = client.node_allocations(node.as_str()).await?;
+    let mut wanted = Vec::new();
+    // A forced drain may have stopped one already.
+    let is_open = |a: &&Allocation| a.next_allocation.is_empty() && (!a.is_terminal() || a.desired_transition.migrate == Some(true));
+    for alloc in allocs.iter().filter(is_open) {
+        let Some((job, group)) = alloc.job.as_deref().zip(group_of(alloc)) else { continue };
+        let volumes = DataVolume::all(job, group, &alloc.name).into_iter().filter(|volume| volume.mobility(group) != Mobility::Free);
+        wanted.extend(volumes.map(|volume| (alloc, volume)));
+    }
+    if wanted.is_empty() {
+        return Ok(Vec::new());
+    }
+    let claims = client.volume_claims(Rows::default(), &[("namespace", "*")]).await?;
+    let with_claim = |(alloc, volume): (&Allocation, DataVolume)| {
+        let claim = claims.iter().find(|claim| claim.alloc_id == alloc.id && volume.matches(claim))?;
+        Some((alloc.clone(), volume, claim.id.clone()))
+    };
+    Ok(wanted.into_iter().filter_map(with_claim).collect())
+}

@@ -1,0 +1,103 @@
+//! The volumes in which a group keeps data on its node, and when the group may leave them.
+//!
+//! The state machine calls these functions, so a change of their results needs a cluster version.
+
+use crate::{
+    Job, Nanos, Node, Task, TaskGroup, Value,
+    bind_mount::BindMount,
+    container::{blocks, is_name, needs::is_volume, setting, strings},
+    host_volume::VolumeClaim,
+    ids::alloc_index,
+    validate::runs_images,
+    volume::{HOST_VOLUME, VolumeRequest},
+};
+use std::{collections::BTreeMap, fmt};
+
+/// Prefix of the node attributes that say whether a host volume holds data that only this node has. The volume's name follows.
+pub const LOCAL_ATTRIBUTE: &str = "unique.volumes.local.";
+
+/// A host volume or named volume that an allocation writes, or requests with `sticky`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DataVolume {
+    /// Its name on the node. A named volume's is not interpolated.
+    pub name: String,
+    /// Whether it is a container's named volume.
+    pub is_named: bool,
+    /// Whether the job sets `sticky`.
+    pub is_sticky: bool,
+}
+
+/// When an allocation may start on another node without its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mobility {
+    /// Only after its claim is released.
+    Pinned,
+    /// While its node is unreachable: the `disconnect` block asks for a failover.
+    OnNodeLoss,
+    /// Whenever it cannot stay: `lost_after = "0s"` marks the data as shared or disposable.
+    Free,
+}
+
+impl DataVolume {
+    /// Those of the allocation with this name. A system job has none, because its allocations never change node.
+    pub fn all(job: &Job, group: &TaskGroup, alloc_name: &str) -> Vec<Self> {
+        if job.job_type.is_system() {
+            return Vec::new();
+        }
+        let mut found: BTreeMap<(bool, String), bool> = BTreeMap::new();
+        for (label, request) in group.volumes.iter().filter(|(_, request)| request.volume_type == HOST_VOLUME) {
+            if request.sticky || is_written(group, label, request) {
+                *found.entry((false, request.source_of(alloc_index(alloc_name)))).or_default() |= request.sticky;
+            }
+        }
+        found.extend(group.tasks.iter().flat_map(written_named_volumes).map(|name| ((true, name), false)));
+        found.into_iter().map(|((is_named, name), is_sticky)| Self { name, is_named, is_sticky }).collect()
+    }
+
+    /// Whether `claim` is for a volume of this kind and name.
+    pub fn matches(&self, claim: &VolumeClaim) -> bool {
+        (self.is_named, &self.name) == (claim.named_volume, &claim.volume_name)
+    }
+
+    /// When an allocation of `group` may leave it.
+    pub fn mobility(&self, group: &TaskGroup) -> Mobility {
+        let failover = group.disconnect.as_ref().filter(|block| block.replace != Some(false) && !self.is_sticky);
+        match failover.map(|block| block.lost_after) {
+            Some(Some(Nanos::ZERO)) => Mobility::Free,
+            Some(Some(_)) => Mobility::OnNodeLoss,
+            Some(None) if group.stop_on_client_after().is_some() => Mobility::OnNodeLoss,
+            Some(None) | None => Mobility::Pinned,
+        }
+    }
+}
+
+impl fmt::Display for DataVolume {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} volume {:?}", if self.is_named { "named" } else { "host" }, self.name)
+    }
+}
+
+/// Whether a host volume holds data that only `node` has; `None` if the node does not report it.
+pub fn is_local(node: &Node, volume: &str) -> Option<bool> {
+    node.attributes.get(&format!("{LOCAL_ATTRIBUTE}{volume}")).map(|value| value == "true")
+}
+
+/// A volume without any mount counts as written: a `raw_exec` task uses its host path.
+fn is_written(group: &TaskGroup, label: &str, request: &VolumeRequest) -> bool {
+    let mut mounts = group.tasks.iter().flat_map(|task| &task.volume_mounts).filter(|mount| mount.volume == label).peekable();
+    !request.read_only && (mounts.peek().is_none() || mounts.any(|mount| mount.read_only != Some(true)))
+}
+
+fn written_named_volumes(task: &Task) -> Vec<String> {
+    if !runs_images(&task.driver) {
+        return Vec::new();
+    }
+    let short = strings(task, "volumes").into_iter().filter(|_| setting(task, "volume_driver").is_some());
+    let short = short.filter_map(|text| BindMount::parse(text).ok()).filter(|mount| !mount.read_only).map(|mount| mount.source);
+    let long = ["mount", "mounts"].into_iter().filter_map(|key| task.config.get(key)).flat_map(blocks);
+    let long = long.filter(|mount| is_volume(mount) && mount.get("readonly") != Some(&Value::Bool(true)));
+    let long = long.filter_map(|mount| Some(mount.get("source")?.as_str()?.to_owned()));
+    // A name that contains the allocation's ID is new for each replacement. The other variables here are paths.
+    let is_reused = |name: &str| name.contains("${") && !["/", "ALLOC_ID}", "_DIR}"].iter().any(|part| name.contains(part));
+    short.chain(long).filter(|name| is_name(name) || is_reused(name)).collect()
+}

@@ -1,0 +1,70 @@
+//! Placement of an allocation whose predecessor left data on a node.
+
+use super::{Placer, Seen, Want, score_meta};
+use floe_model::{Node, alloc::AllocationMetric, ids::short};
+use floe_state::{host_volumes::Seeker, volume_claims::DataLocation};
+
+impl<'a> Placer<'a> {
+    pub(super) fn data_locations(&self, want: &Want) -> Vec<DataLocation<'a>> {
+        let job = want.version.as_deref().unwrap_or(self.job);
+        let who = self.rules.get(want.group).map(|rules| Seeker { job, group: rules.spec, name: &want.name });
+        who.map(|who| self.view.data_locations(who)).unwrap_or_default()
+    }
+
+    /// Places `want` on the node of `first`, or nowhere. `all` are its binding claims.
+    pub(super) fn place_with_data(
+        &mut self,
+        want: &Want,
+        first: &DataLocation<'_>,
+        all: &[&DataLocation<'_>],
+    ) -> Result<(), Box<AllocationMetric>> {
+        let node = self.view.node(first.node);
+        let unmet = all.iter().copied().find(|data| data.node != first.node || node.is_some_and(|node| is_replaced(data, node)));
+        let mut seen = Seen::default();
+        if let Some(position) = self.candidates.position(first.node).filter(|_| unmet.is_none()) {
+            if let Some(offer) = self.candidates.get(position).and_then(|node| self.offer(position, node, want, &mut seen)) {
+                let mut metric = self.metric(want.group, seen);
+                metric.score_meta_data = score_meta(&offer, &[]);
+                self.commit(want, &offer, metric);
+                return Ok(());
+            }
+            if !want.is_optional && self.preempt(position..position + 1, want) {
+                return Ok(());
+            }
+        }
+        let others = (self.candidates.len as u64).saturating_sub(seen.evaluated);
+        if others > 0 {
+            seen.evaluated += others;
+            seen.own.insert(self.describe(unmet.unwrap_or(first)).into(), others);
+        }
+        Err(Box::new(self.metric(want.group, seen)))
+    }
+
+    /// The description of an allocation that starts on `node` while its data is elsewhere; otherwise empty.
+    pub(super) fn describe_missing_data(&self, want: &Want, node: &Node) -> String {
+        let left = self.data_locations(want).into_iter().filter(|data| *data.node != node.id || is_replaced(data, node));
+        let left: Vec<_> = left.map(|data| format!("{} on node {}", data.volume, data.claim.node_name)).collect();
+        if left.is_empty() { String::new() } else { format!("started without the data in {}", left.join(" and ")) }
+    }
+
+    fn describe(&self, data: &DataLocation<'_>) -> String {
+        let node = self.view.node(data.node);
+        let state = match node {
+            None => ", which is gone",
+            Some(node) if node.status.is_unreachable() => ", which is unreachable",
+            Some(node) if node.drain => ", which is draining",
+            Some(node) if !node.is_schedulable() => ", which is ineligible",
+            Some(node) if is_replaced(data, node) => ", where the name now belongs to another volume",
+            Some(_) => "",
+        };
+        let (name, claim) = (node.map_or(&data.claim.node_name, |node| &node.name), short(&data.claim.id));
+        format!(
+            "missing {} of claim {claim} (the data is on node {name}{state}; to start without it, run `floe volume claim delete {claim}`)",
+            data.volume
+        )
+    }
+}
+
+fn is_replaced(data: &DataLocation<'_>, node: &Node) -> bool {
+    !data.volume.is_named && node.host_volumes.get(&data.volume.name).is_some_and(|offered| offered.id != data.claim.volume_id.as_str())
+}

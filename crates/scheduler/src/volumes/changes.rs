@@ -1,0 +1,72 @@
+//! Warnings for a registration that would start an allocation on another volume than its predecessor's.
+
+use floe_model::{
+    Job, NodeId, TaskGroup, Timestamp,
+    data_volume::{DataVolume, Mobility, is_local},
+    ids::alloc_name,
+};
+use floe_state::{State, host_volumes::Seeker};
+
+/// How many allocations are named.
+const MAX_NAMED: usize = 5;
+
+/// One line for each volume that registering the canonical `job` would leave behind. It may run the scheduler.
+pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64)) -> Vec<String> {
+    let mut lines: Vec<String> = job.task_groups.iter().flat_map(|group| other_source(view, job, group)).collect();
+    lines.extend(job.task_groups.iter().flat_map(|group| fails_over(view, job, group)));
+    if !job.task_groups.iter().any(|group| may_move(view, job, group)) {
+        return lines;
+    }
+    // Without a rollout, one run of the scheduler places every replacement.
+    let mut at_once = Job { update: None, ..job.clone() };
+    at_once.task_groups.iter_mut().for_each(|group| group.update = None);
+    // The registration itself reports a refusal.
+    let placed = crate::preview(view, &at_once, now, seed).map(|preview| preview.placed).unwrap_or_default();
+    let mut moves = Vec::new();
+    for alloc in &placed {
+        let Some(group) = job.group(&alloc.task_group) else { continue };
+        for data in view.data_locations(Seeker { job, group, name: &alloc.name }).iter().filter(|data| *data.node != alloc.node_id) {
+            let from = node_name(view, data.node).unwrap_or(&data.claim.node_name);
+            moves.push(format!("{} leaves node {from} without the data in {}, which stays there", alloc.name, data.volume));
+        }
+    }
+    let more = moves.len().saturating_sub(MAX_NAMED);
+    lines.extend(moves.into_iter().take(MAX_NAMED));
+    lines.extend((more > 0).then(|| format!("{more} more volumes are left behind")));
+    lines
+}
+
+fn node_name<'a>(view: &'a State, id: &NodeId) -> Option<&'a str> {
+    view.node(id).map(|node| node.name.as_str())
+}
+
+fn may_move(view: &State, job: &Job, group: &TaskGroup) -> bool {
+    let mut names = (0..group.count()).map(|index| alloc_name(&job.id, &group.name, index));
+    names.any(|name| view.data_locations(Seeker { job, group, name: &name }).iter().any(|data| !data.is_binding))
+}
+
+/// The group's `disconnect` block replaces it on another node, although its data is local.
+fn fails_over(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
+    let is_shared = |volume: &DataVolume| {
+        let reports: Vec<bool> = view.nodes().filter_map(|node| is_local(node, &volume.name)).collect();
+        !volume.is_named && !reports.is_empty() && !reports.contains(&true)
+    };
+    let volumes = DataVolume::all(job, group, &alloc_name(&job.id, &group.name, 0));
+    let volume = volumes.iter().find(|volume| volume.mobility(group) == Mobility::OnNodeLoss && !is_shared(volume))?;
+    Some(format!(
+        "group {:?}: if its node is lost, the disconnect block starts it on another node without the data in {volume}; to wait for the node \
+         instead, set replace = false in that block",
+        group.name
+    ))
+}
+
+/// The group writes a new volume in place of one that it wrote before.
+fn other_source(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
+    let (stored, name) = (view.job(&job.key())?, alloc_name(&job.id, &group.name, 0));
+    let (old, new) = (DataVolume::all(stored, stored.group(&group.name)?, &name), DataVolume::all(job, group, &name));
+    let only_in = |one: &[DataVolume], other: &[DataVolume]| {
+        let names = one.iter().filter(|a| !other.iter().any(|b| (a.is_named, &a.name) == (b.is_named, &b.name))).map(ToString::to_string);
+        Some(names.collect::<Vec<_>>().join(" and ")).filter(|names| !names.is_empty())
+    };
+    Some(format!("group {:?} changes from {} to {}; the data is not copied", group.name, only_in(&old, &new)?, only_in(&new, &old)?))
+}

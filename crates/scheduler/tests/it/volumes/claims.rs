@@ -1,0 +1,264 @@
+//! Replacements stay with the data that their predecessors wrote.
+
+use super::{asking, placed, requesting, with_volume};
+use crate::support::{World, changed, constraint, key, service};
+use floe_model::{
+    AllocClientStatus, Job, JobType, Nanos, Node, NodeStatus, TaskState, Timestamp,
+    alloc::AllocUpdate,
+    canonical::canonicalize,
+    data_volume::LOCAL_ATTRIBUTE,
+    group::{Affinity, DisconnectStrategy},
+    volume::VolumeMount,
+};
+use floe_state::{
+    Command, State,
+    drain::DrainChange,
+    host_volumes::HostVolumeChange,
+    volume_claims::{DATA_CLAIMS, MAX_RETAINED_CLAIMS},
+};
+
+fn machine(i: usize, is_local: bool) -> Node {
+    let mut node = with_volume(i, "data");
+    node.attributes.insert(format!("{LOCAL_ATTRIBUTE}data"), is_local.to_string());
+    node.attributes
+        .extend(["driver.docker", floe_model::container::needs::EXTENDED_CONFIG].map(|name| (name.to_owned(), "true".to_owned())));
+    node
+}
+
+/// Its affinity pulls it away from `n1`.
+fn database() -> Job {
+    let (l_target, r_target) = ("${node.unique.name}".to_owned(), "node-1".to_owned());
+    Job { affinities: vec![Affinity { l_target, r_target, operand: "!=".to_owned(), weight: Some(100) }], ..asking(1, false) }
+}
+
+fn named() -> Job {
+    let mut job = Job { affinities: database().affinities, ..service(1) };
+    let task = &mut job.task_groups[0].tasks[0];
+    task.driver = "docker".to_owned();
+    task.config.insert("mount".to_owned(), [("source", "data"), ("target", "/data")].into_iter().collect());
+    job
+}
+
+fn with_lost_after(seconds: i64) -> Job {
+    let mut job = database();
+    job.task_groups[0].disconnect = Some(DisconnectStrategy { lost_after: Some(Nanos::from_secs(seconds)), ..Default::default() });
+    job
+}
+
+fn report(w: &mut World, status: AllocClientStatus, started_at: Timestamp, only_stopped: bool) {
+    let allocs = w.state.allocs().filter(|a| !a.client_status.is_terminal() && a.is_server_terminal() == only_stopped);
+    let update = |a: &std::sync::Arc<floe_model::Allocation>| AllocUpdate {
+        id: a.id.clone(),
+        node_id: a.node_id.clone(),
+        client_status: status,
+        task_states: [("task".to_owned(), TaskState { started_at, finished_at: w.now, ..TaskState::default() })].into(),
+        ..AllocUpdate::default()
+    };
+    let updates = allocs.filter(|a| !w.state.is_unreachable(&a.node_id)).map(update).collect();
+    w.run(Command::UpdateAllocs { updates });
+}
+
+/// Schedules, and returns the nodes of the live allocations.
+fn nodes(w: &mut World) -> String {
+    w.settle();
+    w.wake();
+    let now = w.now;
+    report(w, AllocClientStatus::Complete, now, true);
+    w.all_run("web", Some(true));
+    w.state = State::decode(&w.state.encode()).unwrap();
+    placed(w).into_iter().map(|(_, node)| node).collect::<Vec<_>>().join(" ")
+}
+
+/// The job runs on `n1`, and `n2` has a volume of the same name.
+fn running_at(version: u32, job: &Job, node: fn(usize) -> Node) -> World {
+    let mut w = World::default();
+    w.run(Command::SetClusterVersion { version });
+    w.add(node(1));
+    w.register(job);
+    assert_eq!(nodes(&mut w), "n1");
+    w.add(node(2));
+    w
+}
+
+fn running(job: &Job) -> World {
+    running_at(DATA_CLAIMS, job, |i| machine(i, true))
+}
+
+fn update(w: &mut World, job: &Job) -> String {
+    w.register(&changed(job, "next"));
+    nodes(w)
+}
+
+fn drain(w: &mut World) -> String {
+    w.run(Command::Drain(Box::new(DrainChange::Begin {
+        node: "n1".into(),
+        deadline: Nanos(-1),
+        ignore_system_jobs: false,
+        meta: [].into(),
+    })));
+    let allocs = w.live("web").iter().map(|a| a.id.clone()).collect();
+    w.run(Command::Drain(Box::new(DrainChange::Move { allocs })));
+    nodes(w)
+}
+
+fn lose(w: &mut World) -> String {
+    w.node_status("n1", NodeStatus::Disconnected);
+    w.settle();
+    w.wait(3_600);
+    w.run(Command::ExpireDisconnected { node: "n1".into() });
+    nodes(w)
+}
+
+fn fail(w: &mut World, started_at: Timestamp) -> String {
+    report(w, AllocClientStatus::Failed, started_at, false);
+    w.settle();
+    w.wait(3_600);
+    nodes(w)
+}
+
+fn release(w: &mut World) {
+    let id = w.state.volume_claims().next().unwrap().id.clone();
+    w.run(Command::HostVolume(Box::new(HostVolumeChange::DeleteClaim { id })));
+}
+
+fn collect(w: &mut World, id: &str) {
+    let (evals, allocs) = (w.state.evals().map(|e| e.id.clone()).collect(), w.state.allocs().map(|a| a.id.clone()).collect());
+    let deployments = w.state.deployments().map(|d| d.id.clone()).collect();
+    w.run(Command::Collect { evals, allocs, jobs: vec![key(id)], deployments });
+    assert!(w.state.job(&key(id)).is_none());
+}
+
+fn warnings(w: &World, job: &Job) -> Vec<String> {
+    let mut job = job.clone();
+    canonicalize(&mut job);
+    floe_scheduler::volumes::data_left_behind(&w.state, &job, w.now, (1, 2))
+}
+
+#[test]
+fn a_replacement_stays_or_waits() {
+    for job in [database(), named(), Job { job_type: JobType::Batch, ..database() }] {
+        assert_eq!(update(&mut running(&job), &job), "n1");
+        let mut w = running(&job);
+        let now = w.now;
+        assert_eq!(fail(&mut w, now), "n1");
+
+        let mut w = running(&job);
+        assert_eq!(drain(&mut w), "");
+        assert!(w.log.contains("(the data is on node node-1, which is draining; to start without it, run `floe volume claim"), "{}", w.log);
+        assert!(w.state.node(&"n1".into()).unwrap().events.iter().any(|event| event.message.contains("cannot move")));
+        release(&mut w);
+        assert_eq!(nodes(&mut w), "n2");
+
+        let mut w = running(&job);
+        assert_eq!(lose(&mut w), "");
+        w.add(machine(1, true));
+        assert_eq!(nodes(&mut w), "n1");
+
+        let mut w = running(&job);
+        w.deregister("web", false);
+        nodes(&mut w);
+        collect(&mut w, "web");
+        w.node_status("n1", NodeStatus::Down);
+        w.run(Command::DeleteNodes { ids: vec!["n1".into()] });
+        assert_eq!(update(&mut w, &job), "");
+        assert!(w.log.contains("node-1, which is gone"), "{}", w.log);
+        // The machine is back under a new ID.
+        w.add(Node { id: "again".into(), ..machine(1, true) });
+        assert_eq!(nodes(&mut w), "");
+        w.run(Command::RefuseClient { id: "n1".to_owned() });
+        assert_eq!(nodes(&mut w), "again");
+    }
+}
+
+#[test]
+fn work_without_local_data_moves() {
+    let (mut reader, mut mounted_read_only) = (database(), database());
+    requesting(&mut reader).read_only = true;
+    let mount = VolumeMount { volume: "v".to_owned(), read_only: Some(true), ..VolumeMount::default() };
+    mounted_read_only.task_groups[0].tasks[0].volume_mounts.push(mount);
+    for job in [reader, mounted_read_only, with_lost_after(0)] {
+        assert_eq!(drain(&mut running(&job)), "n2");
+    }
+    assert_eq!(drain(&mut running_at(DATA_CLAIMS, &database(), |i| machine(i, false))), "n2", "shared storage");
+    assert_eq!(drain(&mut running_at(DATA_CLAIMS, &database(), |i| with_volume(i, "data"))), "n2", "an older client");
+    let mut w = running(&database());
+    w.add(machine(1, false));
+    assert_eq!(drain(&mut w), "n2", "declared as shared later");
+    assert_eq!(running(&Job { job_type: JobType::System, affinities: Vec::new(), ..database() }).state.volume_claims().count(), 0);
+
+    let mut w = World::default().of_today();
+    w.add(machine(1, true));
+    w.register(&database());
+    w.settle();
+    w.add(machine(2, true));
+    assert_eq!(fail(&mut w, Timestamp::NEVER), "n2", "it never started");
+}
+
+#[test]
+fn a_disconnect_block_allows_a_failover_and_nothing_else() {
+    let job = with_lost_after(60);
+    assert_eq!(drain(&mut running(&job)), "");
+    let mut w = running(&job);
+    assert!(warnings(&w, &job).concat().contains("set replace = false"));
+    assert_eq!(warnings(&running_at(DATA_CLAIMS, &job, |i| machine(i, false)), &job), [""; 0], "shared storage");
+    assert_eq!(w.find("web.g[0]").desired_description, "");
+    assert_eq!(lose(&mut w), "n2");
+    assert_eq!(w.find("web.g[0]").desired_description, "started without the data in host volume \"data\" on node node-1");
+    // The original returns and stays, and so does the claim.
+    let mut w = running(&job);
+    w.node_status("n1", NodeStatus::Disconnected);
+    w.settle();
+    assert_eq!(w.state.volume_claims().next().unwrap().node_id, "n2");
+    w.add(machine(1, true));
+    assert_eq!(nodes(&mut w), "n1");
+    assert_eq!(update(&mut w, &job), "n1");
+}
+
+#[test]
+fn released_data_is_left_only_when_it_must_be_and_with_a_warning() {
+    let job = database();
+    let elsewhere = Job { constraints: vec![constraint("${node.unique.name}", "=", "node-2")], ..job.clone() };
+    let mut w = running(&job);
+    w.deregister("web", true);
+    nodes(&mut w);
+    assert_eq!(warnings(&w, &job), [""; 0]);
+    assert_eq!(warnings(&w, &elsewhere), ["web.g[0] leaves node node-1 without the data in host volume \"data\", which stays there"]);
+    assert_eq!(update(&mut w, &job), "n1");
+    assert_eq!(update(&mut w, &elsewhere), "n1", "it is claimed again");
+
+    let mut renamed = job.clone();
+    "other".clone_into(&mut renamed.task_groups[0].name);
+    assert_eq!(update(&mut running(&job), &renamed), "n1");
+    assert_eq!(warnings(&w, &named()), ["group \"g\" changes from host volume \"data\" to named volume \"data\"; the data is not copied"]);
+}
+
+#[test]
+fn cluster_version_13_claims_no_data_and_14_claims_what_runs() {
+    for job in [database(), named()] {
+        let old = || running_at(DATA_CLAIMS - 1, &job, |i| machine(i, true));
+        let mut w = old();
+        assert_eq!((drain(&mut w).as_str(), w.state.volume_claims().count()), ("n2", 0));
+        let mut w = old();
+        w.run(Command::SetClusterVersion { version: DATA_CLAIMS });
+        assert_eq!(drain(&mut w), "");
+    }
+    let mut w = running_at(DATA_CLAIMS, &database(), |i| with_volume(i, "data"));
+    w.add(machine(1, true));
+    assert_eq!(drain(&mut w), "", "the client was upgraded");
+}
+
+#[test]
+fn claims_of_removed_jobs_are_bounded() {
+    let mut w = World::default().of_today();
+    w.add(machine(1, true));
+    for (id, claims) in [("first", MAX_RETAINED_CLAIMS), ("second", 1)] {
+        let mut job = Job { id: id.into(), ..named() };
+        let mount = |n: usize| [("source", format!("v{n}"))].into_iter().collect::<floe_model::Value>();
+        job.task_groups[0].tasks[0].config.insert("mount".to_owned(), (0..claims).map(mount).collect());
+        w.register(&job);
+        w.settle();
+        w.deregister(id, true);
+        w.settle();
+        assert_eq!((w.state.volume_claims().count(), w.state.claims_of_job(&key(id)).count()), (MAX_RETAINED_CLAIMS, claims));
+    }
+}

@@ -1,0 +1,163 @@
+//! Writes the claims that keep allocations with their data. See [`crate::volume_claims`].
+
+use super::writer::Writer;
+use crate::{
+    host_volumes::ClaimKey,
+    volume_claims::{DATA_CLAIMS, MAX_RETAINED_CLAIMS},
+};
+use floe_model::{
+    AllocClientStatus, Allocation, JobKey, Nanos, Node, NodeId, Timestamp, VolumeId,
+    data_volume::{DataVolume, is_local},
+    disconnect::group_of,
+    host_volume::VolumeClaim,
+};
+use std::sync::Arc;
+
+/// How long after its placement an allocation is believed never to have started. A client that lost its state reports the same of an old one.
+const FIRST_START_WINDOW: Nanos = Nanos::from_mins(30);
+
+impl Writer<'_> {
+    pub(super) fn has_data_claims(&self) -> bool {
+        self.state.cluster_version() >= DATA_CLAIMS
+    }
+
+    /// Points the claims of an allocation's name at its node.
+    pub(super) fn claim_data(&mut self, alloc: &Allocation) {
+        let Some(node) = self.state.node(&alloc.node_id).cloned() else { return };
+        for volume in volumes_of(alloc) {
+            match claimable(&node, &volume) {
+                Some(id) => self.write_claim(alloc, &node, &volume, id),
+                None => drop(self.remove::<VolumeClaim>(&key_of(alloc, &volume))),
+            }
+        }
+    }
+
+    fn write_claim(&mut self, alloc: &Allocation, node: &Node, volume: &DataVolume, volume_id: VolumeId) {
+        let old = self.state.volume_claims.get(&key_of(alloc, volume)).cloned();
+        let (id, create_index) = old.map_or_else(|| (self.ids.next_uuid(), 0), |old| (old.id.clone(), old.create_index));
+        self.put_claim(VolumeClaim {
+            id,
+            namespace: alloc.namespace.clone(),
+            job_id: alloc.job_id.clone(),
+            task_group: alloc.task_group.clone(),
+            alloc_id: alloc.id.clone(),
+            alloc_name: alloc.name.clone(),
+            volume_id,
+            volume_name: volume.name.clone(),
+            named_volume: volume.is_named,
+            node_id: node.id.clone(),
+            node_name: node.name.clone(),
+            released: false,
+            create_index,
+            modify_index: 0,
+        });
+    }
+
+    /// Corrects the claims of an allocation that has just ended or been stopped.
+    pub(super) fn settle_claims(&mut self, old: Option<&Allocation>, alloc: &Allocation) {
+        let has_changed = |old: &Allocation| old.client_status != alloc.client_status || old.next_allocation != alloc.next_allocation;
+        if !self.has_data_claims() || !alloc.is_terminal() || !old.is_some_and(has_changed) {
+            return;
+        }
+        let is_recent = self.now < Timestamp(alloc.create_time).plus(FIRST_START_WINDOW);
+        for volume in volumes_of(alloc) {
+            let key = key_of(alloc, &volume);
+            let Some(claim) = self.state.volume_claims.get(&key).filter(|claim| claim.alloc_id == alloc.id) else { continue };
+            // A replacement can give way to the allocation that it was to replace.
+            if let Some(kept) = self.state.alloc(&alloc.next_allocation).filter(|kept| !kept.is_terminal() && kept.name == alloc.name) {
+                self.claim_data(&kept.clone());
+            } else if claim.create_index == alloc.create_index && is_recent && never_ran(alloc) && !volume.is_sticky {
+                // Nothing was written, and the node may be the reason for the failure.
+                self.remove::<VolumeClaim>(&key);
+            }
+        }
+    }
+
+    /// Brings the claims on a node up to date after an upgrade, a reset, or a change of its storage.
+    pub(super) fn refresh_claims(&mut self, id: &NodeId) {
+        let Some(node) = self.state.node(id).cloned().filter(|_| self.has_data_claims()) else { return };
+        let is_successor = |claim: &&Arc<VolumeClaim>| {
+            claim.node_name == node.name && claim.node_id != node.id && self.state.is_agent_refused(claim.node_id.as_str())
+        };
+        let inherited: Vec<_> = self.state.volume_claims().filter(is_successor).cloned().collect();
+        inherited.iter().for_each(|claim| self.put_claim(VolumeClaim { node_id: node.id.clone(), ..(**claim).clone() }));
+
+        let is_shared = |claim: &&Arc<VolumeClaim>| {
+            claim.node_id == node.id && !claim.named_volume && is_local(&node, &claim.volume_name) == Some(false) && !self.is_sticky(claim)
+        };
+        let shared: Vec<_> = self.state.volume_claims().filter(is_shared).map(|claim| ClaimKey::of(claim)).collect();
+        shared.iter().for_each(|key| drop(self.remove::<VolumeClaim>(key)));
+
+        for alloc in self.state.allocs_of_node(id).cloned().collect::<Vec<_>>() {
+            for volume in volumes_of(&alloc) {
+                let is_missing = self.state.volume_claims.get(&key_of(&alloc, &volume)).is_none_or(|c| c.node_id.is_empty() && !c.released);
+                if let Some(id) = claimable(&node, &volume).filter(|_| is_missing && self.has_latest_data(&alloc)) {
+                    self.write_claim(&alloc, &node, &volume, id);
+                }
+            }
+        }
+    }
+
+    fn is_sticky(&self, claim: &VolumeClaim) -> bool {
+        let Some(job) = self.state.job(&claim.job_key()) else { return false };
+        let volumes = job.group(&claim.task_group).map(|group| DataVolume::all(job, group, &claim.alloc_name));
+        volumes.into_iter().flatten().any(|volume| volume.is_sticky && volume.matches(claim))
+    }
+
+    /// Whether `alloc` is the one of its name that runs, or else the last that ran.
+    fn has_latest_data(&self, alloc: &Allocation) -> bool {
+        let job = alloc.job_key();
+        let namesakes = self.state.allocs_of_job(&job).filter(|other| other.name == alloc.name && !never_ran(other));
+        let latest = namesakes.max_by_key(|other| (!other.is_canary(), !other.is_terminal(), other.create_index));
+        self.state.job(&job).is_some() && latest.is_some_and(|latest| latest.id == alloc.id)
+    }
+
+    /// Lets replacements start elsewhere if they cannot stay.
+    pub(super) fn release_claims(&mut self, matches: impl Fn(&VolumeClaim) -> bool) {
+        if !self.has_data_claims() {
+            return self.forget_claims(matches);
+        }
+        let claims: Vec<_> = self.state.volume_claims().filter(|claim| !claim.released && matches(claim)).cloned().collect();
+        claims.iter().for_each(|claim| self.put_claim(VolumeClaim { released: true, ..(**claim).clone() }));
+    }
+
+    /// Keeps the claims of a removed job for its next registration. A periodic or dispatched job never has one.
+    pub(super) fn retain_claims(&mut self, job: &JobKey, is_child: bool) {
+        if self.state.claims_of_job(job).next().is_none() {
+            return;
+        }
+        if is_child || !self.has_data_claims() {
+            return self.forget_claims(|claim| claim.job_key() == *job);
+        }
+        if self.state.volume_claims.len() > MAX_RETAINED_CLAIMS {
+            let mut retained: Vec<_> = self.state.volume_claims().filter(|c| self.state.job(&c.job_key()).is_none()).cloned().collect();
+            retained.sort_by_key(|claim| std::cmp::Reverse((!claim.released, claim.modify_index)));
+            retained.iter().skip(MAX_RETAINED_CLAIMS).for_each(|claim| drop(self.remove::<VolumeClaim>(&ClaimKey::of(claim))));
+        }
+    }
+}
+
+fn volumes_of(alloc: &Allocation) -> Vec<DataVolume> {
+    alloc.job.as_deref().zip(group_of(alloc)).map(|(job, group)| DataVolume::all(job, group, &alloc.name)).unwrap_or_default()
+}
+
+fn key_of(alloc: &Allocation, volume: &DataVolume) -> ClaimKey {
+    ClaimKey::for_volume(&alloc.job_key(), &alloc.name, volume)
+}
+
+/// The ID to claim, which only a dynamic volume has; `None` if the data is not tied to the node.
+fn claimable(node: &Node, volume: &DataVolume) -> Option<VolumeId> {
+    if volume.is_named {
+        return Some(VolumeId::default());
+    }
+    let id = VolumeId::from(node.host_volumes.get(&volume.name)?.id.as_str());
+    // An older client does not report it. Its static volume may be shared storage, and its upgrade may need a drain.
+    (volume.is_sticky || is_local(node, &volume.name).unwrap_or(!id.is_empty())).then_some(id)
+}
+
+/// Whether the client reported that the allocation ended before any task started.
+fn never_ran(alloc: &Allocation) -> bool {
+    matches!(alloc.client_status, AllocClientStatus::Failed | AllocClientStatus::Complete)
+        && !alloc.task_states.is_empty()
+        && alloc.task_states.values().all(|task| task.started_at.is_never())
+}

@@ -1,0 +1,74 @@
+//! Volume claims: where the data of an allocation's name is, and whether a replacement must go there.
+//!
+//! A claim outlives allocations, nodes and the garbage collection of its job. A released claim stays as a preference, so that data is left
+//! behind only when its node cannot take the allocation, and the user can be told.
+
+use crate::{
+    State,
+    host_volumes::{ClaimKey, Seeker},
+};
+use floe_model::{
+    Allocation, JobKey, NodeId,
+    data_volume::{DataVolume, Mobility},
+    host_volume::VolumeClaim,
+    ids::alloc_index,
+};
+use std::sync::Arc;
+
+/// The first cluster version in which every written host volume and named volume is claimed, and claims are released instead of deleted.
+pub const DATA_CLAIMS: u32 = 14;
+/// How many claims of removed jobs are kept. Beyond that the released ones go first, then the oldest.
+pub const MAX_RETAINED_CLAIMS: usize = 16_384;
+
+/// Where an allocation's data is.
+#[derive(Clone, Debug)]
+pub struct DataLocation<'a> {
+    /// The volume that the job requests.
+    pub volume: DataVolume,
+    /// The claim on it.
+    pub claim: &'a VolumeClaim,
+    /// The node that has it. It may no longer exist.
+    pub node: &'a NodeId,
+    /// Whether the allocation must run there. Otherwise it prefers the node.
+    pub is_binding: bool,
+}
+
+impl State {
+    /// A job's claims, including released ones.
+    pub fn claims_of_job<'a>(&'a self, job: &JobKey) -> impl Iterator<Item = &'a Arc<VolumeClaim>> + use<'a> {
+        let (first, job) = (ClaimKey::new(job, "", ""), job.clone());
+        self.volume_claims.range(first..).map(|(_, claim)| claim).take_while(move |c| c.job_id == job.id && c.namespace == job.namespace)
+    }
+
+    /// The claimed volumes among those that `who` writes.
+    pub fn data_locations(&self, who: Seeker<'_>) -> Vec<DataLocation<'_>> {
+        if self.cluster_version() < DATA_CLAIMS {
+            return Vec::new();
+        }
+        DataVolume::all(who.job, who.group, who.name).into_iter().filter_map(|volume| self.locate(who, volume)).collect()
+    }
+
+    fn locate(&self, who: Seeker<'_>, volume: DataVolume) -> Option<DataLocation<'_>> {
+        let job = who.job.key();
+        let own = self.volume_claims.get(&ClaimKey::for_volume(&job, who.name, &volume));
+        // A renamed group has new allocation names.
+        let is_inherited = |claim: &&Arc<VolumeClaim>| {
+            who.job.group(&claim.task_group).is_none() && volume.matches(claim) && alloc_index(&claim.alloc_name) == alloc_index(who.name)
+        };
+        let claim = own.or_else(|| self.claims_of_job(&job).filter(is_inherited).max_by_key(|claim| claim.modify_index))?;
+        let node = self.host_volume(&claim.volume_id).map_or(&claim.node_id, |row| &row.node_id);
+        let must_stay = match volume.mobility(who.group) {
+            Mobility::Pinned => true,
+            Mobility::OnNodeLoss => self.node(node).is_some_and(|node| !node.status.is_unreachable()),
+            Mobility::Free => false,
+        };
+        Some(DataLocation { volume, claim, node, is_binding: must_stay && own.is_some() && !claim.released })
+    }
+
+    /// Whether a claim keeps the replacement of `alloc` on its node.
+    pub(crate) fn is_pinned(&self, alloc: &Allocation) -> bool {
+        let Some(job) = self.job(&alloc.job_key()) else { return false };
+        let locations = job.group(&alloc.task_group).map(|group| self.data_locations(Seeker { job, group, name: &alloc.name }));
+        locations.into_iter().flatten().any(|location| location.is_binding && *location.node == alloc.node_id)
+    }
+}
