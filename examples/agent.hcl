@@ -247,6 +247,7 @@ client {
   # host_volume "data" {
   #   path      = "/srv/data" # absolute, without symbolic links
   #   read_only = false       # true: no job may write it
+  #   shared    = false       # true: other nodes have the same data; detected for network file systems
   # }
   # External task drivers (docs/reference/drivers.md).
   # driver "plain" {

@@ -120,6 +120,8 @@ pub struct HostVolume {
     pub path: PathBuf,
     /// Whether nobody may write it.
     pub read_only: bool,
+    /// Whether other nodes have the same data under this name. By default its file system's type decides.
+    pub shared: Option<bool>,
 }
 
 /// Images of containers on a node.

@@ -9,20 +9,23 @@ mod make;
 mod manifest;
 mod mkdir;
 mod plugin;
+mod shares;
 
 pub(crate) use folders::Folders;
 pub(crate) use make::{Maker, make, remove};
 pub(crate) use manifest::Manifest;
 pub(crate) use plugin::first_look as first_look_at_plugins;
+pub(crate) use shares::choose_user_ids;
 
 use crate::{clock, config::HostVolume};
 use floe_model::{
     Allocation, Node, Task, TaskGroup, VolumeId,
+    data_volume::LOCAL_ATTRIBUTE,
     node::HostVolumeInfo,
     validate::mount_place,
     volume::{HOST_TO_TASK, HOST_VOLUME, VolumeMount, VolumeRequest},
 };
-use floe_runtime::{Volume, open_volume};
+use floe_runtime::{MountTable, Volume, open_volume, open_volume_source};
 use floe_tasks::env::TaskEnv;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -63,6 +66,8 @@ pub(crate) struct MadeVolume {
 struct Offer<'a> {
     path: &'a Path,
     read_only: bool,
+    /// Whether other nodes have the same data, if the configuration says so.
+    shared: Option<bool>,
     /// Empty for one of the configuration.
     id: &'a str,
 }
@@ -70,8 +75,12 @@ struct Offer<'a> {
 impl Offered {
     /// By name. One that the configuration has counts more: it is the operator's word.
     fn all(&self) -> BTreeMap<&str, Offer<'_>> {
-        let made = self.made.values().map(|v| (v.name.as_str(), Offer { path: &v.path, read_only: false, id: v.id.as_str() }));
-        let configured = self.configured.iter().map(|(name, v)| (name.as_str(), Offer { path: &v.path, read_only: v.read_only, id: "" }));
+        let made =
+            self.made.values().map(|v| (v.name.as_str(), Offer { path: &v.path, read_only: false, shared: None, id: v.id.as_str() }));
+        let configured = self
+            .configured
+            .iter()
+            .map(|(name, v)| (name.as_str(), Offer { path: &v.path, read_only: v.read_only, shared: v.shared, id: "" }));
         made.chain(configured).collect()
     }
 
@@ -84,6 +93,8 @@ impl Offered {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Fingerprint {
     volumes: BTreeMap<String, HostVolumeInfo>,
+    /// By volume: whether it holds data that only this node has.
+    local: BTreeMap<String, bool>,
     problems: String,
 }
 
@@ -92,9 +103,14 @@ impl Fingerprint {
     pub(crate) fn read(offered: &Offered, folders: &Folders) -> Fingerprint {
         let mut found = Fingerprint::default();
         let mut problems = Vec::new();
-        for (name, Offer { path, read_only, id }) in offered.all() {
-            match folders.look_at(path) {
-                Ok(()) => {
+        let mounts = MountTable::read().unwrap_or_else(|error| {
+            problems.push(floe_errors::chain(&error));
+            MountTable::default()
+        });
+        for (name, Offer { path, read_only, shared, id }) in offered.all() {
+            match folders.open(path, if id.is_empty() { open_volume_source } else { open_volume }) {
+                Ok(file) => {
+                    found.local.insert(name.to_owned(), shared.map_or_else(|| mounts.holds_local_data(file), |shared| !shared));
                     let info = HostVolumeInfo { path: path.display().to_string(), read_only, id: id.to_owned() };
                     found.volumes.insert(name.to_owned(), info);
                 }
@@ -110,7 +126,8 @@ impl Fingerprint {
     /// Tells the node's part of it.
     fn describe(&self, node: &mut Node) {
         node.host_volumes.clone_from(&self.volumes);
-        node.attributes.remove(PROBLEMS_ATTRIBUTE);
+        node.attributes.retain(|name, _| name != PROBLEMS_ATTRIBUTE && !name.starts_with(LOCAL_ATTRIBUTE));
+        node.attributes.extend(self.local.iter().map(|(name, is_local)| (format!("{LOCAL_ATTRIBUTE}{name}"), is_local.to_string())));
         if !self.problems.is_empty() {
             node.attributes.insert(PROBLEMS_ATTRIBUTE.to_owned(), self.problems.clone());
         }
@@ -219,7 +236,7 @@ fn volume(
 /// # Errors
 /// In words, which one is not. It may come back.
 pub(crate) fn check(volumes: &[Volume]) -> Result<(), String> {
-    volumes.iter().try_for_each(|v| open_volume(&v.source).map(drop)).map_err(|e| format!("host volume: {}", floe_errors::chain(&e)))
+    volumes.iter().try_for_each(|v| open_volume_source(&v.source).map(drop)).map_err(|e| format!("host volume: {}", floe_errors::chain(&e)))
 }
 
 #[cfg(test)]
@@ -228,7 +245,7 @@ mod tests {
     use super::*;
 
     fn configured(volumes: &[(&str, &Path, bool)]) -> Offered {
-        let volume = |path: &Path, read_only| HostVolume { path: path.to_owned(), read_only };
+        let volume = |path: &Path, read_only| HostVolume { path: path.to_owned(), read_only, shared: None };
         let configured = volumes.iter().map(|(name, path, read_only)| ((*name).to_owned(), volume(path, *read_only))).collect();
         Offered { configured, made: BTreeMap::new() }
     }
@@ -291,7 +308,7 @@ mod tests {
     #[test]
     fn what_is_said_of_missing_volumes_has_a_bound() {
         let path = Path::new("/nowhere/öööööööööööööööö");
-        let many = (0..500).map(|i| (format!("v{i}"), HostVolume { path: path.to_owned(), read_only: false })).collect();
+        let many = (0..500).map(|i| (format!("v{i}"), HostVolume { path: path.to_owned(), read_only: false, shared: None })).collect();
         let offered = Offered { configured: many, made: BTreeMap::new() };
         let problems = Fingerprint::read(&offered, &Folders::new(Path::new("/var/lib/floe"), None, None)).problems;
         assert!(problems.len() <= MAX_PROBLEMS_BYTES && problems.len() > MAX_PROBLEMS_BYTES - 4);

@@ -40,6 +40,7 @@ pub mod shim;
 mod signal;
 mod socket;
 mod spec;
+mod storage;
 #[cfg(test)]
 #[path = "../tests/it/support/swap.rs"]
 mod swap;
@@ -71,7 +72,8 @@ pub use spec::{
     Driver, ID_RANGE_SIZE, ImageRoot, LogSpec, MAX_HOSTNAME_BYTES, MAX_ID_BYTES, MAX_IMAGE_LAYERS, MAX_LOG_FILES, MAX_OOM_SCORE_ADJ,
     MAX_STORE_PATHS, Resources, SHIMS_CGROUP, SeenDirs, SpecError, TaskDirs, TaskSpec, Tmpfs, Ulimit, ViewEntry, default_host_view,
 };
+pub use storage::{MountTable, UnmappedPath, unmapped_paths};
 pub use task::{Attached, Leftovers, SignalError, SpawnError, TaskProcess, destroy, reap_leftovers, reattach, spawn};
 pub use user::ids_of;
-pub use volumes::{Volume, VolumeError, open_volume};
+pub use volumes::{Volume, VolumeError, open_volume, open_volume_source};
 pub use zygote::Zygote;

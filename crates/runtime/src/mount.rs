@@ -72,37 +72,26 @@ impl DetachedTree {
 
     /// Restricts the whole tree.
     pub(crate) fn restrict(&self, access: Access) -> Result<(), SystemError> {
-        self.set_attributes(access.attributes(), None).doing(|| format!("restrict the mount of {}", self.source.display()))
+        set_attributes(self.fd.as_fd(), libc::AT_RECURSIVE, access.attributes(), None)
+            .doing(|| format!("restrict the mount of {}", self.source.display()))
     }
 
     /// Shows files of id N on disk as id N inside the container of that user namespace. `false`: the file system cannot do that.
     pub(crate) fn map_ids(&self, user_namespace: BorrowedFd<'_>) -> Result<bool, SystemError> {
-        match self.set_attributes(libc::MOUNT_ATTR_IDMAP, Some(user_namespace)) {
+        self.map(libc::AT_RECURSIVE, user_namespace)
+    }
+
+    /// As [`Self::map_ids`], without the mounts below the tree's root.
+    pub(crate) fn map_top(&self, user_namespace: BorrowedFd<'_>) -> Result<bool, SystemError> {
+        self.map(0, user_namespace)
+    }
+
+    fn map(&self, flags: libc::c_int, user_namespace: BorrowedFd<'_>) -> Result<bool, SystemError> {
+        match set_attributes(self.fd.as_fd(), flags, libc::MOUNT_ATTR_IDMAP, Some(user_namespace)) {
             Ok(()) => Ok(true),
             Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EPERM | libc::EOPNOTSUPP)) => Ok(false),
             Err(error) => Err(SystemError::new(format!("map the ids of {}", self.source.display()), error)),
         }
-    }
-
-    fn set_attributes(&self, set: u64, user_namespace: Option<BorrowedFd<'_>>) -> io::Result<()> {
-        let attributes = libc::mount_attr {
-            attr_set: set,
-            attr_clr: 0,
-            propagation: 0,
-            userns_fd: user_namespace.map_or(Ok(0), |fd| u64::try_from(fd.as_raw_fd())).map_err(io::Error::other)?,
-        };
-        // SAFETY: the empty path is NUL-terminated, and the structure lives during the call and has the size that is passed.
-        let result = unsafe {
-            libc::syscall(
-                libc::SYS_mount_setattr,
-                self.fd.as_raw_fd(),
-                c"".as_ptr(),
-                libc::AT_EMPTY_PATH | libc::AT_RECURSIVE,
-                &raw const attributes,
-                size_of::<libc::mount_attr>(),
-            )
-        };
-        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
     /// Attaches the tree on the file or directory behind `target`.
@@ -123,6 +112,35 @@ impl DetachedTree {
         }
         Err(SystemError::new(format!("mount {}", self.source.display()), io::Error::last_os_error()))
     }
+}
+
+/// Makes one attached mount read-only. Does nothing if `mount` is not the root of a mount.
+pub(crate) fn make_read_only(mount: BorrowedFd<'_>) -> io::Result<()> {
+    match set_attributes(mount, 0, libc::MOUNT_ATTR_RDONLY, None) {
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
+        result => result,
+    }
+}
+
+fn set_attributes(mount: BorrowedFd<'_>, flags: libc::c_int, set: u64, user_namespace: Option<BorrowedFd<'_>>) -> io::Result<()> {
+    let attributes = libc::mount_attr {
+        attr_set: set,
+        attr_clr: 0,
+        propagation: 0,
+        userns_fd: user_namespace.map_or(Ok(0), |fd| u64::try_from(fd.as_raw_fd())).map_err(io::Error::other)?,
+    };
+    // SAFETY: the empty path is NUL-terminated, and the structure lives during the call and has the size that is passed.
+    let result = unsafe {
+        libc::syscall(
+            libc::SYS_mount_setattr,
+            mount.as_raw_fd(),
+            c"".as_ptr(),
+            libc::AT_EMPTY_PATH | flags,
+            &raw const attributes,
+            size_of::<libc::mount_attr>(),
+        )
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 fn new_fd(result: libc::c_long) -> io::Result<OwnedFd> {

@@ -19,6 +19,8 @@ pub(crate) struct MountInfo {
     pub(crate) point: PathBuf,
     /// How it hears of mounts elsewhere, and others of those on it: `shared:N`, `master:N`.
     pub(crate) propagation: Vec<String>,
+    /// The file system's type, such as `ext4` or `fuse.sshfs`.
+    pub(crate) fs_type: String,
 }
 
 impl MountInfo {
@@ -46,8 +48,8 @@ impl MountInfo {
         let (root, point) = (unescape(&next()?), unescape(&next()?));
         // The mount's options; optional fields come then, up to a dash.
         next()?;
-        let propagation = std::iter::from_fn(next).take_while(|field| field != "-").collect();
-        Some(Self { id, parent, device, root, point, propagation })
+        let propagation = std::iter::from_fn(&mut next).take_while(|field| field != "-").collect();
+        Some(Self { id, parent, device, root, point, propagation, fs_type: next()? })
     }
 }
 
@@ -82,7 +84,7 @@ mod tests {
         let shared = MountInfo::parse(r"36 35 98:0 /mnt1 /mnt\0402\134x rw,noatime master:1 shared:2 - ext3 /dev/root rw").unwrap();
         assert_eq!((shared.root.as_path(), shared.point.as_path()), (Path::new("/mnt1"), Path::new(r"/mnt 2\x")));
         assert_eq!((shared.device.as_str(), shared.propagation.clone()), ("98:0", vec!["master:1".to_owned(), "shared:2".to_owned()]));
-        assert!(shared.hears_of_others());
+        assert!(shared.hears_of_others() && shared.fs_type == "ext3");
         let private = MountInfo::parse("36 35 98:0 / / rw - ext3 /dev/root rw,errors=continue").unwrap();
         assert!(private.propagation.is_empty() && !private.hears_of_others());
         assert_eq!(MountInfo::parse("36 35"), None);

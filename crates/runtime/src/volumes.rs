@@ -3,7 +3,7 @@
 //! A path with a symbolic link in it is none: a task that may write a folder above it could make the link lead elsewhere, and the next task
 //! would be given that.
 
-use crate::error::SystemError;
+use crate::error::{Doing, SystemError};
 use nix::{
     errno::Errno,
     fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2},
@@ -14,7 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A folder of the node inside the container.
+/// A directory, file or socket of the node inside the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Volume {
@@ -37,6 +37,9 @@ pub enum VolumeError {
     /// It is something else.
     #[error("{0} is not a directory")]
     NoFolder(PathBuf),
+    /// It is a device file, which volumes never honour.
+    #[error("{0} is a device: use a device block, or devices in the task's config")]
+    Device(PathBuf),
     /// It goes through a link.
     #[error("{path} goes through a symbolic link: use the resolved directory{}", leads_to(.target.as_deref()))]
     Link {
@@ -59,8 +62,26 @@ fn leads_to(target: Option<&Path>) -> String {
 /// # Errors
 /// What is wrong with the path, and what to do.
 pub fn open_volume(path: &Path) -> Result<OwnedFd, VolumeError> {
+    open(path, OFlag::O_DIRECTORY)
+}
+
+/// As [`open_volume`], but also accepts a file, a socket or a pipe.
+///
+/// # Errors
+/// What is wrong with the path, and what to do.
+pub fn open_volume_source(path: &Path) -> Result<OwnedFd, VolumeError> {
+    // Only opening it as a directory triggers an automount.
+    let held = match open_volume(path) {
+        Err(VolumeError::NoFolder(_)) => open(path, OFlag::empty())?,
+        opened => return opened,
+    };
+    let mode = nix::sys::stat::fstat(&held).doing(|| format!("stat volume {}", path.display()))?.st_mode;
+    if matches!(mode & libc::S_IFMT, libc::S_IFCHR | libc::S_IFBLK) { Err(VolumeError::Device(path.to_owned())) } else { Ok(held) }
+}
+
+fn open(path: &Path, flags: OFlag) -> Result<OwnedFd, VolumeError> {
     let how = OpenHow::new()
-        .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
+        .flags(OFlag::O_PATH | OFlag::O_CLOEXEC | flags)
         .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_MAGICLINKS);
     openat2(AT_FDCWD, path, how).map_err(|errno| match errno {
         Errno::ENOENT => VolumeError::Missing(path.to_owned()),
@@ -98,5 +119,9 @@ mod tests {
         assert!(why("missing").contains("does not exist: create the directory"));
         assert!(why("file").ends_with("file is not a directory"));
         assert!(why("file/x").ends_with("file/x is not a directory"));
+        open_volume_source(&at("file")).unwrap();
+        symlink(at("file"), at("file-link")).unwrap();
+        assert!(matches!(open_volume_source(&at("file-link")), Err(VolumeError::Link { .. })));
+        assert!(matches!(open_volume_source(Path::new("/dev/null")), Err(VolumeError::Device(_))));
     }
 }

@@ -311,6 +311,7 @@ wire! {
     pub(crate) struct HostVolumeBlock {
         "path" path: String,
         "read_only" read_only: Option<bool>,
+        "shared" shared: Option<bool>,
     }
 
     /// What tasks have downloaded for them.

@@ -28,7 +28,7 @@ fn configured_one(name: &str, block: &HostVolumeBlock) -> anyhow::Result<HostVol
         bail!("client.host_volume {name:?}: path is missing: name the directory");
     }
     let path = absolute(&format!("client.host_volume {name:?}: path"), &block.path)?;
-    Ok(HostVolume { path, read_only: block.read_only.unwrap_or(false) })
+    Ok(HostVolume { path, read_only: block.read_only.unwrap_or(false), shared: block.shared })
 }
 
 /// Where volumes are made that the cluster wants. In the agent's own folder there is one place for them, and it needs no name.

@@ -178,9 +178,14 @@ async fn bring(
         devices::give(&held, &shared.config.cdi_folders, &mut spec).map_err(|words| LaunchError { words, fatal: false })?;
         // So has a disk that is just being mounted again.
         volumes::check(&spec.volumes).map_err(|words| LaunchError { words, fatal: false })?;
-        Ok(spec)
+        let note =
+            volumes::choose_user_ids(&mut spec, shared.config.host_namespaces).map_err(|words| LaunchError { words, fatal: false })?;
+        Ok((spec, note))
     };
-    let spec = blocking(give, shared, task).await?;
+    let (spec, note) = blocking(give, shared, task).await?;
+    if let Some(note) = note {
+        send(events, Event::Told(task.to_owned(), note)).await;
+    }
     packages::keep_host_view(shared, &spec).await;
     Ok((spec, Attendants { templates, credentials, api_socket }))
 }

@@ -2,10 +2,10 @@
 
 use super::MadeVolume;
 
-use floe_runtime::open_volume;
+use floe_runtime::{VolumeError, open_volume};
 use std::{
     fs::DirBuilder,
-    os::unix::fs::DirBuilderExt,
+    os::{fd::OwnedFd, unix::fs::DirBuilderExt},
     path::{Path, PathBuf},
 };
 
@@ -41,11 +41,16 @@ impl Folders {
     /// # Errors
     /// In words, why not.
     pub(super) fn look_at(&self, path: &Path) -> Result<(), String> {
+        self.open(path, open_volume).map(drop)
+    }
+
+    /// Opens a path that may be a volume.
+    pub(super) fn open(&self, path: &Path, open: fn(&Path) -> Result<OwnedFd, VolumeError>) -> Result<OwnedFd, String> {
         if self.is_own(path) {
             let (path, data) = (path.display(), self.data.display());
             return Err(format!("{path} overlaps the agent's data directory {data}: choose another path"));
         }
-        open_volume(path).map(drop).map_err(|error| floe_errors::chain(&error))
+        open(path).map_err(|error| floe_errors::chain(&error))
     }
 
     fn is_own(&self, path: &Path) -> bool {

@@ -27,6 +27,7 @@ mod low_ports;
 mod named_volumes;
 mod output;
 mod overlay;
+mod owners;
 mod privileged;
 mod raw;
 mod rootfs;
@@ -85,10 +86,10 @@ enum StartError {
     #[error(transparent)]
     Volume(#[from] VolumeError),
     #[error(
-        "the file system of volume {0}, or one mounted below it, does not support id-mapped mounts, which writable volumes need: put it on \
-         ext4, xfs, btrfs or tmpfs, or set read_only or userns_mode \"host\" in the job"
+        "the file system of {0} does not support id-mapped mounts, so new files would get wrong owners: set client.host_namespaces = true \
+         on the node, or userns_mode = \"host\" in the task if the node has that already, or make the mount read-only (read_only, ro)"
     )]
-    VolumeOwners(String),
+    Owners(String),
     #[error(
         "later mounts below volume {0} would not propagate to the task, because mounts there are private on this node: make them shared \
          (mount --make-rshared), or use propagation_mode \"private\""

@@ -322,7 +322,7 @@ impl Builder<'_> {
         }
     }
 
-    pub(super) fn bind(&mut self, bind: &Bind) -> Result<(), SystemError> {
+    pub(super) fn bind(&mut self, bind: &Bind) -> Result<(), StartError> {
         let access = Access { read_only: bind.read_only, no_exec: bind.no_exec };
         let what = || format!("find {} to mount it at {}", bind.source.display(), bind.destination.display());
         // Held until it is mounted: its name stands for it.
@@ -330,7 +330,7 @@ impl Builder<'_> {
         let source = match &bind.below {
             Some(dir) if dir == self.spec.dirs.task() => {
                 if bind.source.as_os_str().is_empty() {
-                    return self.mount_task_dir(&bind.destination, access);
+                    return Ok(self.mount_task_dir(&bind.destination, access)?);
                 }
                 held = task_dir::open_below(dir, &bind.source)?;
                 path_of(&held)
@@ -348,7 +348,11 @@ impl Builder<'_> {
             }
         };
         self.make_mount_point(&bind.destination, source.is_dir())?;
-        self.writable(&source, &bind.destination, access)?;
+        if bind.below.is_some() {
+            self.writable(&source, &bind.destination, access)?;
+        } else {
+            self.mount_host_path(&source, &source, &bind.destination, access)?;
+        }
         let may_write = source.is_dir() && (!bind.read_only || bind.below.is_some());
         self.sources.push((bind.destination.clone(), may_write.then(|| Root::open(&source.join("."))).transpose()?));
         Ok(())

@@ -3,13 +3,13 @@
 use super::StartError;
 use super::rootfs::Builder;
 use crate::error::{Doing, SystemError};
-use crate::mount::{Access, DetachedTree, Root, path_of, set_propagation};
+use crate::mount::{Access, Root, path_of, set_propagation};
 use crate::mountinfo::MountInfo;
 use crate::spec::{Bind, TaskSpec};
-use crate::volumes::{Volume, open_volume};
+use crate::storage::MountTable;
+use crate::volumes::{Volume, open_volume_source};
 use nix::mount::MsFlags;
-use std::fs;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
 /// What a job has mounted.
@@ -63,28 +63,22 @@ impl Builder<'_> {
 
     fn volume(&mut self, volume: &Volume) -> Result<(), StartError> {
         // Held until it is mounted: its name stands for it.
-        let held = open_volume(&volume.source)?;
+        let held = open_volume_source(&volume.source)?;
         let name = || volume.source.display().to_string();
         if volume.follows_node && !mount_is(&held, MountInfo::hears_of_others)? {
             return Err(StartError::PrivateVolume(name()));
         }
-        let tree = DetachedTree::clone_of(&path_of(&held))?;
-        tree.restrict(Access { read_only: volume.read_only, no_exec: false })?;
-        // Unmapped, all of it would belong to nobody, and what the task writes to somebody else. What everybody may read can still be read.
-        if !self.map_ids(&tree)? && !volume.read_only {
-            return Err(StartError::VolumeOwners(name()));
-        }
-        self.make_mount_point(&volume.destination, true)?;
-        let source = (!volume.read_only).then(|| Root::open(&path_of(&held).join("."))).transpose()?;
-        self.sources.push((volume.destination.clone(), source));
-        Ok(self.attach(tree, &path_of(&held), &volume.destination)?)
+        let source = path_of(&held);
+        let is_dir = source.is_dir();
+        self.make_mount_point(&volume.destination, is_dir)?;
+        self.mount_host_path(&source, &volume.source, &volume.destination, Access { read_only: volume.read_only, no_exec: false })?;
+        let root = (is_dir && !volume.read_only).then(|| Root::open(&source.join("."))).transpose()?;
+        self.sources.push((volume.destination.clone(), root));
+        Ok(())
     }
 }
 
-/// Tests the mount that a directory is on.
-pub(super) fn mount_is(folder: &OwnedFd, test: fn(&MountInfo) -> bool) -> Result<bool, SystemError> {
-    let path = format!("/proc/self/fdinfo/{}", folder.as_raw_fd());
-    let about = fs::read_to_string(&path).doing(|| format!("read {path}"))?;
-    let id = about.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
-    Ok(MountInfo::all()?.iter().any(|mount| Some(mount.id.as_str()) == id && test(mount)))
+/// Tests the mount that a file is on.
+pub(super) fn mount_is(file: &OwnedFd, test: fn(&MountInfo) -> bool) -> Result<bool, SystemError> {
+    Ok(MountTable::read()?.of(file)?.is_some_and(test))
 }

@@ -1,0 +1,69 @@
+//! Mounts host paths so that a task never stores a file under another user ID than its own.
+
+use super::{
+    StartError,
+    rootfs::{Builder, PRIVATE},
+};
+use crate::{
+    error::{Doing, SystemError},
+    mount::{Access, DetachedTree, Root, make_read_only, path_of},
+    mountinfo::MountInfo,
+    storage::MountTable,
+};
+use nix::{
+    errno::Errno,
+    mount::{MntFlags, umount2},
+};
+use std::{os::fd::AsFd, path::Path};
+
+impl Builder<'_> {
+    /// Mounts `source`, which stands for the canonical host path `name`.
+    ///
+    /// The kernel maps a tree wholly or not at all. If it refuses, each mount is mapped by itself. An unmappable directory is refused if it is
+    /// writable, and an unmappable mount below it becomes read-only.
+    pub(super) fn mount_host_path(&self, source: &Path, name: &Path, destination: &Path, access: Access) -> Result<(), StartError> {
+        let tree = DetachedTree::clone_of(source)?;
+        tree.restrict(access)?;
+        if self.map_ids(&tree)? {
+            return Ok(self.attach(tree, source, destination)?);
+        }
+        let (is_mapped, mounts) = (tree.map_top(self.user_namespace.as_fd())?, MountTable::read()?);
+        if !source.is_dir() {
+            return Ok(self.attach(tree, source, destination)?);
+        }
+        if !is_mapped && !access.read_only {
+            let dir = Root::open(source)?.find(Path::new("/")).doing(|| format!("open {}", name.display()))?;
+            if !mounts.of(&dir)?.is_some_and(MountInfo::is_volatile) {
+                return Err(StartError::Owners(name.display().to_string()));
+            }
+        }
+        self.attach(tree, source, destination)?;
+        let attached = self.root.find(destination).doing(|| format!("find {}", destination.display()))?;
+        let attached = Root::open(&path_of(&attached))?;
+        // A share that needs no change is not even looked up: its server may hang.
+        let is_kept = |mount: &MountInfo| mount.is_volatile() || mount.point.starts_with(PRIVATE) || (access.read_only && mount.is_share());
+        for mount in mounts.below(name).into_iter().filter(|mount| !is_kept(mount)) {
+            self.map_submount(&attached, mount.point.strip_prefix(name).unwrap_or(&mount.point), access)?;
+        }
+        Ok(())
+    }
+
+    fn map_submount(&self, tree: &Root, path: &Path, access: Access) -> Result<(), SystemError> {
+        let what = || format!("find the mount {} below a host path", path.display());
+        let mount = match tree.find_no_follow(path) {
+            // Hidden by another mount, or unmounted meanwhile.
+            Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => return Ok(()),
+            Err(_) if access.read_only => return Ok(()),
+            found => found.doing(what)?,
+        };
+        let copy = DetachedTree::clone_of(&path_of(&mount))?;
+        if !copy.map_top(self.user_namespace.as_fd())? {
+            return make_read_only(mount.as_fd()).doing(|| format!("make the mount {} below a host path read-only", path.display()));
+        }
+        // In the original's place, the copy still follows an unmount on the host. A locked original is covered instead.
+        match umount2(&path_of(&mount), MntFlags::MNT_DETACH) {
+            Ok(()) | Err(Errno::EINVAL) => copy.attach(tree.find_no_follow(path).doing(what)?.as_fd()),
+            Err(errno) => Err(SystemError::new(format!("replace the mount {} below a host path", path.display()), errno)),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! What the file system of a host path means for tasks: whether other nodes have its data, and whether it can be ID-mapped.
+//!
+//! These answers come from the file system's type. Only the shim can try a mapping, and it has the last word.
+
+use crate::{
+    error::{Doing, SystemError},
+    mountinfo::MountInfo,
+    spec::TaskSpec,
+};
+use std::{
+    fs::{self, File},
+    os::{
+        fd::{AsRawFd, OwnedFd},
+        unix::fs::{FileTypeExt, OpenOptionsExt},
+    },
+    path::{Path, PathBuf},
+};
+
+/// Network and cluster file systems.
+const NETWORK: &str = "afs beegfs ceph cifs gfs2 gpfs lustre nfs nfs4 ocfs2 smb3 fuse.ceph fuse.ceph-fuse fuse.gcsfuse fuse.glusterfs \
+    fuse.juicefs fuse.mfs fuse.rclone fuse.s3fs fuse.seaweedfs fuse.sshfs";
+/// Local file systems with ID-mapped mounts.
+const MAPPABLE: &str = "bcachefs btrfs erofs exfat ext2 ext3 ext4 f2fs hugetlbfs ntfs3 squashfs tmpfs vfat xfs zfs";
+
+fn is_among(list: &str, mount: &MountInfo) -> bool {
+    list.split(' ').any(|name| name == mount.fs_type)
+}
+
+impl MountInfo {
+    /// Whether a server or a daemon provides it.
+    pub(crate) fn is_share(&self) -> bool {
+        is_among(NETWORK, self) || is_among("9p fuse fuseblk virtiofs", self) || self.fs_type.starts_with("fuse.")
+    }
+
+    /// Whether it has kernel interfaces or runtime state instead of stored files.
+    pub(crate) fn is_volatile(&self) -> bool {
+        ["/proc", "/sys", "/dev"].iter().any(|dir| self.point.starts_with(dir))
+            || (self.point.starts_with("/run") && is_among("nsfs ramfs tmpfs", self))
+    }
+}
+
+/// The mounts of the caller's namespace.
+#[derive(Debug, Default)]
+pub struct MountTable(Vec<MountInfo>);
+
+/// A host path of a task, or a mount below one, that probably cannot be ID-mapped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnmappedPath {
+    /// The path on the host.
+    pub path: PathBuf,
+    /// Its file system's type.
+    pub fs_type: String,
+    /// Whether it is mounted below the path that the task asks for.
+    pub is_submount: bool,
+}
+
+impl MountTable {
+    /// Reads the table.
+    ///
+    /// # Errors
+    /// If `/proc` cannot be read.
+    pub fn read() -> Result<Self, SystemError> {
+        MountInfo::all().map(Self)
+    }
+
+    /// The mount that an open file is on.
+    pub(crate) fn of(&self, file: &impl AsRawFd) -> Result<Option<&MountInfo>, SystemError> {
+        let path = format!("/proc/self/fdinfo/{}", file.as_raw_fd());
+        let about = fs::read_to_string(&path).doing(|| format!("read {path}"))?;
+        let id = about.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
+        Ok(self.0.iter().find(|mount| Some(mount.id.as_str()) == id))
+    }
+
+    /// The topmost mount at each mount point below a canonical path, outer ones first.
+    pub(crate) fn below(&self, path: &Path) -> Vec<&MountInfo> {
+        let mut found: Vec<_> = self.0.iter().filter(|mount| mount.point != path && mount.point.starts_with(path)).collect();
+        let covered: std::collections::BTreeSet<_> = found.iter().map(|mount| (&mount.parent, &mount.point)).collect();
+        found.retain(|mount| !covered.contains(&(&mount.id, &mount.point)));
+        found.sort_by_key(|mount| &mount.point);
+        found
+    }
+
+    /// Whether an open volume holds data that only this node has. In doubt, it does.
+    pub fn holds_local_data(&self, volume: OwnedFd) -> bool {
+        let file = File::from(volume);
+        let is_channel = file.metadata().is_ok_and(|found| found.file_type().is_socket() || found.file_type().is_fifo());
+        let is_elsewhere = |mount: &MountInfo| is_among(NETWORK, mount) || (mount.point == Path::new("/run") && mount.is_volatile());
+        !is_channel && !self.of(&file).ok().flatten().is_some_and(is_elsewhere)
+    }
+
+    fn unmapped_at(&self, source: &Path, read_only: bool) -> Result<Vec<UnmappedPath>, SystemError> {
+        // A missing source is created, or reported, by the shim. Opening a directory triggers its automount.
+        let open = |path: &Path, flags| File::options().read(true).custom_flags(libc::O_PATH | flags).open(path);
+        let Some(file) = source.ancestors().find_map(|path| open(path, libc::O_DIRECTORY).or_else(|_| open(path, 0)).ok()) else {
+            return Ok(Vec::new());
+        };
+        let creates_files = !read_only && file.metadata().is_ok_and(|found| found.is_dir());
+        let is_affected = |mount: &&MountInfo| !mount.is_volatile() && (mount.is_share() || (creates_files && !is_among(MAPPABLE, mount)));
+        let entry =
+            |path: &Path, mount: &MountInfo, is_submount| UnmappedPath { path: path.into(), fs_type: mount.fs_type.clone(), is_submount };
+        let mut found: Vec<_> = self.of(&file)?.filter(is_affected).map(|mount| entry(source, mount, false)).into_iter().collect();
+        if let Some(dir) = fs::canonicalize(source).ok().filter(|_| creates_files) {
+            found.extend(self.below(&dir).into_iter().filter(is_affected).map(|mount| entry(&mount.point, mount, true)));
+        }
+        Ok(found)
+    }
+}
+
+/// The host paths whose files would have wrong owners in the task's user namespace.
+///
+/// # Errors
+/// If `/proc` cannot be read.
+pub fn unmapped_paths(spec: &TaskSpec) -> Result<Vec<UnmappedPath>, SystemError> {
+    let binds = spec.binds.iter().filter(|bind| bind.below.is_none()).map(|bind| (&bind.source, bind.read_only));
+    let sources: Vec<_> = binds.chain(spec.volumes.iter().map(|volume| (&volume.source, volume.read_only))).collect();
+    if sources.is_empty() || !spec.has_own_users() {
+        return Ok(Vec::new());
+    }
+    let mounts = MountTable::read()?;
+    let found: Result<Vec<_>, _> = sources.into_iter().map(|(source, read_only)| mounts.unmapped_at(source, read_only)).collect();
+    Ok(found?.concat())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn network_file_systems_hold_no_local_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || OwnedFd::from(File::open(dir.path()).unwrap());
+        let mount = MountTable::read().unwrap().of(&open()).unwrap().unwrap().clone();
+        for (fs_type, point, is_local) in [
+            ("ext4", "/srv", true),
+            ("fuse.mergerfs", "/srv", true),
+            ("tmpfs", "/dev/shm", true),
+            ("tmpfs", "/run", false),
+            ("nfs4", "/srv", false),
+            ("fuse.juicefs", "/srv", false),
+        ] {
+            let table = MountTable(vec![MountInfo { fs_type: fs_type.to_owned(), point: point.into(), ..mount.clone() }]);
+            assert_eq!(table.holds_local_data(open()), is_local, "{fs_type} at {point}");
+        }
+        assert!(MountTable::default().holds_local_data(open()));
+    }
+}
