@@ -1,4 +1,4 @@
-# PostgreSQL, with its data on a host volume.
+# PostgreSQL, with its data on a host volume. Replacements stay on the node that has the data.
 job "db" {
   update {
     min_healthy_time = "1s"

@@ -1,1 +1,39 @@
 //! Data that must survive updates, drains and reboots, with the right owners.
+
+mod claims;
+mod mounts;
+mod slow;
+
+use crate::{
+    agent::Agent,
+    world::{World, eventually},
+};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use serde_json::Value;
+use std::{fs, path::Path};
+
+/// Ends the agent and the given tasks at once, as a power cut does.
+fn power_off(agent: &Agent, tasks: &[(&str, &str)]) {
+    agent.kill();
+    for (alloc, task) in tasks {
+        let started = fs::read_to_string(agent.data().join(format!("client/shims/{alloc}.{task}/started.json"))).unwrap();
+        let started: Value = serde_json::from_str(&started).unwrap();
+        kill(Pid::from_raw(i32::try_from(started["shim"]["pid"].as_i64().unwrap()).unwrap()), Signal::SIGKILL).unwrap();
+        eventually("the task is gone", || (!Path::new(&format!("/proc/{}", started["task"]["pid"])).exists()).then_some(()));
+    }
+}
+
+/// Both output streams of a command, whatever its exit code.
+fn printed(world: &World, arguments: &[&str]) -> String {
+    let outcome = world.floe(arguments);
+    outcome.stdout + &outcome.stderr
+}
+
+fn assert_has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is not in:\n{text}");
+    }
+}

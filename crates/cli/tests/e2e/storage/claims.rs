@@ -1,0 +1,111 @@
+//! Three nodes have a volume of the same name, and replacements stay with the one that was written.
+
+use super::{assert_has, power_off, printed};
+use crate::{
+    api::{id, text},
+    containers::docker,
+    images::registry::Registry,
+    job::{Job, service},
+    world::{eventually, open_folder, world},
+};
+use serde_json::{Value, json};
+
+const SCRIPT: &str = "echo row >>/data/rows; echo rows: $(busybox wc -l </data/rows).; exec busybox sleep 10000";
+
+/// One group for each kind of volume.
+fn database(image: &Value) -> Job {
+    let job = service("db", SCRIPT).restarts(3, 1).driver("docker").task(|t| {
+        (t["Config"]["image"], t["Config"]["network_mode"]) = (image.clone(), json!("host"));
+    });
+    job.set(|j| {
+        let groups = ["dynamic", "static", "named"].map(|kind| {
+            let mut group = j["TaskGroups"][0].clone();
+            group["Name"] = json!(kind);
+            if kind == "named" {
+                group["Tasks"][0]["Config"]["mount"] = json!({ "type": "volume", "source": kind, "target": "/data" });
+            } else {
+                group["Volumes"] = json!({ "v": { "Type": "host", "Source": kind } });
+                group["Tasks"][0]["VolumeMounts"] = json!([{ "Volume": "v", "Destination": "/data" }]);
+            }
+            group
+        });
+        j["TaskGroups"] = json!(groups);
+    })
+}
+
+#[test]
+fn rows_survive_an_update_a_drain_a_reboot_and_garbage_collection() {
+    world(|world| {
+        let (registry, server) = (Registry::start(), world.agent("s").server_only().start());
+        let [home, ..] = ["a", "b", "c"].map(|name| {
+            let path = world.dir().join(format!("{name}.static"));
+            open_folder(&path);
+            world.agent(name).client_of(&server).set(|c| c["client"]["host_volume"] = json!({ "static": { "path": path } })).start()
+        });
+        let api = server.api();
+        let spec = world.file("dynamic.hcl", "name = \"dynamic\"\ntype = \"host\"\n");
+        let created = [0; 3].map(|_| printed(world, &["volume", "create", spec.to_str().unwrap()]));
+        assert!(!created[0].contains("already exists"), "{}", created[0]);
+        assert_has(&created[1], &["a volume named \"dynamic\" already exists on node", "floe volume delete"]);
+
+        let base = database(&docker(world, &registry, "db", json!({}), "").json()["TaskGroups"][0]["Tasks"][0]["Config"]["image"]);
+        let on = |node: &str| json!([{ "LTarget": "${node.unique.name}", "RTarget": node, "Operand": "=", "Weight": -100 }]);
+        let only_on = |node: &str| {
+            base.clone().set(|j| j["Constraints"] = json!([{ "LTarget": "${node.unique.name}", "RTarget": node, "Operand": "=" }]))
+        };
+        let expect = |node: &str, rows: usize| {
+            let allocs = api.wait("three allocations run", "/v1/job/db/allocations", |all| {
+                let live = all.as_array()?.iter().filter(|a| a["DesiredStatus"] == "run" && a["ClientStatus"] == "running");
+                Some(live.cloned().collect::<Vec<_>>()).filter(|live| live.len() == 3)
+            });
+            for alloc in &allocs {
+                assert_eq!(alloc["NodeName"], node, "{alloc}");
+                api.wait_output(&id(alloc), "t", &format!("rows: {rows}."));
+            }
+            allocs.iter().map(id).collect::<Vec<_>>()
+        };
+        api.run(&only_on("a"));
+        expect("a", 1);
+
+        // Every score now speaks against the node.
+        let updated = base.clone().set(|j| (j["Affinities"], j["Meta"]) = (on("a"), json!({ "v": "2" })));
+        api.run(&updated);
+        expect("a", 2);
+
+        let drain = printed(world, &["node", "drain", "-enable", "-detach", "a"]);
+        assert_has(&drain, &["db.static[0]", "cannot move", "host volume \"static\"", "host volume \"dynamic\"", "named volume \"named\""]);
+        assert_has(&printed(world, &["node", "drain", "-enable", "-force", "a"]), &["db.named[0] is stopped until"]);
+        let status = || Some(printed(world, &["job", "status", "db"])).filter(|s| s.contains("the data is on node a, which is"));
+        eventually("the job's status names the node", status);
+        world.floe(&["node", "eligibility", "-enable", "a"]).ok();
+        let allocs = expect("a", 3);
+
+        power_off(&home, &allocs.iter().map(|alloc| (alloc.as_str(), "t")).collect::<Vec<_>>());
+        home.start();
+        expect("a", 4);
+
+        api.stop(&updated);
+        eventually("the job is collected", || {
+            world.floe(&["system", "gc"]).ok();
+            (api.get("/v1/jobs") == json!([])).then_some(())
+        });
+        api.run(&updated);
+        expect("a", 5);
+
+        let moved = only_on("b");
+        let file = world.file("moved.json", json!({ "Job": moved.json() }).to_string());
+        let file = file.to_str().unwrap();
+        assert_has(&printed(world, &["job", "plan", file]), &["the data is on node a;", "floe volume claim delete"]);
+        assert_has(&printed(world, &["volume", "claim", "list"]), &["(static)", "(named)"]);
+        for claim in api.get("/v1/volumes/claims").as_array().unwrap() {
+            world.floe(&["volume", "claim", "delete", text(&claim["ID"])]).ok();
+        }
+        let warning = "db.static[0] leaves node a without the data in host volume \"static\"";
+        assert_has(&printed(world, &["job", "plan", file]), &[warning]);
+        assert_has(&printed(world, &["job", "run", "-detach", file]), &[warning]);
+        api.run(&moved);
+        for alloc in expect("b", 1) {
+            assert_has(&printed(world, &["alloc", "status", &alloc]), &["started without the data in", "on node a"]);
+        }
+    });
+}
