@@ -70,6 +70,9 @@ def keep(folder):
         with open(task["network_namespace"], "rb") as namespace:
             if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), 0x40000000) != 0:  # CLONE_NEWNET
                 raise OSError(ctypes.get_errno(), "enter the network namespace")
+    for number in signal.valid_signals():  # a task would inherit what is ignored here, for example under nohup
+        if signal.getsignal(number) == signal.SIG_IGN:
+            signal.signal(number, signal.SIG_DFL)
     with open(task["stdout"], "wb") as stdout, open(task["stderr"], "wb") as stderr:
         user = {}
         if task["user"]:

@@ -48,7 +48,10 @@ impl<'w> Driver<'w> {
     fn start(&self) {
         let _ = fs::remove_file(self.socket());
         let (socket, folder) = (self.socket(), self.folder());
-        let mut command = self.world.program("python3", &[EXAMPLE, socket.to_str().unwrap(), folder.to_str().unwrap()]);
+        // As under nohup in the background; its tasks must still get these signals.
+        let mut command = self
+            .world
+            .program("env", &["--ignore-signal=HUP,INT,QUIT", "python3", EXAMPLE, socket.to_str().unwrap(), folder.to_str().unwrap()]);
         *self.child.lock().unwrap() = Some(command.stdout(Stdio::null()).spawn().unwrap());
         eventually("the driver listens", || self.socket().exists().then_some(()));
     }

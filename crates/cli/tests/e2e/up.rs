@@ -20,9 +20,10 @@ fn example(name: &str) -> String {
 
 fn up(world: &World, arguments: &[&str]) -> Running {
     let example = example("hello.nix");
-    let mut all = vec!["up", example.as_str()];
+    // As in a terminal. A test run in the background ignores SIGINT, and floe would inherit that until it installs its handler.
+    let mut all = vec!["--default-signal=INT", crate::command::FLOE, "up", example.as_str()];
     all.extend(arguments);
-    Running::start(world.command(&all))
+    Running::start(world.program("env", &all))
 }
 
 fn comes_up_once(file: &str) {
