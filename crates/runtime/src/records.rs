@@ -1,11 +1,12 @@
 //! The files through which a shim and the agents that come and go tell each other things. Each one appears complete or not at all.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use nix::errno::Errno;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,11 @@ pub(crate) const STARTED: &str = "started.json";
 pub(crate) const SHIM_LOG: &str = "shim.log";
 /// Written by the shim when the task has ended, or could not be started.
 pub(crate) const EXIT: &str = "exit.json";
+
+/// The space that [`reserve`] allocates.
+const RESERVED_BYTES: i64 = 4096;
+/// How often [`write_exit`] tries a full disk.
+const RETRY_FULL_DISK: Duration = Duration::from_secs(1);
 
 /// How to find a task's shim again, now or after the agent was restarted. The agent keeps it; the shim keeps a copy in its directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,15 +112,45 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, System
 /// Nothing is synced: a record describes processes of this boot, which a power cut ends as well. An exit status that a power cut takes
 /// away makes its task lost, exactly as if it had still been running.
 pub(crate) fn write<T: Serialize>(path: &Path, record: &T) -> Result<(), SystemError> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".new");
-    let temporary = PathBuf::from(temporary);
     let attempt = || -> io::Result<()> {
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(&serde_json::to_vec(record)?)?;
+        let (mut file, temporary) = open_temporary(path)?;
+        let bytes = serde_json::to_vec(record)?;
+        file.write_all(&bytes)?;
+        file.set_len(bytes.len() as u64)?;
         fs::rename(&temporary, path)
     };
     attempt().doing(|| format!("write {}", path.display()))
+}
+
+/// Allocates an inode and a block for the next [`write`] of a small record, so that it succeeds on a full disk.
+pub(crate) fn reserve(path: &Path) -> Result<(), SystemError> {
+    let attempt = || -> io::Result<()> {
+        match nix::fcntl::posix_fallocate(open_temporary(path)?.0, 0, RESERVED_BYTES) {
+            Err(Errno::EOPNOTSUPP | Errno::EINVAL) => Ok(()),
+            allocated => Ok(allocated?),
+        }
+    };
+    attempt().doing(|| format!("reserve disk space for {}", path.display()))
+}
+
+/// Writes an exit status. A success waits for free space, which a copy-on-write file system cannot reserve: without the record, the task
+/// would run again. A failure does not wait, because stopping that task may be what frees the space.
+pub(crate) fn write_exit(path: &Path, status: &ExitStatus) -> Result<(), SystemError> {
+    let is_full = |error: &SystemError| matches!(error.io().raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT));
+    loop {
+        match write(path, status) {
+            Err(error) if status.is_success() && is_full(&error) => std::thread::sleep(RETRY_FULL_DISK),
+            written => return written,
+        }
+    }
+}
+
+/// Does not truncate, which would release what [`reserve`] allocated.
+fn open_temporary(path: &Path) -> io::Result<(File, PathBuf)> {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&temporary)?;
+    Ok((file, temporary.into()))
 }
 
 #[cfg(test)]
@@ -129,6 +165,8 @@ mod tests {
         let path = dir.path().join(EXIT);
         assert_eq!(read::<ExitStatus>(&path).unwrap(), None);
         let status = ExitStatus { exit_code: 3, error: Some("why".into()), ..ExitStatus::default() };
+        reserve(&path).unwrap();
+        assert_eq!(read::<ExitStatus>(&path).unwrap(), None);
         write(&path, &status).unwrap();
         assert_eq!(read::<ExitStatus>(&path).unwrap(), Some(status));
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);

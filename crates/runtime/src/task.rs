@@ -15,7 +15,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use crate::cgroup::{Cgroup, Seen, TaskStats};
 use crate::error::{Doing, SystemError, chain};
 use crate::external;
-use crate::process::{self, ProcessId, boot_id};
+use crate::process::{self, boot_id};
 use crate::records::{self, EXIT, ExitStatus, SHIM_LOG, STARTED, Started, TASK, TaskHandle};
 use crate::shim::START_TIMEOUT;
 use crate::signal::Signal;
@@ -83,6 +83,8 @@ pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle,
     destroy(dir)?;
     DirBuilder::new().recursive(true).mode(0o700).create(dir).doing(|| format!("create {}", dir.display()))?;
     records::write(&dir.join(TASK), spec)?;
+    // These two are written after the program has started. If either were lost to a full disk, it would run again.
+    [STARTED, EXIT].into_iter().try_for_each(|record| records::reserve(&dir.join(record)))?;
     if !wait_ready(&zygote.fork_shim(dir)?)? {
         destroy(dir)?;
         return Err(SpawnError::TimedOut { id: spec.id.clone() });
@@ -157,13 +159,16 @@ pub fn reattach(handle: &TaskHandle) -> Result<Attached, SystemError> {
     }
     Ok(match exit {
         Ok(Some(status)) if is_current => Attached::Exited(status),
-        _ => Attached::Lost { reason: lost_reason(&handle.shim)? },
+        _ => Attached::Lost { reason: lost_reason(handle)? },
     })
 }
 
-fn lost_reason(shim: &ProcessId) -> Result<String, SystemError> {
+fn lost_reason(TaskHandle { shim, dir, .. }: &TaskHandle) -> Result<String, SystemError> {
     if shim.boot_id != boot_id()? {
         return Ok("the machine was restarted while the task ran".to_owned());
+    }
+    if nix::sys::statvfs::statvfs(dir).is_ok_and(|disk| disk.blocks() > 0 && disk.blocks_available() == 0) {
+        return Ok(format!("the task's exit status was not recorded, and the disk of {} is full", dir.display()));
     }
     Ok(format!("the task's shim (process {}) was killed, so the task was ended and its exit status is unknown", shim.pid))
 }

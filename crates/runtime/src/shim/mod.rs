@@ -249,7 +249,7 @@ fn finish(dir: &Path, cgroup: &Cgroup, mut status: ExitStatus) -> ExitCode {
 }
 
 fn record_exit(dir: &Path, status: &ExitStatus) -> ExitCode {
-    match records::write(&dir.join(EXIT), status) {
+    match records::write_exit(&dir.join(EXIT), status) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             complain(&format!("{}: the status was {status:?}", chain(&error)));
