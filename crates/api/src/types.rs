@@ -20,7 +20,7 @@ pub use auth::{
     AclRoleLink, AuthMethodListStub, LoginRequest, OidcAuthUrl, OidcRequest, OneTimeToken, OneTimeTokenExchangeRequest,
     OneTimeTokenExchangeResponse, OneTimeTokenResponse,
 };
-pub use batch::{JobDispatchRequest, JobDispatchResponse, SchedulerConfigResponse, SchedulerUpdateResponse};
+pub use batch::{JobDispatchRequest, JobDispatchResponse, PeriodicStatus, SchedulerConfigResponse, SchedulerUpdateResponse};
 pub use csi::{CsiPlugin, CsiSnapshots, CsiVolumeDetails, CsiVolumeStatus, CsiVolumes};
 pub use identity::{JsonWebKey, JsonWebKeySet, OidcDiscovery};
 pub use node::NodeDetails;

@@ -47,7 +47,10 @@ impl Entropy for OsEntropy {
     }
 }
 
-/// Makes stamps whose time never goes back within this process, whatever the machine's clock does.
+/// How far the clock may fall behind the last stamp before stamps follow it back.
+const MAX_HELD_NS: i64 = 1_000_000_000;
+
+/// Makes stamps. Their time does not go back for a small adjustment of the clock, but follows a step: the clock may have been wrong before.
 pub(crate) struct Stamper {
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
@@ -72,7 +75,11 @@ impl Stamper {
     pub(crate) fn stamp(&self) -> Stamp {
         let now = self.clock.now().0;
         let before = self.last.fetch_max(now, Ordering::Relaxed);
-        Stamp { now: Timestamp(now.max(before)), seed: self.entropy.seed() }
+        let is_step = before.saturating_sub(now) > MAX_HELD_NS;
+        if is_step {
+            self.last.store(now, Ordering::Relaxed);
+        }
+        Stamp { now: Timestamp(if is_step { now } else { now.max(before) }), seed: self.entropy.seed() }
     }
 }
 
@@ -90,10 +97,17 @@ mod tests {
     }
 
     #[test]
-    fn time_never_goes_back_and_seeds_differ() {
+    fn time_does_not_go_back_a_little_and_seeds_differ() {
         let stamper = Stamper::new(Arc::new(Scripted(Mutex::new(vec![5, 3, 9]))), Arc::new(OsEntropy));
         let stamps = [stamper.stamp(), stamper.stamp(), stamper.stamp()];
         assert_eq!(stamps.map(|s| s.now.0), [5, 5, 9]);
         assert_ne!(stamps.first().unwrap().seed, stamps.last().unwrap().seed);
+    }
+
+    #[test]
+    fn time_follows_a_corrected_clock() {
+        let ahead = 10 + MAX_HELD_NS;
+        let stamper = Stamper::new(Arc::new(Scripted(Mutex::new(vec![ahead, 10, 9, 8, 11]))), Arc::new(OsEntropy));
+        assert_eq!([(); 5].map(|()| stamper.stamp().now.0), [ahead, ahead, 9, 9, 11]);
     }
 }

@@ -144,6 +144,14 @@ impl Broker {
         }
     }
 
+    /// Drops a waiting evaluation whose time has changed, so that it can be enqueued again.
+    pub fn forget_if_moved(&mut self, eval: &Evaluation) {
+        let before = self.held.get(&eval.id).map(|held| held.eval.wait_until).filter(|before| *before != eval.wait_until);
+        if before.is_some_and(|before| self.waiting.contains(&(before, eval.id.clone()))) {
+            self.forget(&eval.id);
+        }
+    }
+
     /// Makes an evaluation ready, or puts it behind the one of its job that is at work.
     fn admit(&mut self, eval: &Arc<Evaluation>) {
         let key = eval.job_key();

@@ -11,6 +11,7 @@
 //! | [`heartbeat::Heartbeats`] | heartbeats, time | nodes that were silent too long |
 //! | [`absence`] | heartbeat deadlines, a view, time | nodes that are disconnected or down |
 //! | [`stall::ListeningClock`] | monotonic time | the time without the leader's own stalls |
+//! | [`clock::ClockWatch`] | a view, wall and monotonic time | steps of the clock, after which timers move |
 //! | [`deadline::expired`] | a view, time | deployments that made no progress |
 //! | [`drain::steps`] | a view, time | whose turn it is to leave a node that drains, and which nodes are empty |
 //! | [`rolling::Rolling`] | allocations that want to act on a change, time | whose turn it is |
@@ -35,6 +36,7 @@ pub mod child_gc;
 pub mod child_queue;
 #[cfg(test)]
 mod children_tests;
+pub mod clock;
 pub mod cron;
 pub mod deadline;
 pub mod drain;

@@ -3,7 +3,7 @@
 //! The state records the last launch and ignores a repeated one, so a leader proposes a launch until it sees it applied.
 
 use crate::cron::Schedule;
-use floe_model::{JobKey, Nanos, Timestamp};
+use floe_model::{Job, JobKey, Nanos, Timestamp};
 use floe_state::{
     Command, State,
     children::{LaunchCause, LaunchChild},
@@ -14,6 +14,12 @@ use std::collections::BTreeMap;
 const RETRY: Nanos = Nanos::from_secs(5);
 /// How many launches one tick proposes, which leaves capacity for the leader's other commands.
 const LAUNCHES_PER_TICK: usize = 64;
+
+/// When a job is next launched, by the clock `now`; `None` if it has no active schedule.
+pub fn next_launch(view: &State, job: &Job, now: Timestamp) -> Option<Timestamp> {
+    let next = crate::cron::next_launch(job, now.max(view.launched_until(job)))?;
+    if view.rewound_from(&job.key()) == Some(next) { crate::cron::next_launch(job, next) } else { Some(next) }
+}
 
 #[derive(Debug)]
 struct Tracked {

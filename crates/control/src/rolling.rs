@@ -8,8 +8,8 @@
 //! So what all of a group cannot live with ends as many as may change at a time, and the others go on with what they have. A new leader does not
 //! know whose turn it is: it listens for a while before it gives one.
 
-use floe_model::{AllocClientStatus, AllocId, Allocation, JobKey, Nanos, Timestamp, group::UpdateStrategy};
-use floe_state::State;
+use floe_model::{AllocClientStatus, AllocId, Allocation, JobKey, Nanos, Timestamp, alloc::TaskPhase, group::UpdateStrategy};
+use floe_state::{State, clock::is_future};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -41,11 +41,11 @@ impl Rolling {
         Rolling { begun: now, acting: BTreeMap::new() }
     }
 
-    /// An allocation waits for its turn.
+    /// An allocation waits for its turn. `now` is monotonic; `wall` is compared with stored times.
     ///
     /// # Errors
     /// Why it has to wait, in words; without any when that lasts some moments only.
-    pub fn take(&mut self, view: &State, id: &AllocId, now: Timestamp) -> Result<(), String> {
+    pub fn take(&mut self, view: &State, id: &AllocId, now: Timestamp, wall: Timestamp) -> Result<(), String> {
         self.forget_silent(now);
         let Some((alloc, update)) = rules(view, id) else { return Ok(()) };
         let most = usize::try_from(update.max_parallel.unwrap_or(1)).unwrap_or(1);
@@ -57,7 +57,7 @@ impl Rolling {
             return Err(String::new());
         }
         let acting = self.acting.iter().filter(|(_, acting)| acting.group == group).map(|(id, _)| id);
-        let missed = view.allocs_of_job(&group.0).filter(|a| a.task_group == group.1 && is_missed(a, alloc, update, now)).map(|a| &a.id);
+        let missed = view.allocs_of_job(&group.0).filter(|a| a.task_group == group.1 && is_missed(a, alloc, update, wall)).map(|a| &a.id);
         let busy: BTreeSet<&AllocId> = acting.chain(missed).filter(|busy| *busy != id).collect();
         if let Some(first) = busy.first().filter(|_| busy.len() >= most) {
             return Err(format!(
@@ -110,8 +110,11 @@ fn is_missed(alloc: &Allocation, beside: &Allocation, update: &UpdateStrategy, n
         AllocClientStatus::Unknown => alloc.next_allocation.is_empty(),
         AllocClientStatus::Pending => true,
         AllocClientStatus::Running => {
-            let is_new = now < Timestamp(alloc.create_time).plus(update.healthy_deadline.unwrap_or_default());
-            is_new && !alloc.is_healthy() && !alloc.is_unhealthy()
+            let created = Timestamp(alloc.create_time);
+            let is_new = now < created.plus(update.healthy_deadline.unwrap_or_default()) && !is_future(created, now);
+            // This holds even while its agent is down and cannot report its turn.
+            let is_restarting = alloc.task_states.values().any(|task| task.state == TaskPhase::Pending && task.restarts > 0);
+            is_restarting || is_new && !alloc.is_healthy() && !alloc.is_unhealthy()
         }
     }
 }

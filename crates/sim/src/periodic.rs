@@ -30,7 +30,8 @@ impl World {
     }
 }
 
-/// Checks a committed entry of `term` against the earlier states and their terms, newest first. A restore starts a new history.
+/// Checks a committed entry of `term` against the earlier states and their terms, newest first. A restore starts a new history, and
+/// so does a clock that goes back: the schedule then runs through the same times again.
 pub(crate) fn check_launch<'a>(
     world: &World,
     (term, state): (u64, &State),
@@ -41,7 +42,17 @@ pub(crate) fn check_launch<'a>(
     let Outcome::Child { id, .. } = outcome else { return world.trace.count("periodic launch ignored") };
     world.trace.count("periodic launch");
     let child = JobKey::new(launch.parent.namespace.clone(), id.clone());
-    let history: Vec<_> = earlier.take_while(|(_, before)| before.restored() == state.restored()).collect();
+    let until = |state: &State| state.job(&launch.parent).map(|job| state.launched_until(job));
+    let mut history = Vec::new();
+    let mut after = state;
+    for (term, before) in earlier.take_while(|(_, before)| before.restored() == state.restored()) {
+        if until(after) < until(before) && after.rewound_from(&launch.parent) == until(before) && until(after).is_some() {
+            world.trace.count("periodic launch after the clock went back");
+            break;
+        }
+        history.push((term, before));
+        after = before;
+    }
     if history.iter().any(|(_, before)| before.job(&child).is_some()) {
         world.violated(Invariant::LaunchedOnce, format!("{id} was launched again at entry {}", state.log_index()));
     }

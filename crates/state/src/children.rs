@@ -59,6 +59,9 @@ pub struct PeriodicLaunch {
     pub time: Timestamp,
     /// The index of the entry that handled it.
     pub modify_index: u64,
+    /// How far the schedule had been handled when the leader's clock stepped back; kept until the clock is there again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewound_from: Option<Timestamp>,
 }
 
 /// Why no child was launched.
@@ -92,6 +95,11 @@ impl State {
     pub fn launched_until(&self, job: &Job) -> Timestamp {
         let last = self.periodic_launches.get(&job.key()).filter(|last| last.modify_index > job.job_modify_index);
         last.map_or(Timestamp(job.submit_time), |last| last.time)
+    }
+
+    /// See [`PeriodicLaunch::rewound_from`]. That time is not launched again.
+    pub fn rewound_from(&self, job: &JobKey) -> Option<Timestamp> {
+        self.periodic_launches.get(job)?.rewound_from
     }
 
     /// Checks a launch and returns the parent.

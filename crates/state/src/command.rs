@@ -104,6 +104,11 @@ pub enum Command {
         /// The nodes with their new status.
         updates: Vec<NodeStatusUpdate>,
     },
+    /// The leader's clock has stepped; see [`crate::clock`].
+    AdjustTimers {
+        /// The size of a step forward; zero for a step back.
+        forward: floe_model::Nanos,
+    },
     /// Forgets nodes that are down.
     DeleteNodes {
         /// The nodes.
@@ -289,6 +294,7 @@ impl Command {
     pub fn since(&self) -> u32 {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
+            Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
             Command::MarkRestarting { .. } | Command::ExpireDisconnected { .. } => DISCONNECTS,
             Command::LaunchChild(_) => crate::children::CHILD_JOBS,
             Command::RegisterJob(r) if r.job.is_template() && r.job.job_type.is_batch() => crate::children::CHILD_JOBS,
@@ -353,6 +359,7 @@ impl Command {
             Command::EvaluateJob { .. } => "evaluate-job",
             Command::RegisterNode { .. } => "register-node",
             Command::UpdateNodeStatus { .. } => "update-node-status",
+            Command::AdjustTimers { .. } => "adjust-timers",
             Command::DeleteNodes { .. } => "delete-nodes",
             Command::UpdateAllocs { .. } => "update-allocs",
             Command::StopAlloc { .. } => "stop-alloc",

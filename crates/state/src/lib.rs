@@ -48,6 +48,7 @@ pub mod archive;
 pub mod auth;
 pub mod authorities;
 pub mod children;
+pub mod clock;
 pub mod command;
 pub mod content;
 pub mod csi;

@@ -24,6 +24,12 @@ wire! {
         "Index" index: u64,
     }
 
+    /// The schedule of a periodic job.
+    pub struct PeriodicStatus {
+        /// By the server's clock; null if no launch is scheduled.
+        "NextLaunch" next_launch: Option<floe_model::Timestamp>,
+    }
+
     /// The scheduler's settings.
     pub struct SchedulerConfigResponse {
         "SchedulerConfig" config: SchedulerConfig,

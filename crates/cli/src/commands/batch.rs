@@ -86,8 +86,12 @@ async fn wait_for_end(client: &ApiClient, id: &str) -> anyhow::Result<bool> {
 
 /// Describes how a periodic or parameterized job is launched.
 pub(super) fn launch_hint(client: &ApiClient, job: &Job) -> String {
+    describe_launch(client, job, floe_control::cron::next_launch(job, Timestamp(output::now_nanos())))
+}
+
+fn describe_launch(client: &ApiClient, job: &Job, next: Option<Timestamp>) -> String {
     let flag = client.namespace().map(|name| format!("-namespace {name} ")).unwrap_or_default();
-    match floe_control::cron::next_launch(job, Timestamp(output::now_nanos())) {
+    match next {
         Some(next) => format!("Next periodic launch: {next}"),
         None if job.is_parameterized() && !job.stop => format!("Run it with: floe job dispatch {flag}{}", job.id),
         None => "No launch is scheduled".to_owned(),
@@ -96,7 +100,13 @@ pub(super) fn launch_hint(client: &ApiClient, job: &Job) -> String {
 
 /// The body of `job status` for a periodic or parameterized job.
 pub(super) async fn show_parent(client: &ApiClient, job: &Job, verbose: bool) -> anyhow::Result<ExitCode> {
-    output::line(format!("\n{}", launch_hint(client, job)));
+    let hint = match client.call(floe_api::route::endpoint::NextPeriodicLaunch(job.id.to_string()), &[], &()).await {
+        Ok(status) => describe_launch(client, job, status.value.next_launch),
+        // An older server does not have the route.
+        Err(error) if error.is_not_found() => launch_hint(client, job),
+        Err(error) => return Err(error.into()),
+    };
+    output::line(format!("\n{hint}"));
     if let Some(config) = job.parameterized_job.as_ref().filter(|_| !job.dispatched) {
         output::title("Parameters");
         let (required, optional) = (config.meta_required.join(", "), config.meta_optional.join(", "));

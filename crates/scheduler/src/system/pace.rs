@@ -19,7 +19,8 @@ impl Run<'_, '_> {
             rollout.canaries.insert(group.name.clone(), desired);
             self.room = self.room.min(desired.saturating_sub(present));
         }
-        let last_batch = members.iter().map(|alloc| Timestamp(alloc.create_time)).max();
+        let created = members.iter().map(|alloc| Timestamp(alloc.create_time));
+        let last_batch = created.filter(|time| !floe_state::clock::is_future(*time, self.request.now)).max();
         let next_batch = last_batch.zip(stagger(group)).map(|(last, stagger)| last.plus(stagger));
         if let Some(at) = next_batch.filter(|at| *at > self.request.now && outdated > 0 && self.room > 0) {
             self.room = 0;

@@ -3,6 +3,7 @@
 
 mod support;
 
+mod clock;
 mod convergence;
 mod csi;
 mod dependencies;

@@ -9,18 +9,28 @@ use super::{
 use crate::ServerError;
 use axum::http::StatusCode;
 use base64::{Engine, engine::general_purpose::STANDARD};
-use floe_api::types::{JobDispatchRequest, JobDispatchResponse};
+use floe_api::types::{JobDispatchRequest, JobDispatchResponse, PeriodicStatus};
 use floe_model::{
     child_job::{MAX_DISPATCH_META_BYTES, MAX_PAYLOAD_BYTES},
     job::MAX_PRIORITY,
 };
 use floe_state::{
-    Command, Outcome,
+    Command, Outcome, Table,
     children::{Dispatch, LaunchCause, LaunchChild},
 };
 
 /// The longest `IdPrefixTemplate`.
 const MAX_ID_PREFIX_BYTES: usize = 128;
+
+pub(super) async fn next_launch(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    const TABLES: &[Table] = &[Table::Jobs, Table::PeriodicLaunches];
+    let (key, server) = (ctx.job_key(&id), ctx.server()?);
+    ctx.read_across(TABLES, "job", |state| {
+        let index = TABLES.iter().map(|table| state.table_index(*table)).max().unwrap_or(0);
+        Some((index, PeriodicStatus { next_launch: floe_control::periodic::next_launch(state, state.job(&key)?, server.now()) }))
+    })
+    .await
+}
 
 pub(super) async fn dispatch(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let request = if ctx.body.is_empty() { JobDispatchRequest::default() } else { ctx.decode::<JobDispatchRequest>()?.value };

@@ -8,6 +8,7 @@ use floe_control::{
     Blocked, Broker, Delivery, Heartbeats, Rolling, absence,
     broker::{self, GivenUp},
     child_queue::ChildQueues,
+    clock::{ClockChange, ClockWatch},
     deadline, drain, garbage,
     heartbeat::FAILOVER_TTL,
     periodic::Launcher,
@@ -39,6 +40,7 @@ pub(super) struct Desk {
     /// When this desk began: see [`Desk::steady`].
     began: Instant,
     clock: ListeningClock,
+    wall_clock: ClockWatch,
     /// The stall that `progress` has yet to make up for.
     stalled: Option<Nanos>,
     progress: ProgressGrace,
@@ -64,6 +66,7 @@ impl Desk {
             nodes: 0,
             began: Instant::now(),
             clock: ListeningClock::new(now),
+            wall_clock: ClockWatch::default(),
             stalled: None,
             progress: ProgressGrace::default(),
             reachable_at: now.plus(FAILOVER_TTL),
@@ -91,6 +94,7 @@ impl Desk {
         self.blocked = Blocked::default();
         self.child_queues = ChildQueues::default();
         self.launcher = Launcher::new(view);
+        self.wall_clock.search_soon();
         self.is_broker_paused = view.scheduler_config().pause_eval_broker;
         self.heartbeats = Heartbeats::new(self.config.heartbeat);
         // A leader that died may have seen room become free and told nobody: everything that is blocked is looked at once more.
@@ -166,6 +170,7 @@ impl Desk {
 
     fn take(&mut self, eval: Arc<Evaluation>, now: Timestamp) {
         if broker::wants(&eval) {
+            self.broker.forget_if_moved(&eval);
             self.broker.enqueue(eval, now);
         } else if eval.status == EvalStatus::Blocked {
             // A blocked evaluation that a worker looked at again is written once more when its reasons have changed.
@@ -201,7 +206,7 @@ impl Desk {
                 let _ = reply.send(self.heard(&node));
             }
             Request::Turn { view, asked, reply } => {
-                let _ = reply.send(self.turn(&view, &asked));
+                let _ = reply.send(self.turn(&view, &asked, now));
             }
             Request::Counts { reply } => {
                 let counts = Counts {
@@ -223,11 +228,11 @@ impl Desk {
         u64::try_from(ttl.as_millis()).unwrap_or(0)
     }
 
-    fn turn(&mut self, view: &State, asked: &AskTurn) -> Turn {
+    fn turn(&mut self, view: &State, asked: &AskTurn, wall: Timestamp) -> Turn {
         let now = self.steady();
         match asked.is_well {
             Some(is_well) => Turn { is_given: self.rolling.acts(view, &asked.alloc, is_well, now), ..Turn::default() },
-            None => match self.rolling.take(view, &asked.alloc, now) {
+            None => match self.rolling.take(view, &asked.alloc, now, wall) {
                 Ok(()) => Turn { is_given: true, ..Turn::default() },
                 Err(why) => Turn { is_given: false, why },
             },
@@ -259,6 +264,7 @@ impl Desk {
 
     /// Time passed.
     pub(super) fn tick(&mut self, view: &State, now: Timestamp) {
+        self.check_clock(view, now);
         let mut evals = Vec::new();
         let steady = self.steady();
         for given_up in self.broker.tick(now, steady) {
@@ -293,11 +299,23 @@ impl Desk {
             self.progress.grant(view, stall, steady);
         }
         for command in deadline::expired(view, now).into_iter().chain(drain::steps(view, now)) {
-            if !self.progress.defers(&command, steady) {
+            if self.wall_clock.is_settled() && !self.progress.defers(&command, steady) {
                 self.propose(command);
             }
         }
         self.deliver();
+    }
+
+    /// Moves stored timers after a step of the wall clock.
+    fn check_clock(&mut self, view: &State, now: Timestamp) {
+        let Some(change) = self.wall_clock.tick(view, now, Nanos::from_std(self.began.elapsed())) else { return };
+        let command = change.command(view);
+        let action = if command.is_some() { "adjusting timers" } else { "timers cannot be adjusted until all servers are upgraded" };
+        match change {
+            ClockChange::Stepped(by) => tracing::warn!(step_ms = by.as_millis(), "the leader's clock stepped; {action}"),
+            ClockChange::Behind => tracing::warn!("the leader's clock is behind the start of stored timers; {action}"),
+        }
+        command.into_iter().for_each(|command| self.propose(command));
     }
 
     /// Marks nodes as disconnected or down.
@@ -311,7 +329,7 @@ impl Desk {
         if !updates.is_empty() {
             self.propose(Command::UpdateNodeStatus { updates });
         }
-        if steady < self.reachable_at {
+        if steady < self.reachable_at || !self.wall_clock.is_settled() {
             return;
         }
         for (node, status) in absence::expired(view, now) {

@@ -36,12 +36,20 @@ impl Writer<'_> {
         if time <= self.state.launched_until(parent) {
             return Outcome::Done;
         }
-        self.put(PeriodicLaunch { job: parent.key(), time, modify_index: self.index });
+        let mark = self.state.rewound_from(&parent.key()).filter(|mark| time <= *mark);
+        if let Some(mark) = mark.filter(|mark| self.now >= *mark) {
+            // The clock is back where it was, and this time was handled then.
+            self.put(PeriodicLaunch { job: parent.key(), time: mark, modify_index: self.index, rewound_from: None });
+            return Outcome::Done;
+        }
+        self.put(PeriodicLaunch { job: parent.key(), time, modify_index: self.index, rewound_from: mark });
         let children = self.state.children_summary(&parent.key());
         let overlaps =
             parent.periodic.as_ref().is_some_and(|periodic| periodic.prohibit_overlap) && children.pending + children.running > 0;
         let child = periodic_child(parent, time);
-        if overlaps || self.state.job(&child.key()).is_some() { Outcome::Done } else { self.add_child(child, EvalTrigger::PeriodicJob) }
+        // Children from before a step back must not silence the schedule.
+        let exists = mark.is_none() && self.state.job(&child.key()).is_some();
+        if overlaps || exists { Outcome::Done } else { self.add_child(child, EvalTrigger::PeriodicJob) }
     }
 
     fn dispatch(&mut self, parent: &Job, dispatch: &Dispatch) -> Outcome {

@@ -7,6 +7,7 @@ mod allocs;
 mod auth;
 mod authorities;
 mod children;
+mod clock;
 mod collect;
 mod csi;
 mod deployments;
@@ -87,6 +88,7 @@ impl Writer<'_> {
             Command::UpdateNodeStatus { updates } => self.update_node_status(updates),
             Command::MarkRestarting { node } => self.mark_restarting(node),
             Command::ExpireDisconnected { node } => self.expire_disconnected(node),
+            Command::AdjustTimers { forward } => Ok(self.adjust_timers(*forward)),
             Command::DeleteNodes { ids } => self.delete_nodes(ids),
             Command::UpdateAllocs { updates } => self.update_allocs(updates),
             Command::StopAlloc { id, no_shutdown_delay } => self.stop_alloc(id, *no_shutdown_delay),

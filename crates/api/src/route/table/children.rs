@@ -11,6 +11,10 @@ routes! {
     DispatchPayload(id): Put "/v1/job/{id*}/dispatch/payload", Namespace(Cap::DispatchJob), Server,
         Raw => types::JobDispatchResponse, [idempotent], children::dispatch_payload(id).await;
 
+    /// Read when a periodic job is next launched.
+    NextPeriodicLaunch(id): Get "/v1/job/{id*}/periodic/next", Namespace(Cap::ReadJob), Server,
+        () => types::PeriodicStatus, [blocking], children::next_launch(id).await;
+
     /// Launch a periodic job now.
     ForcePeriodicJob(id): Put "/v1/job/{id*}/periodic/force", Namespace(Cap::ForcePeriodicJob), Server,
         () => types::JobDispatchResponse, [idempotent], children::force(id).await;

@@ -1,0 +1,70 @@
+//! Detects steps of the leader's wall clock, and decides when stored timers must move.
+
+use floe_model::{Nanos, Timestamp};
+use floe_state::{
+    Command, State,
+    clock::{CLOCK_STEPS, TOLERANCE},
+};
+
+/// How long no deadline is enforced after a step forward, so that the adjustment can be committed first.
+const SETTLE: Nanos = Nanos::from_secs(5);
+/// How often the state is searched for timers of another leader's clock, or of a step that was too short to be seen.
+const SEARCH_EVERY: Nanos = Nanos::from_secs(60);
+
+/// Compares the wall clock with the monotonic one. The default searches the state at its first tick.
+#[derive(Debug, Default)]
+pub struct ClockWatch {
+    /// The wall and the monotonic time of the last tick.
+    last: Option<(Timestamp, Nanos)>,
+    search_at: Nanos,
+    settled_at: Nanos,
+}
+
+/// Why timers must move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClockChange {
+    /// This server's clock stepped by this much; negative for a step back.
+    Stepped(Nanos),
+    /// The state has timers that start in the future.
+    Behind,
+}
+
+impl ClockChange {
+    /// The command that moves them; `None` while older servers remain.
+    pub fn command(self, view: &State) -> Option<Command> {
+        let forward = match self {
+            ClockChange::Stepped(by) => by.max(Nanos::ZERO),
+            ClockChange::Behind => Nanos::ZERO,
+        };
+        (view.cluster_version() >= CLOCK_STEPS).then_some(Command::AdjustTimers { forward })
+    }
+}
+
+impl ClockWatch {
+    /// `elapsed` is monotonic time, including stalls.
+    pub fn tick(&mut self, view: &State, now: Timestamp, elapsed: Nanos) -> Option<ClockChange> {
+        let expected = self.last.replace((now, elapsed)).map_or(now, |(wall, then)| wall.plus(Nanos(elapsed.0.saturating_sub(then.0))));
+        let step = now.since(expected);
+        if step > TOLERANCE {
+            self.settled_at = elapsed.saturating_add(SETTLE);
+        }
+        if step.0.saturating_abs() > TOLERANCE.0 {
+            return Some(ClockChange::Stepped(step));
+        }
+        if elapsed < self.search_at {
+            return None;
+        }
+        self.search_at = elapsed.saturating_add(SEARCH_EVERY);
+        view.has_future_timers(now).then_some(ClockChange::Behind)
+    }
+
+    /// Searches the state at the next tick, because it was replaced.
+    pub fn search_soon(&mut self) {
+        self.search_at = Nanos::ZERO;
+    }
+
+    /// Whether stored deadlines may be compared with the wall clock, as of the last tick.
+    pub fn is_settled(&self) -> bool {
+        self.last.is_none_or(|(_, elapsed)| elapsed >= self.settled_at)
+    }
+}

@@ -1,0 +1,154 @@
+//! Steps of the leader's clock, with the real state, scheduler and leader logic.
+
+use crate::support::{World, job, key, service};
+use floe_control::{
+    Broker,
+    clock::{ClockChange, ClockWatch},
+    deadline,
+    periodic::{Launcher, next_launch},
+};
+use floe_model::{
+    AllocClientStatus, Job, JobType, KeyId, Nanos, NodeStatus, Sealed, Timestamp, VariableKey, job::PeriodicConfig, keyring::Wrapped,
+};
+use floe_state::{
+    Command, Outcome,
+    clock::TOLERANCE,
+    disconnect::absence,
+    drain::{DrainChange, is_due},
+    keyring::{Activation, KeyringChange, NewKey},
+    locks::{Lock, LockChange},
+};
+
+const HOUR: i64 = 3600;
+
+/// Steps the clock under a leader that notices it.
+fn step(w: &mut World, seconds: i64) {
+    let mut watch = ClockWatch::default();
+    watch.tick(&w.state, w.now, Nanos::ZERO);
+    w.wait(seconds);
+    let change = watch.tick(&w.state, w.now, Nanos::ZERO).unwrap();
+    assert_eq!((change, watch.is_settled()), (ClockChange::Stepped(Nanos::from_secs(seconds)), seconds < 0));
+    let command = change.command(&w.state).unwrap();
+    assert_eq!(w.run(command), Outcome::Done);
+    assert!(!w.state.has_future_timers(w.now));
+}
+
+fn root_key(w: &mut World) -> KeyId {
+    let (id, wraps) = (KeyId::from("key"), vec![Wrapped { kek: "file:a".to_owned(), bytes: vec![7; 40] }]);
+    w.run(Command::Keyring(KeyringChange::Put(NewKey { id: id.clone(), wraps, after: None, activation: Activation::Now }).into()));
+    id
+}
+
+fn periodic(cron: &str) -> World {
+    let mut w = World::default().of_today();
+    let periodic = Some(PeriodicConfig { enabled: Some(true), spec: cron.to_owned(), ..PeriodicConfig::default() });
+    w.register(&Job { periodic, ..job("cron", JobType::Batch, 1) });
+    w
+}
+
+/// Whether a child is launched after `seconds`.
+fn launches(w: &mut World, seconds: i64) -> bool {
+    w.wait(seconds);
+    let due = Launcher::new(&w.state).due(w.now, w.now);
+    due.into_iter().any(|command| matches!(w.run(command), Outcome::Child { .. }))
+}
+
+fn next(w: &World) -> Timestamp {
+    next_launch(&w.state, w.state.job(&key("cron")).unwrap(), w.now).unwrap()
+}
+
+#[test]
+fn a_schedule_resumes_when_the_clock_is_corrected() {
+    let mut w = periodic("*/5 * * * * * *");
+    step(&mut w, HOUR);
+    assert!((0..10).all(|_| launches(&mut w, 5)));
+    step(&mut w, -30);
+    assert!(launches(&mut w, 5), "although a child has the name of this time");
+    step(&mut w, -HOUR);
+    assert!(next(&w) <= w.now.plus(Nanos::from_secs(5)));
+    assert!(launches(&mut w, 5) && !launches(&mut w, 0) && launches(&mut w, 5));
+}
+
+#[test]
+fn a_clock_that_was_behind_launches_nothing_twice() {
+    for has_launched in [false, true] {
+        let mut w = periodic("@daily");
+        assert!(!has_launched || launches(&mut w, 24 * HOUR));
+        let children: Vec<_> = w.state.jobs().filter(|job| !job.parent_id.is_empty()).map(|job| job.id.to_string()).collect();
+        children.iter().for_each(|id| w.deregister(id, true));
+        step(&mut w, -1000 * HOUR);
+        assert!(!launches(&mut w, 1));
+        step(&mut w, 1000 * HOUR);
+        assert!(!launches(&mut w, 0) && launches(&mut w, 24 * HOUR));
+    }
+}
+
+#[test]
+fn a_time_that_was_launched_early_is_skipped_and_not_announced() {
+    let mut w = periodic("@daily");
+    let early = next(&w);
+    step(&mut w, 24 * HOUR);
+    assert!(launches(&mut w, 0));
+    step(&mut w, -24 * HOUR);
+    assert_eq!(next(&w), early.plus(Nanos::from_hours(24)));
+    assert!(!launches(&mut w, 24 * HOUR) && launches(&mut w, 24 * HOUR));
+}
+
+#[test]
+fn timers_neither_expire_early_nor_outlast_their_duration() {
+    for steps in [&[HOUR][..], &[-HOUR], &[HOUR, -HOUR], &[-HOUR, HOUR]] {
+        let mut w = World::with_nodes(3).of_today();
+        w.register(&service(1));
+        w.settle();
+        w.node_status("n2", NodeStatus::Down);
+        let (ttl, meta) = (Nanos::from_secs(10), floe_model::StringMap::new());
+        w.run(Command::Drain(DrainChange::Begin { node: "n3".into(), deadline: ttl, ignore_system_jobs: false, meta }.into()));
+        let variable = VariableKey { namespace: "default".into(), path: "a".to_owned() };
+        let lock = Lock { key: variable.clone(), id: "l".to_owned(), ttl, delay: Nanos::ZERO, expires: Timestamp::NEVER };
+        let items = Sealed { key: root_key(&mut w), nonce: vec![1; 24], bytes: vec![1] };
+        w.run(Command::Lock(LockChange::Acquire { lock, items, keeps_items: false }.into()));
+        steps.iter().for_each(|seconds| step(&mut w, *seconds));
+        let expired = |seconds| {
+            let (now, node) = (w.now.plus(Nanos::from_secs(seconds)), |id: &str| w.state.node(&id.into()).unwrap());
+            let drain = node("n3").drain_strategy.as_ref().unwrap();
+            let is_lost = absence(node("n2"), now) >= Nanos::from_secs(9);
+            [w.state.lock(&variable, now).is_none(), is_due(drain, now), is_lost, !deadline::expired(&w.state, now).is_empty()]
+        };
+        assert_eq!([8, 10, 601].map(expired), [[false; 4], [true, true, true, false], [true; 4]], "{steps:?}");
+    }
+}
+
+#[test]
+fn a_reschedule_delay_ends_by_the_corrected_clock() {
+    let mut w = World::with_nodes(2).of_today();
+    w.register(&service(1));
+    w.settle();
+    w.report("web.g[0]", AllocClientStatus::Failed);
+    w.settle();
+    let delayed = |w: &World| w.state.evals().find(|eval| !eval.is_terminal() && !eval.wait_until.is_never()).unwrap().clone();
+    let mut broker = Broker::default();
+    broker.enqueue(delayed(&w), w.now);
+    step(&mut w, -HOUR);
+    broker.forget_if_moved(&delayed(&w));
+    broker.enqueue(delayed(&w), w.now);
+    w.wait(31);
+    broker.tick(w.now, w.now);
+    assert!(broker.dequeue(&[JobType::Service], w.now).is_some());
+    w.settle();
+    assert_eq!(w.live("web").len(), 1, "{}", w.log);
+}
+
+#[test]
+fn a_new_leader_finds_timers_of_a_clock_that_was_ahead() {
+    let w = periodic("@daily");
+    let found = |behind: i64| ClockWatch::default().tick(&w.state, w.now.plus(Nanos(-behind)), Nanos::ZERO);
+    assert_eq!([TOLERANCE.0, TOLERANCE.0 + 1].map(found), [None, Some(ClockChange::Behind)]);
+}
+
+#[test]
+fn timer_adjustments_wait_for_version_14() {
+    let mut w = World::default();
+    w.run(Command::SetClusterVersion { version: 13 });
+    assert_eq!(ClockChange::Behind.command(&w.state), None);
+    assert_eq!(ClockChange::Behind.command(&w.of_today().state).unwrap().since(), 14);
+}

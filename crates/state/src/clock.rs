@@ -1,0 +1,121 @@
+//! Running timers after a step of the leader's clock.
+//!
+//! A timer is stored as a wall-clock time. After a step forward it moves by the step, so that it does not expire early. After a step back it
+//! starts again, so that it never has more than its full duration left. Nobody knows which time was right, so records of the past and the
+//! expiry of tokens stay as they are.
+
+use crate::{State, children::PeriodicLaunch, locks::Lock};
+use floe_model::{
+    Deployment, Evaluation, Nanos, Node, Timestamp,
+    scaling::{MachineState, PoolScaling},
+};
+
+/// The cluster version that introduces [`crate::Command::AdjustTimers`].
+pub const CLOCK_STEPS: u32 = 14;
+/// Clocks that differ by at most this much count as equal.
+pub const TOLERANCE: Nanos = Nanos::from_secs(5);
+
+/// Whether a time that should be in the past was taken from a clock that was ahead of this one.
+pub fn is_future(time: Timestamp, now: Timestamp) -> bool {
+    time > now.plus(TOLERANCE)
+}
+
+/// The clock after a step.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Step {
+    pub(crate) now: Timestamp,
+    /// Zero for a step back.
+    pub(crate) forward: Nanos,
+}
+
+impl Step {
+    /// The new deadline of a timer that runs for `duration`; `None` if it stays.
+    fn deadline(self, deadline: Timestamp, duration: Nanos) -> Option<Timestamp> {
+        let latest = self.now.plus(duration.max(Nanos::ZERO));
+        let moves = self.forward > Nanos::ZERO || is_future(deadline, latest);
+        (moves && !deadline.is_never()).then(|| deadline.plus(self.forward).min(latest))
+    }
+
+    /// The new start of a timer; `None` if it stays.
+    fn start(self, start: Timestamp) -> Option<Timestamp> {
+        self.deadline(start, Nanos::ZERO)
+    }
+
+    fn lock(self, lock: &Lock) -> Option<Lock> {
+        self.deadline(lock.expires, lock.ttl).map(|expires| Lock { expires, ..lock.clone() })
+    }
+
+    /// The drain deadline, and the time from which `lost_after` counts.
+    fn node(self, node: &Node) -> Option<Node> {
+        let deadline = node.drain_strategy.as_ref().and_then(|drain| self.deadline(drain.force_deadline, drain.deadline));
+        let since = self.start(Timestamp(Nanos::from_secs(node.status_updated_at).0)).filter(|_| node.status.is_unreachable());
+        let mut node = deadline.or(since).map(|_| node.clone())?;
+        node.drain_strategy.iter_mut().zip(deadline).for_each(|(drain, deadline)| drain.force_deadline = deadline);
+        node.status_updated_at = since.map_or(node.status_updated_at, |since| since.0 / Nanos::from_secs(1).0);
+        Some(node)
+    }
+
+    fn deployment(self, old: &Deployment) -> Option<Deployment> {
+        let mut new = old.clone();
+        for group in new.task_groups.values_mut() {
+            group.require_progress_by =
+                self.deadline(group.require_progress_by, group.progress_deadline).unwrap_or(group.require_progress_by);
+        }
+        (new != *old).then_some(new)
+    }
+
+    /// A delayed evaluation. After a step forward it just runs early.
+    fn eval(self, eval: &Evaluation) -> Option<Evaluation> {
+        let created = Timestamp(eval.create_time);
+        let is_late = !eval.is_terminal() && eval.wait_until > self.now && is_future(created, self.now);
+        is_late.then(|| Evaluation { wait_until: self.now.plus(eval.wait_until.since(created)), create_time: self.now.0, ..eval.clone() })
+    }
+
+    /// The times from which `join_timeout` counts.
+    fn pool(self, old: &PoolScaling) -> Option<PoolScaling> {
+        let mut new = old.clone();
+        for machine in new.machines.values_mut().filter(|machine| machine.state == MachineState::Booting) {
+            machine.created = self.start(machine.created).unwrap_or(machine.created);
+        }
+        (new != *old).then_some(new)
+    }
+}
+
+/// A row whose timer has moved.
+#[derive(Debug)]
+pub(crate) enum Adjusted {
+    Lock(Lock),
+    Launch(PeriodicLaunch),
+    Node(Box<Node>),
+    Deployment(Box<Deployment>),
+    Eval(Box<Evaluation>),
+    Pool(Box<PoolScaling>),
+}
+
+impl State {
+    /// Whether any timer was started by a clock that was ahead of `now`.
+    pub fn has_future_timers(&self, now: Timestamp) -> bool {
+        self.adjusted(Step { now, forward: Nanos::ZERO }).next().is_some()
+    }
+
+    /// The rows that a step changes.
+    pub(crate) fn adjusted(&self, step: Step) -> impl Iterator<Item = Adjusted> {
+        let launches = self.jobs().filter(|job| job.is_scheduled()).filter_map(move |job| {
+            let until = self.launched_until(job);
+            is_future(until, step.now).then(|| PeriodicLaunch {
+                job: job.key(),
+                time: step.now,
+                rewound_from: Some(until),
+                modify_index: 0,
+            })
+        });
+        let deployments = self.deployments().filter(|deployment| deployment.is_active());
+        launches
+            .map(Adjusted::Launch)
+            .chain(self.variable_locks.values().filter_map(move |lock| step.lock(lock)).map(Adjusted::Lock))
+            .chain(self.nodes().filter_map(move |node| step.node(node)).map(|row| Adjusted::Node(row.into())))
+            .chain(deployments.filter_map(move |deployment| step.deployment(deployment)).map(|row| Adjusted::Deployment(row.into())))
+            .chain(self.evals().filter_map(move |eval| step.eval(eval)).map(|row| Adjusted::Eval(row.into())))
+            .chain(self.pool_scaling.values().filter_map(move |pool| step.pool(pool)).map(|row| Adjusted::Pool(row.into())))
+    }
+}
