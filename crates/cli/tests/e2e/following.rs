@@ -166,25 +166,56 @@ fn one_that_is_not_well_holds_up_the_others_though_the_agent_dies() {
         let job = following(service("s", &script), &reads("nomad/jobs/s"), "local/conf", |t| t["ChangeMode"] = json!("restart"));
         let allocs: Vec<String> = agent.api().run(&job.copies(3).restarts(1, 300_000)).iter().map(id).collect();
         put(&agent, "nomad/jobs/s", "bad");
-        let waits = |a: &Value| {
-            messages(a, "Template")
-                .iter()
-                .filter(|m| m.contains("1 other allocations in the group are applying a change or unavailable"))
-                .count()
-        };
         let all = || allocs.iter().map(|id| agent.api().alloc(id)).collect::<Vec<_>>();
         let others = eventually("two wait for the one that failed", || {
             let others: Vec<String> = all().iter().filter(|a| waits(a) == 1).map(id).collect();
-            (others.len() == 2).then_some(others)
+            // Until the third has acted, any of them may be the one that takes the value.
+            (others.len() == 2 && all().iter().any(|a| a["TaskStates"]["t"]["Restarts"] != 0)).then_some(others)
         });
-        agent.kill();
-        agent.start();
-        for other in &others {
-            agent.api().wait_alloc(other, "waits again", |a| {
-                assert_eq!(a["TaskStates"]["t"]["Restarts"], 0, "it took the bad value, too: {a:#}");
-                waits(a) == 2
-            });
+        kill_agent_and_see_them_wait_again(&agent, &others);
+    });
+}
+
+/// How often the allocation was told to wait for another.
+fn waits(alloc: &Value) -> usize {
+    messages(alloc, "Template")
+        .iter()
+        .filter(|m| m.contains("1 other allocations in the group are applying a change or unavailable"))
+        .count()
+}
+
+fn kill_agent_and_see_them_wait_again(agent: &Agent, others: &[String]) {
+    // The events that are counted must be on the node's disk.
+    agent.api().put("/v1/client/metadata", &json!({ "Meta": { "flushed": "yes" } }));
+    agent.kill();
+    agent.start();
+    for other in others {
+        agent.api().wait_alloc(other, "waits again", |a| {
+            assert_eq!(a["TaskStates"]["t"]["Restarts"], 0, "it took the bad value, too: {a:#}");
+            waits(a) == 2
+        });
+    }
+}
+
+#[test]
+fn a_turn_outlives_the_agent_while_the_task_still_runs() {
+    world(|world| {
+        let agent = sealing(world, "n1");
+        put(&agent, "nomad/jobs/s", "one");
+        let script = "echo begin:$(cat /local/conf); test $(cat /local/conf) != bad || exec sleep 10000; exec busybox httpd -f -p 8080";
+        let check = json!([{ "Name": "port", "Type": "tcp", "Interval": seconds(1), "Timeout": seconds(1) }]);
+        let job = web("s").script(script).announced("s", &[]).group(|g| g["Services"][0]["Checks"] = check);
+        let job = following(job, &reads("nomad/jobs/s"), "local/conf", |t| t["ChangeMode"] = json!("restart"));
+        let allocs: Vec<String> = agent.api().run(&job.copies(2)).iter().map(id).collect();
+        for alloc in &allocs {
+            agent.api().wait_alloc(alloc, "is healthy", |a| a["DeploymentStatus"]["Healthy"] == true);
         }
+        put(&agent, "nomad/jobs/s", "bad");
+        let other = eventually("one waits", || allocs.iter().find(|alloc| waits(&agent.api().alloc(alloc)) == 1).cloned());
+        let first = allocs.iter().find(|alloc| **alloc != other).unwrap();
+        agent.api().wait_output(first, "t", "begin:bad");
+        agent.api().wait_alloc(first, "runs", |a| a["TaskStates"]["t"]["Restarts"] == 1 && a["TaskStates"]["t"]["State"] == "running");
+        kill_agent_and_see_them_wait_again(&agent, &[other]);
     });
 }
 

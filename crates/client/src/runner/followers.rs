@@ -40,6 +40,8 @@ pub(crate) enum News {
     },
     /// They were rendered for the first time, and the task runs: these scripts are due. The guard is dropped when they have ended.
     First(Vec<ChangeScript>, DropGuard),
+    /// The allocation got its turn, but nothing was left to act on.
+    TurnUnused,
     /// A script that they asked for has ended.
     Script(Ended),
 }
@@ -133,6 +135,7 @@ impl Runner {
                 self.signal_of_templates(&task, &signals, &reason);
                 self.run_scripts(&task, scripts, done);
             }
+            News::TurnUnused => self.keep_turn(),
             News::First(scripts, done) => self.run_scripts(&task, scripts, done),
             News::Script(Ended { message, failed: None }) => self.tell(Input::ScriptEnded { task, message }),
             News::Script(Ended { message, failed: Some(fatal) }) => self.tell(Input::ScriptFailed { task, message, fatal }),

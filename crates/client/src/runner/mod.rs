@@ -295,6 +295,7 @@ impl Runner {
         let (machine, steps) = AllocMachine::recover(&allowed, &saved, found.recovered, clock::now(), jitter());
         let (mut runner, handle) = Self::build(shared, alloc.clone(), machine);
         runner.attach(found.attachment);
+        let had_turn = rolling::had_turn(&found.rendered);
         runner.followers = Followers::of(found.rendered);
         for (task, process) in found.running {
             let own = alloc.allocated_resources.tasks.get(&task).map(|held| held.cpu.reserved_cores.clone());
@@ -306,7 +307,7 @@ impl Runner {
         runner.interpolate_services();
         runner.machine.restore_checks(&checks);
         // What it acted on may have ended it, and the servers may still call it healthy.
-        if runner.running.is_empty() {
+        if had_turn || runner.running.is_empty() {
             runner.keep_turn();
         }
         tokio::spawn(runner.run(steps));

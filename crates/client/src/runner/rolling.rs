@@ -1,18 +1,41 @@
 //! Turns: on what changed for all of a group, as many allocations act at a time as its `update` allows. The servers say whose turn it is, and
-//! are told how it fares until it is over.
+//! are told how it fares until it is over. A turn is stored on the node before it is used, because a new leader only learns of it from there.
 
-use super::{Event, Runner, followers::News, send};
-use crate::link::{Link, LinkError};
+use super::{Event, Record, Runner, followers::News, send};
+use crate::{
+    db::{Change, Db},
+    link::{Link, LinkError},
+};
 use floe_api::rpc::TURN_EVERY_MS;
 use floe_model::{
     AllocId, Allocation, JobType,
     task::{ChangeMode, Template},
 };
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 const EVERY: Duration = Duration::from_millis(TURN_EVERY_MS);
+
+/// The turn is stored among the allocation's template records under this name, which no task can have. Older builds ignore it.
+const TURN_RECORD: &str = "";
+
+fn stored_turn(alloc: &AllocId, is_held: bool) -> Vec<Change> {
+    let record = is_held.then(|| ("turn".to_owned(), String::new())).into_iter().collect();
+    vec![Change::Rendered(alloc.clone(), TURN_RECORD.to_owned(), record)]
+}
+
+/// Durably stores that the allocation has its turn.
+pub(super) async fn store_turn(db: &Db, alloc: &AllocId) {
+    if let Err(error) = db.write(stored_turn(alloc, true)).await {
+        tracing::error!(%alloc, %error, "failed to persist a rolling change slot");
+    }
+}
+
+/// Whether the previous agent stopped during the allocation's turn.
+pub(super) fn had_turn(records: &BTreeMap<String, Record>) -> bool {
+    records.get(TURN_RECORD).is_some_and(|record| !record.is_empty())
+}
 
 /// Whether a change of this template can stop its task. Reloads never wait for a turn: a proxy would keep dead upstreams meanwhile.
 pub(super) fn is_disruptive(template: &Template) -> bool {
@@ -58,18 +81,21 @@ impl Runner {
             return;
         }
         let (link, alloc, well) = (self.shared.link.clone(), self.alloc.id.clone(), self.well.subscribe());
-        let given_up = CancellationToken::new();
+        let (db, given_up) = (self.shared.db.clone(), CancellationToken::new());
+        // The end of the previous turn may just have cleared it.
+        db.write_soon(stored_turn(&alloc, true));
         tokio::spawn(given_up.clone().run_until_cancelled_owned(async move {
             loop {
                 let is_well = *well.borrow();
                 match link.turn(&alloc, Some(is_well)).await {
-                    Ok(turn) if !turn.is_given => return,
+                    Ok(turn) if !turn.is_given => break,
                     Ok(_) => {}
-                    Err(LinkError::NotSupportedYet { .. }) => return,
+                    Err(LinkError::NotSupportedYet { .. }) => break,
                     Err(error) => tracing::debug!(%alloc, %error, "failed to report rolling change progress"),
                 }
                 tokio::time::sleep(EVERY).await;
             }
+            db.write_soon(stored_turn(&alloc, false));
         }));
         self.turn = Some(given_up.drop_guard());
     }

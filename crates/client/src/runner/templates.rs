@@ -166,7 +166,14 @@ impl Templates {
                 if !self.may_act(*due_since.get_or_insert_with(|| Instant::now() + splay), when).await {
                     continue;
                 }
+                let has_turn = self.takes_turns && when == When::Acting;
+                if has_turn {
+                    rolling::store_turn(&self.shared.db, &self.alloc).await;
+                }
                 pass = self.look(when).await;
+                if has_turn && !pass.as_ref().is_ok_and(|pass| self.stencil.of(&pass.changed).any(rolling::is_disruptive)) {
+                    self.tell(News::TurnUnused).await;
+                }
                 self.warn(&pass, &mut told).await;
             }
             due_since = None;
