@@ -155,6 +155,9 @@ pub enum LogError {
         /// The task.
         task: String,
     },
+    /// The allocation's directory is gone; the text says why.
+    #[error("no logs: {0}")]
+    Collected(String),
     /// The disk says no.
     #[error("read the output of task {task:?}")]
     Io {

@@ -8,7 +8,11 @@ use floe_runtime::TaskHandle;
 use floe_store::{LocalError, LocalState};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    path::PathBuf,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -79,6 +83,33 @@ impl Soon {
 pub(crate) struct Db {
     writes: mpsc::Sender<Write>,
     soon: Arc<Mutex<Soon>>,
+    is_failing: Arc<AtomicBool>,
+}
+
+/// The database file. It is closed after a failed write, and reopened for the next.
+struct Database {
+    path: PathBuf,
+    state: Option<LocalState>,
+    is_failing: Arc<AtomicBool>,
+}
+
+impl Database {
+    /// After a failure it commits even without changes, to find out whether the disk works again.
+    fn write(&mut self, changes: &[&Change]) -> Result<(), DbError> {
+        if changes.is_empty() && self.state.is_some() {
+            return Ok(());
+        }
+        let state = self.state.take().map_or_else(|| LocalState::reopen(&self.path), Ok);
+        let written = state.and_then(|state| apply(&state, changes).map(|()| self.state = Some(state)));
+        let written = written.map_err(|error| DbError(floe_errors::chain(&error)));
+        match (&written, self.is_failing.swap(written.is_err(), Ordering::Relaxed)) {
+            (Err(error), false) => tracing::error!(%error, "failed to write the client state; retrying"),
+            (Err(error), true) => tracing::debug!(%error, "the client state is still not writable"),
+            (Ok(()), true) => tracing::info!("the client state is writable again"),
+            (Ok(()), false) => {}
+        }
+        written
+    }
 }
 
 impl Db {
@@ -87,8 +118,15 @@ impl Db {
         let (writes, inbox) = mpsc::channel(WAITING);
         let soon = Arc::new(Mutex::new(Soon::default()));
         let waiting = soon.clone();
-        std::thread::Builder::new().name("client-state".to_owned()).spawn(move || run(&state, inbox, &waiting))?;
-        Ok(Db { writes, soon })
+        let is_failing = Arc::new(AtomicBool::new(false));
+        let database = Database { path: state.path().to_owned(), state: Some(state), is_failing: is_failing.clone() };
+        std::thread::Builder::new().name("client-state".to_owned()).spawn(move || run(database, inbox, &waiting))?;
+        Ok(Db { writes, soon, is_failing })
+    }
+
+    /// Whether the last write failed. Any write tries again, also [`Db::flush`].
+    pub(crate) fn is_failing(&self) -> bool {
+        self.is_failing.load(Ordering::Relaxed)
     }
 
     /// Writes changes, all of them or none; durable when it returns.
@@ -122,7 +160,7 @@ fn lock(soon: &Mutex<Soon>) -> MutexGuard<'_, Soon> {
     soon.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn run(state: &LocalState, mut inbox: mpsc::Receiver<Write>, soon: &Mutex<Soon>) {
+fn run(mut database: Database, mut inbox: mpsc::Receiver<Write>, soon: &Mutex<Soon>) {
     while let Some(first) = inbox.blocking_recv() {
         let mut batch = vec![first];
         while batch.len() < BATCH
@@ -132,10 +170,8 @@ fn run(state: &LocalState, mut inbox: mpsc::Receiver<Write>, soon: &Mutex<Soon>)
         }
         let taken = lock(soon).take();
         let changes: Vec<&Change> = taken.iter().chain(batch.iter().flat_map(|(changes, _)| changes)).collect();
-        let nothing = changes.is_empty();
-        let result = if nothing { Ok(()) } else { apply(state, &changes).map_err(|e| DbError(floe_errors::chain(&e))) };
-        if let Err(error) = &result {
-            tracing::error!(%error, "failed to write the client state");
+        let result = database.write(&changes);
+        if result.is_err() {
             lock(soon).put_back(taken);
         }
         for (_, reply) in batch {

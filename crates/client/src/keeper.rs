@@ -155,7 +155,9 @@ impl Keeper {
     fn start(&self, alloc: Arc<Allocation>) {
         tracing::info!(alloc = %alloc.id, name = %alloc.name, "allocation received");
         let ancestors = self.registry.ancestors(&alloc);
-        let runner = Runner::start(self.shared.clone(), alloc.clone(), self.in_the_way(&alloc, &ancestors), ancestors);
+        let mut waits_for = self.in_the_way(&alloc, &ancestors);
+        waits_for.extend(crate::disk_monitor::room_for_start(&self.shared, &self.registry));
+        let runner = Runner::start(self.shared.clone(), alloc.clone(), waits_for, ancestors);
         self.registry.insert(Entry { alloc, runner });
         crash::point("start: received");
     }

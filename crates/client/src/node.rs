@@ -230,6 +230,7 @@ impl Client {
             forwarders,
             nvidia,
             cores,
+            collected: crate::disk_monitor::Collected::default(),
             zygote,
             metadata,
             dns,
@@ -291,6 +292,7 @@ impl Client {
         tasks.spawn(stop.clone().run_until_cancelled_owned(crate::csi::release_ended(shared.clone(), registry.clone())));
         tasks.spawn(crate::disk_monitor::keep_watch(shared.clone(), registry.clone(), stop.clone()));
         tasks.spawn(crate::disk_monitor::keep_room(shared.clone(), registry.clone(), stop.clone()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(crate::disk_monitor::report_health(shared.clone())));
         if let Ok(images) = &shared.images {
             tasks.spawn(keep_images(images.clone(), stop.clone()));
         }

@@ -126,10 +126,18 @@ fn wants_bridge(group: &TaskGroup) -> bool {
 }
 
 fn ephemeral_disk(disk: &mut EphemeralDisk) {
-    let EphemeralDisk { sticky, migrate, size_mb } = disk;
+    let EphemeralDisk { sticky, migrate, size_mb, size_is_default } = disk;
     // What is to follow to other nodes stays on the same one all the more.
     *sticky.get_or_insert(false) |= *migrate.get_or_insert(false);
-    size_mb.get_or_insert(DEFAULT_EPHEMERAL_DISK_MB);
+    // The size may have been edited in a job that was read from the API.
+    *size_is_default &= *size_mb.get_or_insert(DEFAULT_EPHEMERAL_DISK_MB) == DEFAULT_EPHEMERAL_DISK_MB;
+}
+
+/// Records which groups state no disk size. Call it before [`canonicalize`] on a job that will be submitted.
+pub fn mark_default_disks(job: &mut Job) {
+    for disk in job.task_groups.iter_mut().map(|group| group.ephemeral_disk.get_or_insert_default()) {
+        disk.size_is_default |= disk.size_mb.is_none();
+    }
 }
 
 /// The metadata that a task sees: the job's, over it the group's, over it the task's own.

@@ -8,7 +8,7 @@ use crate::{
     Job, Task, TaskGroup,
     canonical::combined_meta,
     consul::Consul,
-    group::RestartPolicy,
+    group::{EphemeralDisk, RestartPolicy},
     job::ScalingPolicy,
     network::{NetworkResource, Port},
     report::labelled,
@@ -93,11 +93,16 @@ fn group_change(old: &TaskGroup, new: &TaskGroup) -> Option<String> {
     let same_networks = networks.len() == new.networks.len() && networks.iter().zip(&new.networks).all(|(a, b)| same_network(a, b));
     first_changed(&[
         ("network", same_networks),
-        ("ephemeral_disk", *ephemeral_disk == new.ephemeral_disk),
+        ("ephemeral_disk", ephemeral_disk.as_ref().map(disk_layout) == new.ephemeral_disk.as_ref().map(disk_layout)),
         ("volume", *volumes == new.volumes),
         ("connect", same_connect(services, &new.services) && public_labels(old) == public_labels(new)),
         ("consul", same_consul(consul.as_ref(), new.consul.as_ref())),
     ])
+}
+
+/// Whether the size is a limit changes in place.
+fn disk_layout(disk: &EphemeralDisk) -> EphemeralDisk {
+    EphemeralDisk { size_is_default: false, ..disk.clone() }
 }
 
 fn tasks_change(old_job: &Job, new_job: &Job, old: &TaskGroup, new: &TaskGroup) -> Option<String> {

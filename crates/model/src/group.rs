@@ -129,11 +129,16 @@ wire! {
         "Migrate" migrate: Option<bool>,
         /// Mebibytes.
         "SizeMB" size_mb: Option<i64>,
+        /// floe's own, set at submission: the job states no size, so `SizeMB` is reserved but is not a limit.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "SizeIsDefault" size_is_default: bool,
     }
 }
 
 /// The disk that a group asks for where it says nothing, in mebibytes.
 pub const DEFAULT_EPHEMERAL_DISK_MB: i64 = 300;
+/// The cluster version from which jobs record that a disk size is the default.
+pub const DEFAULT_DISK_SINCE: u32 = 14;
 
 impl TaskGroup {
     /// How many allocations are wanted; one where nothing is said.
@@ -169,6 +174,10 @@ impl TaskGroup {
         };
         let steps = [slowest(|t| t.leader), slowest(|t| !t.leader && !t.is_sidecar()), slowest(Task::is_sidecar)];
         steps.into_iter().fold(self.shutdown_delay.unwrap_or_default(), Nanos::saturating_add)
+    }
+    /// Whether an allocation is stopped for using more than [`TaskGroup::disk_mb`], even if the node has free space.
+    pub fn has_disk_limit(&self) -> bool {
+        !self.ephemeral_disk.as_ref().is_some_and(|disk| disk.size_is_default)
     }
     /// Mebibytes of disk asked for.
     pub fn disk_mb(&self) -> i64 {

@@ -38,6 +38,7 @@ wire! {
         "DrainStrategy" drain_strategy: Option<DrainStrategy>,
         "SchedulingEligibility" scheduling_eligibility: SchedulingEligibility,
         "Status" status: NodeStatus,
+        /// Why a connected node gets no placements; empty if it is healthy.
         "StatusDescription" status_description: String,
         /// Seconds since 1970.
         "StatusUpdatedAt" status_updated_at: i64,
@@ -239,13 +240,19 @@ pub fn allows_privileged(driver: &str) -> String {
     format!("driver.{driver}.privileged.enabled")
 }
 
+/// The attribute in which a client reports why it cannot store new allocations. Servers copy it to the node's `StatusDescription`.
+pub const STORAGE_PROBLEM: &str = "unique.storage.problem";
+/// The cluster version from which a node with a [`STORAGE_PROBLEM`] gets no placements.
+pub const STORAGE_PROBLEMS_SINCE: u32 = 14;
+
 /// How many events a node keeps.
 pub const MAX_NODE_EVENTS: usize = 10;
 
 impl Node {
     /// True when new work may be placed here.
     pub fn is_schedulable(&self) -> bool {
-        self.status == NodeStatus::Ready && self.scheduling_eligibility == SchedulingEligibility::Eligible && !self.drain
+        let is_healthy = self.status == NodeStatus::Ready && self.status_description.is_empty();
+        is_healthy && self.scheduling_eligibility == SchedulingEligibility::Eligible && !self.drain
     }
     /// What allocations may use: what the node has less what it keeps.
     pub fn capacity(&self) -> Amounts {

@@ -1,5 +1,7 @@
 //! What a job must pass before it becomes a command: defaults filled in, the model's rules, and what floe can act on.
 
+pub(crate) mod default_disk;
+
 use floe_model::{
     Job, JobKey, Namespace, Task, canonical, change, group::Constraint, ids::DEFAULT_NAMESPACE, node::reads_store, support, validate,
 };
@@ -29,6 +31,7 @@ pub fn admit(job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Rejection
 pub(crate) fn admit_with_networks(job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Rejection> {
     // What a client sends of the servers' own fields is not believed.
     change::clear_server_fields(job);
+    canonical::mark_default_disks(job);
     canonical::canonicalize(job);
     let mut problems = Vec::new();
     let mut warnings: Vec<String> = unknown.iter().map(|path| format!("unknown field {path} was ignored")).collect();

@@ -295,6 +295,7 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
+            Command::RegisterJob(r) if r.job.task_groups.iter().any(|g| !g.has_disk_limit()) => floe_model::group::DEFAULT_DISK_SINCE,
             Command::MarkRestarting { .. } | Command::ExpireDisconnected { .. } => DISCONNECTS,
             Command::LaunchChild(_) => crate::children::CHILD_JOBS,
             Command::RegisterJob(r) if r.job.is_template() && r.job.job_type.is_batch() => crate::children::CHILD_JOBS,

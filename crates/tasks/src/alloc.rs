@@ -213,6 +213,13 @@ pub enum Input {
         /// What the group asked for.
         size_mb: u64,
     },
+    /// The node's disk is nearly full, and this allocation is furthest over its reservation.
+    DiskPressure {
+        /// Its usage in mebibytes; `None` when it cannot be measured.
+        used_mb: Option<u64>,
+        /// Its reservation.
+        size_mb: u64,
+    },
     /// A newer version of the allocation that needs no new processes.
     Updated(Box<Allocation>),
     /// What `CleanUp` asked for is done.
@@ -460,6 +467,7 @@ impl AllocMachine {
             Input::SkipShutdownDelay => return self.skip_shutdown_delay(now),
             Input::CutOff { after } => self.begin_end(Cause::CutOff(after), now),
             Input::DiskExceeded { used_mb, size_mb } => self.begin_end(Cause::DiskExceeded { used_mb, size_mb }, now),
+            Input::DiskPressure { used_mb, size_mb } => self.begin_end(Cause::DiskPressure { used_mb, size_mb }, now),
             Input::Updated(alloc) => self.update(&alloc, now),
             Input::Cleaned if self.phase == Phase::Ending => self.phase = Phase::Gone,
             Input::Cleaned => {}

@@ -197,6 +197,16 @@ pub fn disk_exceeded(now: Timestamp, used_mb: Option<u64>, size_mb: u64) -> Task
     TaskEvent { fails_task: true, ..base(event::DISK_EXCEEDED, now, words) }
 }
 
+/// The node's disk is nearly full, and the allocation is furthest over its reservation; the task fails.
+pub fn disk_pressure(now: Timestamp, used_mb: Option<u64>, size_mb: u64) -> TaskEvent {
+    let used = used_mb.map_or_else(|| "has too many directories to be measured".to_owned(), |used| format!("uses {used} MiB"));
+    let words = format!(
+        "The node's disk is nearly full, and this allocation is furthest over its reservation: it {used} and reserves {size_mb} MiB. Set \
+         ephemeral_disk.size, move its data to a volume, or free space on the node"
+    );
+    TaskEvent { fails_task: true, ..base(event::DISK_EXCEEDED, now, words) }
+}
+
 /// The task could not be found again after the agent or the machine started anew.
 pub fn restore_failed(now: Timestamp, reason: &str) -> TaskEvent {
     TaskEvent { driver_error: reason.to_owned(), ..base(event::RESTORE_FAILED, now, format!("Task could not be restored: {reason}")) }

@@ -26,6 +26,7 @@ pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode
     let source = source::read(&args.file)?;
     if args.output {
         let mut job = source.job;
+        floe_model::canonical::mark_default_disks(&mut job);
         floe_model::canonical::canonicalize(&mut job);
         output::json(&serde_json::json!({ "Job": job }))?;
         return Ok(ExitCode::SUCCESS);

@@ -123,7 +123,7 @@ async fn list(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitC
     for n in &nodes {
         let class = if n.node_class.is_empty() { "<none>".to_owned() } else { n.node_class.clone() };
         let eligibility = output::status(n.scheduling_eligibility.as_str());
-        let status = output::status(n.status.as_str());
+        let status = health(n.status, &n.status_description);
         rows.push(vec![
             output::id(n.id.as_str(), args.verbose),
             n.node_pool.clone(),
@@ -136,6 +136,15 @@ async fn list(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitC
     }
     output::line(if nodes.is_empty() { "No nodes registered".to_owned() } else { columns(&rows) });
     Ok(ExitCode::SUCCESS)
+}
+
+/// The node's status, or why a connected node gets no placements.
+fn health(status: floe_model::NodeStatus, problem: &str) -> String {
+    if status == floe_model::NodeStatus::Ready && !problem.is_empty() {
+        format!("{} ({problem})", output::status("unhealthy"))
+    } else {
+        output::status(status.as_str())
+    }
 }
 
 fn head(node: &Node, verbose: bool) {
@@ -154,7 +163,7 @@ fn head(node: &Node, verbose: bool) {
         ("Address", node.http_addr.clone()),
         ("Eligibility", output::status(node.scheduling_eligibility.as_str())),
         ("Drain", drain(node)),
-        ("Status", output::status(node.status.as_str())),
+        ("Status", health(node.status, &node.status_description)),
         ("Drivers", drivers.join(", ")),
     ];
     if let Some(version) = node.attributes.get(nixos::VERSION) {

@@ -46,6 +46,10 @@ fn a_disk_that_is_nearly_full_loses_what_has_ended() {
         let (kept, goes) = (ends("sticky", true), ends("ends", false));
         eventually("what ended is gone", || (!goes.exists()).then_some(()));
         assert!(kept.exists(), "its data may be wanted");
+        let collected = goes.file_name().unwrap().to_str().unwrap();
+        let why = "was garbage-collected because the node used more than 0% of its disk space (client.gc_disk_usage_threshold)";
+        world.floe(&["alloc", "logs", collected]).fails(1, &[why]);
+        world.floe(&["alloc", "fs", collected]).fails(1, &[why]);
         assert!(agent.data().join("alloc").join(&runs).join("t/local/data").exists());
         assert_eq!(agent.api().alloc(&runs)["ClientStatus"], "running");
     });

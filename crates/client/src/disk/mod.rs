@@ -1,9 +1,10 @@
-//! Allocations' disks: what a group asked for is what its allocations get. One that takes more is ended, with what it took in its events.
+//! Allocations' disks. A size that the job states is a limit; the default size is only a reservation.
 //!
 //! | part | in | out |
 //! |---|---|---|
 //! | [`measure`] | an allocation's folders | bytes |
 //! | [`quota`] | an allocation's size | a limit that the file system enforces, where it can |
+//! | [`space`] | a file system | whether its free space is low or gone |
 //! | [`inherit`] | the folders of the allocation before | those of its successor, where the group wants that |
 //! | [`travel`] | an archive of those folders, from another node | the same |
 //! | [`watch`] | bytes, what the disk has free, time | when to look again, and whose end it is |
@@ -11,18 +12,20 @@
 mod inherit;
 mod measure;
 pub(crate) mod quota;
+mod space;
 mod travel;
 pub(crate) mod watch;
 
 use crate::paths::NodePaths;
 use floe_model::Allocation;
-use measure::Usage;
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 pub(crate) use inherit::{awaits_data, giver, has_come, has_data, is_sticky, take_over, wants_to_travel};
+pub(crate) use measure::Usage;
+pub(crate) use space::Space;
 pub(crate) use travel::{fetch, send};
 
 const MIB: u64 = 1 << 20;
@@ -44,14 +47,13 @@ pub(crate) fn excess(alloc: &Allocation, usage: Usage) -> Excess {
     Excess { used_mb, size_mb: size_bytes(alloc) / MIB }
 }
 
-/// What each of them takes; those that could not be measured are left out.
-pub(crate) async fn look(paths: &NodePaths, allocs: Vec<Arc<Allocation>>) -> Vec<(Arc<Allocation>, Usage)> {
+/// What each of them takes; those that could not be measured are left out. Measuring stops at `enough` bytes.
+pub(crate) async fn look(paths: &NodePaths, allocs: Vec<Arc<Allocation>>, enough: fn(&Allocation) -> u64) -> Vec<(Arc<Allocation>, Usage)> {
     let paths = paths.clone();
     let looked = tokio::task::spawn_blocking(move || {
         let measure = |alloc: Arc<Allocation>| {
             let (root, logs) = (paths.alloc(&alloc.id).root, Path::new("alloc/logs"));
-            let enough = watch::far_above(size_bytes(&alloc));
-            match measure::measure(&root, (logs, allowed_logs(&alloc)), enough) {
+            match measure::measure(&root, (logs, allowed_logs(&alloc)), enough(&alloc)) {
                 Ok(usage) => Some((alloc, usage)),
                 // Its folders are being made, or removed.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
@@ -69,7 +71,12 @@ pub(crate) async fn look(paths: &NodePaths, allocs: Vec<Arc<Allocation>>) -> Vec
     })
 }
 
-/// What the allocation may take.
+/// Whether the allocation's size is a limit, and not only a reservation.
+pub(crate) fn has_limit(alloc: &Allocation) -> bool {
+    alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)).is_none_or(floe_model::TaskGroup::has_disk_limit)
+}
+
+/// What is reserved for the allocation.
 pub(crate) fn size_bytes(alloc: &Allocation) -> u64 {
     u64::try_from(alloc.allocated_resources.shared.disk_mb).unwrap_or(0).saturating_mul(MIB)
 }

@@ -3,7 +3,7 @@
 //! An allocation's folder has a project of its own. Folders cannot be moved between projects, so who takes over a sticky disk takes over its project, too.
 //! Nothing here keeps an allocation from running: one without a quota is measured, as all are.
 
-use super::{allowed_logs, has_data, measure, size_bytes, watch};
+use super::{allowed_logs, has_data, has_limit, measure, size_bytes, watch};
 use crate::{files::open_below, paths::NodePaths};
 use floe_model::{AllocId, Allocation};
 use floe_runtime::Project;
@@ -34,9 +34,9 @@ pub(crate) fn begin(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocI
     }
 }
 
-/// Sets the allocation's limit. Not before it has taken over its data: until then the removal of the one before would [`lift`] it.
+/// Sets the allocation's limit, or removes it if the job states no size. Not before it has taken over its data: until then the removal of the one before would [`lift`] it.
 pub(crate) fn limit(root: &Path, alloc: &Allocation) {
-    set(root, Some(watch::far_above(size_bytes(alloc)).saturating_add(allowed_logs(alloc))));
+    set(root, has_limit(alloc).then(|| watch::far_above(size_bytes(alloc)).saturating_add(allowed_logs(alloc))));
 }
 
 /// Takes the limit away, before the folder goes.

@@ -37,7 +37,6 @@ const PATIENCE: Duration = Duration::from_secs(300);
 const MAX_CUT_OFF: u32 = 5;
 /// Where what comes is kept until it is whole, below the allocation's folder.
 const INCOMING: &str = ".incoming";
-const MIB: u64 = 1 << 20;
 
 type Piece = io::Result<Bytes>;
 
@@ -97,7 +96,8 @@ async fn receive(body: Incoming, to: &AllocPaths, alloc: &Arc<Allocation>) -> Re
     let unpack = tokio::task::spawn_blocking(move || {
         let incoming = AllocPaths { root: to.root.join(INCOMING) };
         let source = Source { rest, piece: Bytes::new() };
-        let budget = u64::try_from(alloc.allocated_resources.shared.disk_mb).unwrap_or(0).saturating_mul(MIB);
+        let spare = if super::has_limit(&alloc) { 0 } else { super::Space::of(&to.root).spare_bytes() };
+        let budget = super::size_bytes(&alloc).max(spare);
         let other = |error: io::Error| FolderError::Other(error.to_string());
         let sync = || fs::File::open(&to.root).and_then(|folder| Ok(nix::unistd::syncfs(folder)?)).map_err(other);
         let unpacked = make_empty(&incoming.root).map_err(other).and_then(|()| unpack_folders(source, &incoming.root, budget, &stop));

@@ -1,24 +1,29 @@
-//! Background loops that stop allocations over their disk limit and free space on a full disk.
+//! Background loops that stop allocations over their disk limit, free space on a nearly full disk, and report a full one.
 
+mod collected;
+mod health;
+mod pressure;
 mod room;
 
 use crate::{
     clock,
     disk::{
-        excess, free_bytes, look, size_bytes,
+        excess, free_bytes, has_limit, look, size_bytes,
         watch::{self, Watch},
     },
     keeper::{Entry, Registry},
     runner::{Event, Shared},
 };
-pub(crate) use room::keep_room;
+pub(crate) use collected::Collected;
+pub(crate) use health::report_health;
+pub(crate) use room::{keep_room, room_for_start};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// How often is asked what the disk has free.
 const ASK_THE_DISK: Duration = Duration::from_secs(1);
 
-/// Watches the disks of all allocations that have not ended, until the agent does.
+/// Watches the disks of all live allocations with a limit, until the agent does.
 pub(crate) async fn keep_watch(shared: Arc<Shared>, registry: Registry, stop: CancellationToken) {
     let mut watch = Watch::default();
     while stop.run_until_cancelled(tokio::time::sleep(ASK_THE_DISK)).await.is_some() {
@@ -27,8 +32,9 @@ pub(crate) async fn keep_watch(shared: Arc<Shared>, registry: Registry, stop: Ca
         if !watch.is_due(free, began) {
             continue;
         }
-        let live: Vec<Entry> = registry.read().values().filter(|e| !e.runner.has_ended()).cloned().collect();
-        let found = look(&shared.paths, live.iter().map(|e| e.alloc.clone()).collect()).await;
+        let live: Vec<Entry> = registry.read().values().filter(|e| !e.runner.has_ended() && has_limit(&e.alloc)).cloned().collect();
+        let allocs = live.iter().map(|e| e.alloc.clone()).collect();
+        let found = look(&shared.paths, allocs, |alloc| watch::far_above(size_bytes(alloc))).await;
         let standings: Vec<_> = found.iter().map(|(alloc, usage)| (alloc.id.clone(), watch::standing(*usage, size_bytes(alloc)))).collect();
         for id in watch.looked(&standings, free, (began, clock::now())) {
             let entry = live.iter().find(|e| e.alloc.id == id);

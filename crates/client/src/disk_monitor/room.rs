@@ -1,39 +1,75 @@
 //! Makes room while the disk is nearly full: folders of allocations that have ended go, before a full disk stops those that run. Otherwise they stay until the
 //! servers forget the allocation.
 
+use super::{ASK_THE_DISK, pressure::Pressure};
 use crate::{
+    disk::Space,
     forward, gc,
     keeper::{Entry, Registry},
     runner::Shared,
 };
 use floe_model::AllocId;
-use nix::sys::statvfs::statvfs;
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-/// How often is asked how full the disk is.
+/// How often directories are collected while free space is not low.
 const EVERY: Duration = Duration::from_secs(10);
 
 /// Looks again and again, until the agent ends.
 pub(crate) async fn keep_room(shared: Arc<Shared>, registry: Registry, stop: CancellationToken) {
-    while stop.run_until_cancelled(tokio::time::sleep(EVERY)).await.is_some() {
-        let mut is_sent = false;
-        while !stop.is_cancelled() && used_percent(shared.paths.allocs()) > f64::from(shared.config.gc_disk_percent) {
-            let Some(id) = first_to_go(&shared, &registry) else { break };
-            if !std::mem::replace(&mut is_sent, true) {
-                // One wait for the last lines of all of them.
-                stop.run_until_cancelled(forward::finish(&shared.forwarders, &registry, None)).await;
-            }
-            let alone = shared.folders.lock().await;
-            let gone = gc::collect(registry.clone(), shared.paths.clone(), Some(id.clone())).await;
-            drop(alone);
-            if let Err(error) = gone {
-                tracing::warn!(alloc = %id, %error, "the disk is nearly full, and terminal allocations could not be removed");
-                break;
-            }
-            settle(&shared).await;
+    let (mut pressure, mut collected_at) = (Pressure::default(), Instant::now());
+    while stop.run_until_cancelled(tokio::time::sleep(ASK_THE_DISK)).await.is_some() {
+        let space = Space::of(shared.paths.allocs());
+        if space.is_low() || space.problem().is_some() || collected_at.elapsed() >= EVERY {
+            let live = registry.read().values().filter(|entry| !entry.runner.has_ended()).cloned().collect();
+            collect(&shared, &registry, &stop).await;
+            collected_at = Instant::now();
+            stop.run_until_cancelled(pressure.relieve(&shared, live)).await;
         }
     }
+}
+
+/// Collects directories before a new allocation starts, if space or inodes are scarce: short jobs can use up the rest between two checks.
+/// The channel closes when that is done.
+pub(crate) fn room_for_start(shared: &Arc<Shared>, registry: &Registry) -> Option<watch::Receiver<bool>> {
+    let space = Space::of(shared.paths.allocs());
+    if !space.is_low() && !space.inodes.is_above(shared.config.gc_disk_percent) {
+        return None;
+    }
+    let (shared, registry, (done, waiting)) = (shared.clone(), registry.clone(), watch::channel(false));
+    tokio::spawn(async move {
+        collect(&shared, &registry, &CancellationToken::new()).await;
+        drop(done);
+    });
+    Some(waiting)
+}
+
+/// Removes the directories of terminal allocations until usage is below the threshold.
+async fn collect(shared: &Shared, registry: &Registry, stop: &CancellationToken) {
+    let mut is_sent = false;
+    while let Some(reason) = reason_to_collect(shared).filter(|_| !stop.is_cancelled()) {
+        let Some(id) = first_to_go(shared, registry) else { break };
+        if !std::mem::replace(&mut is_sent, true) {
+            // One wait for the last lines of all of them.
+            stop.run_until_cancelled(forward::finish(&shared.forwarders, registry, None)).await;
+        }
+        let alone = shared.folders.lock().await;
+        shared.collected.note(registry, &shared.paths, Some(&id), &reason);
+        let gone = gc::collect(registry.clone(), shared.paths.clone(), Some(id.clone())).await;
+        drop(alone);
+        if let Err(error) = gone {
+            tracing::warn!(alloc = %id, %error, "the disk is nearly full, and terminal allocations could not be removed");
+            break;
+        }
+        settle(shared).await;
+    }
+}
+
+fn reason_to_collect(shared: &Shared) -> Option<String> {
+    let (space, percent) = (Space::of(shared.paths.allocs()), shared.config.gc_disk_percent);
+    let (what, _) = [("disk space", space.bytes), ("inodes", space.inodes)].into_iter().find(|(_, supply)| supply.is_above(percent))?;
+    Some(format!("the node used more than {percent}% of its {what} (client.gc_disk_usage_threshold)"))
 }
 
 /// Some file systems give room back only with what they write next, and until then the disk looks as full as before.
@@ -46,30 +82,9 @@ async fn settle(shared: &Shared) {
     }
 }
 
-/// Of the disk that a folder is on; zero when nobody knows.
-fn used_percent(folder: &Path) -> f64 {
-    let of = |s: nix::sys::statvfs::Statvfs| {
-        let (all, free) = (s.blocks() as f64, s.blocks_free() as f64);
-        if all > 0.0 { (all - free) / all * 100.0 } else { 0.0 }
-    };
-    statvfs(folder).map_or(0.0, of)
-}
-
 /// The oldest allocation that has ended and still has folders; none whose data may be wanted by the next one of its group.
 fn first_to_go(shared: &Shared, registry: &Registry) -> Option<AllocId> {
     let entries = registry.read();
     let may_go = |e: &&Entry| e.runner.has_ended() && !crate::disk::is_sticky(&e.alloc) && shared.paths.alloc(&e.alloc.id).root.exists();
     entries.values().filter(may_go).min_by_key(|e| e.alloc.create_time).map(|e| e.alloc.id.clone())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_disk_is_between_empty_and_full() {
-        let used = used_percent(Path::new("/"));
-        assert!(used > 0.0 && used < 100.0, "{used}");
-        assert!(used_percent(Path::new("/nowhere")).abs() < f64::EPSILON);
-    }
 }

@@ -26,6 +26,9 @@ impl NodeApi for Client {
     }
 
     fn health(&self) -> PartHealth {
+        if let Some(problem) = self.inner.shared.node().attributes.get(floe_model::node::STORAGE_PROBLEM) {
+            return PartHealth { ok: false, message: problem.clone() };
+        }
         let ok = *self.inner.registered.borrow();
         PartHealth { ok, message: if ok { "ok" } else { "not registered with a server yet" }.to_owned() }
     }
@@ -90,6 +93,9 @@ impl NodeApi for Client {
 
     fn logs(&self, request: LogRequest) -> BoxFuture<'static, Result<BoxStream<'static, Result<LogPiece, LogError>>, LogError>> {
         let entry = self.inner.registry.get(&request.alloc);
+        if let Some(why) = entry.as_ref().and_then(|entry| self.inner.shared.collected.explain(entry, &self.inner.shared.paths)) {
+            return Box::pin(ready(Err(LogError::Collected(why))));
+        }
         let paths = self.inner.shared.paths.alloc(&request.alloc);
         Box::pin(async move {
             match entry {
@@ -155,6 +161,7 @@ impl NodeApi for Client {
             }
             forward::finish(&shared.forwarders, &registry, only.as_ref()).await;
             let alone = shared.folders.lock().await;
+            shared.collected.note(&registry, &shared.paths, only.as_ref(), "that was requested through the API");
             let gone = gc::collect(registry, shared.paths.clone(), only).await;
             drop(alone);
             gone
@@ -193,6 +200,9 @@ impl Client {
     /// The runner and the folder of an allocation of this node.
     fn files_of(&self, id: &AllocId) -> Result<(RunnerHandle, std::path::PathBuf), NodeError> {
         let entry = self.inner.registry.get(id).ok_or_else(|| NodeError::UnknownAlloc(id.clone()))?;
+        if let Some(why) = self.inner.shared.collected.explain(&entry, &self.inner.shared.paths) {
+            return Err(NodeError::NotFound(format!("no such file or directory: {why}")));
+        }
         Ok((entry.runner, self.inner.shared.paths.alloc(id).root))
     }
 }

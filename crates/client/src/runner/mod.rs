@@ -96,6 +96,8 @@ pub(crate) struct Shared {
     pub(crate) nvidia: crate::devices::Nvidia,
     /// Which processors tasks run on.
     pub(crate) cores: Cores,
+    /// Why directories of allocations were garbage-collected.
+    pub(crate) collected: crate::disk_monitor::Collected,
     /// What the tasks' shims are forked from.
     pub(crate) zygote: floe_runtime::Zygote,
     /// CSI plugins and their volumes.
@@ -134,6 +136,8 @@ pub(crate) enum Event {
     CutOff(Nanos),
     /// It takes more of the disk than it may.
     DiskExceeded(Excess),
+    /// The node's disk is nearly full, and it is furthest over its reservation.
+    DiskPressure(Excess),
     /// What it runs is on the node.
     Fetched,
     /// What a task runs could not be fetched yet, and why.
@@ -357,6 +361,10 @@ impl Runner {
         match event {
             Event::Updated(alloc) => {
                 let alloc = readdressed(&alloc, &self.shared.node()).map_or(alloc, Arc::new);
+                if crate::disk::has_limit(&alloc) != crate::disk::has_limit(&self.alloc) {
+                    let (root, owner) = (self.shared.paths.alloc(&alloc.id).root, alloc.clone());
+                    tokio::task::spawn_blocking(move || crate::disk::quota::limit(&root, &owner));
+                }
                 self.alloc = alloc.clone();
                 // What is remembered counts as prepared. One that is remembered as it was before gets this news again.
                 if self.preparing.is_none() {
@@ -387,6 +395,7 @@ impl Runner {
                 self.tell(Input::CutOff { after });
             }
             Event::DiskExceeded(Excess { used_mb, size_mb }) => self.tell(Input::DiskExceeded { used_mb, size_mb }),
+            Event::DiskPressure(Excess { used_mb, size_mb }) => self.tell(Input::DiskPressure { used_mb, size_mb }),
             Event::Fetched => self.tell(Input::Fetched),
             Event::NotFetched { task, error, downloads } => self.tell(Input::NotFetched { task, error, downloads }),
             Event::Prepared(attachment, told) => {

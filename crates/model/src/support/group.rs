@@ -42,7 +42,7 @@ pub(super) fn group(r: &mut Report, group: &TaskGroup) {
         r.within(labelled("volume", label, i), |r| volume::request(r, v));
     }
     let (None | Some(DisconnectStrategy { stop_on_client_after: _, lost_after: _, replace: _, reconcile: _ })) = disconnect;
-    let (None | Some(EphemeralDisk { size_mb: _, sticky: _, migrate: _ })) = ephemeral_disk;
+    let (None | Some(EphemeralDisk { size_mb: _, sticky: _, migrate: _, size_is_default: _ })) = ephemeral_disk;
     updates.iter().for_each(update);
     networks.iter().for_each(|n| r.within("network", |r| network(r, group, n)));
     for (i, s) in services.iter().enumerate() {

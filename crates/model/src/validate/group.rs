@@ -102,7 +102,7 @@ fn counts(report: &mut Report, job_type: JobType, count: i64, scaling: Option<&c
 }
 
 fn disk(report: &mut Report, d: &EphemeralDisk) {
-    let EphemeralDisk { sticky: _, migrate: _, size_mb } = d;
+    let EphemeralDisk { sticky: _, migrate: _, size_mb, size_is_default: _ } = d;
     report.between("size", size_mb.unwrap_or(0), MIN_DISK_MB, super::MAX_AMOUNT, " MB");
 }
 

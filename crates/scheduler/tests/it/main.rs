@@ -11,6 +11,7 @@ mod devices;
 mod disconnect;
 mod drain;
 mod golden;
+mod node_problems;
 mod node_scaling;
 mod preemption;
 mod preview;

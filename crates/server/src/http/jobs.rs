@@ -82,7 +82,9 @@ pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Resul
     floe_model::service_name::keep_legacy(job, stored.as_deref(), state.cluster_version());
     let mut warnings = job_network::decide(job, stored.as_deref(), state.cluster_version()).map_err(Failure::bad)?;
     ctx.server()?.config().issuer.add_vault_identities(job);
+    admission::default_disk::restore(job, stored.as_deref());
     warnings.extend(admission::admit_with_networks(job, unknown).map_err(Failure::bad)?);
+    warnings.extend(admission::default_disk::keep_limits(job, stored.as_deref(), state.cluster_version()));
     super::identity::check_job(ctx.server()?, &state, job)?;
     warnings.extend(job_network::warnings(job, &state));
     warnings.extend(super::dependencies::check(ctx, job).await?);
@@ -152,6 +154,7 @@ pub(super) fn parse(ctx: &Ctx) -> Result<Reply, Failure> {
     let random = floe_jobspec::RandomOnly(|| uuid::Uuid::new_v4().into_bytes());
     let mut job = floe_jobspec::parse_hcl_text_with(&request.job_hcl, &request.variables, &random).map_err(Failure::bad)?.job;
     if request.canonicalize {
+        canonical::mark_default_disks(&mut job);
         canonical::canonicalize(&mut job);
     }
     // Clients tell these fields from their defaults by null.

@@ -71,7 +71,9 @@ fn base64(bytes: &[u8]) -> String {
 
 fn failure(error: &LogError) -> Failure {
     let status = match error {
-        LogError::UnknownAlloc(_) | LogError::UnknownTask { .. } | LogError::NotStarted { .. } => StatusCode::NOT_FOUND,
+        LogError::UnknownAlloc(_) | LogError::UnknownTask { .. } | LogError::NotStarted { .. } | LogError::Collected(_) => {
+            StatusCode::NOT_FOUND
+        }
         LogError::Io { .. } => StatusCode::INTERNAL_SERVER_ERROR,
     };
     Failure::text(status, error.to_string())

@@ -276,9 +276,10 @@ fn plain_health(agent: &Agent, path: &str) -> Option<Response> {
         "/livez" => Some("ok\n".into_response()),
         "/healthz" | "/readyz" => {
             let health = agent::health(agent);
-            let ok = [&health.client, &health.server].into_iter().flatten().all(|p| p.ok);
-            let status = if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-            Some((status, if ok { "ok\n" } else { "not ready\n" }).into_response())
+            Some(match [health.client, health.server].into_iter().flatten().find(|part| !part.ok) {
+                None => "ok\n".into_response(),
+                Some(part) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready\n{}\n", part.message)).into_response(),
+            })
         }
         _ => None,
     }

@@ -19,6 +19,7 @@ mod jobs;
 mod keyring;
 mod locks;
 mod machines;
+mod node_problems;
 mod nodes;
 mod plans;
 mod preemption;

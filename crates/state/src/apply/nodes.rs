@@ -50,7 +50,7 @@ impl Writer<'_> {
         }
         node.status = NodeStatus::Ready;
         node.restarting = false;
-        node.status_description.clear();
+        let recovers = self.note_problem(&mut node, old.as_deref());
         node.status_updated_at = self.now.0 / NANOS_PER_SEC;
         let id = node.id.clone();
         self.put_node(node);
@@ -63,7 +63,8 @@ impl Writer<'_> {
         if reconnects {
             return Ok(Outcome::Evals(self.eval_node_as(&id, EvalTrigger::Reconnect)));
         }
-        Ok(Outcome::Evals(if returns || other_devices || other_networks || has_new_plugin { self.eval_node(&id) } else { Vec::new() }))
+        let has_news = returns || recovers || other_devices || other_networks || has_new_plugin;
+        Ok(Outcome::Evals(if has_news { self.eval_node(&id) } else { Vec::new() }))
     }
 
     pub(super) fn update_node_status(&mut self, updates: &[NodeStatusUpdate]) -> Result<Outcome, Refusal> {

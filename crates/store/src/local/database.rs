@@ -50,7 +50,16 @@ impl Store {
             std::fs::rename(&fresh, path).map_err(io)?;
             path.parent().map_or(Ok(()), sync_directory).map_err(io)?;
         }
+        Self::reopen(path, tables, later)
+    }
+
+    /// Opens a file that must exist.
+    pub(super) fn reopen(path: &Path, tables: &[&'static str], later: &[&'static str]) -> Result<Self, LocalError> {
         Self::guarded(path, tables, later, || builder().open(path))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
     pub(super) fn open_on(

@@ -46,7 +46,7 @@ pub enum LocalError {
         known: u32,
     },
     /// A read or write failed.
-    #[error("use client state {path}: the disk failed; free or repair it, then restart the agent")]
+    #[error("use client state {path}: the disk failed; free or repair it")]
     Disk {
         /// The file.
         path: PathBuf,

@@ -61,6 +61,19 @@ impl LocalState {
         Ok(Self { store: Store::open(&path, &TABLES, &LATER_TABLES)? })
     }
 
+    /// Opens the file at [`LocalState::path`] again. After a disk error, a database refuses all writes until it is dropped and reopened.
+    ///
+    /// # Errors
+    /// As [`LocalState::open`], and when the file is missing.
+    pub fn reopen(path: &Path) -> Result<Self, LocalError> {
+        Ok(Self { store: Store::reopen(path, &TABLES, &LATER_TABLES)? })
+    }
+
+    /// The database file.
+    pub fn path(&self) -> &Path {
+        self.store.path()
+    }
+
     /// Opens the database on any disk, such as [`crate::twin::Disk`].
     ///
     /// # Errors

@@ -13,6 +13,7 @@ pub(super) enum Cause {
     TooLong(Nanos),
     CutOff(Nanos),
     DiskExceeded { used_mb: Option<u64>, size_mb: u64 },
+    DiskPressure { used_mb: Option<u64>, size_mb: u64 },
     WorkOver,
 }
 
@@ -24,6 +25,7 @@ impl Cause {
             Cause::Failed(_) => "a sibling failed".to_owned(),
             Cause::TooLong(most) => format!("max_run_duration of {most} has passed"),
             Cause::DiskExceeded { size_mb, .. } => format!("the ephemeral_disk of {size_mb} MiB is exceeded"),
+            Cause::DiskPressure { .. } => "the node's disk is nearly full".to_owned(),
             Cause::CutOff(after) => format!("no server was reached for {after}"),
             Cause::WorkOver => "the main tasks ended".to_owned(),
         }
@@ -35,6 +37,7 @@ impl Cause {
             Cause::Failed(task) => Some(events::sibling_failed(now, task)),
             Cause::TooLong(most) => Some(events::ran_too_long(now, *most)),
             Cause::DiskExceeded { used_mb, size_mb } => Some(events::disk_exceeded(now, *used_mb, *size_mb)),
+            Cause::DiskPressure { used_mb, size_mb } => Some(events::disk_pressure(now, *used_mb, *size_mb)),
             Cause::CutOff(after) => Some(events::cut_off(now, *after)),
             Cause::WorkOver => Some(events::main_dead(now)),
         }

@@ -84,7 +84,10 @@ impl Cluster {
     pub(super) fn nodes(&self) -> Outcome {
         let absent = shared(&self.nodes)?.iter().filter(|node| node.status != NodeStatus::Ready);
         let fix = |node: &Node| format!("run floe doctor there; if it is gone for good: floe node revoke {} && floe system gc", node.id);
-        Ok(absent.map(|node| finding(format!("node {} is {}", node.name, node.status), fix(node))).collect())
+        let unhealthy = shared(&self.nodes)?.iter().filter(|node| node.status == NodeStatus::Ready && !node.status_description.is_empty());
+        let unhealthy = unhealthy
+            .map(|node| finding(format!("node {} is unhealthy: {}", node.name, node.status_description), "free or repair that disk"));
+        Ok(absent.map(|node| finding(format!("node {} is {}", node.name, node.status), fix(node))).chain(unhealthy).collect())
     }
 
     pub(super) async fn clocks(&self, client: &ApiClient) -> Outcome {

@@ -1,0 +1,66 @@
+//! A leader whose wall clock is an hour ahead for a moment.
+
+use crate::{
+    api::text,
+    http::Request,
+    job::batch,
+    keyring::kek,
+    world::{eventually, world},
+};
+use serde_json::{Value, json};
+use std::{
+    fs,
+    process::Command,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+fn now_secs() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
+}
+
+#[test]
+fn schedules_and_locks_follow_a_corrected_clock() {
+    world(|world| {
+        let (library, flag) = (world.dir().join("clock.so"), world.dir().join("ahead"));
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/full_disk/clock.c");
+        assert!(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).status().unwrap().success());
+        let env = [("LD_PRELOAD", library.display().to_string()), ("CLOCK_AHEAD", flag.display().to_string())];
+        let keyring = json!({ "file": { "path": kek(world, "a.kek") } });
+        let server = world.agent("s").server_only().set(|c| c["keyring"] = keyring).env(&env).start();
+        let api = server.api();
+        let acquires = |path: &str| {
+            let lock = json!({ "Lock": { "TTL": "10s", "LockDelay": "1s" } });
+            api.send(Request::new("PUT", &format!("/v1/var/{path}?lock-acquire")).body(lock.to_string())).status() == 200
+        };
+        let job = batch("cron", "true").set(|j| j["Periodic"] = json!({ "Enabled": true, "Specs": ["* * * * * * *"] }));
+        let wait_launch = |what: &str, from: u64| {
+            let time = |child: &Value| text(&child["ID"]).strip_prefix("cron/periodic-")?.parse().ok();
+            api.wait(what, "/v1/jobs", |all| all.as_array()?.iter().filter_map(time).find(|time: &u64| (from..from + 600).contains(time)));
+        };
+        let shows_next_launch_from = |from: u64| {
+            let next: floe_model::Timestamp = serde_json::from_value(api.get(&job.path("/periodic/next"))["NextLaunch"].clone()).unwrap();
+            assert!((from..from + 600).contains(&(next.0.unsigned_abs() / 1_000_000_000)), "{next}");
+            let status = world.floe(&["job", "status", "cron"]).ok();
+            // The same hour, which may just have ended.
+            let hour = |time: floe_model::Timestamp| format!("Next periodic launch: {}", &time.to_string()[..13]);
+            assert!([next, next.plus(floe_model::Nanos::from_mins(1))].iter().any(|time| status.contains(&hour(*time))), "{status}");
+        };
+        api.submit(&job);
+        eventually("the keyring is ready", || acquires("before").then_some(()));
+
+        fs::write(&flag, "").unwrap();
+        wait_launch("a launch by the wrong clock", now_secs() + 3000);
+        shows_next_launch_from(now_secs() + 3590);
+        assert!(acquires("during"));
+        fs::remove_file(&flag).unwrap();
+        assert!(acquires("after"));
+
+        wait_launch("a launch by the corrected clock", now_secs() + 1);
+        shows_next_launch_from(now_secs());
+        api.delete(&job.path(""));
+        for path in ["before", "during", "after"] {
+            eventually(&format!("the lock {path} expires"), || acquires(path).then_some(()));
+        }
+        assert!(server.log().contains("the leader's clock stepped"), "{}", server.log());
+    });
+}

@@ -1,0 +1,50 @@
+//! Reports a full or failing disk in a node attribute, which stops placements, and reopens the client state once there is space.
+
+use super::ASK_THE_DISK;
+use crate::{disk::Space, runner::Shared};
+use floe_model::node::STORAGE_PROBLEM;
+use std::sync::Arc;
+
+/// How many consecutive checks must pass before the node is healthy again, so that it does not flap.
+const GOOD_CHECKS: u32 = 3;
+
+/// Runs until it is cancelled.
+pub(crate) async fn report_health(shared: Arc<Shared>) {
+    let mut good_checks = GOOD_CHECKS;
+    loop {
+        raise_capacity(&shared);
+        let problem = check(&shared).await;
+        good_checks = if problem.is_some() { 0 } else { good_checks.saturating_add(1) };
+        let is_news = shared.node().attributes.get(STORAGE_PROBLEM).map(String::as_str) != problem;
+        match problem {
+            Some(problem) if is_news => {
+                tracing::error!("this node is unhealthy and takes no new allocations: {problem}");
+                shared.node.send_modify(|node| _ = Arc::make_mut(node).attributes.insert(STORAGE_PROBLEM.to_owned(), problem.to_owned()));
+            }
+            None if is_news && good_checks >= GOOD_CHECKS => {
+                tracing::info!("the disk has recovered; this node takes new allocations again");
+                shared.node.send_modify(|node| _ = Arc::make_mut(node).attributes.remove(STORAGE_PROBLEM));
+            }
+            _ => {}
+        }
+        tokio::time::sleep(ASK_THE_DISK).await;
+    }
+}
+
+/// The node offers what was free when the agent started, which may have been almost nothing. Each change registers the node again, so a
+/// gain of up to a tenth is ignored.
+fn raise_capacity(shared: &Shared) {
+    let (offered_mb, free_mb) = (shared.node().node_resources.disk.disk_mb, Space::of(shared.paths.shims()).available_mb());
+    if shared.config.total.disk_mb.is_none() && free_mb > offered_mb.saturating_add(offered_mb / 10) {
+        shared.node.send_modify(|node| Arc::make_mut(node).node_resources.disk.disk_mb = free_mb);
+    }
+}
+
+async fn check(shared: &Shared) -> Option<&'static str> {
+    // The two may be separate mounts.
+    let full = [shared.paths.allocs(), shared.paths.shims()].into_iter().find_map(|path| Space::of(path).problem());
+    if full.is_none() && shared.db.is_failing() && shared.db.flush().await.is_err() {
+        return Some("the client state in data_dir cannot be written; see the agent's log");
+    }
+    full
+}

@@ -1,0 +1,80 @@
+//! While free space is low, stops the allocation that is furthest over its reservation, one at a time.
+
+use crate::{
+    disk::{Space, Usage, excess, look, size_bytes},
+    keeper::Entry,
+    runner::{Event, Shared},
+};
+use floe_model::AllocId;
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::Instant;
+
+/// How long a stopping allocation delays the next choice.
+const STOP_PATIENCE: Duration = Duration::from_secs(60);
+/// After a measurement that found no excess, the pause is this many times its duration.
+const REST_TIMES: u32 = 9;
+
+/// The allocations that were told to stop and have not ended.
+#[derive(Debug, Default)]
+pub(super) struct Pressure {
+    stopping: BTreeSet<AllocId>,
+    stopped_at: Option<Instant>,
+    rest_until: Option<Instant>,
+}
+
+impl Pressure {
+    /// `live` must have been listed before the last garbage collection, so that no allocation is stopped for space that is about to be freed.
+    pub(super) async fn relieve(&mut self, shared: &Shared, mut live: Vec<Entry>) {
+        let is_low = || Space::of(shared.paths.allocs()).is_low();
+        let began = Instant::now();
+        self.stopping.retain(|id| live.iter().any(|entry| entry.alloc.id == *id));
+        let awaits_stop = !self.stopping.is_empty() && self.stopped_at.is_some_and(|at| at.elapsed() < STOP_PATIENCE);
+        if awaits_stop || self.rest_until.is_some_and(|until| began < until) || !is_low() {
+            return;
+        }
+        live.retain(|entry| !self.stopping.contains(&entry.alloc.id));
+        let found = look(&shared.paths, live.iter().map(|entry| entry.alloc.clone()).collect(), |_| u64::MAX).await;
+        let worst = furthest_over(found.iter().map(|(alloc, usage)| ((alloc, *usage), *usage, size_bytes(alloc))));
+        let Some((alloc, usage)) = worst.filter(|_| is_low()) else {
+            self.rest_until = Some(Instant::now() + began.elapsed() * REST_TIMES);
+            return;
+        };
+        let excess = excess(alloc, usage);
+        tracing::warn!(
+            alloc = %alloc.id, used_mb = ?excess.used_mb, reserved_mb = excess.size_mb,
+            "the disk is nearly full; stopping the allocation that is furthest over its reservation"
+        );
+        self.stopping.insert(alloc.id.clone());
+        self.stopped_at = Some(Instant::now());
+        if let Some(entry) = live.iter().find(|entry| entry.alloc.id == alloc.id) {
+            // It may have ended meanwhile.
+            let _ = entry.runner.events.send(Event::DiskPressure(excess)).await;
+        }
+    }
+}
+
+/// Chooses among candidates with their usage and reserved bytes. Usage that cannot be measured counts as the largest.
+fn furthest_over<T>(candidates: impl Iterator<Item = (T, Usage, u64)>) -> Option<T> {
+    let over = candidates.map(|(candidate, usage, reserved)| match usage {
+        Usage::Bytes(bytes) => (candidate, bytes.saturating_sub(reserved)),
+        Usage::Endless => (candidate, u64::MAX),
+    });
+    over.filter(|(_, over)| *over > 0).max_by_key(|(_, over)| *over).map(|(candidate, _)| candidate)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_excess_is_chosen_and_not_the_largest_user() {
+        let all = [
+            ("within", Usage::Bytes(900), 900),
+            ("far", Usage::Bytes(400), 300),
+            ("near", Usage::Bytes(810), 800),
+            ("deep", Usage::Endless, 1),
+        ];
+        let chosen = [1, 3, 4].map(|count| furthest_over(all.into_iter().take(count)));
+        assert_eq!(chosen, [None, Some("far"), Some("deep")]);
+    }
+}

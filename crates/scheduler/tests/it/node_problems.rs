@@ -1,0 +1,39 @@
+//! A node that reports a storage problem gets no placements until it recovers.
+
+use crate::support::{World, job, node, service};
+use floe_model::{JobType, Node, node::STORAGE_PROBLEM};
+use floe_state::Command;
+
+fn full() -> Node {
+    let mut node = node(1);
+    node.attributes.insert(STORAGE_PROBLEM.to_owned(), "the disk is full".to_owned());
+    node
+}
+
+#[test]
+fn an_unhealthy_node_keeps_its_allocations_and_gets_new_ones_after_it_recovers() {
+    let mut w = World::with_nodes(1).of_today();
+    w.register(&service(1));
+    w.settle();
+    w.add(full());
+    w.register(&job("logs", JobType::System, 1));
+    w.settle();
+    assert_eq!((w.live("web").len(), w.live("logs").len()), (1, 0));
+    w.add(node(1));
+    w.settle();
+    assert_eq!(w.live("logs").len(), 1);
+    let events = w.state.node(&node(1).id).unwrap().events.iter().filter(|event| event.subsystem == "Storage");
+    assert_eq!(
+        events.map(|event| event.message.as_str()).collect::<Vec<_>>(),
+        ["Node is unhealthy: the disk is full", "Node is healthy again"]
+    );
+}
+
+#[test]
+fn storage_problems_wait_for_version_14() {
+    let mut w = World::default();
+    w.run(Command::SetClusterVersion { version: 13 });
+    w.add(full());
+    let node = w.state.node(&node(1).id).unwrap();
+    assert!(node.is_schedulable() && node.events.len() == 1, "{node:?}");
+}

@@ -1,0 +1,101 @@
+//! Decides, against the stored job, whether a default disk size is a limit or only a reservation.
+
+use floe_model::{Job, change::spec_changed, group::DEFAULT_DISK_SINCE};
+
+/// Restores the mark in a job that was read from the API and is submitted again: Nomad's client libraries drop fields that they do not know.
+/// Call it before admission, which clears the index.
+pub(crate) fn restore(job: &mut Job, stored: Option<&Job>) {
+    let Some(stored) = stored.filter(|_| job.job_modify_index != 0) else { return };
+    for group in job.task_groups.iter_mut().filter(|group| stored.group(&group.name).is_some_and(|old| !old.has_disk_limit())) {
+        group.ephemeral_disk.iter_mut().for_each(|disk| disk.size_is_default = true);
+    }
+}
+
+/// Keeps the default size as a limit while older servers remain, and in a job that is otherwise unchanged: declared jobs are submitted again
+/// after every upgrade, and a new version would run a finished batch job again. Call it after admission. Returns a warning.
+pub(crate) fn keep_limits(job: &mut Job, stored: Option<&Job>, cluster_version: u32) -> Option<String> {
+    let group = job.task_groups.iter().find(|group| !group.has_disk_limit())?;
+    let (name, size_mb) = (group.name.clone(), group.disk_mb());
+    // Version 0 is a new cluster before its first command.
+    let until = if (1..DEFAULT_DISK_SINCE).contains(&cluster_version) {
+        "all servers are upgraded and the job changes"
+    } else if stored.is_some_and(|stored| differs_only_in_limits(job, stored)) {
+        "something else in the job changes"
+    } else {
+        return None;
+    };
+    make_limits(job);
+    Some(format!("group {name:?} keeps its disk limit of {size_mb} MiB until {until}; set ephemeral_disk.size to choose a limit"))
+}
+
+fn make_limits(job: &mut Job) {
+    job.task_groups.iter_mut().flat_map(|group| &mut group.ephemeral_disk).for_each(|disk| disk.size_is_default = false);
+}
+
+fn differs_only_in_limits(job: &Job, stored: &Job) -> bool {
+    let mut job = job.clone();
+    make_limits(&mut job);
+    for (group, old) in job.task_groups.iter_mut().zip(&stored.task_groups).filter(|(group, _)| group.is_scaled()) {
+        group.count = old.count;
+    }
+    !spec_changed(stored, &job)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+    use super::*;
+    use floe_state::{Command, command::RegisterJob};
+    use serde_json::{Value, json};
+
+    fn job(disk: &Value) -> Job {
+        let task = json!({"Name": "t", "Driver": "exec", "Config": {"command": "/bin/true"}});
+        let job = json!({"ID": "db", "TaskGroups": [{"Name": "g", "EphemeralDisk": disk, "Tasks": [task]}]});
+        floe_model::wire::from_value(job).unwrap().value
+    }
+
+    /// The admitted job, and whether there was a warning.
+    fn submit(mut job: Job, stored: Option<&Job>, version: u32) -> (Job, bool) {
+        restore(&mut job, stored);
+        crate::admission::admit(&mut job, &[]).unwrap();
+        let warned = keep_limits(&mut job, stored, version).is_some();
+        (job, warned)
+    }
+
+    fn has_limit((job, _): (Job, bool)) -> bool {
+        job.task_groups[0].has_disk_limit()
+    }
+
+    #[test]
+    fn only_a_stated_size_is_a_limit() {
+        let disks = [json!(null), json!({"Sticky": true}), json!({"SizeMB": 300}), json!({"SizeMB": 500, "SizeIsDefault": true})];
+        assert_eq!(disks.map(|disk| has_limit(submit(job(&disk), None, 14))), [false, false, true, true]);
+    }
+
+    #[test]
+    fn default_disks_wait_for_version_14() {
+        let since = |version| {
+            let (job, warned) = submit(job(&json!(null)), None, version);
+            let request = RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None };
+            (Command::RegisterJob(request).since(), warned)
+        };
+        assert_eq!([13, 14].map(since), [(1, true), (14, false)]);
+    }
+
+    #[test]
+    fn an_older_job_keeps_its_version_until_it_changes() {
+        let (old, _) = submit(job(&json!(null)), None, 13);
+        assert_eq!(submit(job(&json!(null)), Some(&old), 14), (old.clone(), true));
+        let (new, warned) = submit(Job { priority: Some(60), ..job(&json!(null)) }, Some(&old), 14);
+        assert!(!warned && !new.task_groups[0].has_disk_limit());
+        assert_eq!(floe_model::change::needs_replacement(&old, &new, "g"), None);
+    }
+
+    #[test]
+    fn a_client_library_that_drops_the_mark_sets_no_limit() {
+        let (stored, _) = submit(job(&json!(null)), None, 14);
+        let stated = job(&json!({"SizeMB": 300}));
+        assert!(!has_limit(submit(Job { job_modify_index: 7, ..stated.clone() }, Some(&stored), 14)));
+        assert!(has_limit(submit(stated, Some(&stored), 14)));
+    }
+}

@@ -1,0 +1,22 @@
+//! Takes a node out of scheduling while its client reports a storage problem.
+
+use super::writer::Writer;
+use floe_model::{
+    Node,
+    node::{STORAGE_PROBLEM, STORAGE_PROBLEMS_SINCE},
+};
+
+impl Writer<'_> {
+    /// Sets the status description of a node that registers, and records a change as an event. Returns whether a problem has ended.
+    pub(super) fn note_problem(&self, node: &mut Node, old: Option<&Node>) -> bool {
+        let problem = node.attributes.get(STORAGE_PROBLEM).filter(|_| self.state.cluster_version() >= STORAGE_PROBLEMS_SINCE);
+        node.status_description = problem.cloned().unwrap_or_default();
+        if node.status_description == old.map_or("", |old| old.status_description.as_str()) {
+            return false;
+        }
+        let recovers = node.status_description.is_empty();
+        let message = if recovers { "Node is healthy again".to_owned() } else { format!("Node is unhealthy: {}", node.status_description) };
+        node.push_event(self.node_event(&message, "Storage"));
+        recovers
+    }
+}
