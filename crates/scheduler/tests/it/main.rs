@@ -4,6 +4,7 @@
 mod support;
 
 mod batch;
+mod clock;
 mod convergence;
 mod csi;
 mod dependencies;
@@ -12,6 +13,7 @@ mod disconnect;
 mod drain;
 mod failed_updates;
 mod golden;
+mod node_problems;
 mod node_scaling;
 mod preemption;
 mod preview;
