@@ -86,7 +86,7 @@ pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Resul
     warnings.extend(admission::admit_with_networks(job, unknown).map_err(Failure::bad)?);
     warnings.extend(admission::default_disk::keep_limits(job, stored.as_deref(), state.cluster_version()));
     super::identity::check_job(ctx.server()?, &state, job)?;
-    warnings.extend(job_network::warnings(job, &state));
+    warnings.extend(job_network::warnings(job, &state, ctx.server()?));
     warnings.extend(super::dependencies::check(ctx, job).await?);
     warnings.extend(crate::job_scope::check(job, &state, ctx.server()?.now()).map_err(Failure::bad)?);
     warnings.extend(super::volumes::data_left_behind(ctx, job).await?);

@@ -157,6 +157,7 @@ impl Writer<'_> {
         if present < crate::volume_claims::DATA_CLAIMS && self.has_data_claims() {
             self.reassign_volumes();
         }
+        self.state.keep_trusting_nodes(present, self.now);
         Ok(Outcome::Done)
     }
 }
