@@ -5,7 +5,7 @@ use crate::{
     Allocation, Node, TaskGroup,
     container_network::{mapped_ports, namespace_mode},
     endpoint::node_address,
-    network::{NetworkMode, NetworkResource},
+    network::{NetworkMode, NetworkResource, PortMapping},
 };
 
 /// The service port of a dynamic port without `to`, whose number differs between instances.
@@ -36,9 +36,7 @@ impl Routing {
         let (mode, literal) = (namespace_mode(group), service.port_label.parse().ok().and_then(number));
         let alloc_address = alloc.network_status.as_ref().map(|status| status.address.clone()).unwrap_or_default();
         let is_direct = matches!(mode, NetworkMode::Cni(_)) && matches!(service.address_mode.as_str(), "alloc" | "driver");
-        let ports = &alloc.allocated_resources.shared.ports;
-        let by_number = || ports.iter().find(|port| literal.is_some() && number(port.inside()) == literal);
-        let Some(mapping) = ports.iter().find(|port| port.label == service.port_label).or_else(by_number) else {
+        let Some(mapping) = mapping_of(alloc, service) else {
             let (port, address) = (literal?, if is_direct { alloc_address } else { node_address(node) });
             return (is_direct || mode == NetworkMode::Host).then(|| Self { service_port: port, address, port, ..Self::default() });
         };
@@ -46,8 +44,9 @@ impl Routing {
         if connect::private_ports(alloc).contains(&inside) {
             return None;
         }
+        // The scheduler fills in the mapping's `to`, so only the job shows whether the number is the same for all instances.
         let is_fixed =
-            mapping.to > 0 || group.networks.iter().flat_map(NetworkResource::ports).any(|p| p.label == mapping.label && p.value > 0);
+            group.networks.iter().flat_map(NetworkResource::ports).any(|p| p.label == mapping.label && (p.to > 0 || p.value > 0));
         let service_port = if is_fixed { inside } else { DEFAULT_SERVICE_PORT };
         if is_direct {
             return Some(Self { service_port, address: alloc_address, port: inside, ..Self::default() });
@@ -56,6 +55,20 @@ impl Routing {
         let is_mapped = mode != NetworkMode::Host && mapped_ports(group).contains(mapping.label.as_str());
         Some(if is_mapped { Self { alloc_address, alloc_port: inside, ..outside } } else { outside })
     }
+
+    /// What cluster version 13 registers: a dynamic port without `to` is served on the instance's own number.
+    pub fn of_version_13(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Service) -> Option<Self> {
+        let routing = Self::of(alloc, node, group, service)?;
+        let own = mapping_of(alloc, service).and_then(|mapping| u16::try_from(mapping.to).ok()).filter(|port| *port > 0);
+        Some(Self { service_port: own.unwrap_or(routing.service_port), ..routing })
+    }
+}
+
+/// The allocation's port that a service names by its label or by its inner number.
+fn mapping_of<'a>(alloc: &'a Allocation, service: &Service) -> Option<&'a PortMapping> {
+    let (ports, literal) = (&alloc.allocated_resources.shared.ports, service.port_label.parse::<u16>().ok().filter(|port| *port > 0));
+    let by_number = || ports.iter().find(|port| literal.map(i64::from) == Some(port.inside()));
+    ports.iter().find(|port| port.label == service.port_label).or_else(by_number)
 }
 
 #[cfg(test)]
@@ -68,7 +81,7 @@ mod tests {
     fn routing(mode: &str, services: Value) -> String {
         let ports = json!({ "Mode": mode, "ReservedPorts": [{ "Label": "fixed", "Value": 81 }], "DynamicPorts": [{ "Label": "to", "To": 8080 }, { "Label": "any" }] });
         let mapping = |label, value, to| json!({ "Label": label, "Value": value, "To": to, "HostIP": "10.0.0.1" });
-        let mappings = json!([mapping("fixed", 81, 0), mapping("to", 20_000, 8080), mapping("any", 20_001, 0)]);
+        let mappings = json!([mapping("fixed", 81, 81), mapping("to", 20_000, 8080), mapping("any", 20_001, 20_001)]);
         let alloc: Allocation = crate::wire::from_value(json!({
             "TaskGroup": "g",
             "Job": { "TaskGroups": [{ "Name": "g", "Networks": [ports], "Services": services }] },

@@ -129,6 +129,26 @@ fn check_statuses_are_dropped_before_version_13() {
 }
 
 #[test]
+fn a_dynamic_port_is_port_80_of_the_service_address_from_version_14() {
+    for (value, to, expected) in [(0, 0, 80), (0, -1, 80), (0, 8080, 8080), (81, 0, 81), (81, 8080, 8080)] {
+        let (mut w, mut job) = (World::with_nodes(1), web("a"));
+        w.run(Command::SetClusterVersion { version: 13 });
+        let network = &mut job.task_groups[0].networks[0];
+        (network.mode, network.reserved_ports[0].value, network.reserved_ports[0].to) = ("host".to_owned(), value, to);
+        if value == 0 {
+            network.dynamic_ports = std::mem::take(&mut network.reserved_ports);
+        }
+        w.register(&job);
+        w.settle();
+        w.all_run("web", Some(true));
+        let port = |w: &World| i64::from(w.state.services().next().unwrap().routing.as_ref().unwrap().service_port);
+        assert_eq!(port(&w), w.live("web")[0].allocated_resources.shared.ports[0].inside());
+        w.run(Command::SetClusterVersion { version: 14 });
+        assert_eq!(port(&w), expected, "static = {value}, to = {to}");
+    }
+}
+
+#[test]
 fn new_service_settings_are_not_placed_on_older_clients() {
     let mut w = World::with_nodes(1);
     let mut job = web("a");

@@ -150,6 +150,7 @@ impl Writer<'_> {
             return Err(Refusal::VersionGoesBack { wanted: version, present });
         }
         self.state.cluster_version = version;
+        self.upgrade_services(present);
         Ok(Outcome::Done)
     }
 }

@@ -16,8 +16,20 @@ use std::{collections::BTreeMap, sync::Arc};
 
 /// From this cluster version on, registrations have a status and metadata, are interpolated, follow their node's address, and are removed during a requested restart.
 pub(super) const DYNAMIC_SERVICES: u32 = 13;
+/// From this cluster version on, a dynamic port without `to` is port 80 of the service address.
+const DEFAULT_SERVICE_PORT: u32 = 14;
 
 impl Writer<'_> {
+    /// Registers running instances again after the cluster version rose from `before`, so that old and new ones share a service port.
+    pub(super) fn upgrade_services(&mut self, before: u32) {
+        if before >= DEFAULT_SERVICE_PORT || self.state.cluster_version() < DEFAULT_SERVICE_PORT {
+            return;
+        }
+        let routed = self.state.services().filter(|service| service.routing.is_some());
+        let allocs: BTreeMap<_, _> = routed.filter_map(|s| Some((s.alloc_id.clone(), self.state.alloc(&s.alloc_id)?.clone()))).collect();
+        allocs.values().for_each(|alloc| self.sync_services(alloc));
+    }
+
     /// Moves the ports and services of a node's allocations to the addresses that it has just registered.
     pub(super) fn follow_node_address(&mut self, id: &NodeId) {
         let Some(node) = self.state.node(id).filter(|_| self.state.cluster_version() >= DYNAMIC_SERVICES).cloned() else { return };
@@ -150,7 +162,8 @@ fn wanted(alloc: &Allocation, node: &Node, version: u32, present: &[Arc<ServiceR
             // An older client reports no checks.
             let is_reported = node.attributes.contains_key(SERVICE_HEALTH);
             let status = if is_reported { service.status(owner, &alloc.checks, previous) } else { CheckStatus::Passing };
-            registration.routing = Routing::of(alloc, node, group, &service).map(Box::new);
+            let route = if version >= DEFAULT_SERVICE_PORT { Routing::of } else { Routing::of_version_13 };
+            registration.routing = route(alloc, node, group, &service).map(Box::new);
             registration.connect = service.connect.as_ref().map(|_| {
                 let address = node.attributes.get(RPC_ADDRESS_ATTRIBUTE).cloned().unwrap_or_default();
                 Box::new(ConnectNode { id: node.id.clone(), address, port: target_port(alloc, &service.name).unwrap_or(0) })
