@@ -2,13 +2,17 @@
 
 use crate::{
     api::{event, id, text},
-    job::{Job, seconds, web},
+    job::{Job, seconds, service, web},
     restart::port,
     traffic::wait_page,
-    world::{HOST, world},
+    world::{HOST, eventually, world},
 };
 use serde_json::{Value, json};
-use std::fs;
+use std::{
+    fs,
+    io::{BufRead, BufReader, Write},
+    net::{TcpListener, TcpStream},
+};
 
 /// A page on port `http` whose service is checked, with what `edit` says of the check.
 fn checked(edit: Value) -> Job {
@@ -59,5 +63,46 @@ fn what_its_check_never_finds_well_is_not_healthy() {
         }
         let well = agent.api().run_one(&checked(json!({ "Type": "tcp", "AddressMode": "alloc" })));
         agent.api().wait_alloc(&well, "is healthy", |a| a["DeploymentStatus"]["Healthy"] == true);
+    });
+}
+
+/// Responds by path. `/hops/N` redirects N times, and the body of `/stream` never ends.
+fn respond(mut stream: &TcpStream) {
+    let head: Vec<_> = BufReader::new(stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let has = |name: &str| head.iter().any(|line| line.to_ascii_lowercase().starts_with(name));
+    let path = head.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default();
+    let status = match (path, path.strip_prefix("/hops/").map(|n| n.parse::<u8>().unwrap())) {
+        _ if !has("user-agent: floe") || !has("accept: ") => "403 No".to_owned(),
+        (_, Some(left @ 1..)) => format!("302 Found\r\nLocation: {}", left - 1),
+        ("/moved", _) => "301 Moved\r\nLocation: /broken".to_owned(),
+        ("/away", _) => format!("302 Found\r\nLocation: http://{HOST}:1/"),
+        ("/broken", _) => "500 Broken".to_owned(),
+        _ => "200 OK".to_owned(),
+    };
+    drop(write!(stream, "HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\nok", if path == "/stream" { 1_000 } else { 2 }));
+}
+
+#[test]
+fn http_checks_send_common_headers_follow_redirects_and_do_not_wait_for_the_body() {
+    world(|world| {
+        let (agent, listener) = (world.start_agent("n1"), TcpListener::bind((HOST, 0)).unwrap());
+        listener.set_nonblocking(true).unwrap();
+        let expected = json!({ "/": 200, "/stream": 200, "/hops/9": 200, "/hops/10": 0, "/moved": 500, "/away": 302 });
+        let check = |path: &String| json!({ "Name": path, "Type": "http", "Path": path, "Interval": seconds(60), "Timeout": seconds(30) });
+        let checks: Vec<_> = expected.as_object().unwrap().keys().map(check).collect();
+        let services = json!([{ "Name": "s", "PortLabel": listener.local_addr().unwrap().port().to_string(), "Checks": checks }]);
+        let alloc = id(&agent.api().run(&service("s", "exec sleep 10000").group(|g| g["Services"] = services))[0]);
+        let mut open = Vec::new();
+        let results = eventually("all checks were made", || {
+            open.extend(listener.incoming().map_while(Result::ok).inspect(respond));
+            let all: Vec<_> = agent.api().get(&format!("/v1/client/allocation/{alloc}/checks")).as_object()?.values().cloned().collect();
+            (all.len() == 6 && all.iter().all(|result| result["Status"] != "pending")).then_some(all)
+        });
+        for result in results {
+            let code = &expected[text(&result["Check"])];
+            assert_eq!(result["StatusCode"].as_u64().unwrap_or(0), code.as_u64().unwrap(), "{result}");
+            assert_eq!(result["Status"] == "success", code == 200 || code == 302, "{result}");
+            assert_eq!(text(&result["Output"]).contains("still redirected"), code == 0, "{result}");
+        }
     });
 }

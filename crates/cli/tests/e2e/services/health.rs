@@ -79,18 +79,29 @@ fn scripts_run_in_the_task_and_a_hanging_check_affects_no_other() {
 fn https_checks_verify_the_certificate_unless_told_otherwise() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let script = "cd /local; openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert -subj /CN=a; \
-                      exec openssl s_server -accept 8443 -key key -cert cert -www";
-        let https = |name: &str, skip: bool| {
+        // Without extensions, OpenSSL before 3.2 makes version 1 certificates.
+        let script = "cd /local; export OPENSSL_CONF=/dev/null; serve() { port=$1; ciphers=$2; shift 2; openssl genpkey -out $port.key \"$@\"; \
+                      openssl req -new -key $port.key -subj /CN=a | openssl x509 -req -signkey $port.key -out $port.pem; \
+                      openssl s_server -www -accept $port -key $port.key -cert $port.pem $ciphers & }; \
+                      serve 8443 '' -algorithm EC -pkeyopt ec_paramgen_curve:P-256; \
+                      serve 8444 '' -algorithm EC -pkeyopt ec_paramgen_curve:P-521; \
+                      serve 8445 '-tls1_2 -cipher DEFAULT@SECLEVEL=0' -algorithm RSA -pkeyopt rsa_keygen_bits:1024; \
+                      serve 8446 '-tls1_2 -cipher ECDHE-ECDSA-AES128-SHA' -algorithm EC -pkeyopt ec_paramgen_curve:P-256; exec sleep 10000";
+        let https = |(name, port, skip): (&str, &str, bool)| {
             let check = check(name, json!({ "Type": "http", "Protocol": "https", "Path": "/", "TLSSkipVerify": skip }));
-            json!({ "Name": name, "PortLabel": "8443", "AddressMode": "driver", "Checks": [check] })
+            json!({ "Name": name, "PortLabel": port, "AddressMode": "driver", "Checks": [check] })
         };
-        let job = service("s", script).network("bridge").group(|g| g["Services"] = json!([https("lenient", true), https("strict", false)]));
+        let lenient = [("lenient", "8443", true), ("p521", "8444", true), ("rsa1024", "8445", true), ("cbc", "8446", true)];
+        let services: Vec<_> = lenient.into_iter().chain([("strict", "8443", false)]).map(https).collect();
+        let job = service("s", script).network("bridge").group(|g| g["Services"] = json!(services));
         let alloc = id(&agent.api().run(&job)[0]);
         let instance = wait_health(&agent, "lenient", "passing");
         assert_eq!((&instance["Address"], &instance["Port"]), (&agent.api().alloc(&alloc)["NetworkStatus"]["Address"], &json!(8443)));
         let path = format!("/v1/client/allocation/{alloc}/checks");
         eventually("the certificate is refused", || agent.api().get(&path).to_string().contains("invalid peer certificate").then_some(()));
         wait_health(&agent, "strict", "critical");
+        wait_health(&agent, "p521", "passing");
+        wait_health(&agent, "rsa1024", "passing");
+        eventually("the ciphers are named", || agent.api().get(&path).to_string().contains("not only CBC").then_some(()));
     });
 }

@@ -3,26 +3,95 @@
 use super::probe::{Connection, Outcome};
 use bytes::Bytes;
 use floe_model::service::{CheckStatus, ServiceCheck};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Request, client::conn::http1, header};
+use http_body_util::{BodyExt, Full};
+use hyper::{Request, body::Incoming, client::conn::http1, header};
 use hyper_util::rt::TokioIo;
-use std::convert::Infallible;
+use std::{convert::Infallible, time::Duration};
+use tokio::time::{Instant, timeout_at};
+use url::Url;
 
 /// How much of a response is kept.
 const OUTPUT_BYTES: usize = 3 << 10;
-/// How much of a response is read. A larger one still counts.
+/// How much of a response is read, and for how long. A larger or slower one still counts.
 const RESPONSE_BYTES: usize = 64 << 10;
+const BODY_TIME: Duration = Duration::from_millis(500);
+/// The most requests of one attempt, as in Nomad and Consul.
+pub(super) const MAX_REQUESTS: usize = 10;
+/// Sent unless the check sets them. Some servers refuse requests without.
+const DEFAULT_HEADERS: [(&str, &str); 2] = [("user-agent", "floe health check"), ("accept", "*/*")];
 
-/// 2xx and 3xx pass, 429 is a warning, and anything else is critical.
-pub(super) async fn call(stream: Box<dyn Connection>, check: &ServiceCheck, to: &str) -> Result<Outcome, String> {
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|e| e.to_string())?;
-    let (status_code, output) = drive(connection, exchange(sender, request(check, to)?)).await.map_err(|e| e.to_string())?;
-    let status = match status_code {
-        200..400 => CheckStatus::Passing,
-        429 => CheckStatus::Warning,
-        _ => CheckStatus::Critical,
-    };
-    Ok(Outcome { status, status_code, output })
+/// One request of an attempt: the check's own, or one that a redirect leads to.
+pub(super) struct Call<'a> {
+    check: &'a ServiceCheck,
+    /// The host and port that are connected to.
+    to: &'a str,
+    method: &'a str,
+    path: String,
+    body: &'a str,
+}
+
+/// What follows from a response.
+pub(super) enum Next<'a> {
+    Done(Outcome),
+    Redirect(Call<'a>),
+}
+
+impl<'a> Call<'a> {
+    pub(super) fn new(check: &'a ServiceCheck, to: &'a str) -> Self {
+        Self { check, to, method: &check.method, path: format!("/{}", check.path.trim_start_matches('/')), body: &check.body }
+    }
+
+    /// The status decides: 2xx and 3xx pass, 429 is a warning, and anything else is critical. The body is not read after `deadline`.
+    pub(super) async fn send(&self, stream: Box<dyn Connection>, deadline: Instant) -> Result<Next<'a>, String> {
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|e| e.to_string())?;
+        let request = self.request()?;
+        let exchange = async {
+            let (head, body) = sender.send_request(request).await.map_err(|e| e.to_string())?.into_parts();
+            let status_code = head.status.as_u16();
+            let location = head.headers.get(header::LOCATION).filter(|_| matches!(status_code, 301..=303 | 307 | 308));
+            let output = match location.map(|value| String::from_utf8_lossy(value.as_bytes())) {
+                Some(location) => match self.redirected(status_code, &location) {
+                    Some(next) => return Ok(Next::Redirect(next)),
+                    None => format!("not following the redirect to another server: {location:.512}"),
+                },
+                None => beginning(body, deadline.min(Instant::now() + BODY_TIME)).await,
+            };
+            let status = match status_code {
+                200..400 => CheckStatus::Passing,
+                429 => CheckStatus::Warning,
+                _ => CheckStatus::Critical,
+            };
+            Ok(Next::Done(Outcome { status, status_code, output }))
+        };
+        drive(connection, exchange).await
+    }
+
+    /// `None` if the location is on another server. That one says nothing about this instance, and a task must not steer the agent there.
+    fn redirected(&self, status_code: u16, location: &str) -> Option<Self> {
+        let scheme = if self.check.protocol == "https" { "https" } else { "http" };
+        let url_at = |host: &str| Url::parse(&format!("{scheme}://{host}{}", self.path)).ok();
+        let own: Vec<_> = [self.to].into_iter().chain(self.header("host")).filter_map(url_at).collect();
+        let target = own.first()?.join(location).ok().filter(|target| own.iter().any(|url| url.origin() == target.origin()))?;
+        let (method, body) = match (status_code, self.method) {
+            (307 | 308, method) => (method, self.body),
+            (_, "HEAD") => ("HEAD", ""),
+            _ => ("GET", ""),
+        };
+        let path = target.query().map_or_else(|| target.path().to_owned(), |query| format!("{}?{query}", target.path()));
+        Some(Self { method, body, path, ..*self })
+    }
+
+    fn header(&self, name: &str) -> Option<&'a str> {
+        self.check.header.iter().find(|(own, _)| own.eq_ignore_ascii_case(name))?.1.first().map(String::as_str)
+    }
+
+    fn request(&self) -> Result<Request<Full<Bytes>>, String> {
+        let defaults = [("host", self.to)].into_iter().chain(DEFAULT_HEADERS).filter(|(name, _)| self.header(name).is_none());
+        let own = self.check.header.iter().flat_map(|(name, values)| values.iter().map(move |value| (name.as_str(), value.as_str())));
+        let request = Request::builder().method(self.method).uri(&self.path);
+        let request = defaults.chain(own).fold(request, |request, (name, value)| request.header(name, value));
+        request.body(Full::new(Bytes::from(self.body.to_owned()))).map_err(|e| format!("cannot run the check: {e}"))
+    }
 }
 
 /// Polls a connection during an exchange. The exchange notices the connection's end itself, after it has read what came before.
@@ -37,26 +106,37 @@ pub(super) async fn drive<T>(connection: impl Future, exchange: impl Future<Outp
     }
 }
 
-async fn exchange(mut sender: http1::SendRequest<Full<Bytes>>, request: Request<Full<Bytes>>) -> Result<(u16, String), hyper::Error> {
-    let response = sender.send_request(request).await?;
-    let status = response.status().as_u16();
-    // The status decides. A body that breaks off or is too large is only not shown.
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-    let kept = body.get(..OUTPUT_BYTES).unwrap_or(&body);
-    Ok((status, String::from_utf8_lossy(kept).into_owned()))
+/// What arrives of a body until `end`.
+async fn beginning(mut body: Incoming, end: Instant) -> String {
+    let mut bytes = Vec::new();
+    while bytes.len() < RESPONSE_BYTES
+        && Instant::now() < end
+        && let Ok(Some(Ok(frame))) = timeout_at(end, body.frame()).await
+    {
+        bytes.extend(frame.data_ref().into_iter().flatten());
+    }
+    bytes.truncate(OUTPUT_BYTES);
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn request(check: &ServiceCheck, to: &str) -> Result<Request<Full<Bytes>>, String> {
-    let path = format!("/{}", check.path.trim_start_matches('/'));
-    let mut request = Request::builder().method(check.method.as_str()).uri(path);
-    let has_host = check.header.keys().any(|name| name.eq_ignore_ascii_case("host"));
-    if !has_host {
-        request = request.header(header::HOST, to);
-    }
-    for (name, values) in &check.header {
-        for value in values {
-            request = request.header(name, value);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn redirects_are_followed_on_the_same_server() {
+        let header = [("Host".to_owned(), vec!["shop.test".to_owned()])].into();
+        let check = ServiceCheck { method: "POST".into(), path: "a/b".into(), body: "x".into(), header, ..ServiceCheck::default() };
+        for (status_code, location, expected) in [
+            (302, "c?d=e#f", Some("GET /a/c?d=e ")),
+            (307, "http://10.0.0.1:81/", Some("POST / x")),
+            (301, "http://SHOP.test:80/z", Some("GET /z ")),
+            (301, "https://shop.test/", None),
+            (302, "//10.0.0.1:82/", None),
+            (302, "http://[", None),
+        ] {
+            let next = Call::new(&check, "10.0.0.1:81").redirected(status_code, location);
+            assert_eq!(next.map(|call| format!("{} {} {}", call.method, call.path, call.body)).as_deref(), expected, "{location}");
         }
     }
-    request.body(Full::new(Bytes::from(check.body.clone()))).map_err(|e| format!("cannot run the check: {e}"))
 }

@@ -10,6 +10,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
+    time::Instant,
 };
 
 /// What a check examines.
@@ -73,21 +74,29 @@ impl Probe {
 
     async fn call(&mut self, host: &str, port: u16, netns: Option<PathBuf>) -> Result<Outcome, String> {
         let (timeout, check, to) = (self.timeout, self.check.clone(), host_and_port(host, port.into()));
-        let check = &check.check;
+        let (check, deadline) = (&check.check, Instant::now() + timeout);
         let outcome = async {
-            let stream = match netns {
-                Some(netns) => crate::connect::dial_inside(netns, port).await?,
-                None => TcpStream::connect(&to).await.map_err(|e| e.to_string())?,
-            };
-            match check.check_type.as_str() {
-                "http" if check.protocol == "https" => http::call(self.encrypt(stream, host, "http/1.1").await?, check, &to).await,
-                "http" => http::call(Box::new(stream), check, &to).await,
-                "grpc" if check.grpc_use_tls => grpc::call(self.encrypt(stream, host, "h2").await?, check, &to).await,
-                "grpc" => grpc::call(Box::new(stream), check, &to).await,
-                _ => Ok(Outcome::new(CheckStatus::Passing, format!("{to} accepts connections"))),
+            let mut call = http::Call::new(check, &to);
+            for _ in 0..http::MAX_REQUESTS {
+                let stream = match &netns {
+                    Some(netns) => crate::connect::dial_inside(netns.clone(), port).await?,
+                    None => TcpStream::connect(&to).await.map_err(|e| e.to_string())?,
+                };
+                let stream = match check.check_type.as_str() {
+                    "http" if check.protocol == "https" => self.encrypt(stream, host, "http/1.1").await?,
+                    "http" => Box::new(stream),
+                    "grpc" if check.grpc_use_tls => return grpc::call(self.encrypt(stream, host, "h2").await?, check, &to).await,
+                    "grpc" => return grpc::call(Box::new(stream), check, &to).await,
+                    _ => return Ok(Outcome::new(CheckStatus::Passing, format!("{to} accepts connections"))),
+                };
+                match call.send(stream, deadline).await? {
+                    http::Next::Done(outcome) => return Ok(outcome),
+                    http::Next::Redirect(next) => call = next,
+                }
             }
+            Err(format!("still redirected after {} requests", http::MAX_REQUESTS))
         };
-        let outcome = tokio::time::timeout(timeout, outcome).await.map_err(|_| format!("no response in {timeout:?}"))?;
+        let outcome = tokio::time::timeout_at(deadline, outcome).await.map_err(|_| format!("no response in {timeout:?}"))?;
         outcome.map_err(|why| format!("{to}: {why}"))
     }
 
@@ -103,8 +112,15 @@ impl Probe {
         let name = if check.tls_server_name.is_empty() { host } else { &check.tls_server_name };
         match tls.connect(name, stream).await {
             Ok(stream) => Ok(Box::new(stream)),
-            Err(error) if error.to_string().contains("invalid peer certificate") => {
+            Err(error) if !skip_verify && error.to_string().contains("invalid peer certificate") => {
                 Err(format!("{error}; set tls_server_name, or tls_skip_verify to accept any certificate"))
+            }
+            Err(error)
+                if ["HandshakeFailure", "ProtocolVersion", "peer is incompatible"].iter().any(|why| error.to_string().contains(why)) =>
+            {
+                Err(format!(
+                    "TLS handshake: {error}; the server must offer TLS 1.3, or TLS 1.2 with ECDHE and GCM or ChaCha20, not only CBC"
+                ))
             }
             Err(error) => Err(format!("TLS handshake: {error}")),
         }
