@@ -15,23 +15,32 @@ pub(crate) use outbound::listen;
 
 use floe_api::node::ByteStream;
 use futures::StreamExt;
-use std::{io, path::PathBuf};
+use std::{io, net::Ipv4Addr, path::PathBuf, time::Duration};
 use tokio::{
     io::AsyncWriteExt,
     net::{
-        TcpStream,
+        TcpSocket, TcpStream,
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
+    sync::Semaphore,
 };
 use tokio_util::io::ReaderStream;
 
 /// The most bytes that are read at once.
 const CHUNK_BYTES: usize = 16 << 10;
+/// A loopback connection waits only while the listener's queue is full.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Making a socket in a namespace takes two threads for a moment. A burst of connections must not take the whole blocking pool.
+static SOCKET_THREADS: Semaphore = Semaphore::const_new(8);
 
-/// Connects to a port on the loopback of an allocation's network.
+/// Connects to a port on the loopback of an allocation's network. No thread waits for the service.
 pub(crate) async fn dial_inside(netns: PathBuf, port: u16) -> Result<TcpStream, String> {
-    let dialed = tokio::task::spawn_blocking(move || floe_network::inside::connect(&netns, port)).await.map_err(|e| e.to_string())?;
-    let stream = TcpStream::from_std(dialed.map_err(|e| floe_errors::chain(&e))?).map_err(|e| e.to_string())?;
+    let permit = SOCKET_THREADS.acquire().await.map_err(|e| e.to_string())?;
+    let created = tokio::task::spawn_blocking(move || floe_network::inside::tcp_socket(&netns)).await.map_err(|e| e.to_string())?;
+    drop(permit);
+    let socket = TcpSocket::from_std_stream(created.map_err(|e| floe_errors::chain(&e))?);
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, socket.connect((Ipv4Addr::LOCALHOST, port).into())).await;
+    let stream = connected.map_err(io::Error::from).flatten().map_err(|e| format!("connect to port {port} in the allocation: {e}"))?;
     stream.set_nodelay(true).map_err(|e| e.to_string())?;
     Ok(stream)
 }

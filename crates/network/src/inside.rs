@@ -4,17 +4,14 @@ use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 
 use crate::error::KernelError;
 use crate::netlink::{Channel, Family};
 use crate::nft::{self, Ruleset};
 use crate::subnet::Subnet;
-
-/// A loopback connection waits only while the listener's queue is full.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn run<T: Send>(netns: &Path, job: impl FnOnce() -> Result<T, KernelError> + Send) -> Result<T, KernelError> {
     crate::netns::on_thread(|| {
@@ -33,14 +30,13 @@ pub fn listen(netns: &Path, address: SocketAddr) -> Result<TcpListener, KernelEr
     run(netns, || bind().map_err(|e| KernelError::refused(format!("listen on {address}"), e)))
 }
 
-/// A non-blocking connection to a port on the namespace's loopback.
+/// A non-blocking IPv4 socket that is not connected yet. It belongs to the namespace on whichever thread it is used.
 ///
 /// # Errors
-/// When the namespace is gone or nothing listens.
-pub fn connect(netns: &Path, port: u16) -> Result<TcpStream, KernelError> {
-    let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port);
-    let dial = || TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).and_then(|stream| stream.set_nonblocking(true).map(|()| stream));
-    run(netns, || dial().map_err(|e| KernelError::refused(format!("connect to {address} in the allocation"), e)))
+/// When the namespace is gone.
+pub fn tcp_socket(netns: &Path) -> Result<TcpStream, KernelError> {
+    let create = || socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None);
+    run(netns, || create().map(TcpStream::from).map_err(|e| KernelError::refused("create a socket in the allocation", e)))
 }
 
 /// Closes TCP ports to everything outside the namespace, for as long as it exists.

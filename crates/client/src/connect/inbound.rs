@@ -6,17 +6,20 @@ use floe_api::{
     node::{ByteStream, NodeError},
     rpc::{MAY_CONNECT, MayConnect},
 };
-use floe_model::{Allocation, Namespace, NodeId, service::connect::target_port};
+use floe_model::{AllocId, Allocation, Namespace, NodeId, service::connect::target_port};
 use futures::StreamExt;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::time::Instant;
 
 /// The most connections from other nodes. The rest of the RPC port's 4,096 stay free for Raft and heartbeats.
 const MAX_CONNECTIONS: usize = 3_072;
+/// The last so many are only for allocations with fewer than [`FEW_CONNECTIONS`], so that a hung service does not shut out the others.
+const RESERVED_CONNECTIONS: usize = 512;
+const FEW_CONNECTIONS: usize = 64;
 /// How long a server's permission counts before it is asked again.
 const PERMISSION_TTL: Duration = Duration::from_secs(30);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,18 +27,42 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 type Permissions = BTreeMap<(NodeId, Namespace, String), Instant>;
 
 /// Decides which connections are admitted.
+#[derive(Default)]
 pub(crate) struct Gate {
     permissions: Mutex<Permissions>,
-    slots: Arc<Semaphore>,
+    open: Arc<Mutex<BTreeMap<AllocId, usize>>>,
 }
 
-impl Default for Gate {
-    fn default() -> Self {
-        Self { permissions: Mutex::default(), slots: Arc::new(Semaphore::new(MAX_CONNECTIONS)) }
+/// One connection to an allocation, until it is dropped.
+struct Slot {
+    open: Arc<Mutex<BTreeMap<AllocId, usize>>>,
+    alloc: AllocId,
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        match open.get_mut(&self.alloc) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(open.remove(&self.alloc)),
+        }
     }
 }
 
 impl Gate {
+    fn take_slot(&self, alloc: &AllocId) -> Result<Slot, NodeError> {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let (total, own) = (open.values().sum::<usize>(), open.get(alloc).copied().unwrap_or(0));
+        let limit = if own < FEW_CONNECTIONS { MAX_CONNECTIONS } else { MAX_CONNECTIONS - RESERVED_CONNECTIONS };
+        if total >= limit {
+            return Err(NodeError::Busy(format!(
+                "this node has {total} connections from other nodes, {own} to this allocation; no more fit"
+            )));
+        }
+        open.insert(alloc.clone(), own + 1);
+        Ok(Slot { open: self.open.clone(), alloc: alloc.clone() })
+    }
+
     fn permissions(&self) -> MutexGuard<'_, Permissions> {
         self.permissions.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -71,8 +98,7 @@ pub(crate) async fn accept(
 ) -> Result<ByteStream, NodeError> {
     let unknown = || NodeError::NotFound(format!("allocation {} has no connect service {service:?} with a port", alloc.id));
     let port = target_port(alloc, service).ok_or_else(unknown)?;
-    let full = |_| NodeError::Busy(format!("this node has {MAX_CONNECTIONS} connections from other nodes, which is the limit"));
-    let slot = Arc::new(shared.connect.slots.clone().try_acquire_owned().map_err(full)?);
+    let slot = Arc::new(shared.connect.take_slot(&alloc.id)?);
     if let Some(caller) = caller {
         let asked = MayConnect { caller, namespace: alloc.namespace.clone(), service: service.to_owned() };
         shared.connect.authorize(&shared.link, asked).await?;
@@ -82,4 +108,21 @@ pub(crate) async fn accept(
     let held = slot.clone();
     tokio::spawn(async move { drop((write_all(input, to_service).await, held)) });
     Ok(read_all(from_service).inspect(move |_| _ = &slot).boxed())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_allocation_cannot_take_all_connections() {
+        let gate = Gate::default();
+        let fill = |alloc: String| std::iter::from_fn(|| gate.take_slot(&alloc.as_str().into()).ok()).collect::<Vec<_>>();
+        let hung = fill("hung".to_owned());
+        let others: Vec<_> = (0..9).map(|n| fill(n.to_string())).collect();
+        assert_eq!(hung.len(), MAX_CONNECTIONS - RESERVED_CONNECTIONS);
+        assert_eq!(others.iter().map(Vec::len).collect::<Vec<_>>(), [64, 64, 64, 64, 64, 64, 64, 64, 0]);
+        drop((hung, others));
+        assert_eq!(fill("next".to_owned()).len(), MAX_CONNECTIONS - RESERVED_CONNECTIONS);
+    }
 }

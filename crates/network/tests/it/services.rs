@@ -100,6 +100,7 @@ async fn a_closed_port_is_reachable_only_inside_its_namespace() {
     let _listeners = [80, 81].map(|port| in_namespace::listen(&a.netns, ([0, 0, 0, 0], port).into()).unwrap());
     in_namespace::close_ports(&a.netns, &[80]).unwrap();
     assert_eq!([80, 81].map(|port| dial(&world.host(), address(&a), port)), [Err(ErrorKind::TimedOut), Ok(())]);
-    in_namespace::connect(&a.netns, 80).unwrap();
+    let socket = tokio::net::TcpSocket::from_std_stream(in_namespace::tcp_socket(&a.netns).unwrap());
+    socket.connect(([127, 0, 0, 1], 80).into()).await.unwrap();
     close(&world, &network).await;
 }

@@ -4,7 +4,11 @@ use super::{check, on, two_nodes, wait_health};
 use crate::{
     api::text,
     job::{Job, service},
-    world::{World, world},
+    world::{World, eventually, world},
+};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
 };
 use serde_json::{Value, json};
 use std::{
@@ -67,6 +71,18 @@ fn only_declared_upstreams_reach_a_service() {
                 assert!(client.terminate().success());
                 client.start();
                 assert_eq!(exchange(dial(), b"again"), b"again");
+            } else {
+                // Connections that wait for a hung service hold no threads.
+                let pid = Pid::from_raw(client.task_pid(&echo, "t"));
+                let count = |what: &str| std::fs::read_dir(format!("/proc/{}/{what}", client.pid())).unwrap().count();
+                let descriptors = count("fd");
+                kill(pid, Signal::SIGSTOP).unwrap();
+                let waiting: Vec<_> = (0..120).map(|_| dial()).collect();
+                eventually("the agent dials for all", || (count("fd") > descriptors + 200).then_some(()));
+                let threads = count("task");
+                drop(waiting);
+                kill(pid, Signal::SIGCONT).unwrap();
+                assert!(threads < 100, "{threads} threads");
             }
         }
 
