@@ -4,7 +4,7 @@ use super::{
     Ctx,
     answer::{Failure, Meta, Reply},
 };
-use axum::http::Uri;
+use axum::http::{StatusCode, Uri};
 use floe_api::{
     INDEX_HEADER, KNOWN_LEADER_HEADER, LAST_CONTACT_HEADER,
     types::consul::{ConsulCatalogEntry, ConsulCheck, ConsulHealthEntry, ConsulServices},
@@ -16,6 +16,9 @@ use std::{borrow::Cow, sync::Arc};
 
 /// Where Consul's clients send their token.
 pub(super) const TOKEN_HEADER: &str = "x-consul-token";
+
+/// Consul's name for its datacenter unless it is given another. It has nothing to do with the datacenters of nodes.
+const DEFAULT_DATACENTER: &str = "dc1";
 
 /// Parameters of Consul that would change the result, or carry a token.
 const UNSUPPORTED: [&str; 6] = ["node-meta", "near", "peer", "partition", "sameness-group", "token"];
@@ -77,12 +80,23 @@ async fn instances(ctx: &Ctx, name: Option<&str>) -> Result<(Vec<Arc<ServiceRegi
         Some(name) => state.resolve_service(&namespace, name),
         None => state.services().filter(|instance| name.is_none_or(|name| instance.service_name == name)).cloned().collect(),
     };
-    let datacenter = ctx.query.get("dc").filter(|name| !name.is_empty());
+    let datacenter = datacenter(&state, ctx.query.get("dc"))?;
     found.retain(|instance| {
         let has_tags = ctx.query.all("tag").all(|tag| tag.is_empty() || instance.tags.iter().any(|own| own == tag));
         has_tags && ctx.wants_namespace(&instance.namespace) && datacenter.is_none_or(|name| instance.datacenter == name)
     });
     Ok((found, meta))
+}
+
+/// The datacenter that a query selects; `None` for the whole cluster. As in Consul, an unknown one is an error rather than empty.
+fn datacenter<'a>(state: &State, asked: Option<&'a str>) -> Result<Option<&'a str>, Failure> {
+    match asked {
+        None | Some("") => Ok(None),
+        Some(name) if state.nodes().any(|node| node.datacenter == name) => Ok(Some(name)),
+        Some(DEFAULT_DATACENTER) => Ok(None),
+        // Consul's clients know this text.
+        Some(name) => Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("No path to datacenter: no node is in {name:?}"))),
+    }
 }
 
 /// Consul's clients fail without its names for the headers.

@@ -13,7 +13,7 @@ use std::fs;
 #[test]
 fn templates_and_consuls_routes_follow_the_health_of_an_instance() {
     world(|world| {
-        let agent = world.start_agent("n1");
+        let agent = world.agent("n1").set(|c| c["datacenter"] = json!("fsn1")).start();
         let api = agent.api();
         let alloc = api.run_one(&checked("web").group(|g| g["Services"][0]["Provider"] = json!("consul")));
         let port = wait_health(&agent, "web", "passing")["Port"].clone();
@@ -26,9 +26,12 @@ fn templates_and_consuls_routes_follow_the_health_of_an_instance() {
 
         assert_eq!(api.get("/v1/catalog/services"), json!({ "web": ["blue"] }));
         assert_eq!(api.get("/v1/catalog/service/web?tag=blue&dc=dc1&stale=")[0]["ServicePort"], port);
-        for query in ["tag=blue&tag=green", "dc=dc2", "ns=other"] {
+        for query in ["tag=blue&tag=green", "ns=other"] {
             assert_eq!(api.get(&format!("/v1/catalog/service/web?{query}")), json!([]), "{query}");
         }
+        assert_eq!(api.get("/v1/catalog/services?dc=fsn1"), json!({ "web": ["blue"] }));
+        let unknown = api.send(Request::get("/v1/catalog/services?dc=dc2"));
+        assert!(unknown.status() == 500 && unknown.text().contains("No path to datacenter"), "{}", unknown.text());
         assert_eq!(api.send(Request::get("/v1/catalog/services?node-meta=a:b")).status(), 400);
         let passing = api.send(Request::get("/v1/health/service/web?passing"));
         assert_eq!(passing.json()[0]["Service"]["Meta"], json!({ "job": "web" }));
