@@ -466,6 +466,7 @@ fn network(client: &ClientBlock) -> anyhow::Result<NetworkConfig> {
     if !client.service_subnet.is_empty() {
         network.service_subnet = Some(client.service_subnet.parse().context("client.service_subnet")?);
     }
+    network.mtu = client.bridge_network_mtu;
     network.isolate = client.bridge_network_isolate_namespaces.unwrap_or(false);
     network.hairpin = client.bridge_network_hairpin_mode.unwrap_or(network.hairpin);
     network.validate().context("client network")?;

@@ -17,6 +17,8 @@ pub const MAX_TABLE_NAME: usize = 32;
 pub const SUBNET_PREFIX: std::ops::RangeInclusive<u8> = 16..=29;
 /// Smallest and largest MTU that may be set, in bytes.
 pub const MTU: std::ops::RangeInclusive<u32> = 576..=65_535;
+/// The smallest MTU of a link with IPv6.
+pub const MIN_IPV6_MTU: u32 = 1_280;
 
 /// Settings of the node's allocation network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +38,7 @@ pub struct NetworkConfig {
     pub table: String,
     /// Directory of the named network namespaces; everything in it is ours.
     pub netns_dir: PathBuf,
-    /// MTU of the bridge and the allocations' interfaces in bytes; none leaves the kernel's default.
+    /// MTU of the bridge and the allocations' interfaces in bytes; none follows the uplinks given to [`crate::Network::maintain`].
     pub mtu: Option<u32>,
     /// Whether an allocation reaches itself through its own published port.
     pub hairpin: bool,
@@ -74,7 +76,7 @@ pub enum ConfigError {
     #[error("namespace directory `{0}` is not usable: give an absolute path below the root")]
     NetnsDir(PathBuf),
     /// The MTU is out of bounds.
-    #[error("mtu {0} is not usable: use {min} to {max} bytes", min = MTU.start(), max = MTU.end())]
+    #[error("mtu {0} is not usable: use {min} to {max} bytes, and at least {MIN_IPV6_MTU} with IPv6", min = MTU.start(), max = MTU.end())]
     Mtu(u32),
     /// The subnet is not written as an IPv4 network.
     #[error("subnet `{0}` is not a network such as 172.26.64.0/20 or fd00:f10e::/64")]
@@ -123,7 +125,7 @@ impl NetworkConfig {
         if !self.netns_dir.is_absolute() || self.netns_dir.parent().is_none() {
             return Err(ConfigError::NetnsDir(self.netns_dir.clone()));
         }
-        if let Some(mtu) = self.mtu.filter(|mtu| !MTU.contains(mtu)) {
+        if let Some(mtu) = self.mtu.filter(|mtu| !MTU.contains(mtu) || (self.subnet_ipv6.is_some() && *mtu < MIN_IPV6_MTU)) {
             return Err(ConfigError::Mtu(mtu));
         }
         let is_usable = |subnet: &Subnet<Ipv6Addr>| {
@@ -150,6 +152,13 @@ impl NetworkConfig {
         let block = |subnet: Subnet| i64::from(subnet.network.to_bits() >> 12);
         let index = u32::try_from((block(self.subnet) - block(Self::default().subnet)).rem_euclid(240)).unwrap_or(0);
         self.service_subnet.unwrap_or(Subnet::new(Ipv4Addr::from_bits(0xf000_0000 + (index << 20)), 12))
+    }
+
+    /// Loopback addresses that lead to the DNS server on the gateway, which sees the one that was asked as the query's source. They follow
+    /// from the bridge's subnet, so that two agents on one machine differ, and lie above the loopback addresses in common use.
+    #[must_use]
+    pub fn resolver_subnet(&self) -> Subnet {
+        Subnet::new(Ipv4Addr::from_bits(0x7f80_0000 | (self.subnet.network.to_bits() & 0x007f_f000)), 20)
     }
 
     /// The bridge's subnets, IPv4 first.
@@ -257,6 +266,8 @@ mod tests {
         let mtu = |mtu| NetworkConfig { mtu: Some(mtu), ..Default::default() }.validate();
         mtu(576).unwrap();
         mtu(65_535).unwrap();
+        let subnet_ipv6 = Some("fd00::/64".parse().unwrap());
+        assert_eq!(NetworkConfig { mtu: Some(1_279), subnet_ipv6, ..Default::default() }.validate(), Err(ConfigError::Mtu(1_279)));
         assert_eq!(mtu(575), Err(ConfigError::Mtu(575)));
         assert_eq!(mtu(65_536), Err(ConfigError::Mtu(65_536)));
     }

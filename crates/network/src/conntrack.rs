@@ -11,7 +11,7 @@ use netlink_packet_core::{DefaultNla, NLA_F_NESTED, NLM_F_DUMP};
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily, NetfilterSubsystem};
 
 use crate::attachment::{Port, Protocol};
-use crate::attributes::{find, netfilter_attributes};
+use crate::attributes::{find, netfilter_attributes, u32_be};
 use crate::config::Subnet;
 use crate::netlink::Request;
 use crate::subnet::{IpFamily, from_octets};
@@ -20,6 +20,8 @@ const GET: u8 = 1;
 const DELETE: u8 = 2;
 const TUPLE_ORIGINAL: u16 = 1;
 const TUPLE_REPLY: u16 = 2;
+const STATUS: u16 = 3;
+const STATUS_SEEN_REPLY: u32 = 1 << 1;
 const ID: u16 = 12;
 const ZONE: u16 = 18;
 const FEATURE: &str = "CONFIG_NF_CT_NETLINK (module nf_conntrack_netlink)";
@@ -33,6 +35,8 @@ pub(crate) enum Stale {
     Unmasqueraded(Subnet<IpAddr>),
     /// The UDP flows that a service address sent to a backend that it no longer has. TCP connections may finish.
     Withdrawn { service: Ipv4Addr, backend: SocketAddrV4 },
+    /// Those that were translated to an unreachable machine, and never got a response.
+    Unanswered(IpAddr),
     /// Those to a UDP port of the host that nobody translated, now that it is published.
     Untranslated {
         /// Port on the host.
@@ -61,6 +65,7 @@ impl Stale {
                 let is_backend = connection.answered_by == *backend.ip() && connection.answered_from == backend.port();
                 is_backend && connection.destination == service && connection.protocol == Protocol::Udp.number()
             }
+            Self::Unanswered(host) => connection.answered_by == host && connection.destination != host && !connection.has_response,
             Self::Untranslated { host_port, host_ip } => {
                 let here = match host_ip {
                     Some(ip) => connection.destination == ip,
@@ -85,6 +90,7 @@ pub(crate) struct Connection {
     pub(crate) answered_by: IpAddr,
     answered_from: u16,
     has_source_nat: bool,
+    has_response: bool,
     /// The attributes that name it to the kernel, as they came.
     identity: Vec<(u16, Vec<u8>)>,
 }
@@ -118,6 +124,7 @@ pub(crate) fn parse_connection(payload: &[u8]) -> Option<Connection> {
         answered_by: reply.source,
         answered_from: reply.source_port,
         has_source_nat: reply.destination != original.source,
+        has_response: attribute(STATUS).and_then(u32_be).is_none_or(|status| status & STATUS_SEEN_REPLY != 0),
         identity,
     })
 }
@@ -179,6 +186,7 @@ mod tests {
             answered_by,
             answered_from: destination_port,
             has_source_nat: false,
+            has_response: false,
             identity: vec![],
         }
     }

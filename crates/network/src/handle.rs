@@ -1,6 +1,6 @@
 //! The handle that the rest of the agent holds: asks the owner and waits for its answer.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use crate::attachment::{AttachRequest, Attachment};
 use crate::config::NetworkConfig;
+use crate::dns::DnsRules;
 use crate::error::{AttachError, KernelError, NetworkError, OpenError, Unavailable};
 use crate::inventory::Audit;
 use crate::open::{OpenReport, open};
@@ -92,7 +93,8 @@ impl Network {
     }
 
     /// Restores the table, the bridge and the sysctls if another program changed them. Returns one message for each host firewall that drops
-    /// the traffic between the bridge and all of the interfaces `uplinks`. Cheap enough to call every few seconds.
+    /// the traffic between the bridge and all of the interfaces `uplinks`. The bridge's MTU follows theirs.
+    /// Cheap enough to call every few seconds.
     ///
     /// # Errors
     /// When a check or a repair fails; the next call tries again.
@@ -123,6 +125,22 @@ impl Network {
     /// When the kernel refuses; [`Network::maintain`] then tries again.
     pub async fn route_services(&self, routes: Vec<(Ipv4Addr, Vec<Backend>)>) -> Result<(), ServiceError> {
         Ok(self.ask(|reply| Command::RouteServices(routes, reply)).await??)
+    }
+
+    /// Lets connections that still wait for a first response from these machines pick a backend again, with their next packet.
+    ///
+    /// # Errors
+    /// When the network does not respond.
+    pub async fn reroute_from(&self, hosts: Vec<IpAddr>) -> Result<(), ServiceError> {
+        Ok(self.ask(|reply| Command::Reroute(hosts, reply)).await?)
+    }
+
+    /// Sets the rules in front of the node's DNS server, or removes them with `None`.
+    ///
+    /// # Errors
+    /// When the kernel refuses; [`Network::maintain`] then tries again.
+    pub async fn set_dns(&self, rules: Option<DnsRules>) -> Result<(), NetworkError> {
+        Ok(self.ask(|reply| Command::SetDns(rules, reply)).await??)
     }
 
     /// The attachments, by id.

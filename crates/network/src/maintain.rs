@@ -27,6 +27,8 @@ pub(crate) struct Checked {
     nftables: Vec<Firewall>,
     legacy: Option<Firewall>,
     legacy_checks_to_skip: usize,
+    /// The MTU that all attachments have.
+    pub(crate) mtu: Option<u32>,
 }
 
 fn elements<'a>(config: &crate::NetworkConfig, held: &'a BTreeMap<String, Held>) -> Vec<Element<'a>> {
@@ -39,6 +41,8 @@ impl Owner {
     pub(crate) fn maintain(&mut self, uplinks: &[String]) -> Result<Vec<String>, OpenError> {
         let generation = Some(self.kernel.generation()?);
         let has_changed = generation != self.checked.generation;
+        // First, so that a restored port map does not take the queries of the DNS server.
+        let dns = self.repair_dns(has_changed);
         if has_changed {
             self.repair_isolation()?;
             self.repair_table()?;
@@ -52,6 +56,8 @@ impl Owner {
             tracing::warn!("net.ipv4.ip_forward was turned off; turned it on again for bridge networking");
         }
         self.repair_services(has_changed)?;
+        dns?;
+        self.follow_mtu(uplinks)?;
         self.read_legacy();
         let firewalls = self.checked.nftables.iter().chain(&self.checked.legacy);
         Ok(firewalls.filter_map(|firewall| firewall.problem(&self.config, uplinks)).collect())

@@ -62,6 +62,8 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner
         checked: Checked::default(),
         isolation: crate::isolation::Isolation::default(),
         services: crate::services::Services::default(),
+        dns: crate::dns::Dns::default(),
+        configured_mtu: config.mtu,
         config,
     };
     let mut report = OpenReport { broken: admission.broken, ..OpenReport::default() };

@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::attachment::{AttachRequest, Attachment, INTERFACE, Link, Port, check_id, check_ports};
 use crate::config::NetworkConfig;
 use crate::conntrack::Stale;
+use crate::dns::{Dns, DnsRules};
 use crate::error::{AttachError, KernelError, NetworkError, OpenError, PortHolder};
 use crate::host;
 use crate::inventory::{Audit, Inventory, compare};
@@ -39,6 +40,8 @@ pub(crate) enum Command {
     SetZones(Vec<(String, String)>, oneshot::Sender<Result<(), KernelError>>),
     StartServices(Option<Routes>, oneshot::Sender<Result<(), ServiceError>>),
     RouteServices(Routes, oneshot::Sender<Result<(), KernelError>>),
+    SetDns(Option<DnsRules>, oneshot::Sender<Result<(), KernelError>>),
+    Reroute(Vec<std::net::IpAddr>, oneshot::Sender<()>),
     Settle(oneshot::Sender<()>),
     Close(oneshot::Sender<Result<(), NetworkError>>),
 }
@@ -64,6 +67,9 @@ pub(crate) struct Owner {
     pub(crate) checked: Checked,
     pub(crate) isolation: crate::isolation::Isolation,
     pub(crate) services: Services,
+    pub(crate) dns: Dns,
+    /// What the operator set. `config.mtu` is the one in use.
+    pub(crate) configured_mtu: Option<u32>,
 }
 
 impl From<Conflict> for AttachError {
@@ -97,6 +103,11 @@ impl Owner {
                 Command::SetZones(zones, reply) => answer(reply, self.set_zones(zones)),
                 Command::StartServices(routes, reply) => answer(reply, self.start_services(routes)),
                 Command::RouteServices(routes, reply) => answer(reply, self.route_services(routes)),
+                Command::SetDns(rules, reply) => answer(reply, self.set_dns(rules)),
+                Command::Reroute(hosts, reply) => {
+                    self.janitor.forget(hosts.into_iter().map(Stale::Unanswered).collect());
+                    answer(reply, ());
+                }
                 Command::Settle(reply) => self.janitor.settle(reply),
                 Command::Close(reply) => return answer(reply, self.close()),
             }
@@ -129,7 +140,7 @@ impl Owner {
         if let Some(host_ip) = ports.iter().filter_map(|port| port.host_ip).find(|ip| ip.is_ipv6() && self.config.subnet_ipv6.is_none()) {
             return Err(crate::attachment::RequestError::Ipv6 { id: request.id.clone(), host_ip }.into());
         }
-        ports.iter().try_for_each(host::probe)?;
+        ports.iter().try_for_each(|port| self.probe_port(port))?;
         let address =
             self.pool.take().ok_or_else(|| AttachError::Exhausted { subnet: self.config.subnet, capacity: self.pool.capacity() })?;
         let link = Link {
@@ -289,7 +300,7 @@ impl Owner {
 
     /// Removes everything of ours. All of it is tried; the first error is returned.
     fn close(&mut self) -> Result<(), NetworkError> {
-        let mut outcomes = [self.config.table.clone(), self.isolation_table(), self.services_table()]
+        let mut outcomes = [self.config.table.clone(), self.isolation_table(), self.services_table(), self.dns_table()]
             .map(|table| self.kernel.delete_table(&table))
             .into_iter()
             .collect::<Vec<_>>();

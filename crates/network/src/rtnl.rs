@@ -134,6 +134,13 @@ pub(crate) fn filter_bridge(name: &str) -> Request {
     new_link(format!("turn on filtering for the bridge {name}"), message, 0)
 }
 
+/// Sets the MTU of a link.
+pub(crate) fn set_mtu(name: &str, mtu: u32) -> Request {
+    let mut message = named(name);
+    message.attributes.push(LinkAttribute::Mtu(mtu));
+    new_link(format!("set the MTU of the link {name} to {mtu}"), message, 0)
+}
+
 /// Brings a link up by its name.
 pub(crate) fn raise(name: &str) -> Request {
     let mut message = named(name);

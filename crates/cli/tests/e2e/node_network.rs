@@ -26,3 +26,20 @@ fn job_run(world: &World, job: &Job) -> command::Outcome {
     let file = world.file("job.json", json!({ "Job": job.json() }).to_string());
     world.floe(&["job", "run", file.to_str().unwrap()])
 }
+
+#[test]
+fn the_bridges_mtu_follows_the_link_unless_it_is_set() {
+    crate::world::world(|world| {
+        shell(world, "ip link set up0 mtu 1450");
+        let agent = world.start_agent("n1");
+        let script = "while :; do cat /sys/class/net/eth0/mtu; sleep 0.2; done";
+        let alloc = agent.api().run_one(&crate::job::service("s", script).network("bridge"));
+        assert!(agent.api().wait_output(&alloc, "t", "\n").starts_with("1450\n"));
+        shell(world, "ip link set up0 mtu 1400");
+        agent.api().wait_output(&alloc, "t", "1400");
+        assert!(agent.terminate().success());
+        agent.reconfigure(|c| c["client"]["bridge_network_mtu"] = json!(1300));
+        agent.start();
+        agent.api().wait_output(&alloc, "t", "1300");
+    });
+}

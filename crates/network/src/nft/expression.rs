@@ -168,7 +168,8 @@ pub(super) fn interface_is(key: MetaKey, operator: Operator, name: &str) -> Vec<
     vec![Expressions::Meta(vec![Meta::Key(key), Meta::DestinationRegister(Register::Reg1)]).into(), compare(operator, &padded)]
 }
 
-fn address_is_in(load: Expression, subnet: Subnet<IpAddr>) -> Vec<Expression> {
+/// Continues only if the loaded address is in the network.
+pub(super) fn address_is_in(load: Expression, subnet: Subnet<IpAddr>) -> Vec<Expression> {
     vec![load, mask(&octets(subnet.mask())), compare(Operator::Equal, &octets(subnet.network()))]
 }
 
@@ -211,4 +212,66 @@ pub(super) fn is_neighbour_discovery() -> Vec<Expression> {
         compare(AT_LEAST.into(), &[SOLICITATION]),
         compare(AT_MOST.into(), &[ADVERTISEMENT]),
     ]
+}
+
+/// One end of a connection, as seen by a packet.
+#[derive(Clone, Copy)]
+pub(super) enum End {
+    Source,
+    Destination,
+}
+
+impl End {
+    fn port_offset(self) -> u32 {
+        match self {
+            Self::Source => 0,
+            Self::Destination => DESTINATION_PORT,
+        }
+    }
+}
+
+/// Continues only for this port.
+pub(super) fn port_is(end: End, port: u16) -> Vec<Expression> {
+    vec![payload(TRANSPORT_HEADER, end.port_offset(), 2, Register::Reg1), compare(Operator::Equal, &port.to_be_bytes())]
+}
+
+/// Overwrites a port of a TCP or UDP packet, and corrects its checksum.
+pub(super) fn set_port(end: End, port: u16) -> Vec<Expression> {
+    const BASE: u16 = 2;
+    const OFFSET: u16 = 3;
+    const LENGTH: u16 = 4;
+    const SREG: u16 = 5;
+    const CHECKSUM_FLAGS: u16 = 8;
+    const TRANSPORT_CHECKSUM: u32 = 1;
+    let place = [(BASE, TRANSPORT_HEADER), (OFFSET, end.port_offset()), (LENGTH, 2)];
+    let attributes = place.into_iter().chain([(SREG, Register::Reg1.into()), (CHECKSUM_FLAGS, TRANSPORT_CHECKSUM)]).collect();
+    vec![load_value(&port.to_be_bytes()), untyped("payload", attributes)]
+}
+
+/// Loads these bytes into the first register.
+pub(super) fn load_value(bytes: &[u8]) -> Expression {
+    use netlink_packet_netfilter::nftables::Immediate;
+    Expressions::Immediate(vec![Immediate::DestinationRegister(Register::Reg1), Immediate::Data(DataAttribute::Value(bytes.to_vec()))])
+        .into()
+}
+
+/// Loads the IPv4 address to which the connection was opened, before any translation.
+pub(super) fn load_original_destination() -> Expression {
+    const DREG: u16 = 1;
+    const KEY: u16 = 2;
+    const DIRECTION: u16 = 3;
+    const KEY_DESTINATION_IPV4: u32 = 20;
+    const ORIGINAL: u8 = 0;
+    let word = |kind, value: u32| DefaultNla::new(kind, value.to_be_bytes().to_vec());
+    let attributes = vec![word(DREG, Register::Reg1.into()), word(KEY, KEY_DESTINATION_IPV4), DefaultNla::new(DIRECTION, vec![ORIGINAL])];
+    Expressions::Other { expression_type: "ct".into(), attributes }.into()
+}
+
+/// Translates one end of the connection to the IPv4 address in the first register.
+pub(super) fn translate_address(end: End) -> Expression {
+    const TYPE: u16 = 1;
+    const FAMILY: u16 = 2;
+    const ADDRESS_REGISTER: u16 = 3;
+    let kind = u32::from(matches!(end, End::Destination));
+    untyped("nat", vec![(TYPE, kind), (FAMILY, IpFamily::V4 as u32), (ADDRESS_REGISTER, Register::Reg1.into())])
 }

@@ -4,6 +4,7 @@
 //! address of the host and one for ports on all of them; an allocation only adds and removes elements,
 //! which costs the same however many there are.
 
+pub(crate) mod dns;
 mod element;
 mod expression;
 pub(crate) mod guard;

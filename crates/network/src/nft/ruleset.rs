@@ -36,9 +36,9 @@ pub(super) const TYPE_SERVICE: u32 = 13;
 const TYPE_BITS: u32 = 6;
 
 const POLICY_ACCEPT: u32 = 1;
-const PRIORITY_RAW: i32 = -300;
+pub(super) const PRIORITY_RAW: i32 = -300;
 pub(super) const PRIORITY_DESTINATION_NAT: i32 = -100;
-const PRIORITY_SOURCE_NAT: i32 = 100;
+pub(super) const PRIORITY_SOURCE_NAT: i32 = 100;
 
 const FEATURE_TABLES: &str = "CONFIG_NF_TABLES and CONFIG_NF_TABLES_IPV4 (module nf_tables)";
 const FEATURE_NAT_CHAIN: &str = "CONFIG_NFT_NAT (modules nft_chain_nat and nft_nat)";

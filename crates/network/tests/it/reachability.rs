@@ -152,3 +152,22 @@ async fn the_mtu_is_set_on_both_ends_and_the_bridge() {
     }
     close(&world, &network).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_mtu_follows_the_smallest_uplink_also_for_running_allocations() {
+    let world = World::new();
+    let (network, _) = world.open(&[]).await;
+    let mut attached = vec![network.attach(request("first", &[])).await.unwrap()];
+    for (of_link, expected) in [(1450, 1450), (1400, 1400), (9000, 1500)] {
+        world.ip(&format!("link set up0 mtu {of_link}"));
+        network.maintain(["lo", "up0", "gone"].map(str::to_owned).to_vec()).await.unwrap();
+        attached.push(network.attach(request(&format!("at{of_link}"), &[])).await.unwrap());
+        for one in &attached {
+            let outer = &one.link.as_ref().unwrap().host_interface;
+            for shown in [world.ip("link show floe"), world.ip(&format!("link show {outer}")), run_in(&one.netns, "ip link show eth0")] {
+                assert!(shown.contains(&format!(" mtu {expected} ")), "{shown}");
+            }
+        }
+    }
+    close(&world, &network).await;
+}

@@ -82,6 +82,30 @@ async fn a_withdrawn_backend_keeps_its_tcp_connections_and_loses_its_udp_flows()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_connection_that_waits_for_a_dead_machine_moves_and_an_open_one_stays() {
+    let world = configured();
+    let (network, _) = world.open(&[]).await;
+    let a = network.attach(request("a", &[])).await.unwrap();
+    serve(&a.netns, "a", 80);
+    serve(&world.outside(), "remote", 80);
+    network.start_services(Some(vec![(SERVICE, vec![backend(None)])])).await.unwrap();
+    let mut open = connect(&a.netns, (SERVICE, 8080), Duration::from_secs(5)).unwrap();
+    run_in(&world.outside(), "nft 'table ip dead { chain input { type filter hook input priority 0; tcp flags == syn drop; }; }'");
+    let waiting = inside(&a.netns, || floe_network::probe::Dial::start((SERVICE, 8080).into()).unwrap());
+    let tracked = || run_in(&world.host(), "cat /proc/net/nf_conntrack");
+    assert!((0..100).any(|_| tracked().contains("SYN_SENT")), "{}", tracked());
+    network.route_services(vec![(SERVICE, vec![backend(Some("a"))])]).await.unwrap();
+    network.reroute_from(vec![REMOTE.into()]).await.unwrap();
+    let has_moved = || {
+        std::thread::sleep(Duration::from_millis(100));
+        tracked().matches("ESTABLISHED").count() == 2
+    };
+    assert!((0..200).any(|_| has_moved()), "{}", tracked());
+    assert_eq!((waiting.finish(), name(ask(&mut open).unwrap())), (Ok(()), "remote".to_owned()));
+    close(&world, &network).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_overlapping_service_subnet_leaves_the_bridge_working() {
     let world = configured();
     world.ip("route add 240.1.0.0/16 via 192.0.2.9");

@@ -1,0 +1,69 @@
+//! Gets queries to the node's DNS server, also while an allocation serves port 53.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::attachment::Port;
+use crate::error::{AttachError, KernelError};
+use crate::host;
+use crate::nft::{self, Ruleset};
+use crate::owner::Owner;
+
+/// The port to which queries are sent.
+pub const DNS_PORT: u16 = 53;
+
+/// Where the node's DNS server listens.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DnsRules {
+    /// Queries to port 53 of these addresses reach the server, whatever ports are published.
+    pub addresses: Vec<Ipv4Addr>,
+    /// The port of its sockets.
+    pub port: u16,
+}
+
+/// What is wanted, and the table as it was last written.
+#[derive(Default)]
+pub(crate) struct Dns {
+    rules: Option<DnsRules>,
+    /// Empty if the table must be written again.
+    structure: Vec<Vec<u8>>,
+}
+
+impl Owner {
+    pub(crate) fn dns_table(&self) -> String {
+        format!("{}-dns", self.config.table)
+    }
+
+    pub(crate) fn set_dns(&mut self, rules: Option<DnsRules>) -> Result<(), KernelError> {
+        self.dns.rules = rules;
+        self.write_dns()
+    }
+
+    /// Writes the table again if a write failed, or if another program changed or deleted it.
+    pub(crate) fn repair_dns(&mut self, may_have_changed: bool) -> Result<(), KernelError> {
+        let is_damaged = self.dns.rules.is_some()
+            && (self.dns.structure.is_empty()
+                || (may_have_changed && self.kernel.table_structure(&self.dns_table())? != self.dns.structure));
+        if is_damaged { self.write_dns() } else { Ok(()) }
+    }
+
+    fn write_dns(&mut self) -> Result<(), KernelError> {
+        let table = self.dns_table();
+        self.dns.structure.clear();
+        let Some(rules) = &self.dns.rules else { return self.kernel.delete_table(&table) };
+        let ruleset = Ruleset { table: &table, bridge: &self.config.bridge, subnet: self.config.resolver_subnet().any() };
+        self.kernel.netfilter.transaction(&nft::dns::write(ruleset, self.config.subnet.gateway(), rules))?;
+        self.dns.structure = self.kernel.table_structure(&table)?;
+        Ok(())
+    }
+
+    /// Fails if a process of the host would lose its traffic to this port map. The rules exempt the node's own resolvers from it.
+    pub(crate) fn probe_port(&mut self, port: &Port) -> Result<(), AttachError> {
+        let Some(rules) = self.dns.rules.as_ref().filter(|_| port.host_port == DNS_PORT && port.host_ip.is_none()) else {
+            return host::probe(port);
+        };
+        let addresses = self.kernel.observe()?.addresses.into_iter().map(|state| state.address);
+        let is_exempt =
+            |address: &Ipv4Addr| rules.addresses.contains(address) || (address.is_loopback() && *address != Ipv4Addr::LOCALHOST);
+        addresses.filter(|address| !is_exempt(address)).try_for_each(|ip| host::probe(&Port { host_ip: Some(IpAddr::V4(ip)), ..*port }))
+    }
+}

@@ -1,0 +1,57 @@
+//! Keeps the MTU of the bridge and of its allocations at that of the node's links.
+//!
+//! With a larger one, tasks invite packets that the link cannot carry, and depend on ICMP errors that many networks do not send.
+
+use crate::attachment::Attachment;
+use crate::config::{MIN_IPV6_MTU, MTU};
+use crate::error::KernelError;
+use crate::owner::Owner;
+use crate::{netns, rtnl};
+
+/// Jumbo frames on one link do not mean that other paths carry them.
+const MAX_AUTOMATIC_MTU: u32 = 1_500;
+
+impl Owner {
+    /// Running allocations follow a change. Without a configured MTU and without any of the uplinks, nothing changes.
+    pub(crate) fn follow_mtu(&mut self, uplinks: &[String]) -> Result<(), KernelError> {
+        let Some(mtu) = self.wanted_mtu(uplinks)? else { return Ok(()) };
+        self.config.mtu = Some(mtu);
+        if self.checked.mtu != Some(mtu) {
+            for attachment in self.held.values().map(|held| held.attachment.clone()).collect::<Vec<_>>() {
+                self.set_mtu_of(&attachment, mtu)?;
+            }
+            self.checked.mtu = Some(mtu);
+        }
+        // The kernel may change the bridge's own when ports come and go.
+        if self.kernel.find_link(&self.config.bridge)?.is_some_and(|bridge| bridge.mtu != mtu) {
+            self.kernel.route.call(&[rtnl::set_mtu(&self.config.bridge, mtu)])?;
+        }
+        Ok(())
+    }
+
+    fn wanted_mtu(&mut self, uplinks: &[String]) -> Result<Option<u32>, KernelError> {
+        if self.configured_mtu.is_some() {
+            return Ok(self.configured_mtu);
+        }
+        let mut found = Vec::new();
+        for name in uplinks.iter().filter(|name| **name != self.config.bridge) {
+            found.extend(self.kernel.find_link(name)?.map(|link| link.mtu));
+        }
+        let least = if self.config.subnet_ipv6.is_some() { MIN_IPV6_MTU } else { *MTU.start() };
+        Ok(found.into_iter().min().map(|mtu| mtu.clamp(least, MAX_AUTOMATIC_MTU)))
+    }
+
+    /// The host's end is compared and set last. So a task that chose its own MTU keeps it when the agent restarts.
+    fn set_mtu_of(&mut self, attachment: &Attachment, mtu: u32) -> Result<(), KernelError> {
+        let Some(link) = &attachment.link else { return Ok(()) };
+        if self.kernel.find_link(&link.host_interface)?.is_none_or(|outer| outer.mtu == mtu) {
+            return Ok(());
+        }
+        let Some(mut inside) = netns::open(&attachment.netns)? else { return Ok(()) };
+        match inside.channel.call(&[rtnl::set_mtu(&link.interface, mtu)]) {
+            // A task with NET_ADMIN may have renamed it.
+            Err(error) if error.is(nix::errno::Errno::ENODEV) => Ok(()),
+            other => other.and_then(|()| self.kernel.route.call(&[rtnl::set_mtu(&link.host_interface, mtu)])),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The table in front of the node's DNS server.
+
+use std::net::Ipv4Addr;
+
+use netlink_packet_netfilter::nftables::{InetHookNumber, Operator, Register};
+
+use super::expression::{self as step, End, Expression};
+use super::ruleset::{PRIORITY_DESTINATION_NAT, PRIORITY_RAW, PRIORITY_SOURCE_NAT};
+use super::{Ruleset, delete_table};
+use crate::dns::{DNS_PORT, DnsRules};
+use crate::netlink::Request;
+use crate::subnet::{IpFamily::V4, Subnet};
+
+/// After the host's firewall, which therefore sees only port 53.
+const PRIORITY_AFTER_FILTERS: i32 = 10_000;
+
+/// The transaction that replaces the table. `table.subnet` is that of the namespace resolvers, which lead to `gateway`.
+pub(crate) fn write(table: Ruleset<'_>, gateway: Ipv4Addr, rules: &DnsRules) -> Vec<Request> {
+    let mut requests = vec![table.create_table(), delete_table(V4, table.table), table.create_table()];
+    let is_query = || step::port_is(End::Destination, DNS_PORT);
+    let to = |address: Ipv4Addr| step::destination_is_in(Subnet::new(address, 32).any());
+    // The first translation of a connection counts. One that changes nothing keeps it from a port map on all addresses.
+    let keep = || vec![step::load_destination_address(V4), step::translate_address(End::Destination)];
+    for (chain, hook) in [("arriving", InetHookNumber::PreRouting), ("local", InetHookNumber::LocalOut)] {
+        requests.push(table.chain(chain, "nat", hook, PRIORITY_DESTINATION_NAT - 1));
+        requests.extend(rules.addresses.iter().map(|address| table.rule(chain, vec![to(*address), is_query(), keep()])));
+    }
+    let to_gateway = vec![step::load_value(&gateway.octets()), step::translate_address(End::Destination)];
+    requests.push(table.rule("local", vec![step::destination_is_in(table.subnet), is_query(), to_gateway]));
+    requests.push(table.rule("local", vec![is_loopback_alias(), is_query(), keep()]));
+    // The server tells the namespace from the source, so that becomes the address that the task asked.
+    requests.push(table.chain("leaving", "nat", InetHookNumber::PostRouting, PRIORITY_SOURCE_NAT - 1));
+    let from_resolver = vec![step::load_original_destination(), step::translate_address(End::Source)];
+    let asked_resolver = step::address_is_in(step::load_original_destination(), table.subnet);
+    requests.push(table.rule("leaving", vec![to(gateway), is_query(), asked_resolver, from_resolver]));
+    if rules.port != DNS_PORT {
+        requests.extend(divert(table, rules));
+    }
+    requests
+}
+
+/// Where local resolvers such as systemd-resolved listen.
+fn is_loopback_alias() -> Vec<Expression> {
+    let mut steps = step::destination_is_in(Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).any());
+    steps.extend([step::load_destination_address(V4), step::compare(Operator::NotEqual, &Ipv4Addr::LOCALHOST.octets())]);
+    steps
+}
+
+/// Rewrites the port next to the server's sockets, without NAT, so that neither connection tracking nor a firewall sees the other port.
+fn divert(table: Ruleset<'_>, rules: &DnsRules) -> Vec<Request> {
+    let mut requests = vec![
+        table.chain("queries", "filter", InetHookNumber::LocalIn, PRIORITY_AFTER_FILTERS),
+        table.chain("responses", "filter", InetHookNumber::LocalOut, PRIORITY_RAW - 1),
+    ];
+    for address in rules.addresses.iter().map(|address| Subnet::new(*address, 32).any()) {
+        for protocol in [crate::Protocol::Tcp, crate::Protocol::Udp] {
+            let rewrite = |chain, is_server, field, from, to| {
+                let is_protocol = vec![step::load_protocol(Register::Reg1), step::compare(Operator::Equal, &[protocol.number()])];
+                table.rule(chain, vec![is_server, is_protocol, step::port_is(field, from), step::set_port(field, to)])
+            };
+            requests.push(rewrite("queries", step::destination_is_in(address), End::Destination, DNS_PORT, rules.port));
+            requests.push(rewrite("responses", step::source_is_in(address), End::Source, rules.port, DNS_PORT));
+        }
+    }
+    requests
+}
