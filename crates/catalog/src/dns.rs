@@ -1,5 +1,9 @@
 //! From a query packet to a response packet, or to the decision to forward it.
 
+mod alias;
+
+pub use alias::Alias;
+
 use crate::{
     Catalog,
     name::{self, Lookup, ServiceName, Zone},
@@ -13,12 +17,13 @@ use hickory_proto::{
     op::{Edns, Message, MessageType, OpCode, Query, ResponseCode},
     rr::{
         DNSClass, Name, RData, Record, RecordType,
-        rdata::{A, AAAA, SOA, SRV},
+        rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV},
     },
 };
 use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr},
+    ops::RangeInclusive,
 };
 
 /// The most instances in one response.
@@ -29,6 +34,19 @@ pub const MAX_QUERY_BYTES: usize = 1_024;
 const MAX_UDP_BYTES: u16 = 1_232;
 /// Records are not to be cached: an instance may be withdrawn at any moment.
 const TTL: u32 = 0;
+/// Consul's name for its datacenter unless it is given another. It has nothing to do with the datacenters of nodes.
+const CONSUL_DATACENTER: &str = "dc1";
+
+/// The node that responds.
+#[derive(Clone, Debug, Default)]
+pub struct Responder {
+    /// The address of its DNS server.
+    pub address: Option<IpAddr>,
+    /// Its datacenter.
+    pub datacenter: String,
+    /// The bridge's subnets, about which no other server knows anything.
+    pub subnets: Vec<RangeInclusive<IpAddr>>,
+}
 
 /// A query, and what is known about its sender.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +61,8 @@ pub struct Request<'a> {
     pub has_consul: bool,
     /// Chooses the instance that comes first.
     pub seed: usize,
+    /// The node that it came to.
+    pub node: &'a Responder,
 }
 
 /// What to do with a query.
@@ -54,6 +74,8 @@ pub enum Action {
     Forward,
     /// Pass the packet to Consul.
     ForwardToConsul,
+    /// Resolve the target of an alias, and complete the response with the result.
+    Follow(Alias),
     /// It is not a query.
     Drop,
 }
@@ -63,6 +85,7 @@ pub fn handle(catalog: &Catalog, request: Request<'_>) -> Action {
     let Some(query) = parse(request.packet) else { return Action::Drop };
     let mut response = response_to(&query);
     let outcome = match query.queries.as_slice() {
+        _ if query.edns.as_ref().is_some_and(|edns| edns.version() > 0) => Ok(ResponseCode::BADVERS),
         _ if query.metadata.op_code != OpCode::Query => Ok(ResponseCode::NotImp),
         [question] if matches!(question.query_type, RecordType::AXFR | RecordType::IXFR) => Ok(ResponseCode::Refused),
         [question] => resolve(catalog, request, question, &mut response),
@@ -73,6 +96,11 @@ pub fn handle(catalog: &Catalog, request: Request<'_>) -> Action {
         Err(forward) => return forward,
     }
     let limit = if request.is_tcp { u16::MAX } else { query.max_payload().min(MAX_UDP_BYTES) };
+    if let ([question], [Record { data: RData::CNAME(CNAME(target)), .. }]) = (query.queries.as_slice(), response.answers.as_slice())
+        && !matches!(question.query_type, RecordType::CNAME | RecordType::ANY)
+    {
+        return Alias::new(&response, target.clone(), question.query_type, limit).map_or(Action::Drop, Action::Follow);
+    }
     encode(response, limit.into()).map_or(Action::Drop, Action::Respond)
 }
 
@@ -116,6 +144,9 @@ fn response_to(query: &Message) -> Message {
 fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: &mut Message) -> Result<ResponseCode, Action> {
     let labels: Vec<_> = question.name.iter().map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect();
     let labels: Vec<_> = labels.iter().map(String::as_str).collect();
+    if let Some(address) = name::reversed(&labels) {
+        return resolve_reverse(catalog, request.node, (question, address), response);
+    }
     let (zone, lookup) = name::parse(&labels).ok_or(Action::Forward)?;
     if question.query_class != DNSClass::IN {
         return Ok(ResponseCode::Refused);
@@ -126,7 +157,8 @@ fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: 
             response.answers.extend(address_record(&question.name, address).filter(|record| is_asked(question, record)));
             true
         }
-        Lookup::Service(service) => {
+        Lookup::Service(mut service) => {
+            service.datacenter = service.datacenter.filter(|name| !means_whole_cluster(catalog, request, name));
             let all = instances(catalog, zone, &service, request.namespace);
             if all.is_empty() && to_consul {
                 return Err(Action::ForwardToConsul);
@@ -134,30 +166,81 @@ fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: 
             if catalog.version().is_none() {
                 return Ok(ResponseCode::ServFail);
             }
-            let usable = select(all, zone, &service, request.seed);
-            match service_address(catalog, &usable).filter(|_| zone == Zone::Floe && question.query_type != RecordType::SRV) {
+            let usable = select(catalog, all.clone(), zone, &service, request.seed);
+            // The address is given also while no instance passes: many programs resolve a name only once, when they start.
+            let address = service_address(catalog, if usable.is_empty() { &all } else { &usable }).filter(|_| zone == Zone::Floe);
+            match address.filter(|_| question.query_type != RecordType::SRV) {
                 Some(address) => {
                     response.answers.extend(address_record(&question.name, address).filter(|record| is_asked(question, record)))
                 }
-                None => add_records(response, question, zone, usable.iter().map(|one| (one.address.as_str(), one.port, one.weight))),
+                None => add_instances(response, question, zone, &usable),
             }
-            !usable.is_empty()
+            address.is_some() || !usable.is_empty() || has_subdomains(catalog, zone, &service, &all)
         }
         Lookup::Ingress(address) => {
             let exposed = catalog.behind(address).filter(|one| !one.hostnames.is_empty()).collect();
-            let usable = select(exposed, zone, &ServiceName::default(), request.seed);
+            let usable = select(catalog, exposed, zone, &ServiceName::default(), request.seed);
             let targets = usable.iter().filter_map(|one| one.routing.as_ref().map(|to| (to.address.as_str(), to.port, one.weight)));
             add_records(response, question, zone, targets);
             !usable.is_empty()
         }
-        Lookup::Parent | Lookup::Unknown if to_consul => return Err(Action::ForwardToConsul),
-        other => other == Lookup::Parent,
+        _ if to_consul => return Err(Action::ForwardToConsul),
+        Lookup::Apex => {
+            response
+                .answers
+                .extend(start_of_authority(zone).into_iter().chain(name_server(zone)).filter(|record| is_asked(question, record)));
+            true
+        }
+        Lookup::Server => {
+            let record = request.node.address.and_then(|address| address_record(&question.name, address));
+            response.answers.extend(record.filter(|record| is_asked(question, record)));
+            true
+        }
+        Lookup::Parent { namespace, datacenter } => {
+            let is_known = |name| catalog.has_datacenter(name) || name == CONSUL_DATACENTER;
+            namespace.is_none_or(|name| catalog.has_namespace(name)) && datacenter.is_none_or(is_known)
+        }
+        Lookup::Unknown => false,
     };
     response.metadata.authoritative = true;
     if response.answers.is_empty() {
         response.authorities.extend(start_of_authority(zone));
     }
     Ok(if exists { ResponseCode::NoError } else { ResponseCode::NXDomain })
+}
+
+/// Only this node knows its service addresses and its bridge. An upstream that is asked about them may stay silent.
+fn resolve_reverse(
+    catalog: &Catalog,
+    node: &Responder,
+    (question, address): (&Query, IpAddr),
+    response: &mut Message,
+) -> Result<ResponseCode, Action> {
+    let service = match address {
+        IpAddr::V4(address) if catalog.is_service_address(address) => catalog.service_at(address),
+        _ if node.subnets.iter().any(|subnet| subnet.contains(&address)) => None,
+        _ => return Err(Action::Forward),
+    };
+    response.metadata.authoritative = true;
+    let labels = service.map(|(name, namespace)| [name.as_str(), namespace.as_str(), "service", Zone::Floe.label()].map(str::as_bytes));
+    let Some(name) = labels.and_then(|labels| Name::from_labels(labels).ok()) else { return Ok(ResponseCode::NXDomain) };
+    let record = Record::from_rdata(question.name.clone(), TTL, RData::PTR(PTR(name)));
+    response.answers.extend(is_asked(question, &record).then_some(record));
+    Ok(ResponseCode::NoError)
+}
+
+/// Jobs written for Consul name its default datacenter, whatever their nodes' datacenters are called.
+fn means_whole_cluster(catalog: &Catalog, request: Request<'_>, datacenter: &str) -> bool {
+    let is_real = catalog.has_datacenter(datacenter) || request.node.datacenter.eq_ignore_ascii_case(datacenter);
+    datacenter == CONSUL_DATACENTER && !is_real && !request.has_consul
+}
+
+/// Whether a name that selects no instance is part of a longer one that may: as a namespace, or as the end of a tag with dots.
+fn has_subdomains(catalog: &Catalog, zone: Zone, service: &ServiceName<'_>, all: &[&Instance]) -> bool {
+    match service.tag.as_ref().map(|tag| format!(".{tag}")) {
+        Some(end) => all.iter().flat_map(|one| &one.tags).any(|tag| tag.to_ascii_lowercase().ends_with(&end)),
+        None => zone == Zone::Floe && service.namespace.is_none() && catalog.has_namespace(service.name),
+    }
 }
 
 /// The instances in the namespace that is meant. Consul has one namespace for all jobs, so its names fall back to the default one.
@@ -174,11 +257,12 @@ fn instances<'a>(catalog: &'a Catalog, zone: Zone, service: &ServiceName<'_>, ow
 }
 
 /// The instances that may receive traffic, in rotating order. As in Consul, a warning does not exclude one from `.consul`.
-fn select<'a>(mut all: Vec<&'a Instance>, zone: Zone, service: &ServiceName<'_>, seed: usize) -> Vec<&'a Instance> {
+fn select<'a>(catalog: &Catalog, mut all: Vec<&'a Instance>, zone: Zone, service: &ServiceName<'_>, seed: usize) -> Vec<&'a Instance> {
     let least = if zone == Zone::Consul { CheckStatus::Warning } else { CheckStatus::Passing };
     let has_tag =
         |instance: &Instance| service.tag.as_ref().is_none_or(|tag| instance.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)));
     all.retain(|instance| instance.status >= least && has_tag(instance));
+    catalog.prefer_reachable(&mut all);
     let first = seed.checked_rem(all.len()).unwrap_or(0);
     all.rotate_left(first);
     all.truncate(MAX_INSTANCES);
@@ -189,6 +273,16 @@ fn select<'a>(mut all: Vec<&'a Instance>, zone: Zone, service: &ServiceName<'_>,
 fn service_address(catalog: &Catalog, usable: &[&Instance]) -> Option<IpAddr> {
     let routed = usable.iter().find(|one| one.routing.as_ref().is_some_and(|to| to.address.parse::<Ipv4Addr>().is_ok()))?;
     catalog.address_of(routed).map(IpAddr::V4)
+}
+
+/// A name can have only one alias, and no other record beside it. So instances with IP addresses go first.
+fn add_instances(response: &mut Message, question: &Query, zone: Zone, usable: &[&Instance]) {
+    if question.query_type == RecordType::SRV || usable.iter().any(|one| one.address.parse::<IpAddr>().is_ok()) {
+        add_records(response, question, zone, usable.iter().map(|one| (one.address.as_str(), one.port, one.weight)));
+    } else if let Some(mut target) = usable.iter().find_map(|one| Name::from_ascii(&one.address).ok()) {
+        target.set_fqdn(true);
+        response.answers.push(Record::from_rdata(question.name.clone(), TTL, RData::CNAME(CNAME(target))));
+    }
 }
 
 /// Each target is a host, a port and a weight.
@@ -228,6 +322,12 @@ fn start_of_authority(zone: Zone) -> Option<Record> {
     let apex = Name::from_ascii(format!("{}.", zone.label())).ok()?;
     let soa = SOA::new(apex.prepend_label("ns").ok()?, apex.prepend_label("hostmaster").ok()?, 1, 3_600, 600, 86_400, TTL);
     Some(Record::from_rdata(apex, TTL, RData::SOA(soa)))
+}
+
+fn name_server(zone: Zone) -> Option<Record> {
+    let apex = Name::from_ascii(format!("{}.", zone.label())).ok()?;
+    let server = apex.prepend_label("ns").ok()?;
+    Some(Record::from_rdata(apex, TTL, RData::NS(NS(server))))
 }
 
 /// Drops records until the response fits. It keeps some answers, for clients that do not retry over TCP.

@@ -6,6 +6,7 @@
 //! | `address` | the choice of a service's address |
 //! | [`caddy`] | the configuration of an ingress node's proxy |
 //! | `name` | what a DNS name asks for |
+//! | [`peers`] | which of the other nodes this one can reach |
 //! | [`dns`] | from a query packet to a response packet, or to the decision to forward it |
 #![forbid(unsafe_code)]
 
@@ -13,6 +14,7 @@ mod address;
 pub mod caddy;
 pub mod dns;
 mod name;
+pub mod peers;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -35,7 +35,14 @@ pub(crate) enum Lookup<'a> {
     /// The instances to which ingress sends requests, by their service address.
     Ingress(Ipv4Addr),
     /// A name that has only subdomains.
-    Parent,
+    Parent {
+        namespace: Option<&'a str>,
+        datacenter: Option<&'a str>,
+    },
+    /// The zone's own name.
+    Apex,
+    /// The target of the zone's NS record.
+    Server,
     Unknown,
 }
 
@@ -44,14 +51,44 @@ pub(crate) fn parse<'a>(labels: &[&'a str]) -> Option<(Zone, Lookup<'a>)> {
     let (last, labels) = labels.split_last()?;
     let zone = [Zone::Floe, Zone::Consul].into_iter().find(|zone| zone.label() == *last)?;
     let lookup = match (zone, labels) {
-        (_, [] | ["service" | "addr"]) => Some(Lookup::Parent),
+        (_, []) => Some(Lookup::Apex),
+        (_, ["ns"]) => Some(Lookup::Server),
         (_, [hex, "addr"]) => address(hex).map(Lookup::Address),
         (Zone::Floe, [hex, "ingress"]) => u32::from_str_radix(hex, 16).ok().map(|bits| Lookup::Ingress(Ipv4Addr::from_bits(bits))),
         (Zone::Floe, [service @ .., "service"]) => in_floe(service).map(Lookup::Service),
         (Zone::Floe, _) => None,
         (Zone::Consul, _) => in_consul(labels).map(Lookup::Service),
     };
-    Some((zone, lookup.unwrap_or(Lookup::Unknown)))
+    Some((zone, parent(zone, labels).or(lookup).unwrap_or(Lookup::Unknown)))
+}
+
+/// The names between a zone and its services. A caching resolver takes NXDOMAIN for one of them to cover all below it (RFC 8020).
+fn parent<'a>(zone: Zone, labels: &[&'a str]) -> Option<Lookup<'a>> {
+    let scope = match labels {
+        [protocol, "service", scope @ ..] if protocol.starts_with('_') => scope,
+        ["service", scope @ ..] if !scope.contains(&"service") => scope,
+        all => all,
+    };
+    let (namespace, datacenter) = match (zone, scope) {
+        _ if labels.is_empty() || labels == ["ns"] => return None,
+        (_, [] | ["addr"]) | (Zone::Floe, ["ingress"]) | (Zone::Consul, ["dc"]) => (None, None),
+        (Zone::Floe, ["_tcp" | "_udp", namespace, "service"]) => (Some(*namespace), None),
+        (Zone::Floe, _) => return None,
+        (Zone::Consul, [dc] | [dc, "dc"] | ["ns", dc, "dc"]) => (None, Some(*dc)),
+        (Zone::Consul, [namespace, "ns"]) => (Some(*namespace), None),
+        (Zone::Consul, [namespace, "ns", dc, "dc"]) => (Some(*namespace), Some(*dc)),
+        (Zone::Consul, _) => return None,
+    };
+    Some(Lookup::Parent { namespace, datacenter })
+}
+
+/// The address that a name in `in-addr.arpa` or `ip6.arpa` stands for.
+pub(crate) fn reversed(labels: &[&str]) -> Option<IpAddr> {
+    match labels {
+        [d, c, b, a, "in-addr", "arpa"] => format!("{a}.{b}.{c}.{d}").parse::<Ipv4Addr>().ok().map(IpAddr::V4),
+        [digits @ .., "ip6", "arpa"] if digits.len() == 32 => address(&digits.iter().rev().copied().collect::<String>()),
+        _ => None,
+    }
 }
 
 /// `NAME[.NAMESPACE]`, or `_NAME._tcp[.NAMESPACE]`.

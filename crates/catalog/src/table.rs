@@ -8,7 +8,7 @@ use floe_model::{
 use imbl::{OrdMap, OrdSet};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
 };
 
@@ -22,6 +22,22 @@ pub type ServiceKey = (String, Namespace);
 struct Service {
     address: Option<Ipv4Addr>,
     instances: BTreeMap<String, Instance>,
+    /// The machines of its instances, if there is more than one.
+    peers: BTreeSet<IpAddr>,
+}
+
+/// How many instances have each name, in lower case.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Counts(OrdMap<String, usize>);
+
+impl Counts {
+    fn add(&mut self, name: &str, change: isize) {
+        let name = name.to_ascii_lowercase();
+        match self.0.get(&name).copied().unwrap_or(0).saturating_add_signed(change) {
+            0 => self.0.remove(&name),
+            count => self.0.insert(name, count),
+        };
+    }
 }
 
 /// A node's copy of the catalog. A clone shares its rows, and a change costs what the changed service has.
@@ -32,6 +48,11 @@ pub struct Catalog {
     by_address: OrdMap<Ipv4Addr, ServiceKey>,
     with_hostnames: OrdSet<ServiceKey>,
     for_consul: Arc<BTreeMap<String, ServiceRegistration>>,
+    by_peer: OrdMap<IpAddr, imbl::OrdSet<ServiceKey>>,
+    /// This node's own finding. It is not part of a snapshot.
+    unreachable: Arc<BTreeSet<IpAddr>>,
+    datacenters: Counts,
+    namespaces: Counts,
     version: Option<CatalogVersion>,
 }
 
@@ -54,6 +75,7 @@ impl Catalog {
                 touched.extend(self.services.keys().cloned());
                 touched.iter().for_each(|key| self.service_mut(key).instances.clear());
                 self.for_consul = Arc::default();
+                (self.datacenters, self.namespaces) = Default::default();
             }
             touched.extend(frame.removed.iter().map(|key| self.remove(key)));
             touched.extend(frame.put.into_iter().map(|instance| self.put(instance)));
@@ -109,6 +131,55 @@ impl Catalog {
         of_name.map(|((_, namespace), _)| namespace).filter(|namespace| namespace.as_str().eq_ignore_ascii_case(label)).last()
     }
 
+    /// The service with this address.
+    pub(crate) fn service_at(&self, address: Ipv4Addr) -> Option<&ServiceKey> {
+        self.by_address.get(&address)
+    }
+
+    /// Whether this is one of the addresses that services may get.
+    pub(crate) fn is_service_address(&self, address: Ipv4Addr) -> bool {
+        self.range.is_some_and(|range| range.contains(address))
+    }
+
+    /// Whether any instance is in the datacenter that this DNS label names.
+    pub(crate) fn has_datacenter(&self, label: &str) -> bool {
+        self.datacenters.0.contains_key(label)
+    }
+
+    /// Whether any instance is in the namespace that this DNS label names.
+    pub(crate) fn has_namespace(&self, label: &str) -> bool {
+        self.namespaces.0.contains_key(label)
+    }
+
+    /// The machines that are worth probing: those with an instance of a service that also has one elsewhere.
+    pub fn peers(&self) -> impl Iterator<Item = IpAddr> + use<'_> {
+        self.by_peer.keys().copied()
+    }
+
+    /// A port of one of [`Self::peers`] to which this node sends traffic, of a healthy instance if it has one.
+    pub fn port_on(&self, host: IpAddr) -> Option<SocketAddr> {
+        let services = self.by_peer.get(&host)?.iter().filter_map(|key| self.services.get(key));
+        let instances = services.flat_map(|service| service.instances.values());
+        let there = instances.filter_map(|one| Some((one.status, endpoint(one).filter(|to| to.ip() == host)?)));
+        there.max().map(|(_, to)| to)
+    }
+
+    /// Sets the machines that this node cannot reach. Returns the service addresses whose backends may have changed.
+    pub fn set_unreachable(&mut self, hosts: BTreeSet<IpAddr>) -> BTreeSet<Ipv4Addr> {
+        let keys = hosts.symmetric_difference(&self.unreachable).filter_map(|host| self.by_peer.get(host)).flatten();
+        let changed = keys.filter_map(|key| self.services.get(key)?.address).collect();
+        self.unreachable = Arc::new(hosts);
+        changed
+    }
+
+    /// Removes the instances on unreachable machines, unless that leaves none: then trying them can only help.
+    pub fn prefer_reachable(&self, instances: &mut Vec<&Instance>) {
+        let is_reachable = |one: &&Instance| endpoint(one).is_none_or(|to| !self.unreachable.contains(&to.ip()));
+        if !self.unreachable.is_empty() && instances.iter().any(is_reachable) {
+            instances.retain(is_reachable);
+        }
+    }
+
     /// This node's instances with provider `consul`, by ID.
     pub fn for_consul(&self) -> &BTreeMap<String, ServiceRegistration> {
         &self.for_consul
@@ -125,6 +196,7 @@ impl Catalog {
         }
         let saved = instance.service_address.take().map(Ipv4Addr::from_bits);
         self.assign(&key, saved.filter(|address| self.range.is_some_and(|range| range.contains(*address))));
+        self.count(&instance, 1);
         self.service_mut(&key).instances.insert(instance.key.id.clone(), instance);
         key
     }
@@ -134,8 +206,32 @@ impl Catalog {
             Arc::make_mut(&mut self.for_consul).remove(&instance.id);
         }
         let key = service_of(instance);
-        self.service_mut(&key).instances.remove(&instance.id);
+        if let Some(removed) = self.service_mut(&key).instances.remove(&instance.id) {
+            self.count(&removed, -1);
+        }
         key
+    }
+
+    fn count(&mut self, instance: &Instance, change: isize) {
+        self.datacenters.add(&instance.datacenter, change);
+        self.namespaces.add(instance.key.namespace.as_str(), change);
+    }
+
+    fn index_peers(&mut self, key: &ServiceKey) {
+        let service = self.service_mut(key);
+        let hosts: BTreeSet<_> = service.instances.values().filter_map(endpoint).map(|to| to.ip()).collect();
+        let hosts = if hosts.len() > 1 { hosts } else { BTreeSet::new() };
+        let before = std::mem::replace(&mut service.peers, hosts.clone());
+        for host in hosts.difference(&before) {
+            self.by_peer.entry(*host).or_default().insert(key.clone());
+        }
+        for host in before.difference(&hosts) {
+            let services = self.by_peer.entry(*host).or_default();
+            services.remove(key);
+            if services.is_empty() {
+                self.by_peer.remove(host);
+            }
+        }
     }
 
     /// Gives a service without an address the first free one of these.
@@ -150,6 +246,7 @@ impl Catalog {
 
     /// Updates the indexes at the end of an update, so that a service whose instances are all replaced keeps its address.
     fn settle(&mut self, key: ServiceKey) -> Option<Ipv4Addr> {
+        self.index_peers(&key);
         let instances = &self.services.get(&key)?.instances;
         let is_empty = instances.is_empty();
         if instances.values().any(|instance| !instance.hostnames.is_empty()) {
@@ -165,6 +262,12 @@ impl Catalog {
         self.assign(&key, self.range?.candidates(&key));
         self.services.get(&key)?.address
     }
+}
+
+/// Where other nodes connect to reach an instance. `None` for one outside the cluster.
+fn endpoint(instance: &Instance) -> Option<SocketAddr> {
+    let routed = instance.routing.as_ref().and_then(|to| Some(SocketAddr::new(to.address.parse().ok()?, to.port)));
+    routed.or_else(|| instance.connect.as_ref()?.address.parse().ok())
 }
 
 fn service_of(key: &InstanceKey) -> ServiceKey {

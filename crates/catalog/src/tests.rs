@@ -3,7 +3,7 @@
 
 use crate::{
     AddressRange, Catalog,
-    dns::{Action, MAX_INSTANCES, MAX_QUERY_BYTES, Request, handle, is_failure, is_response_to, server_failure},
+    dns::{Action, MAX_INSTANCES, MAX_QUERY_BYTES, Request, Responder, handle, is_failure, is_response_to, server_failure},
 };
 use floe_model::service::{
     CheckStatus::{self, Critical, Passing, Warning},
@@ -11,7 +11,7 @@ use floe_model::service::{
     feed::{CatalogFrame, Instance, InstanceKey},
 };
 use hickory_proto::{
-    op::{Message, MessageType, OpCode, Query, ResponseCode},
+    op::{Edns, Message, MessageType, OpCode, Query, ResponseCode},
     rr::{
         Name,
         RecordType::{self, A, AAAA, SRV},
@@ -50,8 +50,13 @@ fn query(name: &str, kind: RecordType) -> Vec<u8> {
     message.to_vec().unwrap()
 }
 
+fn node() -> Responder {
+    let subnets = [("172.26.64.0", "172.26.79.255"), ("fd00:26::", "fd00:26::ffff")].map(|(a, b)| a.parse().unwrap()..=b.parse().unwrap());
+    Responder { address: "172.26.64.1".parse().ok(), datacenter: "fsn1".to_owned(), subnets: subnets.to_vec() }
+}
+
 fn act(catalog: &Catalog, packet: &[u8], edit: impl FnOnce(&mut Request<'_>)) -> Action {
-    let mut request = Request { packet, namespace: &"default".into(), is_tcp: false, has_consul: false, seed: 0 };
+    let mut request = Request { packet, namespace: &"default".into(), is_tcp: false, has_consul: false, seed: 0, node: &node() };
     edit(&mut request);
     handle(catalog, request)
 }
@@ -63,8 +68,16 @@ fn message(action: Action) -> Message {
 
 /// The answers, or the error code.
 fn ask(namespace: &str, name: &str, kind: RecordType) -> String {
-    let request = Request { packet: &query(name, kind), namespace: &namespace.into(), is_tcp: false, has_consul: false, seed: 0 };
-    let response = message(handle(&catalog(), request));
+    let request =
+        Request { packet: &query(name, kind), namespace: &namespace.into(), is_tcp: false, has_consul: false, seed: 0, node: &node() };
+    shown(&message(handle(&catalog(), request)))
+}
+
+fn ask_in(catalog: &Catalog, name: &str, kind: RecordType) -> String {
+    shown(&message(act(catalog, &query(name, kind), |_| {})))
+}
+
+fn shown(response: &Message) -> String {
     match response.metadata.response_code {
         ResponseCode::NoError => response.answers.iter().map(|record| record.data.to_string()).collect::<Vec<_>>().join(", "),
         code => format!("{code:?}"),
@@ -101,6 +114,61 @@ fn names_select_usable_instances() {
     ] {
         assert_eq!(ask(caller, name, kind), expected, "{name} {kind} in {caller}");
     }
+}
+
+#[test]
+fn names_above_a_service_exist() {
+    let floe = ["default.service", "_tcp.service", "_udp.team.service", "addr", "ingress"].map(|name| format!("{name}.floe"));
+    let consul =
+        ["dc1", "service.dc1", "_tcp.service.dc1", "_tag.service", "dc", "dc1.dc", "ns.dc1.dc", "team.ns", "service.team.ns.dc1.dc"];
+    for name in floe.into_iter().chain(consul.into_iter().chain(["warning.web.service"]).map(|name| format!("{name}.consul"))) {
+        assert_eq!(ask("default", &name, A), "", "{name}");
+    }
+    for name in ["other.service.floe", "_tcp.other.service.floe", "other.floe", "redis.consul", "service.dc2.consul", "other.ns.consul"] {
+        assert_eq!(ask("default", name, A), "NXDomain", "{name}");
+    }
+    assert_eq!([ask("default", "floe", RecordType::NS), ask("default", "ns.floe", A)], ["ns.floe.", "172.26.64.1"]);
+    assert!(ask("default", "consul", RecordType::SOA).starts_with("ns.consul. hostmaster.consul. "));
+    let named_service =
+        catalog_of(vec![instance("default", "service", "10.0.0.1", Passing), instance("default", "ns", "10.0.0.2", Passing)]);
+    for (name, expected) in
+        [("service.service.floe", "10.0.0.1"), ("service.service.dc1.consul", "10.0.0.1"), ("ns.service.consul", "10.0.0.2")]
+    {
+        assert_eq!(ask_in(&named_service, name, A), expected, "{name}");
+    }
+}
+
+#[test]
+fn an_unknown_edns_version_is_refused() {
+    let (mut asked, mut edns) = (Message::from_vec(&query("db.service.floe", A)).unwrap(), Edns::new());
+    edns.set_version(1);
+    asked.set_edns(edns);
+    let response = message(act(&catalog(), &asked.to_vec().unwrap(), |_| {}));
+    assert_eq!((u16::from(response.metadata.response_code), response.answers.len(), response.edns.unwrap().version()), (16, 0, 0));
+}
+
+#[test]
+fn consuls_default_datacenter_is_the_whole_cluster_unless_it_is_a_real_one() {
+    let at = |datacenter: &str, name| Instance { datacenter: datacenter.to_owned(), ..instance("default", name, "10.0.0.1", Passing) };
+    let mut catalog = catalog_of(vec![at("fsn1", "web")]);
+    let answers = |catalog: &Catalog| ["dc1", "fsn1", "hel1"].map(|dc| ask_in(catalog, &format!("web.service.{dc}.consul"), A));
+    assert_eq!(answers(&catalog), ["10.0.0.1", "10.0.0.1", "NXDomain"]);
+    update(&mut catalog, vec![at("dc1", "db")], &[]);
+    assert_eq!(answers(&catalog), ["NXDomain", "10.0.0.1", "NXDomain"]);
+    update(&mut catalog, vec![], &[at("dc1", "db")]);
+    assert_eq!(answers(&catalog)[0], "10.0.0.1");
+}
+
+#[test]
+fn a_host_name_as_address_is_an_alias() {
+    assert_eq!(ask("default", "rds.service.floe", RecordType::CNAME), "db.example.com.");
+    let Action::Follow(alias) = act(&catalog(), &query("rds.service.consul", A), |_| {}) else { panic!("no alias") };
+    assert_eq!(Message::from_vec(&alias.query).unwrap().queries[0].to_string(), "db.example.com. IN A");
+    let completed = |name: Option<&str>| {
+        let of_target = name.map(|name| message(act(&catalog(), &query(name, A), |_| {})).to_vec().unwrap());
+        shown(&Message::from_vec(&alias.complete(of_target.as_deref()).unwrap()).unwrap())
+    };
+    assert_eq!([Some("db.service.floe"), Some("no.floe"), None].map(completed), ["db.example.com., 10.0.1.1", "NXDomain", "ServFail"]);
 }
 
 #[test]
@@ -185,6 +253,41 @@ fn floe_names_give_the_service_address_and_other_lookups_the_instances() {
         let answers = message(act(&catalog, &query(name, kind), |_| {})).answers;
         assert_eq!(answers.iter().map(|record| record.data.to_string()).collect::<Vec<_>>().join(", "), expected, "{name} {kind}");
     }
+}
+
+#[test]
+fn a_service_keeps_its_address_without_a_passing_instance_and_in_reverse() {
+    let mut catalog = Catalog::new(Some(AddressRange::new([240, 0, 0, 0].into(), 12)));
+    update(&mut catalog, vec![Instance { status: Critical, ..routed("shop", "10.0.0.1") }], &[]);
+    let inside_v6 = format!("2.{}6.2.0.0.0.0.d.f.ip6.arpa", "0.".repeat(23));
+    for (name, kind, expected) in [
+        ("shop.service.floe", A, "240.5.118.116"),
+        ("shop.service.floe", SRV, ""),
+        ("shop.service.consul", A, "NXDomain"),
+        ("116.118.5.240.in-addr.arpa", RecordType::PTR, "shop.default.service.floe."),
+        ("117.118.5.240.in-addr.arpa", RecordType::PTR, "NXDomain"),
+        ("2.64.26.172.in-addr.arpa", RecordType::PTR, "NXDomain"),
+        (&inside_v6, RecordType::PTR, "NXDomain"),
+    ] {
+        assert_eq!(ask_in(&catalog, name, kind), expected, "{name} {kind}");
+    }
+    assert_eq!(act(&catalog, &query("2.80.26.172.in-addr.arpa", RecordType::PTR), |_| {}), Action::Forward);
+}
+
+#[test]
+fn instances_on_unreachable_machines_are_used_only_if_there_is_no_other() {
+    let mut catalog = Catalog::new(Some(AddressRange::new([240, 0, 0, 0].into(), 12)));
+    let shop = ["10.0.0.1", "10.0.0.2"].map(|address| Instance { hostnames: vec!["shop.test".to_owned()], ..routed("shop", address) });
+    update(&mut catalog, [shop.as_slice(), &[routed("alone", "10.0.0.3")]].concat(), &[]);
+    let hosts: Vec<_> = catalog.peers().collect();
+    assert_eq!(format!("{hosts:?} {:?}", catalog.port_on(hosts[1])), "[10.0.0.1, 10.0.0.2] Some(10.0.0.2:20000)");
+    assert_eq!(format!("{:?}", catalog.set_unreachable([hosts[0]].into())), "{240.5.118.116}");
+    assert_eq!(ask_in(&catalog, "shop.service.consul", A), "10.0.0.2");
+    assert_eq!(ask_in(&catalog, "f0057674.ingress.floe", SRV), "1 3 20000 0a000002.addr.floe.");
+    catalog.set_unreachable(hosts.into_iter().collect());
+    assert_eq!(ask_in(&catalog, "shop.service.consul", A), "10.0.0.1, 10.0.0.2");
+    update(&mut catalog, vec![], &shop[..1]);
+    assert_eq!(catalog.peers().count(), 0);
 }
 
 #[test]

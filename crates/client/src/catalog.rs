@@ -1,10 +1,11 @@
 //! Keeps the node's copy of the service catalog current. One stream from a server carries the changes; nothing is polled.
 //!
 //! An update goes to the kernel first, then to readers such as DNS, and then the leader hears that it was applied. Readers hold a
-//! [`watch::Receiver`] of the copy. It stays as it is while no server is reachable.
+//! [`watch::Receiver`] of the copy. While no server is reachable, only [`peers`] changes it.
 
 pub(crate) mod consul;
 pub(crate) mod journal;
+mod peers;
 pub(crate) mod routes;
 
 use crate::{
@@ -15,9 +16,10 @@ use crate::{
 use floe_api::rpc::{self, CatalogApplied, WatchCatalog};
 use floe_catalog::Catalog;
 use floe_model::service::feed::CatalogFrame;
+use floe_network::Network;
 use journal::Journal;
-use std::{sync::Arc, time::Duration};
-use tokio::sync::watch;
+use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
+use tokio::sync::{Mutex, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// The first and the longest wait before the stream is opened again.
@@ -44,7 +46,11 @@ pub(crate) fn start(
     }
     let (applied, to_send) = watch::channel(CatalogApplied::default());
     tasks.spawn(stop.clone().run_until_cancelled_owned(acknowledge(shared.link.clone(), to_send)));
-    let follower = Follower { shared: shared.clone(), catalog, applied, journal: Journal::new(shared.paths.catalog()), retry: FIRST_RETRY };
+    let writer = Arc::new(Writer { catalog, network: shared.network.clone(), turn: Mutex::default() });
+    let (is_current, journal) = (watch::Sender::new(false), Journal::new(shared.paths.catalog()));
+    tasks.spawn(stop.clone().run_until_cancelled_owned(peers::run(writer.clone(), is_current.subscribe())));
+    let follower =
+        Follower { shared: shared.clone(), catalog: shared.catalog.clone(), writer, is_current, applied, journal, retry: FIRST_RETRY };
     tasks.spawn(stop.clone().run_until_cancelled_owned(follower.run(registered)));
 }
 
@@ -60,10 +66,35 @@ async fn acknowledge(link: Link, mut applied: watch::Receiver<CatalogApplied>) {
     }
 }
 
-/// The writer of the node's catalog.
+/// Makes the changes to the node's catalog, one at a time.
+struct Writer {
+    catalog: watch::Sender<Catalog>,
+    network: Option<Network>,
+    turn: Mutex<()>,
+}
+
+impl Writer {
+    /// `change` returns the service addresses that it affects. DNS must not give out an address before it leads somewhere.
+    async fn update(&self, change: impl FnOnce(&mut Catalog) -> BTreeSet<Ipv4Addr>) {
+        let _turn = self.turn.lock().await;
+        let mut next = self.catalog.borrow().clone();
+        let changed = change(&mut next);
+        if let Some(network) = self.network.as_ref().filter(|_| !changed.is_empty())
+            && let Err(error) = network.route_services(routes::of(&next, changed)).await
+        {
+            tracing::warn!(error = %floe_errors::chain(&error), "failed to update service addresses; retrying");
+        }
+        self.catalog.send_replace(next);
+    }
+}
+
+/// Applies the servers' updates.
 struct Follower {
     shared: Arc<Shared>,
-    catalog: watch::Sender<Catalog>,
+    catalog: watch::Receiver<Catalog>,
+    writer: Arc<Writer>,
+    /// Whether a stream is open and has delivered an update.
+    is_current: watch::Sender<bool>,
     applied: watch::Sender<CatalogApplied>,
     journal: Journal,
     retry: Duration,
@@ -80,6 +111,7 @@ impl Follower {
                     self.retry = UPGRADE_RETRY;
                 }
             }
+            self.is_current.send_replace(false);
             tokio::time::sleep(self.retry).await;
             self.retry = (self.retry * 2).min(MAX_RETRY);
         }
@@ -95,24 +127,13 @@ impl Follower {
             update.push(frame);
             if let Some(version) = version {
                 let encoded = journal::encode(&update);
-                self.apply(std::mem::take(&mut update)).await;
+                self.writer.update(|catalog| catalog.apply(std::mem::take(&mut update))).await;
+                self.is_current.send_replace(true);
                 self.applied.send_replace(CatalogApplied { node_id: node_id.clone(), index, version });
                 self.journal.record(encoded, || self.catalog.borrow().snapshot()).await;
                 self.retry = FIRST_RETRY;
             }
         }
         Ok(())
-    }
-
-    /// DNS must not give out an address before it leads somewhere.
-    async fn apply(&self, update: Vec<CatalogFrame>) {
-        let mut next = self.catalog.borrow().clone();
-        let changed = next.apply(update);
-        if let Some(network) = self.shared.network.as_ref().filter(|_| !changed.is_empty())
-            && let Err(error) = network.route_services(routes::of(&next, changed)).await
-        {
-            tracing::warn!(error = %floe_errors::chain(&error), "failed to update service addresses; retrying");
-        }
-        self.catalog.send_replace(next);
     }
 }

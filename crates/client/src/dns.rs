@@ -1,32 +1,38 @@
 //! The node's DNS server. It listens on the bridge's gateway address, and optionally on a loopback address for the host.
 //!
 //! `floe-catalog` decides the responses. While tasks run, a [`standby`] process holds the same sockets, and responds whenever no agent does.
+//! The sockets are on port 53, which works without nftables, unless a task needs that port.
 
+mod namespaces;
 mod serve;
 mod sockets;
 mod standby;
 mod upstream;
 
+pub(crate) use namespaces::Resolver;
 pub use standby::{STANDBY_COMMAND, standby_main};
 
 use crate::{config::ClientConfig, paths::NodePaths};
 use floe_catalog::Catalog;
-use floe_model::Namespace;
-use floe_network::Subnet;
+use floe_model::{Allocation, Namespace, container_network::mapped_ports, ids::DEFAULT_NAMESPACE};
+use floe_network::{DnsRules, Network, Subnet};
 use serde::{Deserialize, Serialize};
 use serve::Server;
 use sockets::Sockets;
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::PathBuf,
+    sync::Arc,
 };
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The node attribute with the address that tasks query. It is missing if the server is disabled or could not start.
 pub(crate) const ADDRESS_ATTRIBUTE: &str = "floe.dns_address";
-pub(crate) const PORT: u16 = 53;
+pub(crate) const PORT: u16 = floe_network::DNS_PORT;
+/// Where the sockets are while a task has port 53. It is privileged, belongs to no protocol, and lies below the source ports of NFS clients.
+const SPARE_PORT: u16 = 253;
 
 /// How the DNS server is set up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,42 +55,77 @@ struct Context {
     settings: DnsSettings,
     /// The bridge's subnet, from which queries are accepted.
     subnet: Option<Subnet>,
+    subnet_ipv6: Option<Subnet<Ipv6Addr>>,
+    datacenter: String,
     /// Where service addresses are taken from.
     service_subnet: Option<Subnet>,
-    /// The namespaces of the allocations on the bridge.
+    /// The namespaces of the allocations on the bridge, and of the resolver addresses.
     namespaces: BTreeMap<IpAddr, Namespace>,
+    /// How many allocations each namespace has here.
     #[serde(skip)]
-    allocations: usize,
+    allocations: BTreeMap<Namespace, usize>,
 }
+
+/// Where the server reports whether it has left port 53.
+type MoveRequest = oneshot::Sender<Result<(), String>>;
 
 /// What runners know of the DNS server.
 pub(crate) struct Dns {
     /// The address for tasks' `resolv.conf`.
     pub(crate) address: Option<Ipv4Addr>,
+    resolver_subnet: Subnet,
     context: watch::Sender<Context>,
+    /// `None` if the server is not on port 53, or cannot leave it.
+    moves: Option<mpsc::Sender<MoveRequest>>,
 }
 
 /// An allocation whose tasks may send queries, until this is dropped.
 pub(crate) struct DnsClient {
     context: watch::Sender<Context>,
     address: Option<IpAddr>,
+    namespace: Namespace,
 }
 
 impl Dns {
     /// Registers an allocation, with its address on the bridge if it has one.
     pub(crate) fn add_client(&self, address: Option<IpAddr>, namespace: &Namespace) -> DnsClient {
         self.context.send_modify(|context| {
-            context.allocations += 1;
+            *context.allocations.entry(namespace.clone()).or_default() += 1;
             context.namespaces.extend(address.map(|address| (address, namespace.clone())));
+            context.assign_resolver(self.resolver_subnet, namespace);
         });
-        DnsClient { context: self.context.clone(), address }
+        DnsClient { context: self.context.clone(), address, namespace: namespace.clone() }
+    }
+
+    /// The server for a task on the bridge.
+    pub(crate) fn for_bridge(&self) -> Option<Resolver> {
+        self.address.map(|gateway| Resolver { gateway, address: gateway })
+    }
+
+    /// The server for a task of this namespace in the host's network.
+    pub(crate) fn for_host_network(&self, namespace: &Namespace) -> Result<Option<Resolver>, String> {
+        let Some(gateway) = self.address.filter(|_| namespace.as_str() != DEFAULT_NAMESPACE) else { return Ok(self.for_bridge()) };
+        let mut assigned = None;
+        self.context.send_modify(|context| assigned = context.assign_resolver(self.resolver_subnet, namespace));
+        let address = assigned.ok_or("this node has no DNS resolver address left for another namespace; use bridge mode")?;
+        Ok(Some(Resolver { gateway, address }))
+    }
+
+    /// Moves the server off port 53 if the allocation's tasks bind that in the host's network. It stays away until the agent restarts.
+    pub(crate) async fn free_port_for(&self, alloc: &Allocation) -> Result<(), String> {
+        let Some(moves) = self.moves.as_ref().filter(|_| binds_dns_port(alloc)) else { return Ok(()) };
+        let (reply, response) = oneshot::channel();
+        let stopping = || "the agent is stopping".to_owned();
+        moves.send(reply).await.map_err(|_| stopping())?;
+        let moved = response.await.map_err(|_| stopping())?;
+        moved.map_err(|why| format!("the node's DNS server cannot give up port {PORT}: {why}; fix that, or set client.dns.enabled = false"))
     }
 }
 
 impl Drop for DnsClient {
     fn drop(&mut self) {
         self.context.send_modify(|context| {
-            context.allocations -= 1;
+            context.release(&self.namespace);
             if let Some(address) = self.address {
                 context.namespaces.remove(&address);
             }
@@ -92,24 +133,44 @@ impl Drop for DnsClient {
     }
 }
 
+/// A port map needs no socket, and leaves the server's addresses alone.
+fn binds_dns_port(alloc: &Allocation) -> bool {
+    let Some(group) = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)) else { return false };
+    let mut ports = alloc.allocated_resources.shared.ports.iter();
+    ports.any(|port| port.value == i64::from(PORT) && !mapped_ports(group).contains(port.label.as_str()))
+}
+
 /// A server that has its sockets and does not respond yet.
 pub(crate) struct Prepared {
     sockets: Sockets,
     predecessor: Option<standby::Predecessor>,
     context: watch::Receiver<Context>,
+    moves: mpsc::Receiver<MoveRequest>,
+    network: Option<Network>,
     dir: PathBuf,
     exe: PathBuf,
 }
 
-/// Takes over the sockets of an earlier agent's standby, or binds new ones.
-pub(crate) async fn prepare(config: &ClientConfig, paths: &NodePaths, has_bridge: bool, service_subnet: Option<Subnet>) -> (Dns, Prepared) {
+/// Takes over the sockets of an earlier agent's standby, or binds new ones. `live` are the allocations that this agent resumes.
+pub(crate) async fn prepare(
+    config: &ClientConfig,
+    paths: &NodePaths,
+    network: Option<&Network>,
+    service_subnet: Option<Subnet>,
+    live: Vec<&Allocation>,
+) -> (Dns, Prepared) {
     let dir = paths.catalog();
-    let inherit = tokio::task::spawn_blocking(move || standby::Predecessor::connect(&dir));
-    let (predecessor, mut sockets) = inherit.await.ok().flatten().map_or((None, Sockets::default()), |(old, sockets)| (Some(old), sockets));
+    let inherit =
+        tokio::task::spawn_blocking(move || (standby::Predecessor::connect(&dir), standby::saved_context(&dir).unwrap_or_default()));
+    let (inherited, Context { mut namespaces, .. }) = inherit.await.unwrap_or_default();
+    let (predecessor, mut sockets) = inherited.map_or((None, Sockets::default()), |(old, sockets)| (Some(old), sockets));
+    // Running tasks keep the resolver address that an earlier agent gave them.
+    namespaces.retain(|address, namespace| address.is_loopback() && live.iter().any(|alloc| alloc.namespace == *namespace));
     let settings = config.dns.clone().unwrap_or_default();
-    let subnet = (has_bridge && config.dns.is_some()).then_some(config.network.subnet);
+    let subnet = (network.is_some() && config.dns.is_some()).then_some(config.network.subnet);
     let gateway = subnet.map(Subnet::gateway);
-    let wanted: Vec<_> = gateway.map(IpAddr::from).into_iter().chain(settings.host_address).map(|ip| SocketAddr::new(ip, PORT)).collect();
+    let port = if subnet.is_some() && live.into_iter().any(binds_dns_port) { SPARE_PORT } else { PORT };
+    let wanted: Vec<_> = gateway.map(IpAddr::from).into_iter().chain(settings.host_address).map(|ip| sockets::address(ip, port)).collect();
     sockets.keep_only(&wanted);
     for address in wanted {
         if let Err(error) = sockets.bind(address) {
@@ -117,17 +178,51 @@ pub(crate) async fn prepare(config: &ClientConfig, paths: &NodePaths, has_bridge
                 client.dns.enabled = false");
         }
     }
+    if let Err(error) = set_rules(network, &sockets, port).await {
+        tracing::warn!(error, "failed to set the nftables rules of the DNS server; retrying");
+    }
     let address = gateway.filter(|gateway| sockets.addresses().contains(&(*gateway).into()));
-    let (context, watched) = watch::channel(Context { settings, subnet, service_subnet, ..Context::default() });
-    (Dns { address, context }, Prepared { sockets, predecessor, context: watched, dir: paths.catalog(), exe: config.exe.clone() })
+    let (datacenter, subnet_ipv6) = (config.datacenter.clone(), config.network.subnet_ipv6);
+    let context = Context { settings, subnet, subnet_ipv6, service_subnet, datacenter, namespaces, allocations: BTreeMap::new() };
+    let ((context, watched), (move_requests, moves)) = (watch::channel(context), mpsc::channel(1));
+    let move_requests = (subnet.is_some() && port == PORT).then_some(move_requests);
+    let dns = Dns { address, resolver_subnet: config.network.resolver_subnet(), context, moves: move_requests };
+    let (network, exe) = (network.cloned(), config.exe.clone());
+    (dns, Prepared { sockets, predecessor, context: watched, moves, network, dir: paths.catalog(), exe })
+}
+
+async fn set_rules(network: Option<&Network>, sockets: &Sockets, port: u16) -> Result<(), String> {
+    let Some(network) = network else { return Ok(()) };
+    let addresses: Vec<_> =
+        sockets.addresses().into_iter().filter_map(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None }).collect();
+    network.set_dns((!addresses.is_empty()).then_some(DnsRules { addresses, port })).await.map_err(|e| floe_errors::chain(&e))
 }
 
 impl Prepared {
     /// Responds until `stop`, then leaves the sockets to the standby.
-    pub(crate) async fn run(self, catalog: watch::Receiver<Catalog>, stop: CancellationToken) {
-        let Prepared { sockets, predecessor, context, dir, exe } = self;
-        let server = Server::start(&sockets, catalog, context.clone());
-        standby::Supervisor::new(&sockets, dir, exe).run(context, predecessor, stop).await;
+    pub(crate) async fn run(mut self, catalog: watch::Receiver<Catalog>, stop: CancellationToken) {
+        let (mut server, mut has_moved) = (Server::start(&self.sockets, catalog.clone(), self.context.clone()), false);
+        loop {
+            let supervisor = standby::Supervisor::new(&self.sockets, self.dir.clone(), self.exe.clone());
+            let Some(reply) = supervisor.run(self.context.clone(), self.predecessor.take(), &mut self.moves, &stop).await else { break };
+            let moved = if has_moved { Ok(()) } else { self.leave_port(&mut server, &catalog).await };
+            has_moved = moved.is_ok();
+            // The allocation may have been stopped.
+            drop(reply.send(moved));
+        }
         server.stop().await;
+    }
+
+    /// The old sockets respond until queries arrive at the new ones.
+    async fn leave_port(&mut self, server: &mut Arc<Server>, catalog: &watch::Receiver<Catalog>) -> Result<(), String> {
+        let sockets = self.sockets.on_port(SPARE_PORT).map_err(|error| format!("listen on port {SPARE_PORT}: {error}"))?;
+        if let Err(why) = set_rules(self.network.as_ref(), &sockets, SPARE_PORT).await {
+            // Otherwise the network would retry the new rules.
+            return set_rules(self.network.as_ref(), &self.sockets, PORT).await.and(Err(why));
+        }
+        std::mem::replace(server, Server::start(&sockets, catalog.clone(), self.context.clone())).stop().await;
+        self.sockets = sockets;
+        tracing::info!("the DNS server moved to port {SPARE_PORT} for an allocation; nftables still leads its queries to it");
+        Ok(())
     }
 }

@@ -188,7 +188,8 @@ impl Client {
         config.ingress.iter().for_each(|settings| settings.write_into(&mut node));
         let services = crate::catalog::routes::open(&config, &paths, network.as_ref()).await;
         let catalog = watch::Sender::new(services.catalog);
-        let (dns, dns_server) = crate::dns::prepare(&config, &paths, network.is_some(), services.subnet).await;
+        let live = memory.allocs.iter().filter(|alloc| !memory.is_over(alloc)).collect();
+        let (dns, dns_server) = crate::dns::prepare(&config, &paths, network.as_ref(), services.subnet, live).await;
         node.attributes.extend(dns.address.map(|address| (crate::dns::ADDRESS_ATTRIBUTE.to_owned(), address.to_string())));
         let metadata = Metadata::new(config.meta.clone(), std::mem::take(&mut memory.said));
         node.meta = metadata.now().meta;

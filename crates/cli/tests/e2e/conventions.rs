@@ -48,7 +48,7 @@ fn a_container_finds_its_own_name_and_a_name_server_that_it_reaches() {
         let _shown = Shown::new(&world.file("resolv.conf", "nameserver 127.0.0.53\nnameserver 192.0.2.53\n"), "/etc/resolv.conf");
         let agent = world.agent("n1").set(|c| c["client"]["dns"] = json!({ "enabled": false })).start();
         let script = and_stay("grep -c \" $(hostname)$\" /etc/hosts; cat /etc/resolv.conf");
-        assert_eq!(said(&agent, &service("own", &script).network("bridge")), "1\nnameserver 192.0.2.53\n");
+        assert_eq!(said(&agent, &service("own", &script).network("bridge")), "1\nnameserver 192.0.2.53\nsearch .\n");
         assert_eq!(said(&agent, &service("host", &script)), "1\nnameserver 127.0.0.53\nnameserver 192.0.2.53\n");
     });
 }

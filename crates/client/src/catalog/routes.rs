@@ -33,9 +33,14 @@ pub(crate) async fn open(config: &ClientConfig, paths: &NodePaths, network: Opti
     }
 }
 
-/// The passing instances behind each address.
+/// The passing and reachable instances behind each address.
 pub(super) fn of(catalog: &Catalog, addresses: impl IntoIterator<Item = Ipv4Addr>) -> Vec<(Ipv4Addr, Vec<Backend>)> {
-    addresses.into_iter().map(|address| (address, catalog.behind(address).filter_map(backend).collect())).collect()
+    let backends = |address| {
+        let mut usable = catalog.behind(address).filter(|one| backend(one).is_some()).collect();
+        catalog.prefer_reachable(&mut usable);
+        usable.into_iter().filter_map(backend).collect()
+    };
+    addresses.into_iter().map(|address| (address, backends(address))).collect()
 }
 
 fn backend(instance: &Instance) -> Option<Backend> {

@@ -101,10 +101,11 @@ impl Upstream {
     fn instances(&self, catalog: &Catalog) -> Vec<Instance> {
         let usable =
             catalog.instances(&self.name, &self.namespace).filter(|one| one.connect.is_some() && one.status >= CheckStatus::Warning);
-        let mut all: Vec<_> = usable.cloned().collect();
+        let mut all: Vec<_> = usable.collect();
+        catalog.prefer_reachable(&mut all);
         let first = usize::from(jitter()).checked_rem(all.len()).unwrap_or(0);
         all.rotate_left(first);
-        all
+        all.into_iter().cloned().collect()
     }
 
     async fn attempt(&self, instance: &Instance) -> Result<Peer, String> {

@@ -7,9 +7,10 @@ use super::{
 };
 use floe_catalog::{
     Catalog,
-    dns::{self, Action, MAX_QUERY_BYTES, Request},
+    dns::{self, Action, Alias, MAX_QUERY_BYTES, Request, Responder},
 };
 use floe_model::{Namespace, ids::DEFAULT_NAMESPACE};
+use floe_network::Subnet;
 use std::{
     hash::{BuildHasher, RandomState},
     io,
@@ -26,6 +27,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How many UDP queries may wait for an upstream. Further ones fail at once; service names are not affected.
 const MAX_FORWARDS: usize = 256;
+/// How many services in a row may have another as their address. This ends loops.
+const MAX_ALIASES: usize = 8;
 /// How many TCP connections are open at once. Further ones are closed.
 const MAX_CONNECTIONS: usize = 64;
 /// How long a TCP client may take to send a query or to read a response.
@@ -41,23 +44,26 @@ pub(super) struct Server {
     catalog: watch::Receiver<Catalog>,
     context: watch::Receiver<Context>,
     default_namespace: Namespace,
+    node: Responder,
     upstreams: Upstreams,
     /// The last source that was the node itself, and when that was checked.
     own_address: Mutex<Option<(IpAddr, Instant)>>,
     tasks: TaskTracker,
     stop: CancellationToken,
+    abort: CancellationToken,
 }
 
 impl Server {
     pub(super) fn start(sockets: &Sockets, catalog: watch::Receiver<Catalog>, context: watch::Receiver<Context>) -> Arc<Self> {
         let upstreams = Upstreams::new(context.borrow().settings.clone(), sockets.addresses());
         let (default_namespace, tasks, stop) = (DEFAULT_NAMESPACE.into(), TaskTracker::new(), CancellationToken::new());
-        let server = Arc::new(Self { catalog, context, default_namespace, upstreams, own_address: Mutex::default(), tasks, stop });
+        let (node, own_address, abort) = (responder(&context.borrow(), sockets), Mutex::default(), CancellationToken::new());
+        let server = Arc::new(Self { catalog, context, default_namespace, node, upstreams, own_address, tasks, stop, abort });
         for (udp, tcp) in &sockets.0 {
             match (udp.try_clone().and_then(UdpSocket::from_std), tcp.try_clone().and_then(TcpListener::from_std)) {
                 (Ok(udp), Ok(tcp)) => {
-                    server.tasks.spawn(server.clone().serve_udp(Arc::new(udp)));
-                    server.tasks.spawn(server.clone().serve_tcp(tcp));
+                    server.spawn(server.clone().serve_udp(Arc::new(udp)));
+                    server.spawn(server.clone().serve_tcp(tcp));
                 }
                 (Err(error), _) | (_, Err(error)) => tracing::error!(%error, "failed to serve a DNS socket"),
             }
@@ -65,12 +71,14 @@ impl Server {
         server
     }
 
-    /// Stops reading, and gives the queries in progress a moment.
+    /// Stops reading, and gives the queries in progress a moment. Afterwards it holds no socket.
     pub(super) async fn stop(&self) {
         self.stop.cancel();
         self.tasks.close();
         // A client whose query is lost repeats it.
         let _ = timeout(DRAIN_TIMEOUT, self.tasks.wait()).await;
+        self.abort.cancel();
+        self.tasks.wait().await;
     }
 
     fn accepts(&self, source: IpAddr) -> bool {
@@ -94,16 +102,36 @@ impl Server {
         let context = self.context.borrow();
         let namespace = context.namespaces.get(&source).unwrap_or(&self.default_namespace);
         let seed = usize::try_from(RandomState::new().hash_one(()) >> 32).unwrap_or(0);
-        dns::handle(&self.catalog.borrow(), Request { packet, namespace, is_tcp, has_consul: context.settings.consul.is_some(), seed })
+        let has_consul = context.settings.consul.is_some();
+        dns::handle(&self.catalog.borrow(), Request { packet, namespace, is_tcp, has_consul, seed, node: &self.node })
     }
 
-    async fn complete(&self, action: Action, packet: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
-        let to_consul = match action {
-            Action::Respond(response) => return Some(response),
-            Action::Drop => return None,
-            forward => forward == Action::ForwardToConsul,
+    /// Carries out an action. The target of an alias is resolved like a query of the same sender.
+    async fn complete(&self, mut action: Action, packet: &[u8], source: IpAddr, is_tcp: bool) -> Option<Vec<u8>> {
+        let mut aliases: Vec<Alias> = Vec::new();
+        let mut response = loop {
+            let query = aliases.last().map_or(packet, |alias| &alias.query);
+            match action {
+                Action::Follow(alias) if aliases.len() < MAX_ALIASES => {
+                    action = self.decide(&alias.query, source, is_tcp);
+                    aliases.push(alias);
+                }
+                Action::Follow(_) => break None,
+                Action::Drop => return None,
+                Action::Respond(response) => break Some(response),
+                Action::Forward => break self.upstreams.forward(query, false, is_tcp).await,
+                Action::ForwardToConsul => break self.upstreams.forward(query, true, is_tcp).await,
+            }
         };
-        self.upstreams.forward(packet, to_consul, is_tcp).await.or_else(|| dns::server_failure(packet))
+        for alias in aliases.iter().rev() {
+            response = alias.complete(response.as_deref());
+        }
+        response.or_else(|| dns::server_failure(packet))
+    }
+
+    /// Runs a task that [`Self::stop`] waits for, and ends if need be.
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.abort.clone().run_until_cancelled_owned(task));
     }
 
     async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>) {
@@ -121,8 +149,8 @@ impl Server {
                 forward => match forwards.clone().try_acquire_owned() {
                     Ok(permit) => {
                         let (server, socket, packet) = (self.clone(), socket.clone(), packet.to_vec());
-                        self.tasks.spawn(async move {
-                            if let Some(response) = server.complete(forward, &packet, false).await {
+                        self.spawn(async move {
+                            if let Some(response) = server.complete(forward, &packet, source.ip(), false).await {
                                 drop((socket.send_to(&response, source).await, permit));
                             }
                         });
@@ -147,7 +175,7 @@ impl Server {
             };
             if let (true, Ok(permit)) = (self.accepts(source.ip()), connections.clone().try_acquire_owned()) {
                 let server = self.clone();
-                self.tasks.spawn(async move { drop((server.serve_connection(stream, source.ip()).await, permit)) });
+                self.spawn(async move { drop((server.serve_connection(stream, source.ip()).await, permit)) });
             }
         }
     }
@@ -156,13 +184,19 @@ impl Server {
         loop {
             let packet = timeout(TCP_TIMEOUT, read_message(&mut stream, MAX_QUERY_BYTES)).await??;
             let action = self.decide(&packet, source, true);
-            let response = self.complete(action, &packet, true).await.ok_or(io::ErrorKind::InvalidData)?;
+            let response = self.complete(action, &packet, source, true).await.ok_or(io::ErrorKind::InvalidData)?;
             timeout(TCP_TIMEOUT, write_message(&mut stream, &response)).await??;
             if self.stop.is_cancelled() {
                 return Ok(());
             }
         }
     }
+}
+
+fn responder(context: &Context, sockets: &Sockets) -> Responder {
+    let subnets = context.subnet.map(Subnet::any).into_iter().chain(context.subnet_ipv6.map(Subnet::any));
+    let subnets = subnets.map(|subnet| subnet.network()..=subnet.broadcast()).collect();
+    Responder { address: sockets.addresses().first().copied(), datacenter: context.datacenter.clone(), subnets }
 }
 
 /// The node's own queries to the gateway are masqueraded to any of its addresses. A route to such an address has it as its source, too.

@@ -7,6 +7,11 @@ use std::{
     os::{fd::AsFd, unix::net::UnixStream},
 };
 
+/// Only the IPv4 sockets can leave port 53, because the rules that follow them are for IPv4.
+pub(super) fn address(ip: IpAddr, port: u16) -> SocketAddr {
+    SocketAddr::new(ip, if ip.is_ipv4() { port } else { super::PORT })
+}
+
 /// A non-blocking UDP socket and TCP listener for each address.
 #[derive(Default)]
 pub(super) struct Sockets(pub(super) Vec<(UdpSocket, TcpListener)>);
@@ -29,6 +34,18 @@ impl Sockets {
             self.0.push((udp, tcp));
         }
         Ok(())
+    }
+
+    /// Sockets for the same addresses on another port.
+    pub(super) fn on_port(&self, port: u16) -> io::Result<Self> {
+        let mut moved = Self::default();
+        for (udp, tcp) in &self.0 {
+            match udp.local_addr()? {
+                same if same == address(same.ip(), port) => moved.0.push((udp.try_clone()?, tcp.try_clone()?)),
+                other => moved.bind(address(other.ip(), port))?,
+            }
+        }
+        Ok(moved)
     }
 
     /// Sends one byte with each descriptor, then one without.

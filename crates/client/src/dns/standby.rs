@@ -5,7 +5,7 @@
 //! | Holds the sockets and sleeps. | The agent kills it, or closes its end of the control socket. |
 //! | Responds from the catalog's journal. | The next agent has taken the sockets and sends [`QUIT`], or no task is left. |
 
-use super::{Context, serve::Server, sockets::Sockets};
+use super::{Context, MoveRequest, serve::Server, sockets::Sockets};
 use crate::catalog::journal;
 use std::{
     fs::{self, File},
@@ -18,7 +18,12 @@ use std::{
     process::{ExitCode, Stdio},
     time::Duration,
 };
-use tokio::{io::AsyncReadExt, process::Child, sync::watch, time::Instant};
+use tokio::{
+    io::AsyncReadExt,
+    process::Child,
+    sync::{mpsc, watch},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 
 /// The standby runs as `floe dns-standby DIR`.
@@ -35,6 +40,11 @@ const HOST_GRACE: Duration = Duration::from_secs(60);
 /// Where the standby listens. The path goes through a descriptor, because that of the data directory may be too long for a socket.
 fn socket_path(dir: &File) -> PathBuf {
     format!("/proc/self/fd/{}/standby.sock", dir.as_raw_fd()).into()
+}
+
+/// What the last agent saved for its standby.
+pub(super) fn saved_context(dir: &Path) -> io::Result<Context> {
+    Ok(serde_json::from_slice(&fs::read(dir.join(CONTEXT_FILE))?)?)
 }
 
 /// The standby of an earlier agent.
@@ -65,13 +75,15 @@ impl<'a> Supervisor<'a> {
         Self { sockets, dir, exe, standby: None, saved: Vec::new() }
     }
 
-    /// When this returns, the control socket closes and the standby takes over.
+    /// After `stop` this returns `None`: the control socket closes and the standby takes over. It returns a request to move the sockets
+    /// when no standby holds them any more.
     pub(super) async fn run(
         mut self,
         mut context: watch::Receiver<Context>,
         mut predecessor: Option<Predecessor>,
-        stop: CancellationToken,
-    ) {
+        moves: &mut mpsc::Receiver<MoveRequest>,
+        stop: &CancellationToken,
+    ) -> Option<MoveRequest> {
         loop {
             let (is_last, present) = (stop.is_cancelled(), context.borrow_and_update().clone());
             if let Err(error) = self.adjust(&present).await {
@@ -82,12 +94,18 @@ impl<'a> Supervisor<'a> {
                 drop(stream.write_all(QUIT));
             }
             if is_last {
-                return;
+                return None;
             }
             let exited = futures::future::OptionFuture::from(self.standby.as_mut().map(|(child, _)| child.wait()));
             tokio::select! {
                 Ok(()) = context.changed() => {}
                 () = stop.cancelled() => {}
+                Some(request) = moves.recv() => {
+                    if let Err(error) = self.dismiss().await {
+                        tracing::warn!(%error, "failed to stop the DNS standby");
+                    }
+                    return Some(request);
+                }
                 Some(_) = exited => {
                     self.standby = None;
                     stop.run_until_cancelled(tokio::time::sleep(PERIOD)).await;
@@ -96,13 +114,17 @@ impl<'a> Supervisor<'a> {
         }
     }
 
+    async fn dismiss(&mut self) -> io::Result<()> {
+        match self.standby.take() {
+            Some((mut child, _control)) => child.kill().await,
+            None => Ok(()),
+        }
+    }
+
     async fn adjust(&mut self, context: &Context) -> io::Result<()> {
-        let has_users = context.allocations > 0 || context.settings.host_address.is_some();
+        let has_users = !context.allocations.is_empty() || context.settings.host_address.is_some();
         if !(context.settings.standby && has_users) || self.sockets.0.is_empty() {
-            if let Some((mut child, _control)) = self.standby.take() {
-                child.kill().await?;
-            }
-            return Ok(());
+            return self.dismiss().await;
         }
         let (dir, encoded) = (self.dir.clone(), serde_json::to_vec(context)?);
         if encoded != self.saved {
@@ -134,7 +156,7 @@ fn stand_by(dir: &Path) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     // Only the end of the stream arrives.
     drop(control.read(&mut [0]));
-    let context: Context = serde_json::from_slice(&fs::read(dir.join(CONTEXT_FILE))?)?;
+    let context = saved_context(dir)?;
     let grace = if context.settings.host_address.is_some() { HOST_GRACE } else { Duration::ZERO };
     let catalog = journal::load(dir, context.service_subnet);
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {

@@ -7,6 +7,7 @@ use floe_network::{AttachRequest, Attachment, Network, NetworkConfig};
 
 /// `None` for an allocation in the node's network. Nothing remains after a failure.
 pub(crate) async fn attach(shared: &Shared, alloc: &Allocation) -> Result<Option<Attachment>, String> {
+    shared.dns.free_port_for(alloc).await?;
     let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
     let mode = match group.map_or(NetworkMode::Host, namespace_mode) {
         NetworkMode::Host => return Ok(None),

@@ -22,6 +22,13 @@ pub(super) fn resolv_conf(wanted: &DnsConfig, network: Network) -> String {
     merge(wanted, network, &RESOLVERS.map(|path| fs::read_to_string(path).unwrap_or_default()))
 }
 
+/// Without a search list, resolvers search the domain of the host name. A generated one, `ALLOCATION.TASK`, would make that the task's name.
+pub(super) fn prevent_implied_search(resolv_conf: &mut String) {
+    if values(resolv_conf, "search").is_empty() {
+        resolv_conf.push_str("search .\n");
+    }
+}
+
 /// The name servers that the node uses, except `own`.
 pub(crate) fn node_resolvers(own: &[IpAddr]) -> Vec<IpAddr> {
     let of = |path: &&str| {
@@ -54,6 +61,9 @@ fn merge(wanted: &DnsConfig, network: Network, files: &[String]) -> String {
     let mut text: String = servers.iter().map(|server| format!("nameserver {server}\n")).collect();
     for (key, said) in [("search", &wanted.searches), ("options", &wanted.options)] {
         let mut found = files.first().map(|file| values(file, key)).unwrap_or_default();
+        if key == "search" && found.is_empty() {
+            found = files.first().map(|file| values(file, "domain")).unwrap_or_default();
+        }
         // That trust was meant for a resolver on the same machine.
         found.retain(|value| value != "trust-ad");
         let words = or(said, found);

@@ -54,7 +54,7 @@ pub(super) struct Draft {
     /// What the task says of name servers, in place of its group.
     pub(super) dns: Option<DnsConfig>,
     /// The node's DNS server, if the task can reach it.
-    resolver: Option<std::net::Ipv4Addr>,
+    resolver: Option<crate::dns::Resolver>,
     /// What its own host name stands for.
     address: String,
     group: TaskGroup,
@@ -150,7 +150,10 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
     let address = if netns.is_some() { alloc.network_status.as_ref().map(|n| n.address.clone()) } else { Some(node_address(shared)) };
     let address = address.filter(|address| !address.is_empty()).unwrap_or_else(|| "127.0.0.1".to_owned());
     let is_bridged = floe_model::container_network::namespace_mode(group) == floe_model::network::NetworkMode::Bridge;
-    let resolver = shared.dns.address.filter(|_| netns.is_none() || is_bridged);
+    let resolver = match &netns {
+        None if matches!(spec.driver, Driver::Exec | Driver::Image) => shared.dns.for_host_network(&alloc.namespace)?,
+        _ => shared.dns.for_bridge().filter(|_| is_bridged),
+    };
     let mut group = group.clone();
     if let Some(dns) = alloc.network_status.as_ref().and_then(|status| status.dns.clone()).filter(|_| is_isolated) {
         group.networks.resize_with(1, Default::default);
@@ -185,10 +188,13 @@ impl Draft {
             *value = env.substitute(value);
         }
         let mut dns = dns.or(of_group).or_else(|| (network == Network::Own || resolver.is_some()).then(DnsConfig::default));
-        if let Some(dns) = dns.as_mut().filter(|dns| dns.servers.is_empty()) {
-            dns.servers.extend(resolver.map(|address| address.to_string()));
+        if let (Some(dns), Some(resolver)) = (&mut dns, resolver) {
+            resolver.write_into(&mut dns.servers);
         }
         spec.resolv_conf = dns.map(|dns| names::resolv_conf(&dns, network));
+        if spec.hostname.is_none() && !spec.host_namespaces.uts {
+            spec.resolv_conf.iter_mut().for_each(names::prevent_implied_search);
+        }
         let aliases =
             group.tasks.iter().flat_map(|task| floe_model::container::strings(task, "network_aliases")).map(|name| env.interpolate(name));
         let aliases = aliases.filter(|name| network == Network::Own && floe_model::container::is_name(name));

@@ -3,12 +3,14 @@
 use super::{checked, dns::lookup, on, two_nodes};
 use crate::{
     api::id,
+    command::run,
     http::Request,
     world::{eventually, world},
 };
 use serde_json::json;
 use std::{
     collections::BTreeSet,
+    net::TcpStream,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
@@ -69,5 +71,52 @@ fn a_node_that_does_not_acknowledge_delays_the_signal_but_not_the_kill_timeout()
         other.signal(nix::sys::signal::Signal::SIGCONT);
         assert!(server.log().contains("not every node has withdrawn"));
         assert_eq!(api.logs(&alloc, "t", "stdout"), "ready\ngraceful\n");
+    });
+}
+
+#[test]
+fn a_node_avoids_a_dead_peer_but_not_a_frozen_agent_while_the_servers_are_away() {
+    world(|world| {
+        let hosts = [world.host(), world.host(), world.host()];
+        let server = world.agent("s1").on(hosts[0]).server_only().start();
+        let [near, far] = [("near", hosts[1]), ("far", hosts[2])].map(|(name, host)| {
+            let settings = |c: &mut serde_json::Value| {
+                c["client"]["advertise_ip"] = json!(host.ip());
+                c["client"]["bridge_network_subnet"] = json!("172.26.64.0/20");
+            };
+            world.agent(name).on(host).set(settings).client_of(&server).start()
+        });
+        for node in ["near", "far"] {
+            server.api().run_one(&on(node, crate::job::web(node).announced("shop", &[])));
+        }
+        let address = eventually("the name resolves", || hosts[1].run(|| lookup("172.26.64.1:53", "shop.service.floe").ok()));
+        // How many instances 30 requests reach; `None` if one fails.
+        let reached = || {
+            let to = (address, 8080).into();
+            let page = |_| TcpStream::connect_timeout(&to, Duration::from_millis(300)).and_then(|_| Request::get("/").send(to)).ok();
+            hosts[1].run(|| (0..30).map(|n| page(n).map(|response| response.text())).collect::<Option<BTreeSet<_>>>()).map(|all| all.len())
+        };
+        let pings = || {
+            let counters = hosts[2].run(|| std::fs::read_to_string("/proc/thread-self/net/snmp").unwrap());
+            counters.lines().filter(|line| line.starts_with("Icmp:")).nth(1).unwrap().split(' ').nth(1).unwrap().parse::<u64>().unwrap()
+        };
+        eventually("both instances respond", || (reached() == Some(2)).then_some(()));
+        assert!(server.terminate().success());
+
+        far.signal(nix::sys::signal::Signal::SIGSTOP);
+        let before = pings();
+        eventually("several rounds pass", || (pings() > before + 5).then_some(()));
+        far.signal(nix::sys::signal::Signal::SIGCONT);
+        assert!(!near.log().contains("does not respond; avoiding"));
+
+        run(world.program("ip", &["link", "set", "w3", "nomaster"])).ok();
+        eventually("the peer is avoided", || near.log().contains("does not respond; avoiding").then_some(()));
+        eventually("only the near instance responds", || (reached() == Some(1)).then_some(()));
+        assert_eq!(hosts[1].run(|| lookup("172.26.64.1:53", "shop.service.consul")).map(Into::into), Ok(hosts[1].ip()));
+        run(world.program("ip", &["link", "set", "w3", "master", "wire"])).ok();
+        eventually("both instances respond again", || (reached() == Some(2)).then_some(()));
+        server.start();
+        near.wait_ready();
+        far.wait_ready();
     });
 }

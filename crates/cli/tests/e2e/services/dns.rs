@@ -2,9 +2,10 @@
 
 use super::{checked, page, wait_health};
 use crate::{
+    agent::Agent,
     command::run,
-    job::service,
-    world::{HOST, eventually, world},
+    job::{Job, service},
+    world::{HOST, Shown, eventually, world},
 };
 use serde_json::json;
 use std::{
@@ -62,20 +63,112 @@ fn tasks_resolve_passing_instances_of_their_namespace() {
         }
 
         world.floe(&["namespace", "apply", "team"]).ok();
-        let script =
-            "for name in web web.default; do echo $name=$(getent hosts $name.service.floe | cut -d' ' -f1); done; exec sleep 10000";
-        let other = service("other", script).network("bridge").set(|j| j["Namespace"] = json!("team"));
-        let file = world.file("other.json", json!({ "Job": other.json() }).to_string());
-        world.floe(&["job", "run", file.to_str().unwrap()]).ok();
-        let caller = crate::api::id(&api.get("/v1/job/other/allocations?namespace=team")[0]);
-        assert_eq!(
-            api.wait_output(&caller, "t", "default="),
-            format!("web=\nweb.default={}\n", lookup(GATEWAY, "web.service.floe").unwrap())
-        );
-        world.floe(&["job", "stop", "-namespace", "team", "other"]).ok();
+        let address = lookup(GATEWAY, "web.service.floe").unwrap();
+        let script = "for name in web web.default; do echo $name=$(getent hosts $name.service.floe | cut -d' ' -f1); done";
+        let callers = ["bridge", "host"].map(|mode| {
+            let other = service(mode, "exec sleep 10000").network(mode).set(|j| j["Namespace"] = json!("team"));
+            let file = world.file("other.json", json!({ "Job": other.json() }).to_string());
+            world.floe(&["job", "run", file.to_str().unwrap()]).ok();
+            crate::api::id(&api.get(&format!("/v1/job/{mode}/allocations?namespace=team"))[0])
+        });
+        let resolve = |options: &str| {
+            for caller in &callers {
+                let script = format!("export RES_OPTIONS={options}; {script}");
+                let found = world.floe(&["alloc", "exec", "-namespace", "team", caller, "/bin/sh", "-c", &script]).ok();
+                assert_eq!(found, format!("web=\nweb.default={address}\n"));
+            }
+        };
+        resolve("");
+        assert!(agent.terminate().success());
+        agent.start();
+        resolve("use-vc");
+        for job in ["bridge", "host"] {
+            world.floe(&["job", "stop", "-namespace", "team", job]).ok();
+        }
 
         fs::remove_file(page(&agent, &alloc)).unwrap();
-        eventually("the name is withdrawn", || (lookup(GATEWAY, "web.service.floe") == Err(NXDOMAIN)).then_some(()));
+        eventually("the instance is withdrawn", || (lookup(GATEWAY, "web.service.consul") == Err(NXDOMAIN)).then_some(()));
+        assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(address));
+        assert_eq!(TcpStream::connect((address, 8080)).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
+    });
+}
+
+/// A DNS server on static port 53 that knows every name below `test`.
+fn dnsmasq(mode: &str, to: u16, answer: Ipv4Addr) -> Job {
+    let script = format!("exec dnsmasq --no-daemon --conf-file=/dev/null --no-resolv --port=$NOMAD_PORT_dns --address=/test/{answer}");
+    service(mode, &script).network(mode).static_port("dns", 53, to)
+}
+
+/// What glibc resolves names to in a new task: the first word of each answer, or `-`.
+fn resolved(agent: &Agent, job: &str, mode: &str, names: &str) -> String {
+    let script = format!("for name in {names}; do echo $(getent hosts $name || echo -) | cut -d' ' -f1; done; echo end; exec sleep 10000");
+    let alloc = agent.api().run_one(&service(job, &script).network(mode));
+    agent.api().wait_output(&alloc, "t", "end").trim_end_matches("end\n").split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_job_serves_port_53_beside_the_nodes_server() {
+    world(|world| {
+        let agent = world.agent("n1").set(|c| c["client"]["dns"] = json!({ "host_address": "127.0.0.153" })).start();
+        // As on NixOS: the bridge may reach nothing on the host but port 53.
+        let firewall =
+            "table ip host { chain input { type filter hook input priority 0; iifname e2e-n1 th dport != 53 ct state new drop; }; }";
+        run(world.program("nft", &[firewall])).ok();
+        let (own, of_job) = (Ipv4Addr::new(10, 0, 0, 1), Ipv4Addr::new(10, 9, 8, 7));
+        let both_respond = || {
+            let asked = || world.outside(|| exchange(&format!("{HOST}:53"), &query("a.test"), 1));
+            assert_eq!(outcome(&eventually("the job responds", asked)), Ok(of_job));
+            assert_eq!([GATEWAY, "127.0.0.153:53"].map(|server| lookup(server, "0a000001.addr.floe")), [Ok(own); 2]);
+        };
+        // Like systemd-resolved.
+        let stub = UdpSocket::bind("127.0.0.53:53").unwrap();
+        let mapped = dnsmasq("bridge", 5353, of_job);
+        agent.api().run_one(&mapped);
+        both_respond();
+        assert_eq!(resolved(&agent, "a", "bridge", "0a000001.addr.floe"), own.to_string());
+        stub.send_to(b"?", "127.0.0.53:53").unwrap();
+        stub.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        assert_eq!(stub.recv(&mut [0; 8]).unwrap(), 1);
+        drop(stub);
+        agent.api().stop(&mapped);
+
+        agent.api().run_one(&dnsmasq("host", 0, of_job));
+        both_respond();
+        let script = "getent hosts 0a000001.addr.floe; RES_OPTIONS=use-vc getent hosts 0a000001.addr.floe; echo end; exec sleep 10000";
+        let caller = agent.api().run_one(&service("b", script).network("bridge"));
+        assert_eq!(agent.api().wait_output(&caller, "t", "end").matches("10.0.0.1 ").count(), 2);
+        assert!(agent.terminate().success());
+        both_respond();
+        agent.start();
+        both_respond();
+        run(world.program("nft", &["flush ruleset"])).ok();
+        eventually("the rules are restored", || (lookup(GATEWAY, "0a000001.addr.floe") == Ok(own)).then_some(()));
+
+        // The standby would serve the host for another minute.
+        agent.api().stop_all_jobs();
+        assert!(agent.terminate().success());
+        agent.reconfigure(|c| c["client"]["dns"] = json!({ "enabled": false }));
+        agent.start();
+    });
+}
+
+#[test]
+fn plain_ports_aliases_and_reverse_names_resolve_and_task_names_are_no_domains() {
+    world(|world| {
+        let _shown = Shown::new(&world.file("resolv.conf", "nameserver 192.0.2.9\n"), "/etc/resolv.conf");
+        let agent = world.agent("n1").set(|c| c["client"]["dns"] = json!({ "upstreams": ["127.0.0.1:5353"] })).start();
+        let upstream = "exec dnsmasq --no-daemon --conf-file=/dev/null --no-resolv -p 5353 --local=/#/ \
+                        --host-record=pg.corp.test,10.1.2.3 --host-record=redis.t,10.6.6.6";
+        let alias = |name: &str, address: &str| json!({ "Name": name, "PortLabel": "5432", "Address": address });
+        let aliases = json!([alias("pg", "pg.corp.test"), alias("db", "pg.service.floe"), alias("loop", "loop.service.floe")]);
+        agent.api().run_one(&service("upstream", upstream).group(|g| g["Services"] = aliases));
+        let shop = agent.api().run_one(&checked("shop").group(|g| g["Networks"][0]["DynamicPorts"][0]["To"] = json!(0)));
+        let address = eventually("the name resolves", || lookup(GATEWAY, "shop.service.floe").ok());
+        assert_eq!(crate::traffic::wait_page(address, 80).trim(), shop);
+        eventually("the upstream responds", || lookup(GATEWAY, "redis.t").ok());
+        eventually("the aliases are registered", || (lookup(GATEWAY, "loop.service.floe") == Err(2)).then_some(()));
+        let names = format!("pg.service.consul db.service.floe redis {address}");
+        assert_eq!(resolved(&agent, "caller", "host", &names), format!("10.1.2.3 10.1.2.3 - {address}"));
     });
 }
 

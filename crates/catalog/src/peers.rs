@@ -1,0 +1,237 @@
+//! Which of the machines with service instances this node can reach, by its own evidence.
+//!
+//! Each machine is pinged. When replies stop, a TCP connection to one of its instances decides. A kernel responds to both, so a busy machine
+//! passes. Time is counted in rounds that were really made, so a busy observer accuses no machine either.
+//!
+//! | state | next | when |
+//! |---|---|---|
+//! | `Unproven` | `Responding` | A ping is answered. Until then silence proves nothing: a firewall may drop pings. |
+//! | `Responding` | `Suspect` | [`MISSED_PINGS`] in a row are not answered. |
+//! | `Suspect` | `Responding`, `Unproven`, `Unreachable` | A ping is answered; only TCP responds; nothing does. |
+//! | `Unreachable` | `Unproven` | An instance accepts a connection, or the machine responds at all while the catalog is current. |
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    time::Duration,
+};
+
+/// The time between rounds.
+pub const ROUND: Duration = Duration::from_millis(250);
+/// After how many rounds the outcome of a [`Probe::Dial`] is reported.
+pub const DIAL_ROUNDS: u64 = 2;
+/// The most machines that get a routine probe in one round. With more than twice as many, each is probed less often.
+pub const MAX_ROUTINE_PROBES: usize = 50;
+/// The rounds between two routine probes of a machine.
+const ROUTINE_ROUNDS: u64 = 2;
+const MISSED_PINGS: u8 = 2;
+
+/// What to send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Probe {
+    /// An echo request.
+    Ping(IpAddr),
+    /// A TCP connection to an instance there.
+    Dial(IpAddr),
+}
+
+/// How a [`Probe::Dial`] ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialed {
+    /// The instance listens.
+    Accepted,
+    /// The machine responded, but the port is closed.
+    Refused,
+    /// There was no response, or no route.
+    Silent,
+}
+
+/// What was observed since the last round.
+#[derive(Debug, Default)]
+pub struct Evidence {
+    /// The machines that answered a ping.
+    pub replies: BTreeSet<IpAddr>,
+    /// The connection attempts that ended.
+    pub dialed: BTreeMap<IpAddr, Dialed>,
+    /// Whether a server keeps the catalog current. If none does, a machine that has rebooted is listed with instances that it no longer runs.
+    pub is_catalog_current: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Unproven,
+    Responding {
+        missed: u8,
+    },
+    Suspect,
+    Unreachable {
+        has_replied: bool,
+    },
+}
+
+impl State {
+    fn after(self, has_reply: bool, dialed: Option<Dialed>, is_catalog_current: bool) -> Self {
+        match (self, dialed) {
+            (Self::Unreachable { has_replied }, None) => Self::Unreachable { has_replied: has_replied || has_reply },
+            (Self::Unreachable { has_replied }, Some(dialed)) => {
+                let is_back = dialed == Dialed::Accepted || (is_catalog_current && (has_replied || has_reply || dialed == Dialed::Refused));
+                if is_back { Self::Unproven } else { Self::Unreachable { has_replied: false } }
+            }
+            _ if has_reply => Self::Responding { missed: 0 },
+            (Self::Suspect, Some(Dialed::Silent)) => Self::Unreachable { has_replied: false },
+            (Self::Suspect, Some(_)) => Self::Unproven,
+            _ => self,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Peer {
+    state: State,
+    /// The round from which its next routine probe is due.
+    due: u64,
+}
+
+/// The state of all probed machines.
+#[derive(Debug, Default)]
+pub struct Peers {
+    round: u64,
+    peers: BTreeMap<IpAddr, Peer>,
+}
+
+impl Peers {
+    /// Takes in the evidence, and returns this round's probes. Machines that are not in `hosts` are dropped.
+    pub fn round(&mut self, hosts: impl IntoIterator<Item = IpAddr>, evidence: &Evidence) -> Vec<Probe> {
+        self.round += 1;
+        self.peers = hosts.into_iter().map(|host| (host, self.peers.get(&host).copied().unwrap_or_default())).collect();
+        let (mut urgent, mut routine) = (Vec::new(), Vec::new());
+        for (host, peer) in &mut self.peers {
+            peer.state = peer.state.after(evidence.replies.contains(host), evidence.dialed.get(host).copied(), evidence.is_catalog_current);
+            match peer.state {
+                State::Responding { missed: 1.. } | State::Suspect => urgent.push((*host, peer)),
+                _ if peer.due <= self.round => routine.push((*host, peer)),
+                _ => {}
+            }
+        }
+        routine.sort_by_key(|(_, peer)| peer.due);
+        let mut probes = Vec::new();
+        for (host, peer) in urgent.into_iter().chain(routine.into_iter().take(MAX_ROUTINE_PROBES)) {
+            peer.due = self.round + ROUTINE_ROUNDS;
+            probes.push(Probe::Ping(host));
+            match &mut peer.state {
+                State::Responding { missed: MISSED_PINGS } => {
+                    peer.state = State::Suspect;
+                    probes.push(Probe::Dial(host));
+                }
+                State::Responding { missed } => *missed += 1,
+                State::Unreachable { .. } => probes.push(Probe::Dial(host)),
+                State::Unproven | State::Suspect => {}
+            }
+        }
+        probes
+    }
+
+    /// The machines to avoid.
+    pub fn unreachable(&self) -> BTreeSet<IpAddr> {
+        self.peers.iter().filter(|(_, peer)| matches!(peer.state, State::Unreachable { .. })).map(|(host, _)| *host).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::{Dialed::*, *};
+    use std::net::Ipv4Addr;
+
+    const HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
+
+    /// One machine, and the probes on their way to it.
+    #[derive(Default)]
+    struct Wire {
+        peers: Peers,
+        has_reply: bool,
+        dials: BTreeMap<u64, Dialed>,
+        dial_count: usize,
+        is_catalog_current: bool,
+    }
+
+    impl Wire {
+        /// Makes rounds in which the machine behaves like this. Returns for how many of them it was avoided.
+        fn run(&mut self, rounds: usize, answers_pings: bool, dialed: Dialed) -> usize {
+            let mut avoided = 0;
+            for _ in 0..rounds {
+                let now = self.peers.round;
+                let evidence = Evidence {
+                    replies: self.has_reply.then_some(HOST).into_iter().collect(),
+                    dialed: self.dials.remove(&now).map(|outcome| (HOST, outcome)).into_iter().collect(),
+                    is_catalog_current: self.is_catalog_current,
+                };
+                let probes = self.peers.round([HOST], &evidence);
+                self.has_reply = answers_pings && probes.contains(&Probe::Ping(HOST));
+                if probes.contains(&Probe::Dial(HOST)) {
+                    self.dials.insert(now + DIAL_ROUNDS, dialed);
+                    self.dial_count += 1;
+                }
+                avoided += self.peers.unreachable().len();
+            }
+            avoided
+        }
+    }
+
+    #[test]
+    fn a_dead_machine_is_avoided_after_six_rounds_at_most() {
+        for (healthy_rounds, avoided) in [(9, 1), (10, 2)] {
+            let mut wire = Wire::default();
+            assert_eq!((wire.run(healthy_rounds, true, Accepted), wire.dial_count), (0, 0));
+            assert_eq!(wire.run(6, false, Silent), avoided);
+        }
+    }
+
+    #[test]
+    fn lost_or_filtered_pings_drop_no_machine() {
+        let mut wire = Wire::default();
+        assert_eq!((wire.run(100, false, Silent), wire.dial_count), (0, 0), "it never answered");
+        for _ in 0..10 {
+            assert_eq!(wire.run(2, true, Silent) + wire.run(3, false, Silent), 0);
+        }
+        for outcome in [Accepted, Refused] {
+            wire.run(10, true, outcome);
+            wire.dial_count = 0;
+            assert_eq!((wire.run(100, false, outcome), wire.dial_count), (0, 1));
+        }
+    }
+
+    #[test]
+    fn without_servers_a_machine_is_used_again_only_when_its_instance_listens() {
+        for (is_catalog_current, answers_pings, dialed, is_back) in [
+            (false, true, Refused, false),
+            (false, false, Accepted, true),
+            (true, false, Refused, true),
+            (true, true, Silent, true),
+            (true, false, Silent, false),
+        ] {
+            let mut wire = Wire { is_catalog_current, ..Wire::default() };
+            wire.run(4, true, Accepted);
+            assert!(wire.run(10, false, Silent) > 0);
+            wire.run(6, answers_pings, dialed);
+            assert_eq!(
+                wire.run(20, answers_pings, dialed),
+                if is_back { 0 } else { 20 },
+                "{is_catalog_current} {answers_pings} {dialed:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn many_machines_take_turns() {
+        let (mut peers, mut pinged) = (Peers::default(), Vec::new());
+        let hosts: Vec<IpAddr> = (0..).take(MAX_ROUTINE_PROBES * 4).map(|n| Ipv4Addr::from_bits(n).into()).collect();
+        for _ in 0..4 {
+            let probes = peers.round(hosts.clone(), &Evidence::default());
+            assert_eq!(probes.len(), MAX_ROUTINE_PROBES);
+            pinged.extend(probes);
+        }
+        assert_eq!(pinged, hosts.into_iter().map(Probe::Ping).collect::<Vec<_>>());
+    }
+}
