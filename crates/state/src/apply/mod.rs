@@ -158,6 +158,7 @@ impl Writer<'_> {
             self.reassign_volumes();
         }
         self.state.keep_trusting_nodes(present, self.now);
+        self.upgrade_services(present);
         Ok(Outcome::Done)
     }
 }
