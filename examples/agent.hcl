@@ -361,6 +361,11 @@ client {
   #   email          = ""
   #   acme_directory = "" # Let's Encrypt
   #   acme_ca_file   = ""
+  #   renew_interval = "10m"
+  #   reserve_ports  = true # false if Caddy runs as a job
+  #
+  #   trusted_proxies = []
+  #   dns_provider    = { name = "hetzner", api_token = "{file./run/secrets/dns-token}" } # for wildcard names
   # }
 
   # Container images: docs/guide/images.md.

@@ -1,23 +1,31 @@
 //! Caddy's JSON configuration on an ingress node.
 //!
-//! It names host names and certificates, but no instance: Caddy looks those up by SRV records. So an update of a service reloads nothing.
+//! It names routes and certificates, but no instance: Caddy looks those up by SRV records. So an update of a service reloads nothing.
 
-use crate::name;
-use floe_model::service::ingress::is_hostname;
+mod route;
+mod tls;
+
+pub use tls::{Certificates, can_order};
+
+use crate::ingress::Routes;
+use floe_model::{Nanos, service::ingress::is_wildcard};
 use serde_json::{Value, json};
 use std::{
-    collections::BTreeMap,
-    net::{Ipv4Addr, SocketAddr},
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
 };
 
 /// The admin socket, relative to Caddy's working directory, and the `Host` that it accepts.
 pub const ADMIN_SOCKET: &str = "admin.sock";
 /// See [`ADMIN_SOCKET`].
 pub const ADMIN_HOST: &str = "floe";
+/// The oldest supported Caddy. Earlier ones do not retry a request with a body after a failed connection.
+pub const OLDEST_SUPPORTED: &str = "2.11.2";
+/// A Caddyfile that only [`OLDEST_SUPPORTED`] and later can convert. The admin API does not tell the version.
+pub const VERSION_PROBE: &str = "{\n\ttls_resolvers 127.0.0.1\n}\n";
 /// Marks a forwarded challenge, so that two nodes that disagree about the issuer do not loop.
 const FORWARDED: &str = "X-Floe-Challenge";
-/// No public CA issues for these, so Caddy's own does.
-const PRIVATE_SUFFIXES: [&str; 4] = [".localhost", ".local", ".internal", ".home.arpa"];
 
 /// What the operator sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,36 +40,55 @@ pub struct Settings {
     pub email: String,
     /// A PEM file with the CA of a private ACME server, as Caddy sees it, or empty.
     pub acme_ca_file: String,
+    /// How often Caddy looks for certificates that are due.
+    pub renew_interval: Option<Nanos>,
+    /// The `name` and the settings of Caddy's module for DNS challenges, or empty.
+    pub dns_provider: BTreeMap<String, String>,
+    /// The addresses and ranges whose `X-Forwarded-*` headers are believed.
+    pub trusted_proxies: Vec<String>,
 }
 
-/// Everything that the configuration depends on.
+/// What the running Caddy can do. It refuses a whole configuration for one field that it does not know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Features {
+    /// It is [`OLDEST_SUPPORTED`] or later.
+    pub is_supported: bool,
+    /// It has the module of [`Settings::dns_provider`].
+    pub has_dns_provider: bool,
+}
+
+/// Everything that the configuration depends on, except certificates.
 #[derive(Debug)]
 pub struct Inputs<'a> {
     /// The operator's part.
     pub settings: &'a Settings,
+    /// Caddy's part.
+    pub features: Features,
     /// The node's DNS server.
     pub resolver: SocketAddr,
     /// Caddy's storage, relative to its working directory.
     pub storage: &'a str,
-    /// Host names and the addresses of their services.
-    pub hosts: BTreeMap<&'a str, Ipv4Addr>,
-    /// The cluster's certificate chains and keys.
-    pub certificates: Vec<(&'a str, &'a str)>,
-    /// The host names for which this node orders and renews certificates.
-    pub to_order: Vec<&'a str>,
+    /// The jobs' part.
+    pub routes: &'a Routes,
     /// The HTTP port of the node that orders certificates, if that is another one.
     pub issuer: Option<&'a str>,
 }
 
+impl Inputs<'_> {
+    fn trusts_proxies(&self) -> bool {
+        self.features.is_supported && !self.settings.trusted_proxies.is_empty()
+    }
+}
+
 /// The whole configuration.
-pub fn config(inputs: &Inputs<'_>) -> Value {
-    let Settings { http_port, https_port, .. } = inputs.settings;
-    // Caddy expands placeholders in host names.
-    let hosts: Vec<_> = inputs.hosts.iter().filter(|(host, _)| is_hostname(host)).collect();
-    let not_found = json!({ "handle": [{ "handler": "static_response", "status_code": 404, "body": "no service has this host name\n" }] });
-    let proxied = hosts.iter().map(|(host, address)| proxy(host, **address, inputs.resolver));
-    let names: Vec<&str> = hosts.iter().map(|(host, _)| **host).collect();
-    let plain = inputs.issuer.map(forward_challenges).into_iter().chain((!names.is_empty()).then(|| redirect(&names, *https_port)));
+pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
+    let Settings { http_port, https_port, trusted_proxies, .. } = inputs.settings;
+    let not_found = json!({ "handle": [route::respond(404, "no service has this host name and path\n")] });
+    let mut routes: Vec<_> = inputs.routes.iter().collect();
+    routes.sort_by_key(|((host, path), _)| (is_wildcard(host), Reverse(path.len())));
+    let proxied = routes.into_iter().map(|(key, route)| route::of(key, route, inputs));
+    let names: BTreeSet<&str> = inputs.routes.keys().map(|(host, _)| host.as_str()).collect();
+    let plain = inputs.issuer.map(forward_challenges).into_iter().chain((!names.is_empty()).then(|| to_https(&names, *https_port)));
     let server = |port: &u16, routes: Vec<Value>| {
         json!({
             "listen": [format!(":{port}")],
@@ -72,7 +99,12 @@ pub fn config(inputs: &Inputs<'_>) -> Value {
         })
     };
     let mut https = server(https_port, proxied.chain([not_found.clone()]).collect());
-    https.as_object_mut().and_then(|fields| fields.insert("tls_connection_policies".to_owned(), json!([{}])));
+    set(&mut https, "tls_connection_policies", json!([{}]));
+    if inputs.trusts_proxies() {
+        set(&mut https, "trusted_proxies", json!({ "source": "static", "ranges": trusted_proxies }));
+        // Otherwise Caddy takes the first address in `X-Forwarded-For`, which the client chooses.
+        set(&mut https, "trusted_proxies_strict", json!(1));
+    }
     let http = server(http_port, plain.chain([not_found]).collect());
     json!({
         "admin": { "listen": format!("unix/{ADMIN_SOCKET}"), "origins": [ADMIN_HOST] },
@@ -81,23 +113,16 @@ pub fn config(inputs: &Inputs<'_>) -> Value {
         "storage": { "module": "file_system", "root": inputs.storage },
         "apps": {
             "http": { "http_port": http_port, "https_port": https_port, "servers": { "http": http, "https": https } },
-            "tls": tls(inputs),
+            "tls": tls::app(inputs, certificates),
             "pki": { "certificate_authorities": { "local": { "install_trust": false } } },
         },
     })
 }
 
-fn proxy(host: &str, service: Ipv4Addr, resolver: SocketAddr) -> Value {
-    let (name, resolver) = (format!("{}.ingress.floe.", name::hex(service.into())), json!({ "addresses": [resolver.to_string()] }));
-    json!({
-        "match": [{ "host": [host] }],
-        "handle": [{
-            "handler": "reverse_proxy",
-            "dynamic_upstreams": { "source": "srv", "name": name, "refresh": "100ms", "resolver": resolver },
-            "transport": { "protocol": "http", "resolver": resolver, "dial_timeout": "2s" },
-            "load_balancing": { "try_duration": "5s", "try_interval": "50ms" },
-        }],
-    })
+fn set(object: &mut Value, field: &str, value: Value) {
+    if let Some(fields) = object.as_object_mut() {
+        fields.insert(field.to_owned(), value);
+    }
 }
 
 fn forward_challenges(issuer: &str) -> Value {
@@ -107,23 +132,7 @@ fn forward_challenges(issuer: &str) -> Value {
     })
 }
 
-fn redirect(hosts: &[&str], https_port: u16) -> Value {
+fn to_https(hosts: &BTreeSet<&str>, https_port: u16) -> Value {
     let port = if https_port == 443 { String::new() } else { format!(":{https_port}") };
-    let location = format!("https://{{http.request.host}}{port}{{http.request.uri}}");
-    json!({ "match": [{ "host": hosts }], "handle": [{ "handler": "static_response", "status_code": 308, "headers": { "Location": [location] } }] })
-}
-
-fn tls(inputs: &Inputs<'_>) -> Value {
-    let Settings { http_port, acme_directory, email, acme_ca_file, .. } = inputs.settings;
-    let to_order: Vec<&str> = inputs.to_order.iter().copied().filter(|host| is_hostname(host)).collect();
-    let private: Vec<_> = to_order.iter().filter(|host| PRIVATE_SUFFIXES.iter().any(|suffix| host.ends_with(suffix))).collect();
-    let roots: Vec<_> = Some(acme_ca_file).filter(|file| !file.is_empty()).into_iter().collect();
-    // Only an HTTP challenge can be forwarded from another node.
-    let challenges = json!({ "http": { "alternate_port": http_port }, "tls-alpn": { "disabled": true } });
-    let acme =
-        json!({ "module": "acme", "ca": acme_directory, "email": email, "trusted_roots_pem_files": roots, "challenges": challenges });
-    let internal = (!private.is_empty()).then(|| json!({ "subjects": private, "issuers": [{ "module": "internal" }] }));
-    let policies: Vec<_> = internal.into_iter().chain([json!({ "issuers": [acme] })]).collect();
-    let loaded: Vec<_> = inputs.certificates.iter().map(|(chain, key)| json!({ "certificate": chain, "key": key })).collect();
-    json!({ "certificates": { "automate": to_order, "load_pem": loaded }, "automation": { "policies": policies } })
+    json!({ "match": [{ "host": hosts }], "handle": [route::moved(308, &format!("https://{{http.request.host}}{port}{{http.request.uri}}"))] })
 }

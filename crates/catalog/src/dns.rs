@@ -143,10 +143,10 @@ fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: 
             }
             !usable.is_empty()
         }
-        Lookup::Ingress(address) => {
-            let exposed = catalog.behind(address).filter(|one| !one.hostnames.is_empty()).collect();
+        Lookup::Ingress(route) => {
+            let exposed = catalog.behind_route(&route);
             let usable = select(exposed, zone, &ServiceName::default(), request.seed);
-            let targets = usable.iter().filter_map(|one| one.routing.as_ref().map(|to| (to.address.as_str(), to.port, one.weight)));
+            let targets = crate::ingress::targets(&usable);
             add_records(response, question, zone, targets);
             !usable.is_empty()
         }

@@ -5,6 +5,7 @@
 //! | `table` | [`Catalog`], which the servers' feed updates one instance at a time |
 //! | `address` | the choice of a service's address |
 //! | [`caddy`] | the configuration of an ingress node's proxy |
+//! | [`ingress`] | its routes, and the instances behind each |
 //! | `name` | what a DNS name asks for |
 //! | [`dns`] | from a query packet to a response packet, or to the decision to forward it |
 #![forbid(unsafe_code)]
@@ -12,6 +13,7 @@
 mod address;
 pub mod caddy;
 pub mod dns;
+pub mod ingress;
 mod name;
 mod table;
 #[cfg(test)]

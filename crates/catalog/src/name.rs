@@ -32,8 +32,8 @@ pub(crate) enum Lookup<'a> {
     Service(ServiceName<'a>),
     /// The target of an SRV record.
     Address(IpAddr),
-    /// The instances to which ingress sends requests, by their service address.
-    Ingress(Ipv4Addr),
+    /// The instances to which ingress sends the requests of a route.
+    Ingress(Vec<&'a str>),
     /// A name that has only subdomains.
     Parent,
     Unknown,
@@ -46,7 +46,7 @@ pub(crate) fn parse<'a>(labels: &[&'a str]) -> Option<(Zone, Lookup<'a>)> {
     let lookup = match (zone, labels) {
         (_, [] | ["service" | "addr"]) => Some(Lookup::Parent),
         (_, [hex, "addr"]) => address(hex).map(Lookup::Address),
-        (Zone::Floe, [hex, "ingress"]) => u32::from_str_radix(hex, 16).ok().map(|bits| Lookup::Ingress(Ipv4Addr::from_bits(bits))),
+        (Zone::Floe, [route @ .., "ingress"]) => Some(Lookup::Ingress(route.to_vec())),
         (Zone::Floe, [service @ .., "service"]) => in_floe(service).map(Lookup::Service),
         (Zone::Floe, _) => None,
         (Zone::Consul, _) => in_consul(labels).map(Lookup::Service),

@@ -5,7 +5,7 @@ use floe_model::{
     Namespace, ServiceRegistration,
     service::feed::{CatalogFrame, CatalogVersion, Instance, InstanceKey},
 };
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
@@ -30,7 +30,7 @@ pub struct Catalog {
     range: Option<AddressRange>,
     services: OrdMap<ServiceKey, Arc<Service>>,
     by_address: OrdMap<Ipv4Addr, ServiceKey>,
-    with_hostnames: OrdSet<ServiceKey>,
+    pub(crate) hosts: crate::ingress::HostIndex,
     for_consul: Arc<BTreeMap<String, ServiceRegistration>>,
     version: Option<CatalogVersion>,
 }
@@ -95,13 +95,6 @@ impl Catalog {
         self.by_address.get(&address).and_then(|key| self.services.get(key)).into_iter().flat_map(|service| service.instances.values())
     }
 
-    /// Each host name, with the address of its service.
-    pub fn hostnames(&self) -> BTreeMap<&str, Ipv4Addr> {
-        let services = self.with_hostnames.iter().filter_map(|key| self.services.get(key));
-        let instances = services.flat_map(|service| service.instances.values().filter_map(|one| Some((one, service.address?))));
-        instances.flat_map(|(one, address)| one.hostnames.iter().map(move |host| (host.as_str(), address))).collect()
-    }
-
     /// The namespace with this service that a DNS label names. The one in lower case wins over others that differ only in case.
     pub(crate) fn namespace_named(&self, name: &str, label: &str) -> Option<&Namespace> {
         let from: ServiceKey = (name.to_owned(), Namespace::default());
@@ -152,11 +145,7 @@ impl Catalog {
     fn settle(&mut self, key: ServiceKey) -> Option<Ipv4Addr> {
         let instances = &self.services.get(&key)?.instances;
         let is_empty = instances.is_empty();
-        if instances.values().any(|instance| !instance.hostnames.is_empty()) {
-            self.with_hostnames.insert(key.clone());
-        } else {
-            self.with_hostnames.remove(&key);
-        }
+        self.hosts.update(&key, instances.values());
         if is_empty {
             let address = self.services.remove(&key)?.address?;
             self.by_address.remove(&address);

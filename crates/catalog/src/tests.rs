@@ -173,7 +173,6 @@ fn floe_names_give_the_service_address_and_other_lookups_the_instances() {
     // Running tasks remember addresses across upgrades, so this one must never change.
     assert_eq!(update(&mut catalog, vec![exposed, routed("shop", "10.0.0.2")], &[]), ["240.5.118.116"]);
     update(&mut catalog, vec![routed("six", "fd00::1"), instance("default", "outside", "10.9.9.9", Passing)], &[]);
-    assert_eq!(format!("{:?}", catalog.hostnames()), r#"{"shop.test": 240.5.118.116}"#);
     for (name, kind, expected) in [
         ("shop.service.floe", A, "240.5.118.116"),
         ("shop.service.floe", AAAA, ""),

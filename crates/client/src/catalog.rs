@@ -87,6 +87,8 @@ impl Follower {
 
     async fn follow(&mut self) -> Result<(), LinkError> {
         let (node_id, known, index) = (self.shared.node().id.clone(), self.catalog.borrow().version(), self.applied.borrow().index);
+        // The journal of an older agent lacks the `ingress` blocks, so an ingress node starts with a whole catalog.
+        let known = known.filter(|_| index > 0 || self.shared.config.ingress.is_none());
         let request = WatchCatalog { node_id: node_id.clone(), index, known };
         let mut stream = self.shared.link.subscribe("watch the service catalog", rpc::CATALOG, &request).await?;
         let mut update = Vec::new();

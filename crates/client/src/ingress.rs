@@ -1,35 +1,37 @@
 //! Configures the Caddy of an ingress node, and shares its certificates.
 //!
 //! One node, the issuer, has its Caddy order certificates and stores them in the cluster. The others forward ACME challenges to it and load
-//! what it stored. Caddy keeps its last configuration, so it serves while the agent is stopped.
+//! what it stored. Caddy keeps its last configuration, so it serves and renews while the agent is stopped.
 
 mod certificates;
+mod loader;
 mod proxy;
 
 use crate::{clock, link::ANSWER_TIMEOUT, runner::Shared};
 use certificates::Certificates;
 use floe_api::rpc::{INGRESS, IngressState, SyncIngress};
-use floe_catalog::caddy;
+use floe_catalog::{
+    caddy::{self, Features},
+    ingress::RouteTable,
+};
 use floe_model::{
     Node,
-    service::ingress::{INGRESS_PORT, INGRESS_PROBLEM, INGRESS_WAITING},
+    service::{
+        ingress::{INGRESS_EXPIRING, INGRESS_PORT, INGRESS_PROBLEM, INGRESS_WAITING, INGRESS_WARNING},
+        routes::SERVES_ROUTES,
+    },
 };
+use loader::Loader;
 use proxy::Proxy;
-use std::{
-    collections::BTreeMap,
-    net::{Ipv4Addr, SocketAddr},
-    path::PathBuf,
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// How often certificates and Caddy are checked, and how often while something is missing.
+/// How often certificates and Caddy are checked, and how often while something is missing or about to expire.
 const PERIOD: Duration = Duration::from_secs(5);
 const BUSY_PERIOD: Duration = Duration::from_millis(500);
-/// How long a host name stays after its last instance, so that requests wait through a restart and Caddy is not reloaded.
-const LINGER: Duration = Duration::from_secs(300);
-/// How many host names the node attribute lists.
+/// How long a starting agent may wait for a server before that is a problem. A problem makes another node the issuer.
+const START_GRACE: Duration = Duration::from_secs(10);
+/// How many host names a node attribute lists.
 const MAX_NAMED_HOSTS: usize = 5;
 
 /// `client.ingress`.
@@ -37,15 +39,22 @@ const MAX_NAMED_HOSTS: usize = 5;
 pub struct IngressSettings {
     /// Caddy's working directory, with its admin socket and its storage.
     pub directory: PathBuf,
+    /// Whether jobs are kept off Caddy's ports. Not if Caddy is itself a job.
+    pub reserves_ports: bool,
     /// Ports and ACME.
     pub proxy: caddy::Settings,
 }
 
 impl IngressSettings {
-    /// Marks the node as an ingress node that cannot be the issuer yet.
+    /// Marks the node as an ingress node.
     pub(crate) fn write_into(&self, node: &mut Node) {
-        node.attributes.insert(INGRESS_PORT.to_owned(), self.proxy.http_port.to_string());
-        node.attributes.insert(INGRESS_PROBLEM.to_owned(), "Caddy is not configured yet".to_owned());
+        let caddy::Settings { http_port, https_port, .. } = &self.proxy;
+        node.attributes.insert(INGRESS_PORT.to_owned(), http_port.to_string());
+        node.attributes.insert(SERVES_ROUTES.to_owned(), "1".to_owned());
+        if self.reserves_ports {
+            let ports = &mut node.reserved_resources.networks.reserved_host_ports;
+            *ports = format!("{http_port},{https_port}{}{ports}", if ports.trim().is_empty() { "" } else { "," });
+        }
     }
 }
 
@@ -53,62 +62,90 @@ struct Ingress {
     shared: Arc<Shared>,
     settings: IngressSettings,
     proxy: Proxy,
-    /// Each host name's service address, and since when it has had no instance.
-    hosts: BTreeMap<String, (Ipv4Addr, Option<Instant>)>,
+    loader: Loader,
+    routes: RouteTable,
     certificates: Certificates,
     /// The last response of a server, without its certificates.
     cluster: Option<IngressState>,
+    /// Whether a server has sent all certificates at least once.
+    has_certificates: bool,
+    started: Instant,
 }
 
 /// Runs until it is dropped.
 pub(crate) async fn run(shared: Arc<Shared>, settings: IngressSettings) {
-    let (mut catalog, proxy) = (shared.catalog.clone(), Proxy::new(&settings));
-    let certificates = Certificates::new(settings.proxy.acme_directory.clone());
-    let mut ingress = Ingress { shared, settings, proxy, hosts: BTreeMap::new(), certificates, cluster: None };
+    let mut catalog = shared.catalog.clone();
+    let mut ingress = Ingress {
+        proxy: Proxy::new(&settings),
+        loader: Loader::default(),
+        routes: RouteTable::default(),
+        certificates: Certificates::new(settings.proxy.acme_directory.clone()),
+        cluster: None,
+        has_certificates: false,
+        started: Instant::now(),
+        shared,
+        settings,
+    };
     loop {
-        ingress.follow_hosts();
-        let is_settled = ingress.step().await;
+        let has_catalog = catalog.borrow().version().is_some();
+        ingress.follow_routes();
+        let is_settled = ingress.step(has_catalog).await;
         let next = Instant::now() + if is_settled { PERIOD } else { BUSY_PERIOD };
-        while matches!(tokio::time::timeout_at(next, catalog.changed()).await, Ok(Ok(()))) && !ingress.follow_hosts() {}
+        while matches!(tokio::time::timeout_at(next, catalog.changed()).await, Ok(Ok(()))) && !ingress.follow_routes() {}
     }
 }
 
+/// The first few items, and how many more there are.
+fn summary(items: &[String]) -> Option<String> {
+    let more = items.len().checked_sub(MAX_NAMED_HOSTS).filter(|more| *more > 0).map(|more| format!("{more} more"));
+    (!items.is_empty()).then(|| items.iter().take(MAX_NAMED_HOSTS).cloned().chain(more).collect::<Vec<_>>().join("; "))
+}
+
 impl Ingress {
-    /// Returns whether a host name appeared or moved.
-    fn follow_hosts(&mut self) -> bool {
+    /// Returns whether a route changed.
+    fn follow_routes(&mut self) -> bool {
         let catalog = self.shared.catalog.borrow().clone();
-        let present = catalog.hostnames();
-        self.hosts
-            .retain(|host, (_, gone)| present.contains_key(host.as_str()) || gone.get_or_insert_with(Instant::now).elapsed() < LINGER);
-        let mut has_changed = false;
-        for (host, address) in present {
-            has_changed |= self.hosts.insert(host.to_owned(), (address, None)).is_none_or(|(before, _)| before != address);
-        }
-        has_changed
+        self.routes.update(catalog.routes(), self.started.elapsed())
     }
 
     /// Returns whether nothing is missing.
-    async fn step(&mut self) -> bool {
-        let hosts: Vec<String> = self.hosts.keys().cloned().collect();
-        // A node may have stopped being the issuer just after its order.
+    async fn step(&mut self, has_catalog: bool) -> bool {
+        let hosts = self.routes.hosts();
         self.certificates.set_own(self.proxy.stored_certificates(hosts.clone()).await);
         let synced = self.sync(&hosts).await;
-        let has_changed = synced.as_ref().is_ok_and(|has_changed| *has_changed);
+        self.has_certificates |= has_catalog && synced == Ok(false);
         if let Err(error) = &synced {
             tracing::debug!(error, "failed to fetch ingress certificates");
         }
         // An agent that has not reached a server lacks certificates, and must not replace the configuration that Caddy has.
-        if has_changed || self.cluster.is_none() || self.shared.catalog.borrow().version().is_none() {
+        if !self.has_certificates || synced == Ok(true) {
+            if let Some(error) = synced.as_ref().err().filter(|_| self.started.elapsed() > START_GRACE) {
+                self.report(INGRESS_PROBLEM, Some(format!("Caddy keeps its last configuration: {error}")));
+            }
             return false;
         }
-        let problem = self.configure(&hosts).await.err();
-        let missing: Vec<_> = hosts.iter().filter_map(|host| self.certificates.lack(host)).collect();
-        let why = self.cluster.iter().map(|cluster| cluster.problem.clone()).filter(|why| !why.is_empty());
-        let waiting = missing.iter().take(MAX_NAMED_HOSTS).cloned().chain(why).collect::<Vec<_>>().join("; ");
-        let is_settled = problem.is_none() && waiting.is_empty() && self.cluster.as_ref().is_some_and(|cluster| !cluster.issuer.is_empty());
-        self.report(INGRESS_PROBLEM, problem);
-        self.report(INGRESS_WAITING, Some(waiting).filter(|text| !text.is_empty()));
+        let outcome = self.configure(&hosts).await;
+        let is_settled = self.report_certificates(&hosts, outcome.as_ref().ok().copied());
+        let has_issuer = self.cluster.as_ref().is_some_and(|cluster| !cluster.issuer.is_empty());
+        let is_settled = is_settled && has_issuer && outcome.is_ok() && !self.loader.is_waiting();
+        self.report(INGRESS_PROBLEM, outcome.err());
         is_settled
+    }
+
+    /// Returns whether no certificate is missing or about to expire.
+    fn report_certificates(&self, hosts: &[String], features: Option<Features>) -> bool {
+        let now = clock::now();
+        let describe = |host: &String| {
+            let lack = self.certificates.lack(host)?;
+            let can_order = features.is_none_or(|features| caddy::can_order(host, features));
+            Some(if can_order { lack } else { format!("{lack} (a wildcard needs a stored certificate or client.ingress.dns_provider)") })
+        };
+        let why = self.cluster.iter().map(|cluster| cluster.problem.clone()).filter(|why| !why.is_empty());
+        let missing: Vec<_> = why.chain(hosts.iter().filter_map(describe)).collect();
+        let expiring: Vec<_> = hosts.iter().filter_map(|host| self.certificates.overdue(host, now)).collect();
+        self.report(INGRESS_WAITING, summary(&missing));
+        self.report(INGRESS_EXPIRING, summary(&expiring));
+        missing.is_empty() && !hosts.iter().any(|host| self.certificates.is_urgent(host, now))
     }
 
     fn is_issuer(&self) -> bool {
@@ -128,31 +165,34 @@ impl Ingress {
         Ok(has_changed)
     }
 
-    async fn configure(&self, hosts: &[String]) -> Result<(), String> {
-        if let Some(problem) = &self.shared.service_problem {
-            return Err(problem.clone());
-        }
+    async fn configure(&mut self, hosts: &[String]) -> Result<Features, String> {
         let resolver = self.shared.dns.address.ok_or("ingress needs the node's DNS server, which is not running")?;
-        let (is_issuer, now) = (self.is_issuer(), clock::now());
+        let (features, warnings) = self.loader.features(&self.proxy, &self.settings.proxy).await?;
+        self.report(INGRESS_WARNING, summary(&warnings));
+        let is_issuer = self.is_issuer();
         let issuer =
             self.cluster.as_ref().map(|cluster| cluster.issuer_address.as_str()).filter(|address| !is_issuer && !address.is_empty());
-        let config = caddy::config(&caddy::Inputs {
+        let inputs = caddy::Inputs {
             settings: &self.settings.proxy,
+            features,
             resolver: SocketAddr::new(resolver.into(), crate::dns::PORT),
             storage: self.proxy.storage(),
-            hosts: self.hosts.iter().map(|(host, (address, _))| (host.as_str(), *address)).collect(),
-            certificates: self.certificates.usable(),
-            to_order: hosts.iter().map(String::as_str).filter(|host| is_issuer && self.certificates.is_to_be_ordered(host, now)).collect(),
+            routes: self.routes.routes(),
             issuer,
-        });
-        self.proxy.load(config).await
+        };
+        let plan = self.certificates.plan(hosts, |host| is_issuer && caddy::can_order(host, features), clock::now());
+        self.loader.load(&self.proxy, inputs, plan).await.map(|()| features)
     }
 
     fn report(&self, attribute: &str, text: Option<String>) {
         if self.shared.node().attributes.get(attribute) == text.as_ref() {
             return;
         }
-        text.iter().for_each(|text| tracing::info!("{attribute}: {text}"));
+        match &text {
+            Some(text) if [INGRESS_EXPIRING, INGRESS_WARNING].contains(&attribute) => tracing::warn!("{attribute}: {text}"),
+            Some(text) => tracing::info!("{attribute}: {text}"),
+            None => {}
+        }
         self.shared.node.send_modify(|node| {
             let attributes = &mut Arc::make_mut(node).attributes;
             attributes.remove(attribute);

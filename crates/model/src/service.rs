@@ -6,6 +6,7 @@ mod health;
 pub mod ingress;
 mod interpolation;
 pub mod needs;
+pub mod routes;
 mod routing;
 
 pub use health::{CheckState, CheckStates, CheckStatus};
@@ -42,6 +43,8 @@ wire! {
         /// The names under which ingress nodes serve it by HTTPS.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         "Hostnames" hostnames: Vec<String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        "Ingress" ingress: Option<Box<routes::Ingress>>,
     }
 
     /// Weights of a service's instances in DNS.
@@ -120,6 +123,8 @@ wire! {
         "Routing" routing: Option<Box<Routing>>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         "Hostnames" hostnames: Vec<String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        "Exposure" exposure: Option<Box<routes::Exposure>>,
         /// How upstreams reach a `connect` service.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         "Connect" connect: Option<Box<feed::ConnectNode>>,

@@ -18,7 +18,8 @@ pub fn inspect(host: &str, chain: &str, key: &str) -> Result<Validity, String> {
     let first = chain.first().ok_or("the certificate is not PEM")?.clone();
     let (_, parsed) = x509_parser::parse_x509_certificate(&first).map_err(|_| "the certificate is not X.509")?;
     CertifiedKey::from_der(chain, key, &tls::provider()).map_err(|error| format!("the key does not fit the certificate: {error}"))?;
-    let name = ServerName::try_from(host).map_err(|error| error.to_string())?;
+    // Only a wildcard covers a label that no host name can have.
+    let name = ServerName::try_from(host.replace('*', "_any")).map_err(|error| error.to_string())?;
     let covers = ParsedCertificate::try_from(&first).and_then(|certificate| rustls::client::verify_server_name(&certificate, &name));
     covers.map_err(|_| "the certificate is for other names")?;
     Ok(validity(&parsed))
@@ -40,7 +41,10 @@ mod tests {
     fn only_a_matching_pair_for_the_host_is_accepted() {
         let ([chain, key], [_, other_key]) = (self_signed("*.a.test"), self_signed("b.test"));
         assert!(inspect("x.a.test", &chain, &key).is_ok_and(|validity| validity.not_before < validity.not_after));
+        let [exact_chain, exact_key] = self_signed("x.a.test");
+        assert!(inspect("*.a.test", &chain, &key).is_ok());
         for (host, chain, key, why) in [
+            ("*.a.test", &exact_chain, &exact_key, "other names"),
             ("b.test", &chain, &key, "other names"),
             ("x.a.test", &chain, &other_key, "does not fit"),
             ("x.a.test", &key, &key, "not PEM"),

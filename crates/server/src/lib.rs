@@ -28,6 +28,7 @@ mod backup;
 mod csi;
 pub mod http;
 pub mod https;
+mod job_ingress;
 mod job_network;
 mod job_scope;
 mod keyring;

@@ -105,6 +105,9 @@ pub enum RolloutRefusal {
     /// The host name, and the job and namespace that have it.
     #[error("host name {0:?} belongs to another service, in job {1:?} of namespace {2:?}; remove it there first, or stop that job")]
     HostnameTaken(String, floe_model::JobId, floe_model::Namespace),
+    /// Another conflict over a host name or one of its paths.
+    #[error("{0}")]
+    Route(String),
 }
 
 impl State {

@@ -61,7 +61,9 @@ impl State {
 /// Roughly the encoded size of an instance.
 fn size(row: &ServiceRegistration) -> usize {
     let maps = row.meta.iter().chain(&row.tagged_addresses).flat_map(|(key, value)| [key, value]);
-    256 + row.tags.iter().chain(&row.hostnames).chain(maps).chain([&row.id, &row.address]).map(|text| text.len() + 2).sum::<usize>()
+    let exposure = row.exposure.as_ref().and_then(|exposure| rmp_serde::to_vec(exposure).ok()).map_or(0, |bytes| bytes.len());
+    256 + exposure
+        + row.tags.iter().chain(&row.hostnames).chain(maps).chain([&row.id, &row.address]).map(|text| text.len() + 2).sum::<usize>()
 }
 
 #[cfg(test)]

@@ -261,6 +261,10 @@ wire! {
         "email" email: String,
         "acme_directory" acme_directory: String,
         "acme_ca_file" acme_ca_file: String,
+        "renew_interval" renew_interval: Option<Nanos>,
+        "dns_provider" dns_provider: BTreeMap<String, String>,
+        "trusted_proxies" trusted_proxies: Vec<String>,
+        "reserve_ports" reserve_ports: Option<bool>,
     }
 
     /// The node's DNS server.

@@ -1,8 +1,9 @@
 //! `client.ingress`.
 
 use super::file::{ClientBlock, IngressBlock};
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use floe_client::{IngressSettings, ProxySettings};
+use floe_model::{Nanos, service::routes::is_address_range};
 use std::path::Path;
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
@@ -12,7 +13,18 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
     if client.ingress == IngressBlock::default() {
         return Ok(None);
     }
-    let IngressBlock { directory, http_port, https_port, email, acme_directory, acme_ca_file } = client.ingress.clone();
+    let IngressBlock {
+        directory,
+        http_port,
+        https_port,
+        email,
+        acme_directory,
+        acme_ca_file,
+        renew_interval,
+        dns_provider,
+        trusted_proxies,
+        reserve_ports,
+    } = client.ingress.clone();
     ensure!(Path::new(&directory).is_absolute(), "client.ingress.directory must be the absolute path of Caddy's working directory");
     ensure!(client.dns.enabled != Some(false), "client.ingress finds instances by DNS; remove client.dns.enabled = false");
     let (http_port, https_port) = (http_port.unwrap_or(80), https_port.unwrap_or(443));
@@ -23,8 +35,20 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
     let acme_directory = if acme_directory.is_empty() { LETS_ENCRYPT.to_owned() } else { acme_directory };
     ensure!(acme_directory.starts_with("https://"), "client.ingress.acme_directory must be an https URL, such as {LETS_ENCRYPT}");
     ensure!(email.is_empty() || email.contains('@'), "client.ingress.email {email:?} is not an email address");
-    let proxy = ProxySettings { http_port, https_port, acme_directory, email, acme_ca_file };
-    Ok(Some(IngressSettings { directory: directory.into(), proxy }))
+    ensure!(renew_interval.is_none_or(|time| time >= Nanos::from_secs(1)), "client.ingress.renew_interval must be at least 1s");
+    let is_module =
+        |name: &String| !name.is_empty() && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"_-".contains(&b));
+    ensure!(
+        dns_provider.is_empty() || dns_provider.get("name").is_some_and(is_module),
+        "client.ingress.dns_provider needs the name of one of Caddy's DNS modules, such as name = \"hetzner\""
+    );
+    if let Some(range) = trusted_proxies.iter().find(|range| !is_address_range(range)) {
+        bail!("client.ingress.trusted_proxies: {range:?} must be an IP address, or a range such as 10.0.0.0/16");
+    }
+    // A Caddy that runs as a job gets its directory as a host volume, and asks for the ports itself.
+    let is_a_job = client.host_volumes.values().any(|volume| Path::new(&volume.path) == Path::new(&directory));
+    let proxy = ProxySettings { http_port, https_port, acme_directory, email, acme_ca_file, renew_interval, dns_provider, trusted_proxies };
+    Ok(Some(IngressSettings { directory: directory.into(), reserves_ports: reserve_ports.unwrap_or(!is_a_job), proxy }))
 }
 
 #[cfg(test)]
@@ -39,6 +63,9 @@ mod tests {
             ("ingress {\n directory = \"/a\"\n http_port = 443\n }", "two ports"),
             ("ingress {\n directory = \"/a\"\n acme_directory = \"http://a\"\n }", "https URL"),
             ("ingress { directory = \"/a\" }\n dns { enabled = false }", "by DNS"),
+            ("ingress {\n directory = \"/a\"\n trusted_proxies = [\"lb\"]\n }", "trusted_proxies: \"lb\""),
+            ("ingress {\n directory = \"/a\"\n dns_provider { token = \"x\" }\n }", "dns_provider needs the name"),
+            ("ingress {\n directory = \"/a\"\n renew_interval = \"0s\"\n }", "at least 1s"),
             ("service_subnet = \"127.0.0.0/12\"", "service subnet 127.0.0.0/12 is not usable"),
         ] {
             let text = format!("data_dir = \"/a\"\nclient {{\n enabled = true\n servers = [\"s\"]\n {keys}\n}}");

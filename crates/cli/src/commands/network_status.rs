@@ -8,7 +8,7 @@ use floe_model::{
     network::{DEFAULT_HOST_NETWORK, PortMapping},
     service::{
         connect::private_ports,
-        ingress::{INGRESS_PROBLEM, INGRESS_WAITING},
+        ingress::{INGRESS_EXPIRING, INGRESS_PROBLEM, INGRESS_WAITING, INGRESS_WARNING},
     },
 };
 use std::collections::BTreeSet;
@@ -115,13 +115,21 @@ fn path(alloc: &Allocation, node: Option<&Node>, port: &PortMapping, inside: &st
     (outside.contains(':') == is_ipv6).then(|| format!("{} -> DNAT -> {target}", socket(outside, port.value)))
 }
 
-/// What keeps an ingress node from serving.
+/// What keeps an ingress node from serving, now or soon, each with what to do.
+pub(super) fn ingress_problems(node: &Node) -> impl Iterator<Item = (String, &'static str)> {
+    let reason = "Caddy's log on the issuing node has the reason";
+    [
+        (INGRESS_PROBLEM, "", "See journalctl -u floe-ingress -u floe on that node"),
+        (INGRESS_WAITING, "No certificate yet: ", reason),
+        (INGRESS_EXPIRING, "Certificate not renewed: ", "Store a new one, or see Caddy's log on the issuing node"),
+        (INGRESS_WARNING, "", "Restart Caddy on that node afterwards"),
+    ]
+    .into_iter()
+    .filter_map(|(attribute, label, fix)| Some((format!("{label}{}", node.attributes.get(attribute)?), fix)))
+}
+
 fn ingress(node: &Node) {
-    let waiting = node
-        .attributes
-        .get(INGRESS_WAITING)
-        .map(|hosts| format!("No certificate yet: {hosts}. Caddy's log on the issuing node has the reason."));
-    let problems: Vec<String> = node.attributes.get(INGRESS_PROBLEM).cloned().into_iter().chain(waiting).collect();
+    let problems: Vec<String> = ingress_problems(node).map(|(problem, fix)| format!("{problem}. {fix}.")).collect();
     if !problems.is_empty() {
         output::title("Ingress Problems");
         problems.into_iter().for_each(output::line);

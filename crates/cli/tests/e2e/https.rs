@@ -1,1 +1,146 @@
 //! Ingress with the real Caddy: certificates, host names and routes.
+//!
+//! `caddy` on the path must be a supported version. Each node is on a host of its own, from which only the test's CA can be reached.
+
+mod certificates;
+mod rollouts;
+mod routes;
+
+use crate::{
+    agent::Agent,
+    api::{Api, text},
+    command::{Outcome, Running, run},
+    job::{Job, service},
+    world::{World, eventually, hosts::Host},
+};
+use serde_json::{Value, json};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+/// Responds with its first argument, the request's head and its body. To an upgrade, it responds with numbered lines.
+const ECHO: &str = r#"
+length=0
+while read -r line && line=${line%?} && [ -n "$line" ]; do
+  head="$head$line
+"
+  case $line in Content-Length:*) length=${line#* } ;; Upgrade:*) upgrade=1 ;; esac
+done
+if [ -n "$upgrade" ]; then
+  printf 'HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n'
+  while n=$((n + 1)) && echo "tick $n"; do sleep 0.2; done
+fi
+body=$(head -c "$length")
+printf 'HTTP/1.1 200 OK\r\nConnection: close\r\nX-Powered-By: sh\r\n\r\nfrom %s\n%s%s' "$1" "$head" "$body"
+"#;
+
+/// A job whose service has its name and these further fields, and signs its responses with `from SIGNATURE`.
+fn echo(id: &str, signature: &str, fields: Value) -> Job {
+    let job = service(id, &format!("exec busybox nc -ll -p 8080 -e /bin/sh /local/echo {signature}")).template(ECHO, "local/echo");
+    let job = job.network("bridge").dynamic_port("http", 8080).announced(id, &[]);
+    job.group(|g| g["Services"][0].as_object_mut().unwrap().extend(fields.as_object().unwrap().clone()))
+}
+
+/// An ingress node, and what its Caddy needs.
+struct IngressNode<'a> {
+    world: &'a World,
+    host: Host,
+    agent: Arc<Agent>,
+    /// The API of the cluster's server.
+    api: Api,
+    directory: PathBuf,
+}
+
+impl<'a> IngressNode<'a> {
+    /// Starts the agent, as the server unless one is given. `settings` go into `client.ingress`.
+    fn start(world: &'a World, name: &str, server: Option<&Agent>, settings: &Value) -> Self {
+        let (host, directory) = (world.host(), world.dir().join(format!("{name}.caddy")));
+        fs::create_dir_all(&directory).unwrap();
+        let builder = world.agent(name).on(host).set(|c| {
+            c["client"]["advertise_ip"] = json!(host.ip());
+            c["client"]["ingress"] = json!({ "directory": directory, "acme_directory": "https://127.0.0.1:14000/dir" });
+            c["client"]["ingress"].as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
+        });
+        let agent = match server {
+            Some(server) => builder.client_of(server).start(),
+            None => builder.set(|c| c["keyring"] = json!({ "file": { "path": crate::keyring::kek(world, "a.kek") } })).start(),
+        };
+        Self { world, host, api: server.unwrap_or(&agent).api(), agent, directory }
+    }
+
+    fn caddy(&self) -> Running {
+        self.caddy_from("caddy")
+    }
+
+    /// Starts Caddy, and waits until the agent has configured it.
+    fn caddy_from(&self, program: &str) -> Running {
+        let config = self.world.file("caddy.json", json!({ "admin": { "listen": "unix/admin.sock", "origins": ["floe"] } }).to_string());
+        let mut command = self.world.program(program, &["run", "--resume", "--config", config.to_str().unwrap()]);
+        command.current_dir(&self.directory).envs([("XDG_CONFIG_HOME", &self.directory), ("XDG_DATA_HOME", &self.directory)]);
+        let caddy = self.host.run(|| Running::start(command));
+        eventually("Caddy is configured", || self.admin("/config/apps", &[]).contains("load_pem").then_some(()));
+        caddy
+    }
+
+    fn admin(&self, path: &str, arguments: &[&str]) -> String {
+        let (socket, url) = (self.directory.join("admin.sock"), format!("http://floe{path}"));
+        run(self.world.program("curl", &[&["--silent", "--unix-socket", socket.to_str().unwrap(), &url], arguments].concat())).stdout
+    }
+
+    fn id(&self) -> String {
+        let all = self.api.get("/v1/nodes");
+        text(&all.as_array().unwrap().iter().find(|node| node["Name"] == self.agent.name()).unwrap()["ID"]).to_owned()
+    }
+
+    /// The attribute `unique.ingress.NAME`, or nothing.
+    fn attribute(&self, name: &str) -> String {
+        let node = self.api.get(&format!("/v1/node/{}", self.id()));
+        node["Attributes"][format!("unique.ingress.{name}")].as_str().unwrap_or_default().to_owned()
+    }
+
+    fn wait_attribute(&self, name: &str, words: &str) {
+        let has = |text: String| if words.is_empty() { text.is_empty() } else { text.contains(words) };
+        eventually(&format!("{name} of {} is {words:?}", self.agent.name()), || has(self.attribute(name)).then_some(()));
+    }
+
+    /// A request to this node, whatever the URL's host.
+    fn request(&self, arguments: &[&str]) -> std::process::Command {
+        let to = format!("::{}:", self.host.ip());
+        self.world.program("curl", &[&["--silent", "--show-error", "--connect-to", &to], arguments].concat())
+    }
+
+    fn curl(&self, from: Host, arguments: &[&str]) -> Outcome {
+        from.run(|| run(self.request(&[&["--max-time", "60"], arguments].concat())))
+    }
+
+    /// The head and the body of the response. The certificate is not verified.
+    fn get(&self, url: &str, arguments: &[&str]) -> String {
+        self.curl(self.host, &[&["--insecure", "--include", "--path-as-is", url], arguments].concat()).stdout
+    }
+
+    fn wait_for(&self, url: &str, words: &str) -> String {
+        eventually(&format!("{url} has {words:?}"), || Some(self.get(url, &[])).filter(|response| response.contains(words)))
+    }
+
+    fn floe(&self, arguments: &[&str]) -> Outcome {
+        self.host.run(|| self.world.floe(&[arguments, &["-address", &format!("http://{}", self.agent.http())]].concat()))
+    }
+}
+
+/// The files of a new self-signed certificate and its key.
+fn self_signed(world: &World, name: &str, alternative_name: &str) -> [PathBuf; 2] {
+    let files = ["crt", "key"].map(|extension| world.dir().join(format!("{name}.{extension}")));
+    let [certificate, key] = files.each_ref().map(|file| file.display());
+    let request = format!(
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} -addext subjectAltName={alternative_name} -keyout {key} -out {certificate}"
+    );
+    run(world.program("openssl", &request.split(' ').collect::<Vec<_>>())).ok();
+    files
+}
+
+fn store_certificate(api: &Api, name: &str, certificate: &Path, key: &Path) {
+    let [certificate, key] = [certificate, key].map(|file| fs::read_to_string(file).unwrap());
+    api.put(&format!("/v1/var/floe/ingress/{name}"), &json!({ "Items": { "certificate": certificate, "key": key } }));
+}

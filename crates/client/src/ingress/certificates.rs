@@ -1,12 +1,28 @@
 //! The cluster's certificates and those in Caddy's own storage, and what follows from comparing them. Pure.
 
 use floe_api::rpc::IngressCertificate;
-use floe_model::Timestamp;
+use floe_catalog::caddy;
+use floe_model::{Nanos, Timestamp};
 use floe_pki::{Validity, web::inspect};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most certificates that are stored by one call.
 const MAX_UPLOADS: usize = 20;
+
+/// A renewal is overdue when this fraction of the lifetime is left. It is due at a third.
+const OVERDUE_FRACTION: i64 = 6;
+/// A certificate that expires this soon is checked often.
+const URGENT: Nanos = Nanos::from_mins(5);
+
+/// What Caddy should do about certificates.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) lists: caddy::Certificates,
+    /// The chains and keys that it serves from its own storage.
+    pub(super) own: Vec<(String, String)>,
+    /// The managed host names for which it has yet to obtain a certificate.
+    pub(super) ordered: BTreeSet<String>,
+}
 
 struct Checked {
     pem: IngressCertificate,
@@ -16,6 +32,15 @@ struct Checked {
 impl Checked {
     fn new(pem: IngressCertificate) -> (String, Self) {
         (pem.host.clone(), Self { validity: inspect(&pem.host, &pem.certificate, &pem.key), pem })
+    }
+
+    fn pair(&self) -> (String, String) {
+        (self.pem.certificate.clone(), self.pem.key.clone())
+    }
+
+    fn is_same_chain(&self, other: &Self) -> bool {
+        let [a, b] = [self, other].map(|one| one.pem.certificate.bytes().filter(|byte| !byte.is_ascii_whitespace()));
+        a.eq(b)
     }
 }
 
@@ -50,9 +75,10 @@ impl Certificates {
         let mut before = std::mem::take(&mut self.own);
         for pem in stored {
             let pem = IngressCertificate { directory: self.directory.clone(), ..pem };
-            let (host, checked) = before.remove_entry(&pem.host).filter(|(_, known)| known.pem == pem).unwrap_or_else(|| Checked::new(pem));
+            let known = before.remove_entry(&pem.host);
+            let new = known.as_ref().is_none_or(|(_, known)| known.pem != pem).then(|| Checked::new(pem));
             // Caddy may be between writing the key and the certificate.
-            self.own.extend(checked.validity.is_ok().then_some((host, checked)));
+            self.own.extend(new.filter(|(_, new)| new.validity.is_ok()).or(known));
         }
     }
 
@@ -73,17 +99,50 @@ impl Certificates {
         better.map(|own| IngressCertificate { version: self.version(&own.pem.host), ..own.pem.clone() }).collect()
     }
 
-    /// A new issuer orders only what is due. Caddy renews what it has ordered itself.
-    pub(super) fn is_to_be_ordered(&self, host: &str, now: Timestamp) -> bool {
-        let is_own =
-            self.own.get(host).zip(self.shared.get(host)).is_some_and(|(own, shared)| own.pem.certificate == shared.pem.certificate);
-        is_own || self.current(host).is_none_or(|validity| validity.renew_at() <= now)
+    /// Caddy's own certificate, unless the cluster has a different one that lasts at least as long.
+    fn best_own(&self, host: &str) -> Option<&Checked> {
+        let is_shared = |own: &Checked| self.shared.get(host).is_some_and(|shared| shared.is_same_chain(own));
+        let is_better = |own: &Validity| self.current(host).is_none_or(|shared| own.not_after > shared.not_after);
+        self.own.get(host).filter(|own| is_shared(own) || own.validity.as_ref().is_ok_and(is_better))
     }
 
-    /// The chains and keys for Caddy to load.
-    pub(super) fn usable(&self) -> Vec<(&str, &str)> {
-        let valid = self.shared.values().filter(|known| known.validity.is_ok());
-        valid.map(|known| (known.pem.certificate.as_str(), known.pem.key.as_str())).collect()
+    fn usable_shared(&self, host: &str) -> Option<&Checked> {
+        self.shared.get(host).filter(|shared| shared.validity.is_ok())
+    }
+
+    /// Caddy manages what it obtained until another certificate replaces it, even on a node that is no longer the issuer. So no chain is in
+    /// both lists or moves between them. Of the other names, it orders those that are due and that it `may_order`.
+    pub(super) fn plan(&self, hosts: &[String], may_order: impl Fn(&str) -> bool, now: Timestamp) -> Plan {
+        let mut plan = Plan::default();
+        for host in hosts {
+            if let Some(own) = self.best_own(host) {
+                plan.lists.managed.push(host.clone());
+                plan.own.push(own.pair());
+                continue;
+            }
+            plan.lists.loaded.extend(self.usable_shared(host).map(Checked::pair));
+            if may_order(host) && self.current(host).is_none_or(|validity| validity.renew_at() <= now) {
+                plan.lists.managed.push(host.clone());
+                plan.ordered.insert(host.clone());
+            }
+        }
+        plan
+    }
+
+    fn served(&self, host: &str) -> Option<Validity> {
+        self.best_own(host).or_else(|| self.usable_shared(host))?.validity.clone().ok()
+    }
+
+    /// Says when the host's certificate expires, if it should have been renewed.
+    pub(super) fn overdue(&self, host: &str, now: Timestamp) -> Option<String> {
+        let Validity { not_before, not_after } = self.served(host)?;
+        let is_overdue = not_after.since(now).0 <= not_after.since(not_before).0 / OVERDUE_FRACTION;
+        is_overdue.then(|| format!("{host} {} at {not_after}", if not_after < now { "expired" } else { "expires" }))
+    }
+
+    /// Whether the host's certificate is so close to its end that seconds count.
+    pub(super) fn is_urgent(&self, host: &str, now: Timestamp) -> bool {
+        self.served(host).is_some_and(|validity| (now..now.plus(URGENT)).contains(&validity.not_after))
     }
 
     /// The host's name and the reason, if the cluster has no usable certificate for it.
@@ -111,24 +170,32 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_ordered_once_and_shared_when_it_is_better() {
+    fn a_certificate_is_ordered_once_and_never_both_managed_and_loaded() {
         let none = BTreeMap::new;
-        for (case, shared, own, orders, uploads) in [
-            ("missing", none(), none(), true, 0),
-            ("just obtained", none(), made("ca", 900), true, 1),
-            ("renewed by its issuer", made("ca", 900), made("ca", 900), true, 0),
-            ("from the previous issuer", made("ca", 900), made("ca", 0), false, 0),
-            ("due", made("ca", 800), none(), true, 0),
-            ("renewed", made("ca", 800), made("ca", 1_000), true, 1),
-            ("from a staging directory", made("staging", 990), made("ca", 900), true, 1),
-            ("the operator's", made("", 990), made("ca", 900), false, 0),
+        // Whether the issuer and another node manage it, the chain that they load, and how many the issuer stores.
+        for (case, shared, own, managed, loaded, uploads) in [
+            ("missing", none(), none(), [true, false], "", 0),
+            ("just obtained", none(), made("ca", 900), [true, true], "", 1),
+            ("obtained here", made("ca", 900), made("ca", 900), [true, true], "", 0),
+            ("replaced by another node", made("ca", 900), made("ca", 0), [false, false], "900", 0),
+            ("due", made("ca", 800), none(), [true, false], "800", 0),
+            ("renewed", made("ca", 800), made("ca", 1_000), [true, true], "", 1),
+            ("from a staging directory", made("staging", 990), none(), [true, false], "990", 0),
+            ("replacing a staging one", made("staging", 990), made("ca", 900), [true, true], "", 1),
+            ("the operator's", made("", 990), made("ca", 900), [false, false], "990", 0),
         ] {
             let certificates = Certificates { directory: "ca".to_owned(), shared, own };
-            assert_eq!(
-                (certificates.is_to_be_ordered("a", Timestamp(1_000)), certificates.unshared(true).len()),
-                (orders, uploads),
-                "{case}"
-            );
+            let plans = [true, false].map(|is_issuer| certificates.plan(&["a".to_owned()], |_| is_issuer, Timestamp(1_000)).lists);
+            assert_eq!(plans.each_ref().map(|lists| !lists.managed.is_empty()), managed, "{case}");
+            assert_eq!(plans.map(|lists| lists.loaded.into_iter().map(|pair| pair.0).collect::<String>()), [loaded; 2], "{case}");
+            assert_eq!(certificates.unshared(true).len(), uploads, "{case}");
         }
+    }
+
+    #[test]
+    fn the_last_sixth_of_a_lifetime_is_reported() {
+        let certificates = Certificates { directory: "ca".to_owned(), shared: made("ca", 900), own: BTreeMap::new() };
+        let verb = |now| certificates.overdue("a", Timestamp(now)).and_then(|text| text.split(' ').nth(1).map(str::to_owned));
+        assert_eq!([1_149, 1_150, 1_201].map(|now| verb(now).unwrap_or_default()), ["", "expires", "expired"]);
     }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use floe_api::rpc::IngressCertificate;
 use floe_catalog::caddy::{ADMIN_HOST, ADMIN_SOCKET};
 use http_body_util::Full;
-use hyper::{Method, Request, client::conn::http1, header};
+use hyper::{Request, client::conn::http1, header, http::request::Builder};
 use hyper_util::rt::TokioIo;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use serde_json::Value;
@@ -23,6 +23,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The most that is read of a certificate, a key or a response.
 const MAX_BYTES: u16 = 24 << 10;
 
+/// The outer error says why Caddy is unreachable, and the inner one is its refusal.
+type Reply = Result<Result<(), String>, String>;
+
 pub(super) struct Proxy {
     directory: PathBuf,
     storage: String,
@@ -30,6 +33,10 @@ pub(super) struct Proxy {
 
 fn digest(text: &str) -> String {
     Sha256::digest(text).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn config_id(config: &Value) -> String {
+    format!("floe-{}", digest(&config.to_string()))
 }
 
 /// A handle on `path` below `root`, and a name that leads to it for as long as the handle is kept.
@@ -64,7 +71,8 @@ impl Proxy {
             let (_handle, name) = find(&root, &all).ok()?;
             let issuers: Vec<_> = fs::read_dir(name).ok()?.flatten().map(|entry| all.join(entry.file_name())).collect();
             let of_host = |host: String| {
-                let file = |issuer: &Path, extension| read(&root, issuer.join(&host).join(format!("{host}.{extension}")));
+                let name = host.replace('*', "wildcard_");
+                let file = |issuer: &Path, extension| read(&root, issuer.join(&name).join(format!("{name}.{extension}")));
                 let (certificate, key) = issuers.iter().find_map(|issuer| file(issuer, "crt").zip(file(issuer, "key")))?;
                 Some(IngressCertificate { host, certificate, key, ..IngressCertificate::default() })
             };
@@ -73,29 +81,52 @@ impl Proxy {
         tokio::task::spawn_blocking(scan).await.ok().flatten().unwrap_or_default()
     }
 
-    /// Loads the configuration unless Caddy has it, which an `@id` in it shows.
-    pub(super) async fn load(&self, mut config: Value) -> Result<(), String> {
-        let id = format!("floe-{}", digest(&config.to_string()));
-        if self.call(Method::GET, &format!("/id/{id}"), String::new()).await?.is_ok() {
-            return Ok(());
-        }
-        config.get_mut("storage").and_then(Value::as_object_mut).and_then(|fields| fields.insert("@id".to_owned(), id.into()));
-        self.call(Method::POST, "/load", config.to_string()).await?.map_err(|why| format!("Caddy refused its configuration: {why}"))
+    /// Converts a Caddyfile without loading it, which shows whether Caddy knows its words.
+    pub(super) async fn convert(&self, caddyfile: &str) -> Reply {
+        self.call(Request::post("/adapt").header(header::CONTENT_TYPE, "text/caddyfile"), caddyfile.to_owned()).await
     }
 
-    /// The inner error is Caddy's response.
-    async fn call(&self, method: Method, path: &str, body: String) -> Result<Result<(), String>, String> {
+    /// Marks a configuration that uses this storage, and has no certificate in both of Caddy's lists.
+    fn lists_id(&self) -> String {
+        format!("floe-lists-{}", digest(&self.storage))
+    }
+
+    /// Whether Caddy's configuration came from [`Self::load`] or [`Self::reload`], with this storage.
+    pub(super) async fn has_own_lists(&self) -> Result<bool, String> {
+        self.has(&self.lists_id()).await
+    }
+
+    /// Whether an object of Caddy's configuration has this `@id`.
+    async fn has(&self, id: &str) -> Result<bool, String> {
+        Ok(self.call(Request::get(format!("/id/{id}")), String::new()).await?.is_ok())
+    }
+
+    /// Loads the configuration unless Caddy has it.
+    pub(super) async fn load(&self, config: Value) -> Reply {
+        if self.has(&config_id(&config)).await? { Ok(Ok(())) } else { self.reload(config).await }
+    }
+
+    /// Loads the configuration even if Caddy has it. After a refused one, that is needed for renewals to go on.
+    pub(super) async fn reload(&self, mut config: Value) -> Reply {
+        for (object, id) in [("/storage", config_id(&config)), ("/logging", self.lists_id())] {
+            config.pointer_mut(object).and_then(Value::as_object_mut).and_then(|fields| fields.insert("@id".to_owned(), id.into()));
+        }
+        self.reload_unmarked(config).await
+    }
+
+    /// Loads a configuration that is only a step on the way to another.
+    pub(super) async fn reload_unmarked(&self, config: Value) -> Reply {
+        let request = Request::post("/load").header(header::CONTENT_TYPE, "application/json");
+        self.call(request.header(header::CACHE_CONTROL, "must-revalidate"), config.to_string()).await
+    }
+
+    async fn call(&self, request: Builder, body: String) -> Reply {
         let exchange = async {
             let (_handle, socket) = find(&self.directory, ADMIN_SOCKET)?;
             let (mut sender, connection) =
                 http1::handshake(TokioIo::new(UnixStream::connect(socket).await?)).await.map_err(io::Error::other)?;
             tokio::spawn(connection);
-            let request = Request::builder()
-                .method(method)
-                .uri(path)
-                .header(header::HOST, ADMIN_HOST)
-                .header(header::CONTENT_TYPE, "application/json");
-            let request = request.body(Full::new(Bytes::from(body))).map_err(io::Error::other)?;
+            let request = request.header(header::HOST, ADMIN_HOST).body(Full::new(Bytes::from(body))).map_err(io::Error::other)?;
             let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
             let text = floe_rpc::read_body(body, MAX_BYTES.into(), TIMEOUT).await?;
             io::Result::Ok(if head.status.is_success() { Ok(()) } else { Err(String::from_utf8_lossy(&text).trim().to_owned()) })

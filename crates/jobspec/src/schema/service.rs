@@ -30,8 +30,37 @@ const CHILDREN: &[Child] = &[
     one("check_restart", "CheckRestart", &CHECK_RESTART),
     one("connect", "Connect", &CONNECT),
     one("identity", "Identity", &IDENTITY),
+    one("ingress", "Ingress", &INGRESS),
     one("weights", "Weights", &WEIGHTS),
 ];
+
+static INGRESS: Schema = Schema {
+    attrs: &[
+        attr("paths", "Paths", Kind::Texts),
+        attr("strip_path", "StripPath", Kind::Bool),
+        attr("protocol", "Protocol", Kind::Text),
+        attr("allow", "Allow", Kind::Texts),
+        attr("basic_auth", "BasicAuth", Kind::TextMap),
+        attr("request_headers", "RequestHeaders", Kind::TextMap),
+        attr("response_headers", "ResponseHeaders", Kind::TextMap),
+        attr("canary_traffic", "CanaryTraffic", Kind::Bool),
+        attr("canary_hostnames", "CanaryHostnames", Kind::Texts),
+    ],
+    children: &[many("redirect", "Redirects", &REDIRECT)],
+    ..EMPTY
+};
+
+static REDIRECT: Schema = Schema {
+    attrs: &[
+        attr("host", "Host", Kind::Text),
+        attr("path", "Path", Kind::Text),
+        attr("exact", "Exact", Kind::Bool),
+        attr("to", "To", Kind::Text),
+        attr("status", "Status", INT),
+    ],
+    required: &["to"],
+    ..EMPTY
+};
 
 static WEIGHTS: Schema = Schema { attrs: &[attr("passing", "Passing", INT), attr("warning", "Warning", INT)], ..EMPTY };
 

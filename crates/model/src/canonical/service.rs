@@ -3,11 +3,14 @@
 use super::{connect, fill_text};
 use crate::{
     Nanos,
-    service::{CheckRestart, PROVIDER_NATIVE, Service, ServiceCheck, ServiceWeights},
+    service::{CheckRestart, PROVIDER_NATIVE, Service, ServiceCheck, ServiceWeights, routes::Ingress},
 };
 
 /// How long a restarted task is left alone by its checks.
 const DEFAULT_GRACE: Nanos = Nanos::from_secs(1);
+
+/// Permanent, and keeps the method.
+const DEFAULT_REDIRECT_STATUS: i64 = 308;
 
 /// What the placeholders of a service's name stand for.
 pub(super) struct Names<'a> {
@@ -23,6 +26,7 @@ pub(super) fn service(s: &mut Service, names: &Names<'_>) {
     fill_text(&mut s.address_mode, "auto");
     fill_text(&mut s.on_update, "require_healthy");
     s.hostnames.iter_mut().for_each(|host| host.make_ascii_lowercase());
+    s.ingress.iter_mut().for_each(|block| ingress(block));
     s.check_restart.iter_mut().for_each(check_restart);
     if let Some(ServiceWeights { passing, warning }) = &mut s.weights {
         for weight in [passing, warning] {
@@ -34,6 +38,26 @@ pub(super) fn service(s: &mut Service, names: &Names<'_>) {
         check(c, &s.name, &s.on_update, s.check_restart.as_ref());
     }
     s.connect.iter_mut().for_each(connect::connect);
+}
+
+/// Host names and paths match in any case, and a path with or without its final slash.
+fn ingress(block: &mut Ingress) {
+    let path = |path: &mut String| {
+        path.make_ascii_lowercase();
+        while path.len() > 1 && path.ends_with('/') {
+            path.pop();
+        }
+    };
+    block.paths.iter_mut().for_each(path);
+    block.canary_hostnames.iter_mut().for_each(|host| host.make_ascii_lowercase());
+    for redirect in &mut block.redirects {
+        redirect.host.make_ascii_lowercase();
+        fill_text(&mut redirect.path, "/");
+        path(&mut redirect.path);
+        if redirect.status == 0 {
+            redirect.status = DEFAULT_REDIRECT_STATUS;
+        }
+    }
 }
 
 fn check(c: &mut ServiceCheck, service: &str, on_update: &str, restart: Option<&CheckRestart>) {

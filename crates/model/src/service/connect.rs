@@ -56,7 +56,7 @@ pub fn public_labels(group: &TaskGroup) -> BTreeSet<&str> {
         return BTreeSet::new();
     }
     let fixed = group.networks.iter().flat_map(NetworkResource::ports).filter(|port| port.value > 0).map(|port| port.label.as_str());
-    let open = of_group(group).filter(|service| service.connect.is_none() || !service.hostnames.is_empty());
+    let open = of_group(group).filter(|service| service.connect.is_none() || service.all_hostnames().next().is_some());
     fixed.chain(open.map(|service| service.port_label.as_str())).filter(|label| !label.is_empty()).collect()
 }
 

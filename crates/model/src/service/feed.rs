@@ -1,6 +1,6 @@
 //! The catalog feed: the instances of all services, as servers send them to every node.
 
-use super::{CheckStatus, PROVIDER_CONSUL, Routing, ServiceRegistration};
+use super::{CheckStatus, PROVIDER_CONSUL, Routing, ServiceRegistration, routes::Exposure};
 use crate::{AllocId, Namespace, NodeId};
 use std::net::IpAddr;
 
@@ -31,8 +31,11 @@ wire! {
         /// The way into the allocation's network is only for its own node.
         #[serde(skip_serializing_if = "Option::is_none")]
         "Routing" routing: Option<Box<Routing>>,
+        /// Empty if it has an `exposure`: an older ingress node would serve these names without their settings, such as a password.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         "Hostnames" hostnames: Vec<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Exposure" exposure: Option<Box<Exposure>>,
         #[serde(skip_serializing_if = "Option::is_none")]
         "Connect" connect: Option<Box<ConnectNode>>,
         /// The service address that a node chose. Only in its own snapshots.
@@ -88,7 +91,8 @@ impl Instance {
         Self {
             alloc: if is_local || is_connect { s.alloc_id.clone() } else { AllocId::default() },
             routing: routing.map(Box::new),
-            hostnames: s.hostnames.clone(),
+            hostnames: if s.exposure.is_none() { s.hostnames.clone() } else { Vec::new() },
+            exposure: s.exposure.clone(),
             connect: s.connect.clone(),
             service_address: None,
             key: s.into(),

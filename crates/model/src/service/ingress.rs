@@ -1,6 +1,6 @@
 //! Host names of services, and where their certificates are stored.
 
-use super::needs::of_group;
+use super::routes::services;
 use crate::{Job, VariableKey, ids::DEFAULT_NAMESPACE};
 
 /// The node attribute of ingress nodes: their HTTP port.
@@ -9,31 +9,45 @@ pub const INGRESS_PORT: &str = "floe.ingress_http_port";
 pub const INGRESS_PROBLEM: &str = "unique.ingress.problem";
 /// The node attribute that names the hosts for which it has no certificate.
 pub const INGRESS_WAITING: &str = "unique.ingress.without_certificate";
+/// The node attribute that names the certificates whose renewal is overdue.
+pub const INGRESS_EXPIRING: &str = "unique.ingress.expiring";
+/// The node attribute that says what its proxy lacks, although it serves.
+pub const INGRESS_WARNING: &str = "unique.ingress.warning";
 
 /// The variables with certificates, in the default namespace.
 const CERTIFICATES: &str = "floe/ingress/";
 /// The longest host name. Its variable's path must fit.
 pub const MAX_HOSTNAME_BYTES: usize = crate::variable::MAX_PATH_BYTES - CERTIFICATES.len();
 
-/// Whether this is a DNS name in lower case with at least two labels, and not an IP address.
+/// Whether this is a DNS name in lower case with at least two labels, and not an IP address. `*.` may precede it.
 pub fn is_hostname(text: &str) -> bool {
     let is_label = |label: &str| {
         let has_only_allowed = label.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
         (1..=63).contains(&label.len()) && has_only_allowed && !label.starts_with('-') && !label.ends_with('-')
     };
-    let has_top_level = text.rsplit_once('.').is_some_and(|(_, last)| last.starts_with(|c: char| c.is_ascii_lowercase()));
-    text.len() <= MAX_HOSTNAME_BYTES && has_top_level && text.split('.').all(is_label)
+    let name = text.strip_prefix("*.").unwrap_or(text);
+    let has_top_level = name.rsplit_once('.').is_some_and(|(_, last)| last.starts_with(|c: char| c.is_ascii_lowercase()));
+    text.len() <= MAX_HOSTNAME_BYTES && has_top_level && name.split('.').all(is_label)
+}
+
+/// Whether a host name stands for all names with one more label.
+pub fn is_wildcard(host: &str) -> bool {
+    host.starts_with("*.")
+}
+
+/// The wildcard that covers a host name.
+pub fn wildcard_of(host: &str) -> Option<String> {
+    host.split_once('.').map(|(_, parent)| format!("*.{parent}"))
 }
 
 /// Each host name of the job, with the name of its service.
 pub fn claims(job: &Job) -> impl Iterator<Item = (&str, &str)> {
-    let services = job.task_groups.iter().flat_map(of_group);
-    services.flat_map(|service| service.hostnames.iter().map(|host| (host.as_str(), service.name.as_str())))
+    services(job).flat_map(|service| service.all_hostnames().map(|host| (host, service.name.as_str())))
 }
 
-/// The variable with a host's certificate. Paths cannot contain dots.
+/// The variable with a host's certificate. Paths cannot contain dots or asterisks.
 pub fn certificate_key(host: &str) -> VariableKey {
-    VariableKey { namespace: DEFAULT_NAMESPACE.into(), path: format!("{CERTIFICATES}{}", host.replace('.', "~")) }
+    VariableKey { namespace: DEFAULT_NAMESPACE.into(), path: format!("{CERTIFICATES}{}", host.replace('.', "~").replace('*', "_")) }
 }
 
 #[cfg(test)]
@@ -43,14 +57,16 @@ mod tests {
     #[test]
     fn a_host_name_has_no_proxy_syntax_and_fits_a_variable() {
         let longest = format!("{}.{}", "a".repeat(63), "b".repeat(MAX_HOSTNAME_BYTES - 64));
-        for good in ["shop.example.com", "xn--bcher-kva.example", "app.localhost", &longest] {
+        for good in ["shop.example.com", "xn--bcher-kva.example", "app.localhost", "*.a.com", &longest] {
             assert!(is_hostname(good) && crate::variable::check_path(&certificate_key(good).path).is_ok(), "{good}");
         }
         let too_long = format!("{longest}b");
         for bad in [
             "",
             "shop",
-            "*.a.com",
+            "*.com",
+            "*.*.a.com",
+            "a*.a.com",
             "{env.HOME}.a.com",
             "a.com {",
             "a.com:443",

@@ -21,6 +21,7 @@ pub(super) fn service(r: &mut Report, s: &Service) {
         weights: _,
         provider: _,
         hostnames: _,
+        ingress: _,
         // Merged into the checks.
         on_update: _,
         // Looked at.

@@ -1,5 +1,7 @@
 //! Rules of `connect` and `hostnames`, which decide who can reach a service.
 
+mod ingress;
+
 use super::names::{is_dns_label, is_interpolated};
 use crate::{
     Task, TaskGroup,
@@ -11,8 +13,10 @@ use crate::{
         connect::upstreams,
         ingress::{MAX_HOSTNAME_BYTES, is_hostname},
         needs::of_group,
+        routes::route_name,
     },
 };
+use std::collections::BTreeSet;
 
 pub(super) fn connect(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Service) {
     let Some(connect) = &s.connect else { return };
@@ -60,19 +64,28 @@ pub(super) fn connect(report: &mut Report, group: &TaskGroup, task: Option<&Task
 }
 
 pub(super) fn hostnames(report: &mut Report, group: &TaskGroup, s: &Service) {
-    if s.hostnames.is_empty() || !report.list("hostnames", s.hostnames.len()) {
+    let is_small = s.ingress.as_ref().is_none_or(|block| {
+        let mut fits = false;
+        report.within("ingress", |r| fits = ingress::block(r, s, block));
+        fits
+    });
+    if s.all_hostnames().next().is_none() || !is_small || !report.list("hostnames", s.hostnames.len()) {
         return;
     }
-    for host in &s.hostnames {
-        if host.starts_with("*.") {
-            report.say(format_args!("host name {} is a wildcard, which needs a DNS challenge; list each name", quoted(host)));
-        } else if !is_hostname(host) {
-            report.say(format_args!(
-                "host name {} must be a DNS name such as shop.example.com, of at most {MAX_HOSTNAME_BYTES} characters, without a scheme, port or path",
-                quoted(host)
-            ));
-        } else if let Some(other) = of_group(group).find(|other| other.name != s.name && other.hostnames.contains(host)) {
-            report.say(format_args!("host name {} is also claimed by service {}; remove one", quoted(host), quoted(&other.name)));
+    for host in s.all_hostnames().filter(|host| !is_hostname(host)) {
+        report.say(format_args!(
+            "host name {} must be a DNS name such as shop.example.com or *.example.com, of at most {MAX_HOSTNAME_BYTES} characters, without a scheme, port or path",
+            quoted(host)
+        ));
+    }
+    for host in s.ingress.iter().flat_map(|block| &block.canary_hostnames).filter(|host| s.hostnames.contains(host)) {
+        report.say(format_args!("host name {} is also in canary_hostnames; remove one", quoted(host)));
+    }
+    let own: BTreeSet<_> = s.routes().collect();
+    for other in of_group(group).filter(|other| other.name != s.name) {
+        if let Some((host, path)) = other.routes().take(ingress::MAX_ROUTES).find(|route| own.contains(route)) {
+            let name = quoted(&route_name(host, path));
+            report.say(format_args!("host name {name} is also claimed by service {}; remove one", quoted(&other.name)));
         }
     }
     let has_port = group.networks.iter().flat_map(NetworkResource::ports).any(|port| port.label == s.port_label);

@@ -54,6 +54,7 @@ fn service(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Serv
         cluster: _,
         kind: _,
         hostnames: _,
+        ingress: _,
     } = s;
     if !is_dns_label(&without_placeholders(name)) {
         report.say(format_args!(

@@ -11,8 +11,22 @@ use std::{fmt::Write, path::PathBuf};
 const SOURCE: &str = include_str!("reference.txt");
 
 /// Objects with keys of the user's choice.
-const MAPS: &[&str] =
-    &["GetterOptions", "GetterHeaders", "Config", "Header", "Meta", "Env", "CanaryMeta", "TaggedAddresses", "Target", "Policy", "Args"];
+const MAPS: &[&str] = &[
+    "GetterOptions",
+    "GetterHeaders",
+    "Config",
+    "Header",
+    "Meta",
+    "Env",
+    "CanaryMeta",
+    "TaggedAddresses",
+    "Target",
+    "Policy",
+    "Args",
+    "BasicAuth",
+    "RequestHeaders",
+    "ResponseHeaders",
+];
 
 /// Values that show whether a field is supported better than the full job's, or than an empty block. `null` stands for the default.
 const PROBES: &[(&str, &str)] = &[

@@ -71,12 +71,10 @@ pub(super) fn submitted(ctx: &Ctx, job: Option<Job>, namespace: Namespace, path_
 pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Failure> {
     // A lagging follower may not have the stored version or the namespace yet.
     let is_namespaced = job.namespace != floe_model::ids::DEFAULT_NAMESPACE;
-    let state =
-        if is_namespaced || floe_model::container_network::relies_on_default(job) || floe_model::service_name::relies_on_default(job) {
-            ctx.present_state().await?
-        } else {
-            ctx.server()?.view()
-        };
+    let needs_stored = floe_model::container_network::relies_on_default(job)
+        || floe_model::service_name::relies_on_default(job)
+        || floe_model::service::ingress::claims(job).next().is_some();
+    let state = if is_namespaced || needs_stored { ctx.present_state().await? } else { ctx.server()?.view() };
     let stored = state.job(&admission::key_of(job)).cloned();
     crate::job_scope::fill_defaults(job, &state, &ctx.server()?.config().region).map_err(Failure::bad)?;
     floe_model::service_name::keep_legacy(job, stored.as_deref(), state.cluster_version());
@@ -84,6 +82,7 @@ pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Resul
     ctx.server()?.config().issuer.add_vault_identities(job);
     warnings.extend(admission::admit_with_networks(job, unknown).map_err(Failure::bad)?);
     super::identity::check_job(ctx.server()?, &state, job)?;
+    warnings.extend(crate::job_ingress::decide(job, stored.as_deref(), &state).map_err(Failure::bad)?);
     warnings.extend(job_network::warnings(job, &state));
     warnings.extend(super::dependencies::check(ctx, job).await?);
     warnings.extend(crate::job_scope::check(job, &state, ctx.server()?.now()).map_err(Failure::bad)?);

@@ -3,14 +3,18 @@
 //! So no client has to register anything, and a registration never outlives its allocation: the entry that stops an allocation
 //! removes its services, before the client has even heard of it.
 
+mod hostnames;
+
 use super::writer::{Writer, service_key};
-use crate::{command::TASKS_IN_ORDER, rollout::RolloutRefusal, succession::MAX_SUCCESSORS};
+use crate::{command::TASKS_IN_ORDER, succession::MAX_SUCCESSORS};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, Node, NodeId, NodeStatus, ServiceRegistration, TaskGroup, TaskState,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase},
     endpoint::{endpoint, node_address, readdressed},
     node::RPC_ADDRESS_ATTRIBUTE,
-    service::{CheckStatus, PROVIDER_NATIVE, Routing, Service, connect::target_port, feed::ConnectNode, ingress, needs::SERVICE_HEALTH},
+    service::{
+        CheckStatus, PROVIDER_NATIVE, Routing, Service, connect::target_port, feed::ConnectNode, needs::SERVICE_HEALTH, routes::Role,
+    },
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -84,29 +88,6 @@ impl Writer<'_> {
         }
     }
 
-    /// A host name leads to one service, which several jobs of its namespace may provide. Checked here because submissions can race.
-    pub(super) fn refuse_claimed_hostname(&self, job: &Job) -> Result<(), RolloutRefusal> {
-        let mut wanted = BTreeMap::new();
-        let taken = |host: &str, owner: &Job| RolloutRefusal::HostnameTaken(host.to_owned(), owner.id.clone(), owner.namespace.clone());
-        for (host, service) in ingress::claims(job).filter(|_| !job.stop) {
-            if wanted.insert(host, service).is_some_and(|other| other != service) {
-                return Err(taken(host, job));
-            }
-        }
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        for other in self.state.jobs().filter(|other| !other.stop && (&other.id, &other.namespace) != (&job.id, &job.namespace)) {
-            let differs = |service: &str, own: &str| service != own || other.namespace != job.namespace;
-            if let Some((host, _)) =
-                ingress::claims(other).find(|(host, service)| wanted.get(host).is_some_and(|own| differs(service, own)))
-            {
-                return Err(taken(host, other));
-            }
-        }
-        Ok(())
-    }
-
     pub(super) fn remove_services(&mut self, id: &AllocId) {
         let keys: Vec<_> = self.state.services_of_alloc(id).map(|s| service_key(s)).collect();
         for key in &keys {
@@ -155,6 +136,8 @@ fn wanted(alloc: &Allocation, node: &Node, version: u32, present: &[Arc<ServiceR
                 let address = node.attributes.get(RPC_ADDRESS_ATTRIBUTE).cloned().unwrap_or_default();
                 Box::new(ConnectNode { id: node.id.clone(), address, port: target_port(alloc, &service.name).unwrap_or(0) })
             });
+            let role = if alloc.is_canary() { Role::Canary } else { Role::Regular };
+            (registration.hostnames, registration.exposure) = service.exposure(role, job.job_modify_index);
             registration = with_details(registration, node, service, status);
         } else if service.provider != PROVIDER_NATIVE {
             return;
@@ -217,17 +200,7 @@ fn registration(
 
 /// Adds the fields of [`DYNAMIC_SERVICES`].
 fn with_details(registration: ServiceRegistration, node: &Node, service: Service, status: CheckStatus) -> ServiceRegistration {
-    let Service { meta, tagged_addresses, weights, provider, hostnames, .. } = service;
+    let Service { meta, tagged_addresses, weights, provider, .. } = service;
     let (node_name, node_address) = (node.name.clone(), node_address(node));
-    ServiceRegistration {
-        status: Some(status),
-        meta,
-        tagged_addresses,
-        weights,
-        provider,
-        node_name,
-        node_address,
-        hostnames,
-        ..registration
-    }
+    ServiceRegistration { status: Some(status), meta, tagged_addresses, weights, provider, node_name, node_address, ..registration }
 }

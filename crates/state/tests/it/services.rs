@@ -1,10 +1,14 @@
 //! Services of groups whose tasks have an order, and the version of commands that knows it.
 
-use crate::support::{Machine, NODE, alloc, job};
+use crate::support::{Machine, NODE, alloc, job, key};
 use floe_model::{
     AllocClientStatus::Running,
     JobType, TaskState, Timestamp,
     alloc::TaskPhase,
+    service::{
+        feed::Instance,
+        routes::{INGRESS_ROUTES, Ingress},
+    },
     task::{
         LifecycleHook::{Poststart, Poststop, Prestart},
         TaskLifecycle,
@@ -69,4 +73,40 @@ fn a_job_whose_tasks_wait_is_written_when_all_servers_know_the_wait() {
     let mut waits = plain.clone();
     waits.task_groups[0].tasks[0].after.push(floe_model::task::TaskAfter::default());
     assert_eq!((register(plain).since(), register(waits).since()), (1, TASKS_IN_ORDER));
+}
+
+#[test]
+fn a_running_older_version_keeps_its_host_name_from_cluster_version_14() {
+    let hosted = |id: &str, host: &str| {
+        let mut j = job(id, JobType::Service);
+        j.task_groups[0].services[0].hostnames = vec![host.to_owned()];
+        j
+    };
+    for (version, is_taken) in [(INGRESS_ROUTES - 1, true), (INGRESS_ROUTES, false)] {
+        let mut m = Machine::with_node();
+        m.run(Command::SetClusterVersion { version });
+        let old = hosted("a", "a.test");
+        m.register(old.clone());
+        m.place(vec![alloc("x", &old, 0)], &old);
+        m.report("x", Running);
+        m.register(hosted("a", "b.test"));
+        m.register(hosted("rival", "a.test"));
+        assert_eq!(m.state.job(&key("rival")).is_some(), is_taken, "version {version}");
+    }
+}
+
+#[test]
+fn an_older_ingress_node_is_not_told_a_host_name_that_has_settings() {
+    for (allow, told) in [(vec![], 1), (vec!["192.0.2.1".to_owned()], 0)] {
+        let mut m = Machine::with_node();
+        m.run(Command::SetClusterVersion { version: INGRESS_ROUTES });
+        let mut j = job("a", JobType::Service);
+        j.task_groups[0].services[0].hostnames = vec!["a.test".to_owned()];
+        j.task_groups[0].services[0].ingress = Some(Box::new(Ingress { allow, ..Ingress::default() }));
+        m.register(j.clone());
+        m.place(vec![alloc("x", &j, 0)], &j);
+        m.report("x", Running);
+        let instance = Instance::for_node(m.state.services().next().unwrap(), &NODE.into());
+        assert_eq!((instance.hostnames.len(), instance.exposure.iter().count()), (told, 1 - told));
+    }
 }

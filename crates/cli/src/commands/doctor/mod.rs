@@ -1,6 +1,7 @@
 //! `floe doctor`: checks this machine and its cluster, and names the fix for each finding. It changes nothing.
 
 mod cluster;
+mod ingress;
 mod machine;
 mod network;
 
@@ -64,6 +65,7 @@ pub(super) async fn command(client: &ApiClient, args: &DoctorArgs) -> anyhow::Re
         ("ports", cluster.exposed_ports(client).await),
         ("disk", machine::disk(&local)),
         ("certificates", machine::certificates(client, &local).await),
+        ("ingress", ingress::nodes(&cluster)),
         ("snapshots", cluster.snapshots(args.max_snapshot_age)),
         ("generations", cluster.reboots()),
     ];

@@ -1,8 +1,12 @@
-//! Ingress with the real Caddy, and Pebble as the ACME server.
+//! Claims to host names, paths and ports. The tests with Caddy are in `https`.
 
 use super::checked;
-use crate::{http::Request, job::Job, world::world};
-use serde_json::json;
+use crate::{
+    http::Request,
+    job::{Job, web},
+    world::world,
+};
+use serde_json::{Value, json};
 
 fn hosted(name: &str, host: &str) -> Job {
     checked(name).group(|g| g["Services"][0]["Hostnames"] = json!([host]))
@@ -14,7 +18,17 @@ fn a_host_name_belongs_to_one_service() {
         let api = world.agent("s1").server_only().start().api();
         let submit = |job: Job| api.send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string()));
         assert!(submit(hosted("shop", "Shop.example.com")).text().contains("no node serves shop.example.com"));
+        api.put("/v1/namespace/beta", &json!({ "Name": "beta" }));
+        let with = |block: Value, job: Job| job.group(|g| g["Services"][0]["Ingress"] = block);
+        let at_api = |name, host| with(json!({ "Paths": ["/api"] }), hosted(name, host));
+        let in_beta = |job: Job| job.set(|j| j["Namespace"] = json!("beta"));
+        assert_eq!(submit(at_api("api", "shop.example.com")).status(), 200);
+        let restricted = with(json!({ "Allow": ["192.0.2.1"] }), hosted("shop", "shop.example.com")).set(|j| j["ID"] = json!("green"));
         for (job, message) in [
+            (at_api("other", "shop.example.com"), "\"shop.example.com/api\" belongs to another service, in job \"api\""),
+            (in_beta(with(json!({ "Paths": ["/free"] }), hosted("other", "shop.example.com"))), "belongs to another service"),
+            (in_beta(hosted("other", "*.example.com")), "\"shop.example.com\" belongs to another service"),
+            (restricted, "job \"shop\" also declares \"shop.example.com\", with another ingress block"),
             (hosted("other", "shop.example.com"), "belongs to another service, in job \"shop\""),
             (hosted("other", "a.example.com {\n respond 200\n}"), "must be a DNS name"),
             (hosted("other", "a.example.com").group(|g| g["Services"][0]["Address"] = json!("127.0.0.1")), "and no address"),
@@ -31,101 +45,20 @@ fn a_host_name_belongs_to_one_service() {
     });
 }
 
-mod slow {
-    use super::{super::two_nodes, hosted};
-    use crate::{
-        api::text,
-        command::{Running, run},
-        world::{World, eventually, hosts::Host, world},
-    };
-    use serde_json::{Value, json};
-    use std::{fs, net::IpAddr, path::Path};
-
-    /// Pebble, and a DNS server that resolves every name to `target`.
-    fn pebble(world: &World, host: Host, target: IpAddr) -> [Running; 2] {
-        let dir = world.dir();
-        let config = json!({ "pebble": {
-            "listenAddress": "0.0.0.0:14000", "managementListenAddress": "0.0.0.0:15000", "httpPort": 80, "tlsPort": 443,
-            "certificate": dir.join("acme.crt"), "privateKey": dir.join("acme.key"),
-        } });
-        let config = world.file("pebble.json", config.to_string());
-        let mut pebble = world.program("pebble", &["-config", config.to_str().unwrap(), "-dnsserver", "127.0.0.1:8053"]);
-        pebble.envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0")]);
-        let target = target.to_string();
-        let dns = world.program(
-            "pebble-challtestsrv",
-            &["-defaultIPv4", &target, "-defaultIPv6", "", "-http01", "", "-https01", "", "-tlsalpn01", ""],
-        );
-        [dns, pebble].map(|command| host.run(|| Running::start(command)))
-    }
-
-    fn caddy(world: &World, host: Host, dir: &Path) -> Running {
-        let config = world.file("caddy.json", json!({ "admin": { "listen": "unix/admin.sock", "origins": ["floe"] } }).to_string());
-        let mut command = world.program("caddy", &["run", "--resume", "--config", config.to_str().unwrap()]);
-        fs::create_dir_all(dir).unwrap();
-        command.current_dir(dir).envs([("XDG_CONFIG_HOME", dir), ("XDG_DATA_HOME", dir)]);
-        host.run(|| Running::start(command))
-    }
-
-    #[test]
-    fn two_nodes_share_one_acme_certificate_and_survive_losing_the_issuer() {
-        world(|world| {
-            let (dir, acme) = (world.dir(), world.host());
-            let request = format!(
-                "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=acme -addext subjectAltName=IP:{} -keyout {1}/acme.key -out {1}/acme.crt",
-                acme.ip(),
-                dir.display()
-            );
-            run(world.program("openssl", &request.split(' ').collect::<Vec<_>>())).ok();
-            let key = crate::keyring::kek(world, "a.kek");
-            let nodes = two_nodes(world, |n, c| {
-                let directory = format!("https://{}:14000/dir", acme.ip());
-                c["client"]["ingress"] = json!({ "directory": dir.join(format!("caddy{n}")), "acme_directory": directory, "acme_ca_file": dir.join("acme.crt") });
-                if n == 0 {
-                    c["keyring"] = json!({ "file": { "path": key } });
-                }
-            });
-            let api = nodes[0].1.api();
-            let node = |n: usize| {
-                let id =
-                    api.get("/v1/nodes").as_array().unwrap().iter().find(|node| node["Name"] == nodes[n].1.name()).unwrap()["ID"].clone();
-                api.get(&format!("/v1/node/{}", text(&id)))
-            };
-            let attribute = |n, name: &str| node(n)["Attributes"][format!("unique.ingress.{name}")].clone();
-            eventually("the missing Caddy is reported", || text(&attribute(0, "problem")).contains("is it running?").then_some(()));
-            let mut caddies = [0, 1].map(|n| Some(caddy(world, nodes[n].0, &dir.join(format!("caddy{n}")))));
-            eventually("both are configured", || [0, 1].iter().all(|n| attribute(*n, "problem").is_null()).then_some(()));
-
-            // The CA reaches only the node that does not order.
-            let issuer = usize::from(text(&node(1)["ID"]) < text(&node(0)["ID"]));
-            let other = 1 - issuer;
-            let [_dns, pebble] = pebble(world, acme, nodes[other].0.ip());
-            let curl = |arguments: &[&str]| acme.run(|| run(world.program("curl", &[&["--silent", "--fail"], arguments].concat())).stdout);
-            let root =
-                eventually("Pebble runs", || Some(curl(&["--insecure", "https://127.0.0.1:15000/roots/0"])).filter(|pem| !pem.is_empty()));
-            let root = world.file("root.pem", root);
-            let wait_served = |n: usize, name: &str, alloc: &str| {
-                let (to, url) = (format!("::{}:", nodes[n].0.ip()), format!("https://{name}/"));
-                let page = || curl(&["--cacert", root.to_str().unwrap(), "--connect-to", &to, &url]);
-                eventually(&format!("node {n} serves {name}"), || (page().trim() == alloc).then_some(()));
-            };
-            let orders = || pebble.stdout().matches("Issued certificate").count();
-
-            let shop = api.run_one(&hosted("shop", "shop.example.com"));
-            [0, 1].into_iter().for_each(|n| wait_served(n, "shop.example.com", &shop));
-            assert_eq!(orders(), 1);
-
-            // A broken certificate is replaced, and the new issuer does not order the good one again.
-            caddies[issuer] = None;
-            api.put("/v1/var/floe/ingress/blog~example~com", &json!({ "Items": { "certificate": "nonsense", "key": "nonsense" } }));
-            let blog = api.run_one(&hosted("blog", "blog.example.com"));
-            wait_served(other, "blog.example.com", &blog);
-            wait_served(other, "shop.example.com", &shop);
-            eventually("the new certificate is stored", || attribute(other, "without_certificate").is_null().then_some(()));
-            caddies[issuer] = Some(caddy(world, nodes[issuer].0, &dir.join(format!("caddy{issuer}"))));
-            wait_served(issuer, "blog.example.com", &blog);
-            eventually("nothing is missing", || [0, 1].iter().all(|n| attribute(*n, "without_certificate") == Value::Null).then_some(()));
-            assert_eq!(orders(), 2);
-        });
-    }
+#[test]
+fn the_ingress_ports_are_reserved_unless_caddy_is_a_job() {
+    world(|world| {
+        let directory = world.dir().join("caddy");
+        std::fs::create_dir(&directory).unwrap();
+        let agent = world.agent("n1").set(|c| c["client"]["ingress"] = json!({ "directory": directory })).start();
+        let job = |port| web("squatter").static_port("fixed", port, 8081);
+        for port in [80, 443] {
+            let failure = agent.api().evaluate(&job(port))["FailedTGAllocs"].to_string();
+            assert!(failure.contains("reserved"), "{port}: {failure}");
+        }
+        agent.terminate();
+        agent.reconfigure(|c| c["client"]["host_volume"] = json!({ "caddy": { "path": directory } }));
+        agent.start();
+        agent.api().run_one(&job(443));
+    });
 }

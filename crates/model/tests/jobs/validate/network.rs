@@ -102,8 +102,10 @@ fn rules_of_services() {
     );
     row(
         "/TaskGroups/0/Services/0/Hostnames",
-        json!(["*.a.test"]),
-        format!("{s}: host name \"*.a.test\" is a wildcard, which needs a DNS challenge; list each name"),
+        json!(["*.test"]),
+        format!(
+            "{s}: host name \"*.test\" must be a DNS name such as shop.example.com or *.example.com, of at most 115 characters, without a scheme, port or path"
+        ),
     );
     row(
         "/TaskGroups/0/Services/1",
@@ -173,4 +175,60 @@ fn rules_of_checks() {
     assert_eq!((weight(65_535), weight(65_536)), (0, 1));
     let limit = json!({"Type": "tcp", "CheckRestart": {"Limit": -1}});
     assert_eq!(check("nomad", "http", limit), [format!("{at}: check_restart limit must be at least 0 (it is -1)")]);
+}
+
+#[test]
+fn rules_of_ingress_blocks() {
+    let service = "/TaskGroups/0/Services/0";
+    let with = |block: &Value| {
+        problems(&changed(&[
+            (&format!("{service}/Hostnames"), json!(["a.test", "*.a.test"])),
+            (&format!("{service}/Ingress"), block.clone()),
+        ]))
+    };
+    let hash = |cost: u8| json!({"BasicAuth": {"a": format!("$2y${cost:02}${}", "a".repeat(53))}});
+    let paths = |count: usize| json!({"Paths": (0..count).map(|n| format!("/{n}")).collect::<Vec<_>>()});
+    let header = |bytes: usize| json!({"RequestHeaders": {"X": "a".repeat(bytes)}});
+    let redirect = |fields: Value| json!({"Redirects": [fields]});
+    for good in [
+        json!({"Paths": ["/", "/.well-known/Matrix/"], "StripPath": true, "Allow": ["10.0.0.0/8", "fd00::1"]}),
+        json!({"ResponseHeaders": {"Report-To": "{\"a\": 1}", "Server": ""}}),
+        redirect(json!({"Exact": true, "To": "/app"})),
+        redirect(json!({"Host": "*.a.test", "To": "https://a.test"})),
+        hash(14),
+        paths(500),
+        header(524_000),
+    ] {
+        assert_eq!(with(&good), [""; 0]);
+    }
+    for (bad, message) in [
+        (json!({"Paths": ["/api/*"]}), "must be a prefix"),
+        (json!({"Paths": ["/{env.HOME}"]}), "must be a prefix"),
+        (json!({"Paths": ["/a/../b"]}), "must be a prefix"),
+        (json!({"Paths": ["api"]}), "must be a prefix"),
+        (json!({"StripPath": true}), "needs paths"),
+        (json!({"Protocol": "h3"}), "is unknown"),
+        (json!({"Allow": ["10.0.0.0/33"]}), "must be an IP address"),
+        (json!({"Allow": ["10.0.0.0/08"]}), "must be an IP address"),
+        (json!({"BasicAuth": {"a": "password"}}), "must be a bcrypt hash"),
+        (hash(15), "must be a bcrypt hash"),
+        (json!({"RequestHeaders": {"X-*": ""}}), "header name"),
+        (json!({"RequestHeaders": {"X": "a\r\nY: b"}}), "line breaks"),
+        (json!({"RequestHeaders": {"X": "a", "x": "b"}}), "set twice"),
+        (json!({"ResponseHeaders": {"Content-Length": "1"}}), "managed by the proxy"),
+        (json!({"CanaryHostnames": ["a.test"]}), "also in canary_hostnames"),
+        (json!({"CanaryHostnames": ["{a}.test"]}), "must be a DNS name"),
+        (redirect(json!({"To": "/app"})), "its own target"),
+        (redirect(json!({"To": "https://a.test"})), "its own target"),
+        (redirect(json!({"Path": "/a", "To": "//b.test"})), "must be a URL or a path"),
+        (redirect(json!({"Path": "/a", "To": "/b", "Status": 200})), "status must be"),
+        (redirect(json!({"Host": "b.test", "To": "https://c.test"})), "not a host name of the service"),
+        (json!({"Paths": ["/a"], "Redirects": [{"Path": "/b", "To": "/c"}]}), "outside the service's paths"),
+        (paths(501), "at most 1000 routes"),
+        (header(524_288), "at most 1048576 bytes"),
+    ] {
+        let found = with(&bad);
+        assert!(found.len() == 1 && found[0].contains(message), "{message}: {found:?}");
+    }
+    assert!(problems(&changed(&[(&format!("{service}/Ingress"), json!({}))]))[0].contains("has no host name"));
 }

@@ -1,0 +1,98 @@
+//! One route of a job as Caddy's handlers: the allow-list, response headers, redirects, authentication and the proxy, in that order.
+//!
+//! Caddy expands `{...}` in most strings, and has placeholders for files and the environment. Text from jobs goes through [`literal`].
+
+use super::{Inputs, set};
+use crate::ingress::{Route, RouteKey, srv_name};
+use floe_model::{
+    StringMap,
+    service::routes::{ROOT, Redirect},
+};
+use serde_json::{Map, Value, json};
+
+/// How long a WebSocket outlives the configuration under which it was opened: a year. By default, a reload closes it.
+const STREAM_CLOSE_DELAY: &str = "8760h";
+
+fn literal(text: &str) -> String {
+    text.replace('{', "\\{").replace('}', "\\}")
+}
+
+pub(super) fn respond(status: u16, body: &str) -> Value {
+    json!({ "handler": "static_response", "status_code": status, "body": body })
+}
+
+pub(super) fn moved(status: i64, location: &str) -> Value {
+    json!({ "handler": "static_response", "status_code": status, "headers": { "Location": [location] } })
+}
+
+fn strip(prefix: &str) -> Value {
+    json!({ "handler": "rewrite", "strip_path_prefix": literal(prefix) })
+}
+
+pub(super) fn of(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value {
+    let ((host, path), settings) = (key, &route.settings);
+    let mut steps = Vec::new();
+    if !settings.allow.is_empty() {
+        let address = if inputs.trusts_proxies() { "client_ip" } else { "remote_ip" };
+        let others = json!({ "not": [{ address: { "ranges": settings.allow } }] });
+        steps.push(json!({ "match": [others], "handle": [respond(403, "this address is not allowed\n")] }));
+    }
+    if !settings.response_headers.is_empty() {
+        let mut changes = header_changes(&settings.response_headers);
+        set(&mut changes, "deferred", json!(true));
+        steps.push(json!({ "handle": [{ "handler": "headers", "response": changes }] }));
+    }
+    steps.extend(settings.redirects.iter().filter(|one| one.host.is_empty() || one.host == *host).flat_map(redirect));
+    let login = (!settings.basic_auth.is_empty()).then(|| basic_auth(host, &settings.basic_auth));
+    let rewrite = (settings.strip_path && path != ROOT).then(|| strip(path));
+    steps.push(json!({ "handle": login.into_iter().chain(rewrite).chain([proxy(key, route, inputs)]).collect::<Vec<_>>() }));
+    let mut requests = json!({ "host": [host] });
+    if path != ROOT {
+        set(&mut requests, "path", json!([literal(path), format!("{}/*", literal(path))]));
+    }
+    json!({ "match": [requests], "handle": [{ "handler": "subroute", "routes": steps }], "terminal": true })
+}
+
+fn header_changes(headers: &StringMap) -> Value {
+    let (removed, kept): (Vec<_>, Vec<_>) = headers.iter().partition(|(_, value)| value.is_empty());
+    let values: Map<_, _> = kept.into_iter().map(|(name, value)| (literal(name), json!([literal(value)]))).collect();
+    json!({ "set": values, "delete": removed.into_iter().map(|(name, _)| literal(name)).collect::<Vec<_>>() })
+}
+
+/// The path itself, and the paths below it. The rest of a path always follows a host and a slash, so a request cannot choose the host.
+fn redirect(Redirect { host: _, path, exact, to, status }: &Redirect) -> impl Iterator<Item = Value> {
+    let to = format!("{}{}", if to.starts_with('/') { "https://{http.request.hostport}" } else { "" }, literal(to));
+    let below = format!("{}/", path.trim_end_matches('/'));
+    let same = moved(*status, &format!("{to}{{http.request.uri.prefixed_query}}"));
+    let rest = moved(*status, &format!("{}/{{http.request.uri}}", to.trim_end_matches('/')));
+    let same = json!({ "match": [{ "path": [literal(path), literal(&below)] }], "handle": [same] });
+    let rest = json!({ "match": [{ "path": [format!("{}*", literal(&below))] }], "handle": [strip(&below), rest] });
+    [same].into_iter().chain((!exact).then_some(rest))
+}
+
+fn basic_auth(realm: &str, users: &StringMap) -> Value {
+    let accounts: Vec<_> = users.iter().map(|(user, hash)| json!({ "username": literal(user), "password": literal(hash) })).collect();
+    let basic = json!({ "accounts": accounts, "realm": realm, "hash": { "algorithm": "bcrypt" }, "hash_cache": {} });
+    json!({ "handler": "authentication", "providers": { "http_basic": basic } })
+}
+
+fn proxy(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value {
+    let (settings, resolver) = (&route.settings, json!({ "addresses": [inputs.resolver.to_string()] }));
+    let mut transport = json!({ "protocol": "http", "resolver": resolver, "dial_timeout": "2s" });
+    if matches!(settings.protocol.as_str(), "http2" | "grpc") {
+        set(&mut transport, "versions", json!(["h2c", "2"]));
+    }
+    let mut proxy = json!({
+        "handler": "reverse_proxy",
+        "dynamic_upstreams": { "source": "srv", "name": srv_name(key, &route.namespace), "refresh": "100ms", "resolver": resolver },
+        "transport": transport,
+        "load_balancing": { "try_duration": "5s", "try_interval": "50ms" },
+    });
+    if !settings.request_headers.is_empty() {
+        set(&mut proxy, "headers", json!({ "request": header_changes(&settings.request_headers) }));
+    }
+    if inputs.features.is_supported {
+        set(&mut proxy, "stream_close_delay", json!(STREAM_CLOSE_DELAY));
+    }
+    proxy
+}

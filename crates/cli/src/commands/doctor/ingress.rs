@@ -1,0 +1,9 @@
+//! What ingress nodes report about their proxy and certificates.
+
+use super::{Outcome, cluster::Cluster, finding};
+use crate::commands::network_status::ingress_problems;
+
+pub(super) fn nodes(cluster: &Cluster) -> Outcome {
+    let problems = cluster.ready_nodes()?.flat_map(|node| ingress_problems(node).map(move |problem| (node, problem)));
+    Ok(problems.map(|(node, (problem, fix))| finding(format!("{}: {problem}", node.name), fix)).collect())
+}

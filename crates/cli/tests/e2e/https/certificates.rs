@@ -1,0 +1,203 @@
+//! Ordering, sharing and renewing certificates, with Pebble as the ACME server.
+
+mod slow {
+    use super::super::{IngressNode, echo, self_signed};
+    use crate::{
+        api::text,
+        command::{Running, run},
+        world::{World, eventually, hosts::Host, world},
+    };
+    use serde_json::{Value, json};
+    use std::{
+        path::PathBuf,
+        sync::{
+            Mutex,
+            atomic::{AtomicBool, Ordering},
+        },
+        thread,
+        time::Duration,
+    };
+
+    const SHOP: &str = "shop.example.com";
+
+    /// Pebble, and a DNS server that resolves every name to one node.
+    struct Authority<'a> {
+        world: &'a World,
+        host: Host,
+        pebble: Running,
+        _dns: Running,
+        root: PathBuf,
+    }
+
+    impl<'a> Authority<'a> {
+        fn start(world: &'a World, lifetime_seconds: u32) -> Self {
+            let host = world.host();
+            let [certificate, key] = self_signed(world, "acme", &format!("IP:{}", host.ip()));
+            let config = json!({ "pebble": {
+                "listenAddress": "0.0.0.0:14000", "managementListenAddress": "0.0.0.0:15000", "httpPort": 80, "tlsPort": 443,
+                "certificate": certificate, "privateKey": key, "certificateValidityPeriod": lifetime_seconds,
+            } });
+            let config = world.file("pebble.json", config.to_string());
+            let mut pebble = world.program("pebble", &["-config", config.to_str().unwrap(), "-dnsserver", "127.0.0.1:8053"]);
+            pebble.envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0"), ("PEBBLE_AUTHZREUSE", "0")]);
+            let dns = world.program("pebble-challtestsrv", &["-defaultIPv6", "", "-http01", "", "-https01", "", "-tlsalpn01", ""]);
+            let [dns, pebble] = [dns, pebble].map(|command| host.run(|| Running::start(command)));
+            let authority = Self { world, host, pebble, _dns: dns, root: world.dir().join("root.pem") };
+            authority.call(&["--insecure", "--output", authority.root.to_str().unwrap(), "https://127.0.0.1:15000/roots/0"]);
+            authority
+        }
+
+        fn call(&self, arguments: &[&str]) {
+            let curl = || run(self.world.program("curl", &[&["--silent", "--fail"], arguments].concat()));
+            eventually("Pebble responds", || (self.host.run(curl).code == Some(0)).then_some(()));
+        }
+
+        fn resolve_to(&self, node: &IngressNode<'_>) {
+            self.call(&["--data", &json!({ "ip": node.host.ip() }).to_string(), "http://127.0.0.1:8055/set-default-ipv4"]);
+        }
+
+        /// Two ingress nodes without Caddy. The first has the lower ID, and so becomes the issuer when both have one.
+        fn nodes(&self) -> [IngressNode<'a>; 2] {
+            let directory = format!("https://{}:14000/dir", self.host.ip());
+            let settings =
+                json!({ "acme_directory": directory, "acme_ca_file": self.world.dir().join("acme.crt"), "renew_interval": "1s" });
+            let server = IngressNode::start(self.world, "n1", None, &settings);
+            let client = IngressNode::start(self.world, "n2", Some(&server.agent), &settings);
+            let mut nodes = [server, client];
+            nodes.iter().for_each(|node| node.wait_attribute("problem", "is it running?"));
+            nodes.sort_by_key(IngressNode::id);
+            nodes
+        }
+
+        /// A request whose certificate is verified. The error is curl's.
+        fn visit(&self, node: &IngressNode<'_>, name: &str) -> Result<(), String> {
+            let outcome = node.curl(self.host, &["--fail", "--cacert", self.root.to_str().unwrap(), &format!("https://{name}/")]);
+            if outcome.code == Some(0) { Ok(()) } else { Err(format!("{}: {}", node.agent.name(), outcome.stderr)) }
+        }
+
+        fn wait_served(&self, node: &IngressNode<'_>, name: &str) {
+            eventually(&format!("{} serves {name}", node.agent.name()), || self.visit(node, name).ok());
+        }
+
+        fn count(&self, words: &str) -> usize {
+            self.pebble.stdout().matches(words).count()
+        }
+    }
+
+    #[test]
+    fn two_nodes_share_one_order_for_each_name_and_survive_losing_the_issuer() {
+        world(|world| {
+            let ca = Authority::start(world, 86_400);
+            let [issuer, other] = ca.nodes();
+            ca.resolve_to(&other);
+            let (first, _second) = (issuer.caddy(), other.caddy());
+            [&issuer, &other].into_iter().for_each(|node| node.wait_attribute("problem", ""));
+
+            // Each name appears while earlier orders are in progress.
+            let names: Vec<_> = (0..6).map(|n| format!("n{n}.example.com")).collect();
+            for last in 0..names.len() {
+                issuer.api.run_one(&echo("shop", "shop", json!({ "Hostnames": names[..=last] })));
+            }
+            names.iter().for_each(|name| [&issuer, &other].into_iter().for_each(|node| ca.wait_served(node, name)));
+            assert_eq!([ca.count("Added order"), ca.count("Issued certificate")], [names.len(); 2]);
+
+            // A broken certificate is replaced, and the new issuer does not order the good ones again.
+            drop(first);
+            other.api.put("/v1/var/floe/ingress/blog~example~com", &json!({ "Items": { "certificate": "nonsense", "key": "nonsense" } }));
+            other.api.run_one(&echo("blog", "blog", json!({ "Hostnames": ["blog.example.com"] })));
+            ca.wait_served(&other, "blog.example.com");
+            other.wait_attribute("without_certificate", "");
+            let _first = issuer.caddy();
+            ca.wait_served(&issuer, "blog.example.com");
+            issuer.wait_attribute("without_certificate", "");
+            assert_eq!(ca.count("Issued certificate"), names.len() + 1);
+        });
+    }
+
+    fn stored(node: &IngressNode<'_>) -> Option<Value> {
+        Some(node.api.try_get("/v1/var/floe/ingress/shop~example~com")?["Items"].clone())
+    }
+
+    /// Gives Caddy what an agent of cluster version 13 would: the certificate in both lists.
+    fn load_older_configuration(node: &IngressNode<'_>, items: &Value) {
+        let mut config: Value = serde_json::from_str(&node.admin("/config/", &[])).unwrap();
+        ["storage", "logging"].into_iter().for_each(|object| drop(config[object].as_object_mut().unwrap().remove("@id")));
+        config["apps"]["tls"]["certificates"]["load_pem"] = json!([{ "certificate": items["certificate"], "key": items["key"] }]);
+        assert_eq!(node.admin("/load", &["--json", &config.to_string()]), "");
+    }
+
+    /// Ends the visits also when the test fails.
+    struct SetOnDrop<'a>(&'a AtomicBool);
+
+    impl Drop for SetOnDrop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn certificates_are_renewed_across_restarts_and_a_change_of_issuer_and_expiry_is_reported() {
+        world(|world| {
+            let ca = Authority::start(world, 60);
+            let nodes = ca.nodes();
+            let [low, high] = &nodes;
+            ca.resolve_to(high);
+            // A node is visited while it has a Caddy. A visit holds the lock, so that none overlaps with a restart.
+            let caddies = [Mutex::new(None), Mutex::new(Some(high.caddy()))];
+            let restart_caddy = |n: usize| {
+                let mut caddy = caddies[n].lock().unwrap();
+                *caddy = None;
+                *caddy = Some(nodes[n].caddy());
+                ca.wait_served(&nodes[n], SHOP);
+            };
+            high.api.run_one(&echo("shop", "shop", json!({ "Hostnames": [SHOP] })));
+            ca.wait_served(high, SHOP);
+            let mut items = eventually("the certificate is stored", || stored(high));
+            let is_done = AtomicBool::new(false);
+            let visits = thread::scope(|scope| {
+                let visitor = scope.spawn(|| {
+                    let mut visits = Vec::new();
+                    while !is_done.load(Ordering::Relaxed) {
+                        for (node, caddy) in nodes.iter().zip(&caddies) {
+                            visits.extend(caddy.try_lock().ok().filter(|caddy| caddy.is_some()).map(|_held| ca.visit(node, SHOP)));
+                        }
+                        thread::sleep(Duration::from_millis(100));
+                    }
+                    visits
+                });
+                let done = SetOnDrop(&is_done);
+                let renewed = |old: &Value| eventually("the certificate is renewed", || stored(high).filter(|new| new != old));
+
+                high.agent.terminate();
+                load_older_configuration(high, &items);
+                restart_caddy(1);
+                high.agent.start();
+                items = renewed(&items);
+
+                restart_caddy(1);
+                high.agent.terminate();
+                high.agent.start();
+                items = renewed(&items);
+
+                // The CA now reaches only the new issuer.
+                restart_caddy(0);
+                ca.resolve_to(low);
+                items = renewed(&items);
+                let is_loaded = || high.admin("/config/apps/tls/certificates/load_pem/0/key", &[]).trim() == items["key"].to_string();
+                eventually("the former issuer loads the new one's certificate", || is_loaded().then_some(()));
+                drop(done);
+                visitor.join().unwrap()
+            });
+            let failures: Vec<_> = visits.iter().filter(|visit| visit.is_err()).collect();
+            assert!(visits.len() > 100 && failures.is_empty(), "of {} visits: {failures:?}", visits.len());
+            assert_eq!(ca.count("Issued certificate"), 4);
+            assert!(text(&items["acme_directory"]).ends_with(":14000/dir") && low.attribute("expiring").is_empty());
+
+            drop(ca);
+            nodes.iter().for_each(|node| node.wait_attribute("expiring", "shop.example.com expire"));
+            let server = nodes.iter().find(|node| node.agent.is_server()).unwrap();
+            assert!(server.floe(&["node", "status", &high.id()]).ok().contains("Certificate not renewed: shop.example.com expire"));
+            assert!(server.floe(&["doctor"]).stdout.contains("ingress: n2: Certificate not renewed: shop.example.com"));
+        });
+    }
+}

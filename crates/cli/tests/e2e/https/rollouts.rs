@@ -1,0 +1,137 @@
+//! Host names while jobs change: claims, canaries, renamed services and open connections.
+
+use super::echo;
+use crate::{api::Api, http::Request, job::Job, world::world};
+use serde_json::{Value, json};
+
+fn with_canary(job: Job) -> Job {
+    job.set(|j| {
+        j["Update"]["Canary"] = json!(1);
+        j["Update"]["AutoRevert"] = json!(true);
+    })
+}
+
+/// Submits the job, and waits for the deployment of its new version.
+fn deploy(api: &Api, job: &Job, is_reached: impl Fn(&Value) -> bool) -> String {
+    api.evaluate(job);
+    let version = api.get(&job.path(""))["Version"].clone();
+    let look = |found: &Value| (found["JobVersion"] == version && is_reached(found)).then(|| crate::api::id(found));
+    api.wait("the deployment gets far enough", &job.path("/deployment"), look)
+}
+
+fn is_successful(deployment: &Value) -> bool {
+    deployment["Status"] == "successful"
+}
+
+fn has_healthy_canary(deployment: &Value) -> bool {
+    deployment["TaskGroups"]["g"]["HealthyAllocs"] == 1
+}
+
+#[test]
+fn a_host_name_stays_claimed_while_it_is_served_or_may_be_reverted_to() {
+    world(|world| {
+        let api = world.start_agent("n1").api();
+        api.put("/v1/namespace/beta", &json!({ "Name": "beta" }));
+        let app = |signature: &str, host: &str| with_canary(echo("app", signature, json!({ "Hostnames": [host] })));
+        let rival = || {
+            let job = echo("rival", "rival", json!({ "Hostnames": ["app.localhost"] })).copies(0).set(|j| j["Namespace"] = json!("beta"));
+            api.send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string()))
+        };
+        deploy(&api, &app("v0", "app.localhost"), is_successful);
+        let old = crate::api::id(&api.allocs(&app("v0", "app.localhost"))[0]);
+        let deployment = deploy(&api, &app("v1", "typo.localhost"), has_healthy_canary);
+        let served: Vec<_> =
+            api.get("/v1/service/app").as_array().unwrap().iter().filter_map(|one| one.get("Hostnames").cloned()).collect();
+        assert_eq!(served, [json!(["app.localhost"])], "the canary has no host name");
+        assert!(rival().text().contains("version 0 of job \"app\" in namespace \"default\", which still runs"), "{}", rival().text());
+
+        // With a paused deployment and no allocations, only the rollback needs the name.
+        api.put(&format!("/v1/deployment/pause/{deployment}"), &json!({ "DeploymentID": deployment, "Pause": true }));
+        let node = crate::api::id(&api.get("/v1/nodes")[0]);
+        let eligibility = |word: &str| api.put(&format!("/v1/node/{node}/eligibility"), &json!({ "NodeID": node, "Eligibility": word }));
+        eligibility("ineligible");
+        api.put(&format!("/v1/allocation/{old}/stop"), &json!({}));
+        api.wait_status(&old, "complete");
+        assert!(rival().text().contains("to which auto_revert may return"), "{}", rival().text());
+        assert_eq!(api.put(&format!("/v1/deployment/fail/{deployment}"), &json!({}))["RevertedJobVersion"], 0);
+
+        api.stop(&app("v0", "app.localhost"));
+        assert_eq!(rival().status(), 200);
+    });
+}
+
+mod slow {
+    use super::{super::IngressNode, deploy, echo, has_healthy_canary, is_successful, with_canary};
+    use crate::{command::Running, job::seconds, world::world};
+    use serde_json::json;
+
+    #[test]
+    fn canaries_get_only_the_traffic_that_the_job_gives_them() {
+        world(|world| {
+            let node = IngressNode::start(world, "n1", None, &json!({}));
+            let _caddy = node.caddy();
+            let app =
+                |signature, ingress| with_canary(echo("app", signature, json!({ "Hostnames": ["app.internal"], "Ingress": ingress })));
+            let count = |signature: &str| node.get("https://app.internal/[1-40]", &[]).matches(signature).count();
+            deploy(&node.api, &app("v0", json!(null)), is_successful);
+            node.wait_for("https://app.internal/", "from v0");
+
+            let deployment = deploy(&node.api, &app("v1", json!({ "CanaryHostnames": ["next.internal"] })), has_healthy_canary);
+            node.wait_for("https://next.internal/", "from v1");
+            assert_eq!([count("from v0"), node.get("https://next.internal/[1-20]", &[]).matches("from v1").count()], [40, 20]);
+            node.api.put(&format!("/v1/deployment/promote/{deployment}"), &json!({ "DeploymentID": deployment, "All": true }));
+            node.wait_for("https://app.internal/", "from v1");
+            node.api.wait("the deployment ends", &format!("/v1/deployment/{deployment}"), |found| is_successful(found).then_some(()));
+
+            deploy(&node.api, &app("v2", json!({ "CanaryTraffic": true })), has_healthy_canary);
+            ["from v2", "from v1"].into_iter().for_each(|signature| drop(node.wait_for("https://app.internal/", signature)));
+        });
+    }
+
+    #[test]
+    fn requests_and_websockets_outlive_a_renamed_service_a_restart_and_a_new_name() {
+        world(|world| {
+            let node = IngressNode::start(world, "n1", None, &json!({}));
+            let _caddy = node.caddy();
+            node.api.run_one(&echo("chat", "chat", json!({ "Hostnames": ["chat.internal"] })));
+            node.wait_for("https://chat.internal/", "from chat");
+            let upgrade = ["-kN", "--http1.1", "-HConnection: Upgrade", "-HUpgrade: websocket", "https://chat.internal/"];
+            let socket = node.host.run(|| Running::start(node.request(&upgrade)));
+            socket.wait_for("tick 1\n");
+
+            // The new version starts slowly, and only the old one passes meanwhile.
+            let wiki = |name: &str| {
+                let check = json!({ "Type": "tcp", "Interval": seconds(1), "Timeout": seconds(5) });
+                let job = echo("wiki", name, json!({ "Name": name, "Hostnames": ["wiki.internal"], "Checks": [check] }));
+                job.script(&format!("sleep 7; exec busybox nc -ll -p 8080 -e /bin/sh /local/echo {name}"))
+                    .set(|j| j["Update"]["Order"] = json!("start_first"))
+            };
+            deploy(&node.api, &wiki("old"), is_successful);
+            node.wait_for("https://wiki.internal/", "from old");
+            node.api.submit(&wiki("new"));
+            crate::world::eventually("the renamed service responds", || {
+                let response = node.get("https://wiki.internal/", &["--data", "a=1"]);
+                assert!(response.ends_with("a=1"), "{response}");
+                response.contains("from new").then_some(())
+            });
+
+            // A write waits for an instance, and is sent again after a refused connection.
+            let form = echo("form", "form", json!({ "Hostnames": ["form.internal"] }));
+            let alloc = node.api.run_one(&form.script("sleep 2; exec busybox nc -ll -p 8080 -e /bin/sh /local/echo form"));
+            node.wait_for("https://form.internal/", "from form");
+            node.api.put(&format!("/v1/client/allocation/{alloc}/restart"), &json!({}));
+            node.api.wait("the instance is withdrawn", "/v1/service/form", |all| all.as_array()?.is_empty().then_some(()));
+            let response = node.get("https://form.internal/", &["--data", "a=1"]);
+            assert!(response.ends_with("a=1"), "{response}");
+
+            // A restarted agent finds nothing to change.
+            node.wait_attribute("without_certificate", "");
+            let saved = || node.directory.join("caddy/autosave.json").metadata().unwrap().modified().unwrap();
+            let before = saved();
+            node.agent.terminate();
+            node.agent.start();
+            socket.wait_for(&format!("tick {}\n", socket.stdout().lines().count() + 30));
+            assert_eq!((saved(), node.attribute("problem")), (before, String::new()));
+        });
+    }
+}

@@ -1,0 +1,113 @@
+//! Decides when Caddy gets a configuration, and by which steps.
+
+use super::{certificates::Plan, proxy::Proxy};
+use floe_catalog::{
+    caddy::{self, Certificates, Features, Inputs, OLDEST_SUPPORTED, Settings, VERSION_PROBE},
+    ingress::Routes,
+};
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::Instant;
+
+/// How long new host names and certificates wait for orders in progress. A reload cancels those, and the CA counts each new attempt.
+const ORDER_WAIT: Duration = Duration::from_secs(20);
+/// How long Caddy gets to read its own certificates, which it does in the background.
+const READ_WAIT: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub(super) struct Loader {
+    /// The routes and the orders of the last configuration.
+    routes: Routes,
+    ordered: BTreeSet<String>,
+    /// The orders that it started and that have not finished, and when it did.
+    in_progress: Option<(BTreeSet<String>, Instant)>,
+    /// Caddy has the DNS provider, and refused its settings.
+    is_provider_refused: bool,
+}
+
+impl Loader {
+    /// Whether a configuration may be waiting for orders.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.in_progress.is_some()
+    }
+
+    /// What the running Caddy can do, and a warning for each thing that it lacks.
+    pub(super) async fn features(&self, proxy: &Proxy, settings: &Settings) -> Result<(Features, Vec<String>), String> {
+        let (is_supported, mut warnings) = (proxy.convert(VERSION_PROBE).await?.is_ok(), Vec::new());
+        if !is_supported {
+            warnings.push(format!(
+                "Caddy is older than {OLDEST_SUPPORTED}, so reloads close WebSockets, writes may fail during updates, and trusted_proxies \
+                 has no effect; upgrade Caddy"
+            ));
+        }
+        let mut has_dns_provider = false;
+        if let Some(name) = settings.dns_provider.get("name") {
+            // A provider that exists complains about its missing settings instead.
+            if proxy.convert(&format!("{{\n\tacme_dns {name}\n}}\n")).await?.is_err_and(|why| why.contains("module not registered")) {
+                warnings.push(format!("Caddy lacks the DNS provider {name:?}; run a build with the module dns.providers.{name}"));
+            } else if self.is_provider_refused {
+                warnings
+                    .push(format!("Caddy refused the DNS provider {name:?}; see the agent's log, fix its settings, and restart the agent"));
+            } else {
+                has_dns_provider = true;
+            }
+        }
+        Ok((Features { is_supported, has_dns_provider }, warnings))
+    }
+
+    /// Brings Caddy up to date, unless that can wait for orders in progress.
+    pub(super) async fn load(&mut self, proxy: &Proxy, mut inputs: Inputs<'_>, plan: Plan) -> Result<(), String> {
+        self.in_progress.take_if(|(hosts, since)| hosts.is_disjoint(&plan.ordered) || since.elapsed() > ORDER_WAIT);
+        if self.in_progress.is_some() && only_adds_hosts(&self.routes, inputs.routes) {
+            return Ok(());
+        }
+        if !proxy.has_own_lists().await? {
+            reset_cache(proxy, &inputs, &plan).await?;
+        }
+        let mut outcome = proxy.load(caddy::config(&inputs, &plan.lists)).await?;
+        if let Some(why) = outcome.as_ref().err().filter(|why| inputs.features.has_dns_provider && why.contains("DNS provider")) {
+            // The reason may quote a token, so it does not become a node attribute.
+            tracing::warn!("Caddy refused client.ingress.dns_provider: {why}");
+            (self.is_provider_refused, inputs.features.has_dns_provider) = (true, false);
+            outcome = proxy.reload(caddy::config(&inputs, &plan.lists)).await?;
+        }
+        outcome.map_err(refused)?;
+        let started: BTreeSet<_> = plan.ordered.difference(&self.ordered).cloned().collect();
+        if !started.is_empty() {
+            self.in_progress = Some((started, Instant::now()));
+        }
+        self.ordered = plan.ordered;
+        self.routes.clone_from(inputs.routes);
+        Ok(())
+    }
+}
+
+fn refused(why: String) -> String {
+    format!("Caddy refused its configuration: {why}")
+}
+
+/// A change to a host name that is being served, such as a new password, does not wait.
+fn only_adds_hosts(old: &Routes, new: &Routes) -> bool {
+    let hosts: BTreeSet<_> = old.keys().map(|(host, _)| host).collect();
+    new.iter().filter(|((host, _), _)| hosts.contains(host)).eq(old)
+}
+
+/// Empties the certificate cache that an older agent or another ACME directory left, without a failed handshake.
+///
+/// Copies with a repeated last certificate serve meanwhile. Clients accept them, and the cache takes them for other chains.
+async fn reset_cache(proxy: &Proxy, inputs: &Inputs<'_>, plan: &Plan) -> Result<(), String> {
+    let copy = |(chain, key): &(String, String)| {
+        let last = chain.rfind("-----BEGIN CERTIFICATE-----").and_then(|at| chain.get(at..)).unwrap_or_default();
+        (format!("{chain}\n{last}"), key.clone())
+    };
+    let only_copies = Certificates { managed: Vec::new(), loaded: plan.lists.loaded.iter().chain(&plan.own).map(copy).collect() };
+    proxy.reload_unmarked(caddy::config(inputs, &only_copies)).await?.map_err(refused)?;
+    if !plan.own.is_empty() {
+        let mut both = plan.lists.clone();
+        both.loaded.extend(plan.own.iter().map(copy));
+        // If Caddy refuses this, it refuses the final configuration too, and the caller handles that.
+        if proxy.load(caddy::config(inputs, &both)).await?.is_ok() {
+            tokio::time::sleep(READ_WAIT).await;
+        }
+    }
+    Ok(())
+}

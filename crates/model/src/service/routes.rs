@@ -1,0 +1,155 @@
+//! A service's `ingress` block, and the routes that it declares. A route is a host name and a path prefix.
+
+use super::{Service, needs::of_group};
+use crate::{Job, StringMap, TaskGroup};
+use std::net::IpAddr;
+
+/// From this cluster version on, jobs may have `ingress` blocks and wildcard host names, and older job versions keep their claims.
+pub const INGRESS_ROUTES: u32 = 14;
+/// The node attribute of ingress nodes that serve `ingress` blocks and wildcard host names.
+pub const SERVES_ROUTES: &str = "floe.ingress_routes";
+/// The path prefix that covers every request.
+pub const ROOT: &str = "/";
+
+wire! {
+    /// How ingress nodes treat the requests for a service's host names.
+    pub struct Ingress {
+        /// Path prefixes, in lower case and without a final slash. Empty means [`ROOT`].
+        "Paths" paths: Vec<String>,
+        "StripPath" strip_path: bool,
+        /// `http`, `http2` or `grpc`.
+        "Protocol" protocol: String,
+        /// Addresses and CIDR ranges. Empty admits all.
+        "Allow" allow: Vec<String>,
+        /// User names and bcrypt hashes.
+        "BasicAuth" basic_auth: StringMap,
+        /// An empty value removes the header.
+        "RequestHeaders" request_headers: StringMap,
+        /// An empty value removes the header.
+        "ResponseHeaders" response_headers: StringMap,
+        "Redirects" redirects: Vec<Redirect>,
+        /// Whether canaries share the requests for `hostnames`.
+        "CanaryTraffic" canary_traffic: bool,
+        /// Host names that lead only to canaries.
+        "CanaryHostnames" canary_hostnames: Vec<String>,
+    }
+
+    /// Requests that ingress nodes answer with a redirect.
+    pub struct Redirect {
+        /// One of the service's host names. Empty means all.
+        "Host" host: String,
+        "Path" path: String,
+        /// Leaves out the paths below `path`.
+        "Exact" exact: bool,
+        /// A URL, or a path on the same host.
+        "To" to: String,
+        "Status" status: i64,
+    }
+
+    /// The routes of one instance, if they are more than an ingress node of cluster version 13 can serve.
+    pub struct Exposure {
+        "Hostnames" hostnames: Vec<String>,
+        /// Without the fields for canaries, which `hostnames` already reflects.
+        "Settings" settings: Ingress,
+        /// The modify index of its job. Of differing settings for one route, the newest apply.
+        "Revision" revision: u64,
+    }
+}
+
+impl Ingress {
+    /// Its path prefixes; at least one.
+    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
+        self.paths.iter().map(String::as_str).chain(self.paths.is_empty().then_some(ROOT))
+    }
+}
+
+impl Service {
+    /// Its host names, and those of its canaries.
+    pub fn all_hostnames(&self) -> impl Iterator<Item = &str> {
+        self.hostnames.iter().chain(self.ingress.iter().flat_map(|ingress| &ingress.canary_hostnames)).map(String::as_str)
+    }
+
+    /// Each host name with each path prefix.
+    pub fn routes(&self) -> impl Iterator<Item = (&str, &str)> {
+        let prefixes = || self.ingress.iter().flat_map(|ingress| ingress.prefixes()).chain(self.ingress.is_none().then_some(ROOT));
+        self.all_hostnames().flat_map(move |host| prefixes().map(move |path| (host, path)))
+    }
+
+    /// The part of its `ingress` block that applies to each request.
+    pub fn request_settings(&self) -> Ingress {
+        Ingress { canary_traffic: false, canary_hostnames: Vec::new(), ..self.ingress.as_deref().cloned().unwrap_or_default() }
+    }
+
+    /// Whether both treat the requests of a route that they share alike.
+    pub fn has_settings_of(&self, other: &Self) -> bool {
+        let of = |service: &Self| Ingress { paths: Vec::new(), ..service.request_settings() };
+        self.ingress == other.ingress || of(self) == of(other)
+    }
+
+    /// The host names that lead to an instance, and their settings. Without an `ingress` block, canaries are like other instances.
+    pub fn exposure(&self, role: Role, revision: u64) -> (Vec<String>, Option<Box<Exposure>>) {
+        let Some(ingress) = &self.ingress else { return (self.hostnames.clone(), None) };
+        let public = self.hostnames.iter().filter(|_| role == Role::Regular || ingress.canary_traffic);
+        let hostnames: Vec<String> = public.chain(ingress.canary_hostnames.iter().filter(|_| role == Role::Canary)).cloned().collect();
+        let settings = self.request_settings();
+        let is_plain = settings == Ingress::default() && (role == Role::Regular || ingress.canary_hostnames.is_empty());
+        let exposure =
+            (!is_plain && !hostnames.is_empty()).then(|| Box::new(Exposure { hostnames: hostnames.clone(), settings, revision }));
+        (hostnames, exposure)
+    }
+
+    /// Whether it needs cluster version [`INGRESS_ROUTES`].
+    pub fn needs_routes(&self) -> bool {
+        self.ingress.is_some() || self.hostnames.iter().any(|host| super::ingress::is_wildcard(host))
+    }
+}
+
+/// Whether an instance is a canary that has not been promoted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It is not.
+    Regular,
+    /// It is.
+    Canary,
+}
+
+/// The services of all groups and tasks.
+pub fn services(job: &Job) -> impl Iterator<Item = &Service> {
+    job.task_groups.iter().flat_map(of_group)
+}
+
+/// Whether `path` is `prefix` or lies below it.
+pub fn covers(prefix: &str, path: &str) -> bool {
+    prefix == ROOT || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// A route as messages name it.
+pub fn route_name(host: &str, path: &str) -> String {
+    format!("{host}{}", path.trim_end_matches('/'))
+}
+
+/// Whether this is an IP address or a CIDR range.
+pub fn is_address_range(text: &str) -> bool {
+    let (address, length) = text.split_once('/').unwrap_or((text, "0"));
+    let Ok(address) = address.parse::<IpAddr>() else { return false };
+    length.parse::<u8>().is_ok_and(|bits| bits <= if address.is_ipv4() { 32 } else { 128 } && bits.to_string() == length)
+}
+
+/// Keeps public traffic from the canaries of a canonical job, by giving its services an empty `ingress` block. Returns a warning instead
+/// if the canaries of the `stored` version get such traffic: declared jobs are submitted again after every upgrade, and must not change.
+pub fn apply_canary_default(job: &mut Job, stored: Option<&Job>) -> Option<String> {
+    let is_undecided = |service: &Service| service.ingress.is_none() && !service.hostnames.is_empty();
+    let shares = |group: &TaskGroup| group.canaries() > 0 && of_group(group).any(is_undecided);
+    if stored.is_some_and(|stored| stored.task_groups.iter().any(shares)) {
+        let group = &job.task_groups.iter().find(|group| shares(group))?.name;
+        return Some(format!(
+            "the canaries of group {group:?} get public traffic, as in the registered version of this job; in a new job they would not. \
+             Set canary_traffic in an ingress block of the service"
+        ));
+    }
+    for group in job.task_groups.iter_mut().filter(|group| group.canaries() > 0) {
+        let all = group.services.iter_mut().chain(group.tasks.iter_mut().flat_map(|task| &mut task.services));
+        all.filter(|service| is_undecided(service)).for_each(|service| service.ingress = Some(Box::default()));
+    }
+    None
+}

@@ -1,0 +1,153 @@
+//! Who may claim a host name. Checked in `apply` because submissions can race.
+//!
+//! A host name belongs to one namespace, and each of its paths to one service, which several jobs may provide.
+
+use crate::{State, apply::writer::Writer, rollout::RolloutRefusal};
+use floe_model::{
+    AllocDesiredStatus, Job,
+    service::{
+        Service,
+        ingress::{self, wildcard_of},
+        needs::of_group,
+        routes::{self, INGRESS_ROUTES, route_name},
+    },
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Why another job holds its routes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Hold {
+    /// Its newest version declares them.
+    Declared,
+    /// An allocation serves them, or is about to.
+    Served,
+    /// `auto_revert` may return to a version that declares them.
+    Revertible,
+}
+
+/// The routes of a submitted job.
+#[derive(Default)]
+struct Wanted<'a> {
+    routes: BTreeMap<(&'a str, &'a str), &'a Service>,
+    hosts: BTreeSet<&'a str>,
+    /// The wildcards that cover `hosts`.
+    wildcards: BTreeSet<String>,
+}
+
+fn taken(name: &str, owner: &Job) -> RolloutRefusal {
+    RolloutRefusal::HostnameTaken(name.to_owned(), owner.id.clone(), owner.namespace.clone())
+}
+
+fn differs(name: &str, owner: &Job) -> RolloutRefusal {
+    let id = &owner.id;
+    RolloutRefusal::Route(format!(
+        "job {id:?} also declares {name:?}, with another ingress block; make the blocks equal, or remove one route"
+    ))
+}
+
+impl<'a> Wanted<'a> {
+    fn of(job: &'a Job) -> Result<Self, RolloutRefusal> {
+        let mut wanted = Self::default();
+        for service in routes::services(job).filter(|_| !job.stop) {
+            for (host, path) in service.routes() {
+                match wanted.routes.insert((host, path), service) {
+                    Some(other) if other.name != service.name => return Err(taken(&route_name(host, path), job)),
+                    Some(other) if !other.has_settings_of(service) => return Err(differs(&route_name(host, path), job)),
+                    _ => {}
+                }
+                wanted.hosts.insert(host);
+                wanted.wildcards.extend(wildcard_of(host));
+            }
+        }
+        Ok(wanted)
+    }
+
+    fn overlaps(&self, host: &str) -> bool {
+        self.hosts.contains(host) || self.wildcards.contains(host) || wildcard_of(host).is_some_and(|all| self.hosts.contains(all.as_str()))
+    }
+
+    /// Compares them with one service of another job.
+    fn check(&self, job: &Job, (owner, service, hold): (&Job, &Service, Hold)) -> Result<(), RolloutRefusal> {
+        let held = |name: &str, why: &str| {
+            let (id, namespace, version) = (&owner.id, &owner.namespace, owner.version);
+            RolloutRefusal::Route(format!(
+                "host name {name:?} belongs to version {version} of job {id:?} in namespace {namespace:?}, {why}; \
+                 wait until that job is updated or has stopped"
+            ))
+        };
+        let refuse = |name: &str| match hold {
+            Hold::Declared => Err(taken(name, owner)),
+            Hold::Served => Err(held(name, "which still runs")),
+            Hold::Revertible => Err(held(name, "to which auto_revert may return")),
+        };
+        if owner.namespace != job.namespace {
+            return service.all_hostnames().find(|host| self.overlaps(host)).map_or(Ok(()), refuse);
+        }
+        for (host, path) in service.routes() {
+            match self.routes.get(&(host, path)) {
+                Some(own) if own.name != service.name => return refuse(&route_name(host, path)),
+                Some(own) if hold == Hold::Declared && !own.has_settings_of(service) => {
+                    return Err(differs(&route_name(host, path), owner));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The version to which a failure of the job's deployment would return.
+fn revert_target(state: &State, job: &Job) -> Option<std::sync::Arc<Job>> {
+    let reverts = job.task_groups.iter().any(|group| group.update.as_ref().is_some_and(|update| update.auto_revert == Some(true)));
+    if job.stable || !reverts {
+        return None;
+    }
+    state.job_versions(&job.key()).into_iter().find(|old| old.stable && !old.stop && old.version < job.version)
+}
+
+impl Writer<'_> {
+    /// Refuses a job with a route that another job holds.
+    pub(in crate::apply) fn refuse_claimed_hostname(&self, job: &Job) -> Result<(), RolloutRefusal> {
+        if self.state.cluster_version() < INGRESS_ROUTES {
+            return self.refuse_declared_hostname(job);
+        }
+        let wanted = Wanted::of(job)?;
+        if wanted.routes.is_empty() {
+            return Ok(());
+        }
+        let is_other = |other: &Job| (&other.id, &other.namespace) != (&job.id, &job.namespace);
+        let check = |owner: &Job, hold| routes::services(owner).try_for_each(|service| wanted.check(job, (owner, service, hold)));
+        let others = || self.state.jobs().filter(|other| !other.stop && is_other(other));
+        others().try_for_each(|other| check(other, Hold::Declared))?;
+        for alloc in self.state.allocs().filter(|alloc| !alloc.client_status.is_terminal()) {
+            let Some(owner) = alloc.job.as_deref().filter(|owner| is_other(owner)) else { continue };
+            if alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc) {
+                let mut services = owner.group(&alloc.task_group).into_iter().flat_map(of_group);
+                services.try_for_each(|service| wanted.check(job, (owner, service, Hold::Served)))?;
+            }
+        }
+        others().filter_map(|other| revert_target(self.state, other)).try_for_each(|old| check(&old, Hold::Revertible))
+    }
+
+    /// The rule before [`INGRESS_ROUTES`], which looks only at each job's newest version.
+    fn refuse_declared_hostname(&self, job: &Job) -> Result<(), RolloutRefusal> {
+        let mut wanted = BTreeMap::new();
+        for (host, service) in ingress::claims(job).filter(|_| !job.stop) {
+            if wanted.insert(host, service).is_some_and(|other| other != service) {
+                return Err(taken(host, job));
+            }
+        }
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        for other in self.state.jobs().filter(|other| !other.stop && (&other.id, &other.namespace) != (&job.id, &job.namespace)) {
+            let differs = |service: &str, own: &str| service != own || other.namespace != job.namespace;
+            if let Some((host, _)) =
+                ingress::claims(other).find(|(host, service)| wanted.get(host).is_some_and(|own| differs(service, own)))
+            {
+                return Err(taken(host, other));
+            }
+        }
+        Ok(())
+    }
+}
