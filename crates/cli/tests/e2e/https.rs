@@ -65,7 +65,10 @@ impl<'a> IngressNode<'a> {
         });
         let agent = match server {
             Some(server) => builder.client_of(server).start(),
-            None => builder.set(|c| c["keyring"] = json!({ "file": { "path": crate::keyring::kek(world, "a.kek") } })).start(),
+            None => {
+                let builder = builder.set(|c| c["server"]["ingress_nodes"] = json!(["n1", "n2"]));
+                builder.set(|c| c["keyring"] = json!({ "file": { "path": crate::keyring::kek(world, "a.kek") } })).start()
+            }
         };
         Self { world, host, api: server.unwrap_or(&agent).api(), agent, directory }
     }
