@@ -5,7 +5,7 @@ use floe_model::{
     Namespace, ServiceRegistration,
     service::feed::{CatalogFrame, CatalogVersion, Instance, InstanceKey},
 };
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -46,7 +46,7 @@ pub struct Catalog {
     range: Option<AddressRange>,
     services: OrdMap<ServiceKey, Arc<Service>>,
     by_address: OrdMap<Ipv4Addr, ServiceKey>,
-    with_hostnames: OrdSet<ServiceKey>,
+    pub(crate) hosts: crate::ingress::HostIndex,
     for_consul: Arc<BTreeMap<String, ServiceRegistration>>,
     by_peer: OrdMap<IpAddr, imbl::OrdSet<ServiceKey>>,
     /// This node's own finding. It is not part of a snapshot.
@@ -115,13 +115,6 @@ impl Catalog {
     /// The instances of the service with this address, whatever their status.
     pub fn behind(&self, address: Ipv4Addr) -> impl Iterator<Item = &Instance> + use<'_> {
         self.by_address.get(&address).and_then(|key| self.services.get(key)).into_iter().flat_map(|service| service.instances.values())
-    }
-
-    /// Each host name, with the address of its service.
-    pub fn hostnames(&self) -> BTreeMap<&str, Ipv4Addr> {
-        let services = self.with_hostnames.iter().filter_map(|key| self.services.get(key));
-        let instances = services.flat_map(|service| service.instances.values().filter_map(|one| Some((one, service.address?))));
-        instances.flat_map(|(one, address)| one.hostnames.iter().map(move |host| (host.as_str(), address))).collect()
     }
 
     /// The namespace with this service that a DNS label names. The one in lower case wins over others that differ only in case.
@@ -249,11 +242,7 @@ impl Catalog {
         self.index_peers(&key);
         let instances = &self.services.get(&key)?.instances;
         let is_empty = instances.is_empty();
-        if instances.values().any(|instance| !instance.hostnames.is_empty()) {
-            self.with_hostnames.insert(key.clone());
-        } else {
-            self.with_hostnames.remove(&key);
-        }
+        self.hosts.update(&key, instances.values());
         if is_empty {
             let address = self.services.remove(&key)?.address?;
             self.by_address.remove(&address);
