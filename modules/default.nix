@@ -8,6 +8,7 @@
     ./ingress.nix
     ./settings.nix
     ./unit.nix
+    ./shutdown.nix
     ./jobs.nix
     ./cluster-jobs.nix
     ./rollback.nix

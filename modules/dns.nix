@@ -40,14 +40,12 @@ in
       name_servers="${address} ''${name_servers:-}"
       resolv_conf_local_only=NO
     '';
-    environment.etc."systemd/dns-delegate.d/floe.dns-delegate" =
-      lib.mkIf (servesHost && config.services.resolved.enable)
-        {
-          text = ''
-            [Delegate]
-            DNS=${address}
-            Domains=~floe ~consul
-          '';
-        };
+    # NixOS reloads systemd-resolved when this option changes.
+    services.resolved.dnsDelegates = lib.mkIf (servesHost && config.services.resolved.enable) {
+      floe.Delegate = {
+        DNS = address;
+        Domains = "~floe ~consul";
+      };
+    };
   };
 }

@@ -1,6 +1,11 @@
 # After `floe cluster apply` has rebooted a host, this continues the script that it left there: it returns to the previous generation unless the new one
 # is confirmed. The script is crates/cli/src/commands/cluster/remote/guard.sh.
-{ config, lib, ... }:
+{
+  config,
+  lib,
+  pkgs,
+  ...
+}:
 {
   config = lib.mkIf config.services.floe.enable {
     systemd.services.floe-apply-boot = {
@@ -8,6 +13,11 @@
       # It must not wait for the network, which may be what is broken.
       wantedBy = [ "multi-user.target" ];
       unitConfig.ConditionPathExists = "/var/lib/floe-apply/trial";
+      # The script may be that of an older floe, which calls readlink before it sets its own PATH.
+      path = [
+        pkgs.coreutils
+        config.systemd.package
+      ];
       serviceConfig = {
         Type = "exec";
         ExecStart = "/bin/sh /var/lib/floe-apply/guard.sh booted";

@@ -9,7 +9,6 @@
 let
   cfg = config.services.floe;
   isClient = cfg.client.enable;
-  drains = isClient && cfg.client.drainOnShutdown != null;
   hasNix = isClient && config.nix.enable;
   json = pkgs.formats.json { };
   written = json.generate "floe-agent.json" cfg.configuration;
@@ -108,13 +107,6 @@ in
       }
     ];
     environment.etc."floe/agent.json".source = file;
-    # By itself logind waits for five seconds. The two spans add up; the second is for tasks that are stopped at the deadline.
-    environment.etc."systemd/logind.conf.d/floe.conf" = lib.mkIf drains {
-      text = ''
-        [Login]
-        InhibitDelayMaxSec=${cfg.client.drainOnShutdown} 90s
-      '';
-    };
 
     users = lib.mkIf (!isClient) {
       users.floe = {
@@ -155,11 +147,13 @@ in
       reloadTriggers = [ file ];
       # Tasks of the driver nix have their packages by way of the machine's own nix; its daemon fetches and builds them, not the agent.
       # Git artifacts and git+https flakes need git, and ssh for SSH remotes.
+      # A client asks systemctl whether the machine is shutting down.
       path =
         lib.optional hasNix config.nix.package
         ++ lib.optionals isClient [
           pkgs.gitMinimal
           pkgs.openssh
+          config.systemd.package
         ];
       environment =
         builtins.mapAttrs (_: lib.mkDefault) config.networking.proxy.envVars

@@ -92,6 +92,7 @@ let
       self.nixosModules.default
     ]
     ++ lib.optional (host.hetzner != null) self.nixosModules.hetzner
+    ++ lib.optional (host.wireguard != null) ./tunnel-retry.nix
     ++ lib.optional isEncrypted (
       import ./secrets.nix {
         inherit host;
@@ -106,16 +107,6 @@ let
       networking.wireguard = lib.mkIf (host.wireguard != null) (wireguard host);
       # Who has no key gets no answer there.
       networking.firewall.allowedUDPPorts = lib.optional (host.wireguard != null) host.wireguard.port;
-      systemd.services = lib.mkIf (host.wireguard != null) {
-        # Until its key is there.
-        wireguard-wg-floe = {
-          startLimitIntervalSec = 0;
-          serviceConfig = {
-            Restart = "on-failure";
-            RestartSec = 2;
-          };
-        };
-      };
       networking.hosts = builtins.listToAttrs (
         map (name: {
           name = addressOf name;

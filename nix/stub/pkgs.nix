@@ -139,6 +139,12 @@ let
               {
                 networking.hostName = lib.mkDefault node;
                 networking.primaryIPAddress = address node;
+                networking.interfaces.eth1.ipv4.addresses = [
+                  {
+                    address = address node;
+                    prefixLength = 24;
+                  }
+                ];
                 # The machines of tests/lanes, for which this is evaluated, have none.
                 nix.enable = false;
                 system.stateVersion = lib.mkOptionDefault "test";
@@ -195,6 +201,7 @@ let
     "caddy"
     "cargo"
     "clippy"
+    "coreutils"
     "deadnix"
     "gitMinimal"
     "hello"
@@ -211,7 +218,8 @@ let
     "rust-analyzer"
     "rustc"
     "rustfmt"
-    "versionCheckHook"
+    "systemd"
+    "wireguard-tools"
   ] (name: fake name { meta.mainProgram = name; });
 in
 self

@@ -197,6 +197,36 @@ in
       ];
       gives.configuration.client.images.privileged = true;
     };
+    drains-before-the-network-stops = {
+      module = {
+        imports = [ (both client { client.drainOnShutdown = "2m"; }) ];
+        networking.interfaces.eth7.useDHCP = false;
+        networking.wireguard.interfaces.wg0.privateKeyFile = "/run/secrets/wg";
+        networking.wg-quick.interfaces.wg1.privateKeyFile = "/run/secrets/wg";
+        services.tailscale.enable = true;
+      };
+      gives = {
+        stopsBefore = {
+          "network.target" = true;
+          "network-addresses-eth7.service" = true;
+          "wireguard-wg0.target" = true;
+          "wg-quick-wg1.service" = true;
+          "tailscaled.service" = true;
+        };
+        logindTriggers = 1;
+        warnsAbout = [ "services.floe.client.bindWildcardDefaultHostNetwork" ];
+      };
+    };
+    resolved-delegates-service-names = {
+      module = {
+        imports = [ client ];
+        services.resolved.enable = true;
+      };
+      gives.services.resolved.dnsDelegates.floe.Delegate = {
+        DNS = "127.0.0.153";
+        Domains = "~floe ~consul";
+      };
+    };
     gpus = {
       module = {
         imports = [ (both client { client.gpu.enable = true; }) ];
@@ -205,15 +235,10 @@ in
       };
       gives = {
         hardware.nvidia-container-toolkit.enable = true;
+        stopsBefore."nvidia-container-toolkit-cdi-generator.service" = true;
         unit = {
           wants = [
             "network-online.target"
-            "nvidia-container-toolkit-cdi-generator.service"
-          ];
-          after = [
-            "network-online.target"
-            "firewall.service"
-            "nftables.service"
             "nvidia-container-toolkit-cdi-generator.service"
           ];
           requires = [ ];

@@ -103,7 +103,18 @@ let
         config = machines.${name};
         view = {
           inherit (config.services.floe) configuration;
-          inherit (config) networking users hardware;
+          inherit (config)
+            networking
+            users
+            hardware
+            services
+            ;
+          stopsBefore = lib.genAttrs config.systemd.services.floe.after (_: true);
+          logindTriggers =
+            let
+              logind = config.systemd.services.systemd-logind or { };
+            in
+            builtins.length (logind.restartTriggers or [ ] ++ logind.reloadTriggers or [ ]);
           unit = config.systemd.services.floe;
           hasNix = builtins.elem config.nix.package config.systemd.services.floe.path;
           hasGit = builtins.any (

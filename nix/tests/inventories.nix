@@ -278,6 +278,16 @@ let
         ];
       };
     };
+    a-failed-tunnel-is-retried-by-another-unit = {
+      found = with office.systemd.services.wireguard-wg-floe; [
+        (serviceConfig.Restart or "no")
+        onFailure
+      ];
+      is = [
+        "no"
+        [ "floe-tunnel-retry.service" ]
+      ];
+    };
     places-reach-an-ipv6-end = {
       found = map (peer: peer.endpoint) helsinki.networking.wireguard.interfaces.wg-floe.peers;
       is = [

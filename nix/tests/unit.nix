@@ -27,6 +27,7 @@ builtins.concatStringsSep "\n" (
   ++ list "Wants" service.wants
   ++ list "After" service.after
   ++ list "Requires" service.requires
+  ++ list "OnFailure" service.onFailure
   ++ [
     "StartLimitIntervalSec=${toString service.startLimitIntervalSec}"
   ]

@@ -29,6 +29,7 @@ let
       requires = strings;
       wantedBy = strings;
       partOf = strings;
+      onFailure = strings;
       unitConfig = section;
       serviceConfig = section;
       sliceConfig = section;
@@ -184,6 +185,8 @@ in
       hosts = option (types.attrsOf (types.listOf types.str)) { };
       # Of the machines of NixOS' tests.
       primaryIPAddress = option types.str "";
+      interfaces = option (types.attrsOf (types.attrsOf types.anything)) { };
+      wg-quick.interfaces = option (types.attrsOf (types.attrsOf types.anything)) { };
       useNetworkd = option types.bool false;
       useDHCP = option types.bool true;
       nftables.enable = option types.bool false;
@@ -214,8 +217,13 @@ in
     services.prometheus.scrapeConfigs = option (types.listOf (types.attrsOf types.anything)) [ ];
     services.qemuGuest.enable = option types.bool false;
     services.resolved.enable = option types.bool false;
+    services.resolved.dnsDelegates = option (types.attrsOf (
+      types.submodule { options.Delegate = section; }
+    )) { };
+    services.tailscale.enable = option types.bool false;
     services.xserver.videoDrivers = strings;
     systemd = {
+      package = option types.package pkgs.systemd;
       services = option (types.attrsOf (types.submodule unit)) { };
       slices = option (types.attrsOf (types.submodule unit)) { };
       tmpfiles.rules = strings;

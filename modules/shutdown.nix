@@ -1,0 +1,35 @@
+# What a drain at shutdown needs: a longer delay from logind, and a network that stops after the agent.
+{ config, lib, ... }:
+let
+  cfg = config.services.floe;
+  drains = cfg.client.enable && cfg.client.drainOnShutdown != null;
+  inherit (config) networking;
+  # By itself logind waits for five seconds. The two spans add up; the second is for tasks that are stopped at the deadline.
+  logindConfig = ''
+    [Login]
+    InhibitDelayMaxSec=${cfg.client.drainOnShutdown} 90s
+  '';
+  trigger = [ (builtins.hashString "sha256" logindConfig) ];
+  inherit (config.systemd.services.systemd-logind) reloadIfChanged;
+  unitsOf = unit: interfaces: map unit (builtins.attrNames interfaces);
+in
+{
+  config = lib.mkIf cfg.enable {
+    # systemd stops units in reverse order. network.target does not cover scripted addresses and WireGuard's peers.
+    systemd.services.floe.after = [
+      "network.target"
+    ]
+    ++ unitsOf (name: "network-addresses-${name}.service") networking.interfaces
+    # The target stands for the peers' units, so that a new peer does not restart the agent.
+    ++ unitsOf (name: "wireguard-${name}.target") networking.wireguard.interfaces
+    ++ unitsOf (name: "wg-quick-${name}.service") networking.wg-quick.interfaces
+    ++ lib.optional config.services.tailscale.enable "tailscaled.service";
+
+    environment.etc."systemd/logind.conf.d/floe.conf" = lib.mkIf drains { text = logindConfig; };
+    # NixOS warns about reloadTriggers on a unit that it reloads after any change.
+    systemd.services.systemd-logind = lib.mkIf (drains && config.services.logind.enable or true) {
+      restartTriggers = lib.mkIf reloadIfChanged trigger;
+      reloadTriggers = lib.mkIf (!reloadIfChanged) trigger;
+    };
+  };
+}
