@@ -20,8 +20,10 @@ in
       "network.target"
     ]
     ++ unitsOf (name: "network-addresses-${name}.service") networking.interfaces
-    # The target stands for the peers' units, so that a new peer does not restart the agent.
-    ++ unitsOf (name: "wireguard-${name}.target") networking.wireguard.interfaces
+    # A change here restarts the agent. So the target stands for the peers' units, and the inventory's tunnel is named before it exists.
+    ++ unitsOf (name: "wireguard-${name}.target") (
+      { wg-floe = { }; } // networking.wireguard.interfaces
+    )
     ++ unitsOf (name: "wg-quick-${name}.service") networking.wg-quick.interfaces
     ++ lib.optional config.services.tailscale.enable "tailscaled.service";
 

@@ -8,10 +8,11 @@
 }:
 let
   tunnel = "wireguard-wg-floe";
-  key = config.networking.wireguard.interfaces.wg-floe.privateKeyFile;
+  inherit (config.networking) wireguard;
+  key = wireguard.interfaces.wg-floe.privateKeyFile;
 in
 {
-  systemd.services = lib.mkIf (!config.networking.wireguard.useNetworkd) {
+  systemd.services = lib.mkIf (wireguard.interfaces ? wg-floe && !wireguard.useNetworkd) {
     ${tunnel} = {
       onFailure = [ "floe-tunnel-retry.service" ];
       startLimitIntervalSec = 0;
