@@ -21,7 +21,7 @@ use floe_api::{
     types::{DrainSpec, NodeDrainRequest, NodeUpdateResponse},
 };
 use floe_model::{
-    Allocation, EvalStatus, Evaluation, JobType, NodeId,
+    AllocClientStatus, Allocation, EvalStatus, Evaluation, JobType, NodeId,
     node::{DrainMetadata, SchedulingEligibility},
 };
 use serde::{Deserialize, Serialize};
@@ -150,26 +150,30 @@ impl Departure {
     async fn wait(&self, terms: &DrainSpec, show: impl Fn(&str)) -> anyhow::Result<String> {
         let end = Instant::now() + terms.deadline.to_std() + LAST_TASKS;
         while Instant::now() < end {
-            match self.patiently(|| self.look()).await? {
-                Left { moving: 0, staying: 0 } => return Ok("its allocations have migrated".to_owned()),
-                Left { moving: 0, staying } => return Ok(format!("{staying} of its allocations cannot be placed elsewhere and will stop")),
-                Left { moving, .. } => show(&format!("the machine is shutting down: {moving} allocations must migrate first")),
+            let left = self.patiently(|| self.look()).await?;
+            if left.moving == 0 {
+                return left.outcome();
             }
+            show(&format!("the machine is shutting down: {} allocations must migrate first", left.moving));
             tokio::time::sleep(LOOK_AGAIN).await;
         }
         bail!("timed out after {} plus {} s", terms.deadline, LAST_TASKS.as_secs())
     }
 
     async fn look(&self) -> anyhow::Result<Left> {
-        if !self.api.node(self.node.as_str()).await?.drain {
-            return Ok(Left::default());
-        }
+        let node = self.api.node(self.node.as_str()).await?;
         let allocs = self.api.node_allocations(self.node.as_str()).await?;
+        let lost = node.last_drain.as_ref().map_or(0, |drain| lost_during(drain, &allocs));
+        if !node.drain {
+            // A cancelled drain leaves allocations behind.
+            let staying = allocs.iter().filter(|a| !a.is_terminal() && !is_system(a)).count();
+            return Ok(Left { moving: 0, staying, lost });
+        }
         let mut evals = BTreeMap::new();
         for job in allocs.iter().filter(|a| !a.is_terminal()).map(Allocation::job_key).collect::<BTreeSet<_>>() {
             evals.insert(job.clone(), self.api.in_namespace(job.namespace.as_str()).job_evaluations(job.id.as_str()).await?);
         }
-        Ok(Left::of(&allocs, |alloc| evals.get(&alloc.job_key()).map_or(&[], Vec::as_slice)))
+        Ok(Left { lost, ..Left::of(&allocs, |alloc| evals.get(&alloc.job_key()).map_or(&[], Vec::as_slice)) })
     }
 
     /// Takes work again after a shutdown that moved it. For a node that the servers know again; asks until one answers.
@@ -231,9 +235,27 @@ struct Left {
     moving: usize,
     /// There is no other place for them, or they go when nothing else is there.
     staying: usize,
+    /// The servers marked them lost during the drain. That completes a drain, too.
+    lost: usize,
+}
+
+fn lost_during(drain: &DrainMetadata, allocs: &[Allocation]) -> usize {
+    allocs.iter().filter(|a| a.client_status == AllocClientStatus::Lost && a.modify_time >= drain.started_at.0).count()
 }
 
 impl Left {
+    /// The result of a drain in which nothing moves any more.
+    fn outcome(&self) -> anyhow::Result<String> {
+        match (self.lost, self.staying) {
+            (0, 0) => Ok("its allocations have migrated".to_owned()),
+            (0, staying) => Ok(format!("{staying} of its allocations cannot be placed elsewhere and will stop")),
+            (lost, _) => bail!(
+                "{lost} of its allocations were lost instead of migrated, because the node missed its heartbeats; \
+                 order floe.service after the units that provide its network"
+            ),
+        }
+    }
+
     /// `evals` are those of an allocation's job.
     fn of<'a>(allocs: &'a [Allocation], evals: impl Fn(&Allocation) -> &'a [Evaluation]) -> Self {
         let left: Vec<&Allocation> = allocs.iter().filter(|a| !a.client_status.is_terminal()).collect();
@@ -244,7 +266,7 @@ impl Left {
         let staying = left.iter().filter(waits).count();
         // Those of system jobs go last, so they wait as long as others do.
         let last = left.iter().filter(|a| staying > 0 && !a.is_server_terminal() && is_system(a)).count();
-        Self { moving: left.len() - staying - last, staying: staying + last }
+        Self { moving: left.len() - staying - last, staying: staying + last, lost: 0 }
     }
 }
 
@@ -273,7 +295,7 @@ pub(super) async fn machine_goes_down() -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use floe_model::{AllocClientStatus, AllocDesiredStatus, Job};
+    use floe_model::{AllocDesiredStatus, Job, Timestamp};
     use std::sync::Arc;
 
     fn alloc(job: &str, job_type: JobType, migrate: bool) -> Allocation {
@@ -289,7 +311,7 @@ mod tests {
 
     fn left(allocs: &[Allocation], statuses: &[EvalStatus]) -> (usize, usize) {
         let evals: Vec<Evaluation> = statuses.iter().map(|status| Evaluation { status: *status, ..Evaluation::default() }).collect();
-        let Left { moving, staying } = Left::of(allocs, |_| &evals);
+        let Left { moving, staying, .. } = Left::of(allocs, |_| &evals);
         (moving, staying)
     }
 
@@ -314,6 +336,18 @@ mod tests {
         assert_eq!(left(&allocs, &[EvalStatus::Blocked]), (0, 2));
         assert_eq!(left(&allocs, &[EvalStatus::Complete]), (2, 0));
         assert_eq!(left(&allocs[1..], &[EvalStatus::Complete]), (1, 0));
+    }
+
+    #[test]
+    fn allocations_lost_during_the_drain_have_not_migrated() {
+        let drain = DrainMetadata { started_at: Timestamp(100), ..DrainMetadata::default() };
+        let outcome = |client_status, modify_time| {
+            let allocs = [Allocation { client_status, modify_time, ..alloc("web", JobType::Service, true) }];
+            Left { lost: lost_during(&drain, &allocs), ..Left::of(&allocs, |_| &[]) }.outcome().map_err(|error| error.to_string())
+        };
+        assert!(outcome(AllocClientStatus::Lost, 101).unwrap_err().starts_with("1 of its allocations were lost instead of migrated"));
+        assert_eq!(outcome(AllocClientStatus::Lost, 99).unwrap(), "its allocations have migrated", "lost before the drain");
+        assert_eq!(outcome(AllocClientStatus::Complete, 101).unwrap(), "its allocations have migrated");
     }
 
     #[test]
