@@ -120,7 +120,9 @@ async fn validate(socket: &Path, volume: &CsiVolume) -> Result<(), CsiError> {
         secrets: volume.secrets.clone(),
     };
     match call(socket, "Controller/ValidateVolumeCapabilities", &request, CALL_TIMEOUT).await {
-        Ok(proto::ValidateResponse { confirmed: None, message }) if !message.is_empty() => {
+        // Only `confirmed` means success; the message is optional.
+        Ok(proto::ValidateResponse { confirmed: None, message }) => {
+            let message = if message.is_empty() { "check each access_mode and attachment_mode" } else { &message };
             Err(CsiError::refused(format!("the plugin does not support the capabilities: {message}")))
         }
         Err(status) if status.code != "Unimplemented" => Err(status.into()),

@@ -33,8 +33,17 @@ pub(super) struct Status {
 impl From<Status> for CsiError {
     fn from(Status { method, code, message }: Status) -> Self {
         let in_doubt = ["Canceled", "Unknown", "DeadlineExceeded", "Aborted", "Internal", "Unavailable", "DataLoss"].contains(&code);
+        let in_doubt = in_doubt && !is_hetzner_refusal(&message);
         CsiError { message: format!("{} failed: {code}: {message}", method.rsplit('/').next().unwrap_or(method)), in_doubt }
     }
+}
+
+/// Hetzner's driver reports its API's refusals as `Internal`, in the form `failed to create volume: TEXT (CODE)` or `(CODE, REQUEST_ID)`.
+/// A rate limit does not count: it can also hit while the driver waits for a volume that exists.
+fn is_hetzner_refusal(message: &str) -> bool {
+    let codes = ["unauthorized", "forbidden", "token_readonly", "invalid_input", "resource_limit_exceeded", "no_space_left_in_location"];
+    let details = message.strip_prefix("failed to create volume: ").and_then(|rest| rest.strip_suffix(')')?.rsplit_once(" ("));
+    details.and_then(|(_, details)| details.split(',').next()).is_some_and(|code| codes.contains(&code))
 }
 
 /// Treats a missing volume or snapshot as success, for calls that remove something.

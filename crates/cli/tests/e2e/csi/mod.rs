@@ -204,7 +204,18 @@ fn failures_name_their_cause_and_leak_nothing() {
         provider.volume("register", &format!("external_id = \"none\"{SPECIFICATION}")).fails(1, &["no such volume"]);
         provider.fault("CreateVolume", "refuse");
         provider.volume("create", SPECIFICATION).fails(1, &["Unauthenticated: invalid token"]);
+        for refusal in ["unable to authenticate (unauthorized)", "volumes limit exceeded (resource_limit_exceeded, 3f2a9c)"] {
+            provider.fault("CreateVolume", &format!("failed to create volume: {refusal}"));
+            provider.volume("create", SPECIFICATION).fails(1, &[refusal]);
+        }
+        world.file("storage/old/data/file", "");
+        let unsupported = world.file("storage/unsupported", "");
+        provider.volume("register", &format!("external_id = \"old\"{SPECIFICATION}")).fails(1, &["does not support the capabilities"]);
+        fs::remove_file(unsupported).unwrap();
+        fs::remove_dir_all(provider.storage.join("old")).unwrap();
         assert_eq!(agent.api().get("/v1/volumes?type=csi"), json!([]));
+        provider.fault("CreateVolume", "failed to create volume: limit reached (rate_limit_exceeded)");
+        provider.volume("create", SPECIFICATION).fails(1, &["stays pending"]);
 
         // The provider has the volume, but its response is lost.
         provider.fault("CreateVolume", "die");

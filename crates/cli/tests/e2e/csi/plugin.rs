@@ -7,7 +7,8 @@
 //! | `VOLUME/data` | the volume's content |
 //! | `VOLUME/attached` | the node that has it |
 //! | `VOLUME/staged.NODE`, `VOLUME/published.NODE.*` | its mounts |
-//! | `fault.METHOD` | makes the method `fail`, `refuse`, `hang`, or `die` after its work |
+//! | `fault.METHOD` | makes the method `fail`, `refuse`, `hang`, or `die` after its work; a text that starts with `failed to` is returned as `Internal` |
+//! | `unsupported` | no capability is confirmed |
 //! | `calls`, `violations` | logs |
 
 #[allow(dead_code, reason = "the plugin needs only some messages")]
@@ -82,7 +83,11 @@ impl Plugin {
                 return Ok(proto::CreateVolumeResponse { volume }.encode_to_vec());
             }
             "ValidateVolumeCapabilities" if !dir.exists() => return Err((5, "no such volume".to_owned())),
-            "ValidateVolumeCapabilities" => {}
+            // Like Hetzner's driver, it gives no reason.
+            "ValidateVolumeCapabilities" if self.storage.join("unsupported").exists() => {}
+            "ValidateVolumeCapabilities" => {
+                return Ok(proto::ValidateResponse { confirmed: Some(proto::Empty {}), message: String::new() }.encode_to_vec());
+            }
             "DeleteVolume" => {
                 self.require(holder.is_none(), "deleted while attached")?;
                 drop(fs::remove_dir_all(dir));
@@ -166,6 +171,7 @@ impl Plugin {
         match (fault().as_str(), method) {
             ("fail", _) => Err((14, "injected failure".to_owned())),
             ("refuse", _) => Err((16, "invalid token".to_owned())),
+            (fault, _) if fault.starts_with("failed to") => Err((13, fault.to_owned())),
             (_, "Probe") => Ok(Vec::new()),
             (_, "GetPluginInfo") => Ok(proto::PluginInfo { name: "test".to_owned(), vendor_version: "1".to_owned() }.encode_to_vec()),
             (_, "ControllerGetCapabilities") => Ok(capabilities(&[1, 2, 5, 9])),
