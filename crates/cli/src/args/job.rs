@@ -113,6 +113,9 @@ pub(crate) struct JobReconcileArgs {
     /// Owner name for these jobs; jobs with another owner or none are never changed or stopped
     #[arg(long, value_name = "NAME")]
     pub(crate) owner: String,
+    /// Take over the directory's jobs if they belong to this other owner
+    #[arg(long, value_name = "NAME")]
+    pub(crate) take_over: Option<String>,
     /// Stop this owner's jobs that are no longer in the directory
     #[arg(long)]
     pub(crate) prune: bool,

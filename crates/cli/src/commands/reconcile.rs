@@ -242,7 +242,9 @@ impl Run<'_> {
             // Children are their parents'.
             .filter(|job| job.parent_id.is_empty())
             .map(|job| {
-                let owner = job.meta.as_ref().and_then(owner_of).map(str::to_owned);
+                let owner = job.meta.as_ref().and_then(owner_of);
+                let is_taken = owner.is_some() && owner == self.args.take_over.as_deref() && self.folder.jobs.contains_key(&job.id);
+                let owner = if is_taken { Some(self.owner.name()) } else { owner }.map(str::to_owned);
                 Present { id: job.id, index: job.job_modify_index, owner, stop: job.stop }
             })
             .collect();

@@ -133,6 +133,12 @@ fn what_others_have_is_left_alone_and_one_failure_stops_nobody_else() {
         fs::create_dir(world.dir().join("jobs")).unwrap();
         assert_eq!(said(&reconcile(world, &["-prune"]).ok()).1, "2 pruned");
         assert_eq!(index("also-yours"), before[2]);
+
+        // Only the directory's jobs change their owner.
+        declare(world, "yours.json", &idle("yours"));
+        assert_eq!(said(&reconcile(world, &["-prune", "-take-over", "you"]).ok()).1, "1 changed");
+        assert_eq!(said(&reconcile(world, &["-prune"]).ok()).1, "1 unchanged");
+        assert_eq!(index("also-yours"), before[2]);
     });
 }
 
