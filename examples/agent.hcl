@@ -162,6 +162,18 @@ server {
 #   }
 # }
 
+# One public address for the ingress nodes (docs/guide/floating-ip.md).
+# floating_ip {
+#   id      = 42
+#   address = "203.0.113.80"
+#   servers = { web-1 = 4711, web-2 = 4712 } # Hetzner's server IDs, by node name
+#   hcloud {
+#     address    = "https://api.hetzner.cloud/v1"
+#     token_file = "/run/secrets/hcloud"
+#     ca_file    = ""
+#   }
+# }
+
 # Key-encryption keys encrypt the root keys in the Raft log and in snapshots (docs/guide/key-encryption-keys.md).
 # Every server needs one that decrypts what the others wrote. Keep it outside data_dir.
 # A key with active set to false only decrypts.

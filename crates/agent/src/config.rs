@@ -13,6 +13,7 @@ mod dns;
 mod document;
 mod drivers;
 mod file;
+mod floating_ip;
 mod host_networks;
 mod images;
 mod ingress;
@@ -154,6 +155,8 @@ pub struct AgentConfig {
     pub(crate) stores: BTreeMap<floe_client::Store, floe_client::StoreSettings>,
     /// How scaling policies are carried out, if they are.
     pub(crate) autoscaler: Option<floe_server::AutoscalerConfig>,
+    /// The floating IP that the leader assigns.
+    pub(crate) floating_ip: Option<floe_server::floating_ip::FloatingIpConfig>,
     /// Where volumes are made.
     pub(crate) host_volumes_dir: Option<PathBuf>,
     /// What makes them.
@@ -250,6 +253,7 @@ impl AgentConfig {
             vault_login: workload_identity::vault_login(&file)?,
             stores: stores::configured(file.vault.as_ref(), file.consul.as_ref(), client)?,
             autoscaler: autoscaler::configured(file.autoscaler.as_ref(), server)?,
+            floating_ip: floating_ip::configured(file.floating_ip.as_ref(), server)?,
             host_volumes_dir: volumes::made_in(&file.client.host_volumes_dir, data_dir.as_deref())?,
             host_volume_plugin_dir: volumes::folder("client.host_volume_plugin_dir", &file.client.host_volume_plugin_dir)?,
             http_port: file.ports.http.unwrap_or(floe_api::HTTP_PORT),

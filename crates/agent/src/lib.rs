@@ -16,6 +16,7 @@ mod operator;
 mod reload;
 mod run;
 mod temporary;
+mod user_data;
 mod waiting;
 
 pub use args::AgentArgs;
@@ -24,6 +25,7 @@ pub use identity::{Heir, certificate_validity, reset};
 pub use logging::{LogLevel, start_logging};
 pub use reload::words as reloaded_words;
 pub use run::{Agent, Ending, Interrupts};
+pub use user_data::{UserDataArgs, install_user_data};
 pub use waiting::Around;
 
 use anyhow::Context;

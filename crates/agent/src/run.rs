@@ -198,6 +198,9 @@ impl Agent {
         if let (Some(server), Some(autoscaler)) = (&self.server, &config.autoscaler) {
             server.scale_groups(agent.clone(), autoscaler.clone());
         }
+        if let (Some(server), Some(floating_ip)) = (self.server.clone(), config.floating_ip.clone()) {
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(floe_server::floating_ip::run(server, floating_ip)));
+        }
         if config.client {
             let client = Client::start(client_config(common, servers, self.serve_tasks(agent.clone())), common.folder).await?;
             self.client = Some(client.clone());

@@ -227,6 +227,8 @@ pub(crate) enum ConfigCommand {
         #[arg(required = true, value_name = "PATH")]
         paths: Vec<PathBuf>,
     },
+    /// Write agent configuration and a join token from the user data of an autoscaled machine
+    UserData(floe_agent::UserDataArgs),
     /// Reload a running agent's configuration, as SIGHUP does, and report what changed
     Reload {
         /// Print JSON

@@ -15,6 +15,7 @@
 //! | [`drain::steps`] | a view, time | whose turn it is to leave a node that drains, and which nodes are empty |
 //! | [`rolling::Rolling`] | allocations that want to act on a change, time | whose turn it is |
 //! | [`autoscaler::Autoscaler`] | a view, what the checks of policies see, time | which policies to look at, another count for a group |
+//! | [`floating_ip::Failover`] | the health of ingress nodes, the holder, time | where the floating IP goes |
 //! | [`periodic::Launcher`] | periodic jobs, time | the launches that are due |
 //! | [`child_queue::ChildQueues`] | blocked evaluations of child jobs | the one to retry for each parent |
 //! | [`garbage::collect`] | a view, time | what is over and old |
@@ -38,6 +39,7 @@ mod children_tests;
 pub mod cron;
 pub mod deadline;
 pub mod drain;
+pub mod floating_ip;
 pub mod garbage;
 pub mod heartbeat;
 pub mod keyring;

@@ -4,7 +4,7 @@ mod hcloud;
 mod pools;
 mod target;
 
-pub use hcloud::HcloudConfig;
+pub use crate::hcloud::HcloudConfig;
 
 use crate::{
     Server,

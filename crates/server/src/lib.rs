@@ -26,6 +26,8 @@ mod autopilot;
 mod autoscaler;
 mod backup;
 mod csi;
+pub mod floating_ip;
+mod hcloud;
 pub mod http;
 pub mod https;
 mod job_network;

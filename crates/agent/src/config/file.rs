@@ -33,6 +33,7 @@ wire! {
         "vault" vault: Option<VaultBlock>,
         "consul" consul: Option<ConsulBlock>,
         "autoscaler" autoscaler: Option<AutoscalerBlock>,
+        "floating_ip" floating_ip: Option<super::floating_ip::FloatingIpBlock>,
     }
 
     /// Who carries out scaling policies.

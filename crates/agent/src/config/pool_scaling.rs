@@ -10,6 +10,9 @@ use floe_server::HcloudConfig;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
+/// Hetzner's limit.
+const MAX_PLACEMENT_GROUP_SERVERS: usize = 10;
+
 wire! {
     /// The Hetzner Cloud API.
     pub(crate) struct HcloudBlock {
@@ -61,6 +64,27 @@ fn policy(name: &str, block: &PoolScalingBlock, has_hcloud: bool) -> anyhow::Res
     Ok(policy)
 }
 
+/// Settings that Hetzner will refuse. They are warnings, so that a server with such a policy still starts.
+pub(super) fn warnings(policy: &PoolPolicy) -> Vec<String> {
+    let Target::Hcloud(target) = &policy.target else { return Vec::new() };
+    let group = (target.placement_group.is_some() && policy.max > MAX_PLACEMENT_GROUP_SERVERS)
+        .then(|| format!("max is {}, but a placement group holds at most {MAX_PLACEMENT_GROUP_SERVERS} servers", policy.max));
+    let labels = target.labels.iter().filter(|(key, value)| !is_label(key, value)).map(|(key, value)| {
+        format!("Hetzner refuses the label {key:?} = {value:?}, so no server can be created: use up to 63 letters, digits and inner - _ .")
+    });
+    group.into_iter().chain(labels).map(|why| format!("autoscaler.scaling of node pool {:?}: {why}", policy.pool)).collect()
+}
+
+/// A key may have a prefix, as in `example.com/team`, and a value may be empty.
+fn is_label(key: &str, value: &str) -> bool {
+    let is_word = |text: &str, max_bytes: usize| {
+        let is_plain = text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
+        is_plain && (1..=max_bytes).contains(&text.len()) && text.trim_matches(['-', '_', '.']) == text
+    };
+    let is_key = key.split_once('/').map_or(is_word(key, 63), |(prefix, name)| is_word(prefix, 253) && is_word(name, 63));
+    is_key && (value.is_empty() || is_word(value, 63))
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
@@ -77,6 +101,20 @@ mod tests {
         let block = block.replace(from, to).replace("https://api.hetzner.cloud", "http://127.0.0.1:1");
         let text = format!("data_dir = \"/a\"\nserver {{\n enabled = true\n}}\n{block}");
         load(&[("a.hcl", &text)], |_| {}).map(|config| config.autoscaler.unwrap()).map_err(|e| format!("{e:#}"))
+    }
+
+    #[test]
+    fn what_hetzner_will_refuse_is_a_warning() {
+        let warnings = |max: usize, extra: &str| {
+            let policy = example("locations ", &format!("{extra}\nlocations ")).unwrap().pools.remove(0);
+            super::warnings(&floe_model::scaling::PoolPolicy { max, ..policy }).join("\n")
+        };
+        assert_eq!(warnings(10, "placement_group = 1\nlabels = { \"example.com/team\" = \"a_1\", empty = \"\" }"), "");
+        assert_eq!(warnings(11, ""), "");
+        assert!(warnings(11, "placement_group = 1").contains("max is 11, but a placement group holds at most 10"));
+        for label in ["\"a b/c\" = \"x\"", "a = \"x-\"", "a = \"x/y\"", &format!("a = \"{}\"", "x".repeat(64))] {
+            assert!(warnings(1, &format!("labels = {{ {label} }}")).contains("Hetzner refuses the label"), "{label}");
+        }
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(super) fn error(mut problems: Vec<String>) -> anyhow::Error {
     }
 }
 
-/// Settings that do less here than in Nomad.
+/// Settings that do less than they seem to.
 pub(super) fn warnings(config: &AgentConfig) -> impl Iterator<Item = String> {
     let file = &config.file;
     let joins = || config.retry_join.iter().chain(&file.client.servers);
@@ -57,4 +57,5 @@ pub(super) fn warnings(config: &AgentConfig) -> impl Iterator<Item = String> {
     .into_iter()
     .filter(|(applies, _)| *applies)
     .map(|(_, warning)| warning.to_owned())
+    .chain(config.autoscaler.iter().flat_map(|autoscaler| &autoscaler.pools).flat_map(super::pool_scaling::warnings))
 }

@@ -137,6 +137,10 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             crate::output::line("The configuration is valid");
             Ok(ExitCode::SUCCESS)
         }
+        Command::Config { command: ConfigCommand::UserData(args) } => wait(async {
+            crate::output::line(format!("This machine is {}", floe_agent::install_user_data(&args).await?));
+            Ok(ExitCode::SUCCESS)
+        }),
         Command::Config { command: ConfigCommand::Reload { json } } => wait(reload(&client(global)?, json)),
         Command::Completions { shell } => {
             clap_complete::generate(shell, &mut Cli::command(), "floe", &mut std::io::stdout());

@@ -1,6 +1,8 @@
 //! Node autoscaling, against a mock of Hetzner Cloud and with a script as the target.
 
 mod cloud;
+mod floating_ip;
+mod user_data;
 
 use crate::{
     agent::Agent,
@@ -135,6 +137,27 @@ fn faults_of_the_api_become_events_and_leak_no_server() {
         let data: Value = serde_json::from_str(text(&cloud.project().requests[&2]["user_data"])).unwrap();
         assert!(shown.contains("creating: min is 1") && !(shown + &server.log()).contains(text(&data["join_token"])));
         floe(world, &server, &["scaling", "pool", "others"]).fails(1, &["no decision about node pool \"others\""]);
+    });
+}
+
+#[test]
+fn unsuitable_types_are_skipped_and_a_server_that_does_not_start_is_deleted() {
+    world(|world| {
+        let cloud = Cloud::start();
+        cloud.project().faults = vec![Fault::FailedStart];
+        cloud.project().refused = vec![
+            ("cpx31", 422, "invalid_input", "unsupported location for server type"),
+            ("ccx33", 403, "resource_limit_exceeded", "dedicated core limit exceeded"),
+        ];
+        let target = json!({ "server_types": ["cpx31", "ccx33", "cpx32"], "labels": { "a b": "c" } });
+        let server = world.agent("s").server_only().set(|c| c["autoscaler"] = autoscaler(world, &cloud, (1, 1), target)).start();
+        wait_event(
+            &server,
+            "server 1 (cpx32 in fsn1; unavailable: cpx31 in fsn1 (invalid_input: unsupported location for server type), ccx33 in fsn1",
+        );
+        wait_event(&server, "it did not start (action \"start_server\"");
+        eventually("the server is deleted", || (cloud.project().deleted == [1]).then_some(()));
+        assert!(server.log().contains("Hetzner refuses the label"));
     });
 }
 
@@ -280,6 +303,7 @@ mod slow {
             let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/node_scaling/official_client.py");
             crate::command::run(world.program(&python, &[script, &cloud.url, cloud::TOKEN])).ok();
             assert_eq!(cloud.project().deleted, [1, 2, 3, 4]);
+            assert_eq!(cloud.project().assignments, [4]);
         });
     }
 }

@@ -1,83 +1,42 @@
 //! The `hcloud` target: servers at Hetzner Cloud.
 
 use super::target::{CreateError, Created, Order};
+use crate::hcloud::{Api, Failure, HcloudConfig};
 use bytes::Bytes;
 use floe_control::autoscaler::machines::Listed;
-use floe_https::service::{Service, Terms};
 use floe_model::scaling::{HcloudTarget, TOKEN_PLACEHOLDER};
 use hyper::Method;
 use serde_json::{Value, json};
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 const POOL_LABEL: &str = "floe-pool";
 const MACHINE_LABEL: &str = "floe-machine";
 const DEADLINE: Duration = Duration::from_secs(30);
-const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// With 50 servers each.
 const MAX_PAGES: u64 = 100;
-/// The error codes after which another server type or location may work.
-const UNAVAILABLE: [&str; 2] = ["resource_unavailable", "placement_error"];
-
-/// The Hetzner Cloud API.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HcloudConfig {
-    /// The base URL, including `/v1`.
-    pub address: String,
-    /// The file with the API token.
-    pub token_file: PathBuf,
-    /// The CAs to trust instead of the system's.
-    pub ca_file: Option<PathBuf>,
-}
+/// The error codes for a server type that is sold out in a location.
+const SOLD_OUT: [&str; 2] = ["resource_unavailable", "placement_error"];
+/// Other error codes after which another type or location may work: types are retired per location, and quotas differ by type.
+const UNSUITABLE: [&str; 4] = ["invalid_input", "invalid_server_type", "resource_limit_exceeded", "maintenance"];
 
 pub(super) struct Hcloud {
-    service: Service,
+    pub(super) api: Api,
     pool: String,
     target: HcloudTarget,
 }
 
-struct Failure {
-    /// The API's error code, if it certainly refused the request.
-    code: Option<String>,
-    message: String,
-}
-
 impl Hcloud {
     pub(super) fn new(config: &HcloudConfig, pool: &str, target: &HcloudTarget) -> Result<Self, String> {
-        let terms = Terms {
-            token_header: "authorization",
-            token_file: Some(config.token_file.clone()),
-            headers: vec![("user-agent", "floe".to_owned())],
-            connect_deadline: DEADLINE,
-            deadline: DEADLINE,
-            max_answer_bytes: MAX_RESPONSE_BYTES,
-            // A stale connection would leave the outcome of a create request unknown.
-            keeps_connections: false,
-        };
-        let service = Service::new(config.address.clone(), config.ca_file.as_deref(), &Default::default(), terms);
-        Ok(Self { service: service.map_err(|e| e.to_string())?, pool: pool.to_owned(), target: target.clone() })
-    }
-
-    async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Value, Failure> {
-        let failure = |code, why: String| Failure { code, message: format!("Hetzner API at {}: {why}", self.service.origin()) };
-        let response = self.service.call(method, path, body).await.map_err(|e| failure(None, e.to_string()))?;
-        let (status, body) = (response.status, serde_json::from_slice::<Value>(&response.body).unwrap_or_default());
-        if (200..300).contains(&status) {
-            return Ok(body);
-        }
-        let field = |name: &str| response.clean(body.get("error").and_then(|error| error.get(name)?.as_str()).unwrap_or_default());
-        let advice = if status == 401 { "; check autoscaler.hcloud.token_file" } else { "" };
-        let why = format!("{} (status {status}, code {:?}){advice}", field("message"), field("code"));
-        Err(failure((400..500).contains(&status).then(|| field("code")), why))
+        Ok(Self { api: Api::new(config, "autoscaler.hcloud", DEADLINE)?, pool: pool.to_owned(), target: target.clone() })
     }
 
     pub(super) async fn list(&self) -> Result<Vec<Listed>, String> {
         let mut listed = Vec::new();
         for page in 1..=MAX_PAGES {
             let path = format!("/servers?label_selector={POOL_LABEL}%3D{}&sort=id%3Aasc&per_page=50&page={page}", self.pool);
-            let body = self.call(Method::GET, &path, Bytes::new()).await.map_err(|failure| failure.message)?;
+            let body = self.api.call(Method::GET, &path, Bytes::new()).await.map_err(|failure| failure.message)?;
             let servers = body.get("servers").and_then(Value::as_array);
-            let servers =
-                servers.ok_or_else(|| format!("{} did not return a list of servers: check the address", self.service.origin()))?;
+            let servers = servers.ok_or_else(|| format!("{} did not return a list of servers: check the address", self.api.origin()))?;
             listed.extend(servers.iter().filter_map(|server| self.listed(server)));
             if body.pointer("/meta/pagination/next_page").is_none_or(Value::is_null) {
                 return Ok(listed);
@@ -97,26 +56,35 @@ impl Hcloud {
 
     /// Tries each server type in each location, while `may_send` allows another request.
     pub(super) async fn create(&self, order: &Order, may_send: impl Fn() -> bool) -> Result<Created, CreateError> {
-        let mut sold_out = Vec::new();
+        let mut skipped = Vec::new();
         let choices = self.target.server_types.iter().flat_map(|kind| self.target.locations.iter().map(move |place| (kind, place)));
         for (kind, place) in choices.collect::<Vec<_>>() {
             if !may_send() {
                 return Err(CreateError::Failed("the request was not sent in time".to_owned()));
             }
             let choice = format!("{kind} in {place}");
-            match self.call(Method::POST, "/servers", self.request(order, kind, place).to_string().into()).await {
+            match self.api.call(Method::POST, "/servers", self.request(order, kind, place).to_string().into()).await {
                 Ok(body) => {
                     let id = |path: &str| body.pointer(path).and_then(Value::as_u64);
                     let server = id("/server/id").ok_or_else(|| CreateError::Unknown("the response has no server ID".to_owned()))?;
-                    let passed = if sold_out.is_empty() { String::new() } else { format!("; unavailable: {}", sold_out.join(", ")) };
-                    return Ok(Created { id: server.to_string(), action: id("/action/id"), detail: format!(" ({choice}{passed})") });
+                    let passed = if skipped.is_empty() { String::new() } else { format!("; unavailable: {}", skipped.join(", ")) };
+                    // Starting the server and attaching it to its networks are actions of their own.
+                    let next = body.get("next_actions").and_then(Value::as_array).into_iter().flatten();
+                    let actions = id("/action/id").into_iter().chain(next.filter_map(|action| action.get("id")?.as_u64())).collect();
+                    return Ok(Created { id: server.to_string(), actions, detail: format!(" ({choice}{passed})") });
                 }
-                Err(Failure { code: Some(code), .. }) if UNAVAILABLE.contains(&code.as_str()) => sold_out.push(choice),
-                Err(Failure { code: Some(_), message }) => return Err(CreateError::Failed(format!("{choice}: {message}"))),
-                Err(Failure { code: None, message }) => return Err(CreateError::Unknown(message)),
+                Err(Failure { code: Some(code), .. }) if SOLD_OUT.contains(&code.as_str()) => skipped.push(choice),
+                Err(Failure { code: Some(code), reason, .. }) if UNSUITABLE.contains(&code.as_str()) => {
+                    skipped.push(format!("{choice} ({code}: {reason})"));
+                }
+                Err(Failure { code: Some(_), message, .. }) => return Err(CreateError::Failed(format!("{choice}: {message}"))),
+                Err(Failure { code: None, message, .. }) => return Err(CreateError::Unknown(message)),
             }
         }
-        Err(CreateError::Failed(format!("unavailable at Hetzner: {}; add server_types or locations", sold_out.join(", "))))
+        Err(CreateError::Failed(format!(
+            "unavailable at Hetzner: {}; add server_types or locations, or correct the target",
+            skipped.join(", ")
+        )))
     }
 
     fn request(&self, order: &Order, kind: &str, place: &str) -> Value {
@@ -146,26 +114,15 @@ impl Hcloud {
         request
     }
 
-    /// The result of an action; `None` while it runs or cannot be read.
-    pub(super) async fn outcome(&self, action: u64) -> Option<Result<(), String>> {
-        let body = self.call(Method::GET, &format!("/actions/{action}"), Bytes::new()).await.ok()?;
-        let field = |path: &str| body.pointer(path).and_then(Value::as_str).unwrap_or_default();
-        match field("/action/status") {
-            "success" => Some(Ok(())),
-            "error" => Some(Err(format!("{} (code {:?})", field("/action/error/message"), field("/action/error/code")))),
-            _ => None,
-        }
-    }
-
     /// Deletes a server that is still labelled as the list showed it.
     pub(super) async fn delete(&self, server: &Listed) -> Result<(), String> {
         let path = format!("/servers/{}", server.id);
         let delete = async {
-            let body = self.call(Method::GET, &path, Bytes::new()).await?;
+            let body = self.api.call(Method::GET, &path, Bytes::new()).await?;
             if body.get("server").and_then(|now| self.listed(now)).as_ref() != Some(server) {
-                return Err(Failure { code: None, message: "its labels have changed".to_owned() });
+                return Err(Failure { code: None, reason: String::new(), message: "its labels have changed".to_owned() });
             }
-            self.call(Method::DELETE, &path, Bytes::new()).await
+            self.api.call(Method::DELETE, &path, Bytes::new()).await
         };
         match delete.await {
             Err(failure) if failure.code.as_deref() != Some("not_found") => Err(failure.message),

@@ -1,8 +1,7 @@
 //! Carries out a node pool's scaling policy while this server leads. Every machine is in the Raft log before the target hears of it.
 
 use super::{
-    Sources,
-    hcloud::HcloudConfig,
+    HcloudConfig, Sources,
     target::{CreateError, Order, Target},
 };
 use crate::Server;
@@ -73,7 +72,7 @@ struct Pool<'a> {
     /// The servers that were asked to be deleted since the last listing.
     deleted: BTreeSet<String>,
     /// Unfinished create actions, by machine.
-    actions: BTreeMap<String, u64>,
+    actions: BTreeMap<String, Vec<u64>>,
     /// The conditions that are already recorded.
     reported: BTreeSet<String>,
     /// The last recorded error of the target.
@@ -187,17 +186,24 @@ impl Pool<'_> {
     }
 
     async fn follow_actions(&mut self) {
-        for (name, action) in std::mem::take(&mut self.actions) {
-            let Target::Hcloud(api) = &self.target else { return };
+        for (name, actions) in std::mem::take(&mut self.actions) {
+            let Target::Hcloud(target) = &self.target else { return };
             let view = self.server.view();
             if view.pool_scaling(&self.policy.pool).and_then(|row| row.machines.get(&name)).is_none_or(|m| m.state != MachineState::Booting)
             {
                 continue;
             }
-            match api.outcome(action).await {
-                None => drop(self.actions.insert(name, action)),
-                Some(Ok(())) => self.next_create = Backoff::new(),
-                Some(Err(why)) => self.abandon(&name, format!("deleting: Hetzner failed to create its server: {why}")).await,
+            let (mut running, mut failure) = (Vec::new(), None);
+            for action in actions {
+                match target.api.outcome(action).await {
+                    None => running.push(action),
+                    Some(result) => failure = failure.or(result.err()),
+                }
+            }
+            match failure {
+                Some(why) => self.abandon(&name, format!("deleting: Hetzner failed to create its server: {why}")).await,
+                None if running.is_empty() => self.next_create = Backoff::new(),
+                None => drop(self.actions.insert(name, running)),
             }
         }
     }
@@ -286,11 +292,12 @@ impl Pool<'_> {
         let hidden = |why: String| why.replace(&order.join_token, "***");
         match self.target.create(&order, || server.leads() && server.now().since(began) < SEND_WITHIN).await {
             Ok(created) => {
-                match created.action {
-                    Some(action) => drop(self.actions.insert(name.clone(), action)),
-                    None => self.next_create = Backoff::new(),
+                if created.actions.is_empty() {
+                    self.next_create = Backoff::new();
+                } else {
+                    self.actions.insert(name.clone(), created.actions);
                 }
-                let message = format!("created server {}{}", created.id, created.detail);
+                let message = format!("created server {}{}", created.id, hidden(created.detail));
                 self.change(&name, MachineAction::Created { server_id: created.id }, message, false).await;
             }
             Err(CreateError::Failed(why)) => {

@@ -1,6 +1,6 @@
 //! The targets that create and delete machines, and the protocol of the `exec` target.
 
-use super::hcloud::{Hcloud, HcloudConfig};
+use super::{HcloudConfig, hcloud::Hcloud};
 use floe_control::autoscaler::machines::Listed;
 use floe_model::scaling::{self, PoolPolicy};
 use serde_json::json;
@@ -25,8 +25,8 @@ pub(super) struct Order {
 
 pub(super) struct Created {
     pub(super) id: String,
-    /// Hetzner's action, which can still fail.
-    pub(super) action: Option<u64>,
+    /// Hetzner's actions, which can still fail.
+    pub(super) actions: Vec<u64>,
     /// Appended to the event.
     pub(super) detail: String,
 }
@@ -76,7 +76,7 @@ impl Target {
                 let input =
                     json!({ "name": order.name, "node_pool": program.pool, "join_token": order.join_token, "servers": order.servers });
                 program.run("create", Some(&order.name), &input.to_string()).await?;
-                Ok(Created { id: order.name.clone(), action: None, detail: String::new() })
+                Ok(Created { id: order.name.clone(), actions: Vec::new(), detail: String::new() })
             }
         }
     }

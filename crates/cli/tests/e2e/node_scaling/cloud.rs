@@ -1,4 +1,4 @@
-//! A mock of Hetzner Cloud's server API on loopback. Its servers boot as real clients, each in a network namespace.
+//! A mock of Hetzner Cloud's API for servers and one floating IP, on loopback. Its servers boot as real clients, each in a network namespace.
 
 use crate::{agent::Agent, world::World};
 use serde_json::{Value, json};
@@ -12,6 +12,8 @@ use std::{
 };
 
 pub(super) const TOKEN: &str = "a-token-of-the-mock";
+pub(super) const FLOATING_ID: u64 = 42;
+pub(super) const FLOATING_ADDRESS: &str = "203.0.113.80";
 /// Smaller than any client asks for, so that every list has several pages.
 const PAGE_SIZE: usize = 2;
 
@@ -23,6 +25,8 @@ pub(super) enum Fault {
     LostResponse,
     /// The request is accepted, and its action fails.
     FailedAction,
+    /// The server is created, and the action that starts it fails.
+    FailedStart,
 }
 
 #[derive(Default)]
@@ -35,6 +39,12 @@ pub(super) struct Project {
     pub(super) deleted: Vec<u64>,
     pub(super) most_servers: usize,
     pub(super) sold_out: Vec<&'static str>,
+    /// Server types that are refused, each with the status, code and message.
+    pub(super) refused: Vec<(&'static str, u16, &'static str, &'static str)>,
+    /// The server that has the floating IP.
+    pub(super) floating_holder: Option<u64>,
+    /// The servers that it was assigned to, in order.
+    pub(super) assignments: Vec<u64>,
     /// For the next create requests, in order.
     pub(super) faults: Vec<Fault>,
     /// Create requests take effect, but get no response while this is set.
@@ -102,18 +112,41 @@ impl Project {
         if self.sold_out.iter().any(|kind| request["server_type"] == *kind) {
             return Some(error(412, "resource_unavailable", "error during placement"));
         }
+        if let Some((_, status, code, message)) = self.refused.iter().find(|(kind, ..)| request["server_type"] == *kind) {
+            return Some(error(*status, code, message));
+        }
         let fault = (!self.faults.is_empty()).then(|| self.faults.remove(0));
         if fault == Some(Fault::RateLimit) {
             return Some(error(429, "rate_limit_exceeded", "limit of 3600 requests per hour reached"));
         }
         let id = self.add(name, request["labels"].clone());
         let failure = (fault == Some(Fault::FailedAction)).then(|| json!({ "code": "action_failed", "message": "the host is broken" }));
-        if failure.is_none() {
+        let start_failure = (fault == Some(Fault::FailedStart)).then(|| json!({ "code": "action_failed", "message": "it did not start" }));
+        if failure.is_none() && start_failure.is_none() {
             self.requests.insert(id, request);
         }
         let action = self.action("create_server", id, json!(failure));
-        let body = json!({ "server": self.servers[&id], "action": action, "next_actions": [], "root_password": null });
+        let start = self.action("start_server", id, json!(start_failure));
+        let body = json!({ "server": self.servers[&id], "action": action, "next_actions": [start], "root_password": null });
         (fault != Some(Fault::LostResponse)).then_some((201, body))
+    }
+
+    fn floating_ip(&self) -> Value {
+        let home = json!({ "id": 1, "name": "fsn1", "network_zone": "eu-central" });
+        json!({
+            "id": FLOATING_ID, "name": "ingress", "description": null, "ip": FLOATING_ADDRESS, "type": "ipv4", "server": self.floating_holder,
+            "dns_ptr": [], "home_location": home, "blocked": false, "protection": { "delete": false }, "labels": {},
+            "created": "2026-01-01T00:00:00+00:00",
+        })
+    }
+
+    fn assign(&mut self, request: &Value) -> (u16, Value) {
+        let Some(server) = request["server"].as_u64().filter(|id| self.servers.contains_key(id)) else {
+            return error(404, "not_found", "server not found");
+        };
+        self.floating_holder = Some(server);
+        self.assignments.push(server);
+        (201, json!({ "action": self.action("assign_floating_ip", server, Value::Null) }))
     }
 
     fn respond(&mut self, method: &str, target: &str, body: &[u8]) -> Option<(u16, Value)> {
@@ -124,6 +157,8 @@ impl Project {
         Some(match (method, path, server, action) {
             ("GET", "/v1/servers", ..) => (200, self.list(query)),
             ("POST", "/v1/servers", ..) => return self.create(serde_json::from_slice(body).unwrap()),
+            ("GET", "/v1/floating_ips/42", ..) => (200, json!({ "floating_ip": self.floating_ip() })),
+            ("POST", "/v1/floating_ips/42/actions/assign", ..) => self.assign(&serde_json::from_slice(body).unwrap()),
             ("GET", _, Some(id), _) => (200, json!({ "server": self.servers[&id] })),
             ("DELETE", _, Some(id), _) => {
                 self.servers.remove(&id);

@@ -28,7 +28,14 @@ def error_code(call):
 # The client retries the first request, which gets status 429.
 assert error_code(create("broken").action.wait_until_finished) == "action_failed"
 for name, pool in [("one", "a"), ("two", "a"), ("three", "b")]:
-    create(name, pool=pool).action.wait_until_finished()
+    created = create(name, pool=pool)
+    assert [action.command for action in created.next_actions] == ["start_server"]
+    for action in [created.action, *created.next_actions]:
+        action.wait_until_finished()
+floating_ip = client.floating_ips.get_by_id(42)
+assert (floating_ip.ip, floating_ip.server) == ("203.0.113.80", None)
+floating_ip.assign(created.server).wait_until_finished()
+assert client.floating_ips.get_by_id(42).server.name == "three"
 assert [server.name for server in client.servers.get_all(label_selector="floe-pool=a")] == ["broken", "one", "two"]
 assert error_code(lambda: create("one")) == "uniqueness_error"
 assert error_code(lambda: create("four", kind="cx23")) == "resource_unavailable"

@@ -1,0 +1,200 @@
+//! Which server holds the floating IP.
+//!
+//! | the holder is | the address |
+//! |---|---|
+//! | healthy | stays, even if a former holder has returned |
+//! | impaired or draining | moves after [`GRACE`], but not within [`HOLD`] of the last move |
+//! | down, or absent | moves at once |
+//! | a server that the configuration does not list | stays: an operator or another cluster has claimed it |
+//!
+//! It moves to the node that has been healthy longest, and to a draining one only if no other serves.
+
+use floe_model::{
+    Nanos, Node, NodeStatus, Timestamp,
+    node::SchedulingEligibility,
+    service::ingress::{INGRESS_PORT, INGRESS_PROBLEM},
+};
+use std::{cmp::Reverse, collections::BTreeMap, mem};
+
+/// How long the holder may be impaired. An agent restart impairs it for a moment.
+pub const GRACE: Nanos = Nanos::from_secs(3);
+/// The shortest time between two moves, unless the holder is down.
+pub const HOLD: Nanos = Nanos::from_secs(60);
+
+/// The provider's ID of a server.
+pub type ServerId = u64;
+
+/// How well a node can serve the address, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Health {
+    /// It misses its heartbeats, or is not registered.
+    Down,
+    /// It has no working proxy.
+    Impaired,
+    /// It serves, but is draining or ineligible, and so may be about to stop.
+    Draining,
+    /// It serves.
+    Healthy,
+}
+
+impl Health {
+    /// The health of a registered node.
+    pub fn of(node: &Node) -> Self {
+        let serves = node.attributes.contains_key(INGRESS_PORT) && !node.attributes.contains_key(INGRESS_PROBLEM);
+        // A drain may finish within the grace time, and leaves the node ineligible.
+        let is_drained = node.scheduling_eligibility == SchedulingEligibility::Ineligible;
+        match node.status {
+            NodeStatus::Ready if serves && is_drained => Self::Draining,
+            NodeStatus::Ready if serves => Self::Healthy,
+            NodeStatus::Ready | NodeStatus::Initializing => Self::Impaired,
+            _ => Self::Down,
+        }
+    }
+}
+
+/// What to do with the address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// Leave it where it is.
+    Keep,
+    /// Assign it to this server.
+    Assign(ServerId),
+    /// It should move, but no node can take it.
+    NoCandidate,
+    /// This unlisted server has it.
+    Foreign(ServerId),
+}
+
+/// What the leader remembers. A new leader starts without it.
+#[derive(Debug, Default)]
+pub struct Failover {
+    /// Each server's health, and since when it has been healthy or not.
+    servers: BTreeMap<ServerId, (Health, Timestamp)>,
+    /// When an assignment to a server last failed.
+    failures: BTreeMap<ServerId, Timestamp>,
+    last_move: Option<Timestamp>,
+}
+
+impl Failover {
+    /// Records the current health of all listed servers.
+    pub fn observe(&mut self, servers: impl IntoIterator<Item = (ServerId, Health)>, now: Timestamp) {
+        let before = mem::take(&mut self.servers);
+        for (id, health) in servers {
+            let unchanged = before.get(&id).filter(|(old, _)| (*old == Health::Healthy) == (health == Health::Healthy));
+            self.servers.insert(id, (health, unchanged.map_or(now, |(_, since)| *since)));
+        }
+    }
+
+    /// Decides about an address that the provider has assigned to `holder`.
+    pub fn decide(&self, holder: Option<ServerId>, now: Timestamp) -> Decision {
+        let health = match holder.map(|id| (id, self.servers.get(&id))) {
+            Some((id, None)) => return Decision::Foreign(id),
+            None | Some((_, Some((Health::Down, _)))) => Health::Down,
+            Some((_, Some(&(health, since)))) => {
+                let is_held = self.last_move.is_some_and(|at| now.since(at) < HOLD);
+                if health == Health::Healthy || now.since(since) < GRACE || is_held {
+                    return Decision::Keep;
+                }
+                health
+            }
+        };
+        let better = self.servers.iter().filter(|(_, (other, _))| *other >= Health::Draining && *other > health);
+        match better.min_by_key(|(id, (other, since))| (self.failures.get(*id), Reverse(*other), *since)) {
+            Some((id, _)) => Decision::Assign(*id),
+            None if health == Health::Draining => Decision::Keep,
+            None => Decision::NoCandidate,
+        }
+    }
+
+    /// Records that the address has moved.
+    pub fn moved(&mut self, now: Timestamp) {
+        self.last_move = Some(now);
+        self.failures.clear();
+    }
+
+    /// Records a failed assignment, so that the other servers are tried first.
+    pub fn failed(&mut self, server: ServerId, now: Timestamp) {
+        self.failures.insert(server, now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        Decision::{Assign, Foreign, Keep, NoCandidate},
+        Health::{Down, Draining, Healthy, Impaired},
+        *,
+    };
+
+    fn at(seconds: i64) -> Timestamp {
+        Timestamp(0).plus(Nanos::from_secs(seconds))
+    }
+
+    /// Observes the servers 1, 2, ... and decides.
+    fn step(failover: &mut Failover, seconds: i64, servers: &[Health], holder: Option<ServerId>) -> Decision {
+        failover.observe((1..).zip(servers.iter().copied()), at(seconds));
+        failover.decide(holder, at(seconds))
+    }
+
+    #[test]
+    fn the_address_moves_only_from_a_failed_holder_to_a_node_that_serves() {
+        for (servers, holder, at_once, after_grace) in [
+            ([Healthy, Healthy], Some(2), Keep, Keep),
+            ([Impaired, Healthy], None, Assign(2), Assign(2)),
+            ([Down, Healthy], Some(1), Assign(2), Assign(2)),
+            ([Impaired, Healthy], Some(1), Keep, Assign(2)),
+            ([Draining, Healthy], Some(1), Keep, Assign(2)),
+            ([Draining, Impaired], Some(1), Keep, Keep),
+            ([Impaired, Down], Some(1), Keep, NoCandidate),
+            ([Down, Draining], Some(1), Assign(2), Assign(2)),
+            ([Draining, Draining], Some(1), Keep, Keep),
+            ([Draining, Healthy], None, Assign(2), Assign(2)),
+            ([Healthy, Healthy], Some(9), Foreign(9), Foreign(9)),
+        ] {
+            let mut failover = Failover::default();
+            let decisions = [0, 2, 3].map(|seconds| step(&mut failover, seconds, &servers, holder));
+            assert_eq!(decisions, [at_once, at_once, after_grace], "{servers:?} {holder:?}");
+        }
+    }
+
+    #[test]
+    fn proxies_that_fail_in_turn_move_it_once_per_hold_time() {
+        let (mut failover, mut holder, mut moves) = (Failover::default(), 1, Vec::new());
+        for second in 0..180 {
+            let servers = if second / 5 % 2 == 0 { [Impaired, Healthy] } else { [Healthy, Impaired] };
+            if let Assign(server) = step(&mut failover, second, &servers, Some(holder)) {
+                holder = server;
+                failover.moved(at(second));
+                moves.push(second);
+            }
+        }
+        assert_eq!(moves, [3, 68, 133]);
+        assert_eq!(step(&mut failover, 180, &[Healthy, Down], Some(2)), Assign(1), "a holder that is down is not held");
+    }
+
+    #[test]
+    fn the_longest_healthy_server_is_preferred_unless_its_assignment_failed() {
+        let mut failover = Failover::default();
+        step(&mut failover, 0, &[Down, Healthy, Healthy], Some(3));
+        let servers = [Healthy, Healthy, Down];
+        assert_eq!(step(&mut failover, 1, &servers, Some(3)), Assign(2));
+        failover.failed(2, at(1));
+        assert_eq!(step(&mut failover, 2, &servers, Some(3)), Assign(1));
+        failover.failed(1, at(2));
+        assert_eq!(step(&mut failover, 3, &servers, Some(3)), Assign(2));
+    }
+
+    #[test]
+    fn only_a_ready_node_with_a_working_proxy_is_healthy() {
+        let health = |status, drain, attributes: &[&str]| {
+            let attributes = attributes.iter().map(|name| ((*name).to_owned(), "x".to_owned())).collect();
+            let scheduling_eligibility = if drain { SchedulingEligibility::Ineligible } else { SchedulingEligibility::Eligible };
+            Health::of(&Node { status, scheduling_eligibility, attributes, ..Node::default() })
+        };
+        assert_eq!(health(NodeStatus::Ready, false, &[INGRESS_PORT]), Healthy);
+        assert_eq!(health(NodeStatus::Ready, true, &[INGRESS_PORT]), Draining);
+        assert_eq!(health(NodeStatus::Ready, false, &[INGRESS_PORT, INGRESS_PROBLEM]), Impaired);
+        assert_eq!(health(NodeStatus::Ready, false, &[]), Impaired);
+        assert_eq!(health(NodeStatus::Down, false, &[INGRESS_PORT]), Down);
+    }
+}

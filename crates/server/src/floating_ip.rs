@@ -1,0 +1,145 @@
+//! Keeps a Hetzner floating IP on a healthy ingress node. Only the leader assigns it; `floe_control::floating_ip` decides where.
+
+use crate::{
+    Server,
+    hcloud::{Api, HcloudConfig},
+};
+use bytes::Bytes;
+use floe_control::floating_ip::{Decision, Failover, Health, ServerId};
+use floe_state::State;
+use hyper::Method;
+use serde_json::{Value, json};
+use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
+use tokio::time::{Instant, sleep, timeout};
+
+/// How often the nodes' health is read from the state.
+const TICK: Duration = Duration::from_millis(250);
+/// How often the holder is read from the API while nothing has to move.
+const READ_INTERVAL: Duration = Duration::from_secs(30);
+const REQUEST_DEADLINE: Duration = Duration::from_secs(5);
+const ACTION_DEADLINE: Duration = Duration::from_secs(30);
+const ACTION_POLL: Duration = Duration::from_secs(1);
+/// The pause after an error doubles from the first to the second, to spare the API's rate limit.
+const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+
+/// A floating IP, and the servers that may hold it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FloatingIpConfig {
+    /// Its ID at Hetzner.
+    pub id: u64,
+    /// Its address. A floating IP with another one is not touched.
+    pub address: Ipv4Addr,
+    /// Hetzner's server IDs, by node name.
+    pub servers: BTreeMap<String, ServerId>,
+    /// The API.
+    pub hcloud: HcloudConfig,
+}
+
+/// Runs until it is dropped, or Raft stops.
+pub async fn run(server: Server, config: FloatingIpConfig) {
+    let mut leadership = server.consensus().leadership();
+    while leadership.wait_for(|now| now.is_leader).await.is_ok() {
+        tokio::select! {
+            () = lead(&server, &config) => {}
+            () = async { drop(leadership.wait_for(|now| !now.is_leader).await) } => {}
+        }
+    }
+}
+
+async fn lead(server: &Server, config: &FloatingIpConfig) {
+    let mut assigner = Assigner { server, config, failover: Failover::default(), holder: None };
+    let (mut pause, mut reported) = (Duration::ZERO, None);
+    loop {
+        let result = assigner.step().await;
+        pause = if result.is_ok() { Duration::ZERO } else { (pause * 2).clamp(RETRY_PAUSES.0, RETRY_PAUSES.1) };
+        let problem = result.unwrap_or_else(Some);
+        if let Some(problem) = problem.as_ref().filter(|_| problem != reported) {
+            tracing::warn!(address = %config.address, problem, "cannot keep the floating IP on a healthy ingress node");
+        }
+        reported = problem;
+        sleep(pause.max(TICK)).await;
+    }
+}
+
+struct Assigner<'a> {
+    server: &'a Server,
+    config: &'a FloatingIpConfig,
+    failover: Failover,
+    /// The server that had the address, and when that was read.
+    holder: Option<(Option<ServerId>, Instant)>,
+}
+
+impl Assigner<'_> {
+    /// Returns a lasting condition to report, if there is one.
+    async fn step(&mut self) -> Result<Option<String>, String> {
+        let known = self.holder.filter(|(_, at)| at.elapsed() < READ_INTERVAL);
+        let mut decision = known.map(|(holder, _)| self.decide(&self.server.view(), holder));
+        if matches!(decision, None | Some(Decision::Assign(_))) {
+            decision = Some(self.reconcile().await?);
+        }
+        Ok(match decision {
+            Some(Decision::NoCandidate) => Some("no node in floating_ip.servers is a ready ingress node with a working proxy".to_owned()),
+            Some(Decision::Foreign(id)) => {
+                Some(format!("it is assigned to server {id}, which is not in floating_ip.servers: unassign it at Hetzner"))
+            }
+            _ => None,
+        })
+    }
+
+    fn decide(&mut self, state: &State, holder: Option<ServerId>) -> Decision {
+        let health = |name: &String| state.nodes().filter(|node| node.name == *name).map(|node| Health::of(node)).max();
+        let servers = self.config.servers.iter().map(|(name, id)| (*id, health(name).unwrap_or(Health::Down)));
+        self.failover.observe(servers, self.server.now());
+        self.failover.decide(holder, self.server.now())
+    }
+
+    /// Decides on current facts, and moves the address if necessary.
+    async fn reconcile(&mut self) -> Result<Decision, String> {
+        self.holder = None;
+        let api = Api::new(&self.config.hcloud, "floating_ip.hcloud", REQUEST_DEADLINE)?;
+        let holder = self.read_holder(&api).await?;
+        // A deposed leader fails here, instead of competing with its successor.
+        let state = self.server.consensus().linearizable().await.map_err(|error| error.to_string())?;
+        let decision = self.decide(&state, holder);
+        let (Decision::Assign(target), true) = (decision, self.server.leads()) else {
+            self.holder = Some((holder, Instant::now()));
+            return Ok(decision);
+        };
+        let node = self.config.servers.iter().find(|(_, id)| **id == target).map_or("", |(name, _)| name.as_str());
+        if let Err(why) = self.assign(&api, target).await {
+            self.failover.failed(target, self.server.now());
+            return Err(format!("assign it to {node} (server {target}): {why}"));
+        }
+        tracing::info!(address = %self.config.address, node, server = target, "assigned the floating IP");
+        self.failover.moved(self.server.now());
+        self.holder = Some((Some(target), Instant::now()));
+        Ok(decision)
+    }
+
+    async fn read_holder(&self, api: &Api) -> Result<Option<ServerId>, String> {
+        let FloatingIpConfig { id, address, .. } = self.config;
+        let body = api.call(Method::GET, &format!("/floating_ips/{id}"), Bytes::new()).await;
+        let body = body.map_err(|failure| format!("read floating IP {id}: {}", failure.message))?;
+        let found = body.pointer("/floating_ip/ip").and_then(Value::as_str).unwrap_or_default();
+        if found != address.to_string() {
+            return Err(format!("floating IP {id} has the address {found:?}: correct floating_ip.id or floating_ip.address"));
+        }
+        Ok(body.pointer("/floating_ip/server").and_then(Value::as_u64))
+    }
+
+    async fn assign(&self, api: &Api, server: ServerId) -> Result<(), String> {
+        let path = format!("/floating_ips/{}/actions/assign", self.config.id);
+        let body = api.call(Method::POST, &path, json!({ "server": server }).to_string().into()).await.map_err(|f| f.message)?;
+        let action = body.pointer("/action/id").and_then(Value::as_u64).ok_or("the response has no action")?;
+        let finished = async {
+            loop {
+                match api.outcome(action).await {
+                    Some(result) => return result,
+                    None => sleep(ACTION_POLL).await,
+                }
+            }
+        };
+        let late = |_| Err(format!("action {action} did not finish within {} s", ACTION_DEADLINE.as_secs()));
+        timeout(ACTION_DEADLINE, finished).await.unwrap_or_else(late)
+    }
+}
