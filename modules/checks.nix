@@ -8,7 +8,8 @@ let
   inherit (cfg.snapshots) bucket;
   keys = lib.importJSON ./keys.json;
   expect = if server.bootstrapExpect == null then 1 else server.bootstrapExpect;
-  canJoin = cfg.joinTokenFile != null || cfg.hostSecretFile != null;
+  hasUserData = client.userDataSource != null;
+  canJoin = cfg.joinTokenFile != null || cfg.hostSecretFile != null || hasUserData;
   check = assertion: option: words: {
     inherit assertion;
     message = "services.floe.${option}: ${words}";
@@ -91,7 +92,7 @@ in
         "the agent has no role: set services.floe.server.enable, services.floe.client.enable or both"
       )
       (check (
-        client.enable -> server.enable || client.servers != [ ]
+        client.enable -> server.enable || client.servers != [ ] || hasUserData
       ) "client.servers" "is empty, so this client cannot find the cluster: list one or more servers")
       (check (cfg.api.address == null -> cfg.api.certificateFile == null && !cfg.api.openFirewall)
         "api.address"

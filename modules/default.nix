@@ -14,6 +14,8 @@
     ./rollback.nix
     ./network.nix
     ./checks.nix
+    ./user-data.nix
+    ./floating-ip.nix
     ./gpu.nix
     ./hetzner-csi.nix
   ];

@@ -5,6 +5,7 @@ let
   cfg = config.floe.hetzner;
   isCloud = cfg.kind == "cloud";
   hasVlan = !isCloud && cfg.vlan != null;
+  hasFloatingIp = cfg.floatingIp != null;
   dhcp = {
     networkConfig = {
       DHCP = "ipv4";
@@ -29,6 +30,12 @@ in
       example = "2001:db8::1/64";
       description = "Public IPv6 address with prefix length. Hetzner does not assign one automatically. Required on dedicated servers.";
     };
+    floatingIp = mkOption {
+      type = types.nullOr (types.strMatching "[0-9.]+");
+      default = null;
+      example = "203.0.113.80";
+      description = "IPv4 floating IP on which this cloud server accepts traffic whenever Hetzner routes it here.";
+    };
     publicInterface = mkOption {
       type = types.nonEmptyStr;
       default = "enp1s0 ens3 eth0";
@@ -38,7 +45,7 @@ in
       type = types.nullOr types.nonEmptyStr;
       default = null;
       example = "enp7s0";
-      description = "The port of a dedicated server that is plugged in. Set it if there are several, so that the VLAN is created on that one. If null, all ports are configured.";
+      description = "The port of a dedicated server that is plugged in. Set it if there are several, so that the VLAN is created on that one. If null, all ports except USB devices are configured.";
     };
     disks = mkOption {
       type = types.listOf types.nonEmptyStr;
@@ -123,21 +130,36 @@ in
       );
       # Dedicated servers often have a second, unplugged port, which would delay network-online.target until it times out.
       wait-online.anyInterface = lib.mkIf (!isCloud) (lib.mkDefault true);
+      # Some dedicated servers have a USB network device with an `en` alias, which must not get the addresses and the default route.
+      networks."05-usb" = lib.mkIf (!isCloud && cfg.interface == null) {
+        matchConfig.Driver = "cdc_ether";
+        linkConfig.Unmanaged = true;
+      };
+      # Hetzner routes it to one server at a time, so all of them can keep it.
+      netdevs."30-floating" = lib.mkIf hasFloatingIp {
+        netdevConfig = {
+          Name = "floating";
+          Kind = "dummy";
+        };
+      };
+      networks."30-floating" = lib.mkIf hasFloatingIp {
+        matchConfig.Name = "floating";
+        linkConfig.RequiredForOnline = false;
+        address = [ "${cfg.floatingIp}/32" ];
+      };
       networks."10-uplink" = dhcp // {
         matchConfig.Name = if cfg.interface == null then "en* eth0" else cfg.interface;
         address = lib.optional (!isCloud && cfg.ipv6 != null) cfg.ipv6;
         gateway = lib.optional (!isCloud) "fe80::1";
         vlan = lib.optional hasVlan "vswitch";
       };
-      netdevs = lib.mkIf hasVlan {
-        "20-vswitch" = {
-          netdevConfig = {
-            Name = "vswitch";
-            Kind = "vlan";
-            MTUBytes = "1400";
-          };
-          vlanConfig.Id = cfg.vlan;
+      netdevs."20-vswitch" = lib.mkIf hasVlan {
+        netdevConfig = {
+          Name = "vswitch";
+          Kind = "vlan";
+          MTUBytes = "1400";
         };
+        vlanConfig.Id = cfg.vlan;
       };
       networks."20-vswitch" = lib.mkIf hasVlan {
         matchConfig.Name = "vswitch";

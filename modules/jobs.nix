@@ -15,6 +15,33 @@ let
       name: spec:
       "-${kind}-file ${pkgs.writeText "${kind}-${name}.json" (builtins.toJSON (wrap name spec))}"
     );
+  reconcile =
+    owner: flags: directory:
+    builtins.concatStringsSep " " (
+      [
+        "${lib.getExe cfg.package} job reconcile"
+        "-address http://127.0.0.1:${toString cfg.ports.http}"
+        "-owner ${owner}"
+      ]
+      ++ flags
+      ++ [ "-wait 10m ${directory}" ]
+    );
+  own = reconcile cfg.jobsOwner (
+    lib.optional cfg.pruneJobs "-prune"
+    ++ specFlags "namespace" (name: spec: spec // { inherit name; }) cfg.namespaces
+    ++ specFlags "node-pool" (name: spec: { node_pool.${name} = spec; }) cfg.nodePools
+  ) cfg.jobsFolder;
+  # Earlier releases declared these as the host's own. They change their owner first, so that the host does not prune them.
+  shared = lib.mapAttrsToList (
+    owner: names:
+    reconcile owner [ "-take-over ${cfg.jobsOwner}" ] (
+      files.directory (lib.filterAttrs (name: _: builtins.elem name names) cfg.jobs)
+    )
+  ) cfg.sharedJobs;
+  # Each runs even if an earlier one fails.
+  all = "/bin/sh -c 'status=0; ${
+    lib.concatMapStringsSep "" (command: "${command} || status=1; ") (shared ++ [ own ])
+  }exit $$status'";
 in
 {
   config =
@@ -24,21 +51,13 @@ in
         && (cfg.server.enable || cfg.jobs != { } || cfg.namespaces != { } || cfg.nodePools != { })
       )
       {
-        services.floe.jobsFolder = files.directory cfg.jobs;
+        services.floe.jobsFolder = files.directory (
+          removeAttrs cfg.jobs (builtins.concatLists (builtins.attrValues cfg.sharedJobs))
+        );
         services.floe.jobTexts = files.texts cfg.jobs;
 
         systemd.services.floe-jobs = files.service "floe's declared jobs" (
-          builtins.concatStringsSep " " (
-            [
-              "${lib.getExe cfg.package} job reconcile"
-              "-address http://127.0.0.1:${toString cfg.ports.http}"
-              "-owner ${cfg.jobsOwner}"
-            ]
-            ++ lib.optional cfg.pruneJobs "-prune"
-            ++ specFlags "namespace" (name: spec: spec // { inherit name; }) cfg.namespaces
-            ++ specFlags "node-pool" (name: spec: { node_pool.${name} = spec; }) cfg.nodePools
-            ++ [ "-wait 10m ${cfg.jobsFolder}" ]
-          )
+          if shared == [ ] then own else all
         );
       };
 }

@@ -40,7 +40,12 @@ in
 
     name = mkOption {
       type = types.strMatching "[a-zA-Z0-9]([a-zA-Z0-9-]*[a-zA-Z0-9])?";
-      default = config.networking.hostName;
+      # Images for clouds leave the host name empty.
+      default =
+        if config.networking.hostName == "" && cfg.client.userDataSource != null then
+          "unnamed"
+        else
+          config.networking.hostName;
       defaultText = literalExpression "config.networking.hostName";
       example = "web-1";
       description = "Name of this host in the cluster.";
@@ -503,6 +508,12 @@ in
       default = { };
       example.edge.description = "Public nodes";
       description = "Node pools to apply before the jobs, with the attributes of a `floe node pool apply` file. Removing one does not delete it.";
+    };
+    sharedJobs = mkOption {
+      type = types.attrsOf (types.listOf types.str);
+      internal = true;
+      default = { };
+      description = "Those of `jobs` that every server declares, by their common owner.";
     };
     jobsFolder = mkOption {
       type = types.package;

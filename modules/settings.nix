@@ -39,6 +39,13 @@ let
         ca_file = cfg.autoscaler.prometheus.caFile;
       };
     };
+    floating_ip = lib.optionalAttrs (cfg.floatingIp.id != null) {
+      inherit (cfg.floatingIp) id address servers;
+      hcloud = {
+        address = cfg.floatingIp.apiAddress;
+        token_file = credential "floating-ip-token" cfg.floatingIp.tokenFile;
+      };
+    };
     keyring = if server.keyringKeyFile == null then null else { credential.name = "keyring-key"; };
     snapshot = {
       inherit (snapshots) interval retain prefix;

@@ -14,9 +14,12 @@ let
   written = json.generate "floe-agent.json" cfg.configuration;
   # The agent itself says what is wrong with a configuration, when the system is built and not when it starts.
   canAsk = pkgs.stdenv.buildPlatform.canExecute pkgs.stdenv.hostPlatform;
+  hasUserData = cfg.client.userDataSource != null;
+  userData = "/var/lib/floe/user-data";
+  sampleUserData = json.generate "user-data.json" { client.servers = [ "192.0.2.1" ]; };
   checked = pkgs.runCommand "floe-agent.json" { } ''
     cp ${written} agent.json
-    ${lib.getExe cfg.package} config validate agent.json
+    ${lib.getExe cfg.package} config validate agent.json ${lib.optionalString hasUserData "${sampleUserData}"}
     cp agent.json $out
   '';
   file = if canAsk then checked else written;
@@ -40,7 +43,15 @@ let
     ++ optional "s3-key" cfg.snapshots.bucket.secretAccessKeyFile
     ++ optional "prometheus-token" cfg.autoscaler.prometheus.tokenFile
     ++ optional "hcloud-token" cfg.autoscaler.hcloud.tokenFile
+    ++ optional "floating-ip-token" cfg.floatingIp.tokenFile
   );
+  # One argument of a unit's command line.
+  quote = text: builtins.toJSON (builtins.replaceStrings [ "%" "$" ] [ "%%" "$$" ] text);
+  # systemd itself would fail without naming the file.
+  missing = "floe-missing-secret";
+  requireSecret =
+    secret:
+    "/bin/sh -c 'read -r line <\"$$1\"; [ \"$$line\" != ${missing} ] || { echo \"waiting for the secret file $$2\"; exit 1; }' sh %d/${secret.name} ${quote secret.path}";
 
   # Nothing that a server does needs more than its state, its sockets and its secrets.
   serverOnly = import ./sandbox.nix // {
@@ -165,7 +176,10 @@ in
       serviceConfig = {
         Type = "notify";
         NotifyAccess = "main";
-        ExecStart = "${lib.getExe cfg.package} agent -config /etc/floe/agent.json";
+        ExecStartPre =
+          map requireSecret needed
+          ++ lib.optional hasUserData "${lib.getExe cfg.package} config user-data -set-hostname -out ${userData} ${quote cfg.client.userDataSource}";
+        ExecStart = "${lib.getExe cfg.package} agent -config /etc/floe/agent.json${lib.optionalString hasUserData " -config ${userData}/agent.json"}";
         # It waits for the agent's answer, so a switch says when the agent refuses what it reads.
         ExecReload = "${lib.getExe cfg.package} config reload -address http://127.0.0.1:${toString cfg.ports.http}";
         Restart = "on-failure";
@@ -181,7 +195,7 @@ in
         UMask = "0077";
         LimitNOFILE = 65536;
         LoadCredential = map (c: "${c.name}:${c.path}") (loseable ++ needed);
-        SetCredential = map (c: "${c.name}:\\n") loseable;
+        SetCredential = map (c: "${c.name}:\\n") loseable ++ map (c: "${c.name}:${missing}") needed;
       }
       // (if isClient then withClient else serverOnly);
     };

@@ -17,6 +17,7 @@ let
         }
         // inventory.cluster or { };
         inherit (inventory) hosts;
+        pools = inventory.pools or { };
       };
       jobs = inventory.jobs or null;
       modules = [ ./common.nix ];
@@ -52,6 +53,7 @@ builtins.listToAttrs (
     })
     [
       "apply"
+      "autoscaled"
       "bridge-network"
       "firewall"
       "gpu-cdi"

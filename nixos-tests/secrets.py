@@ -23,7 +23,7 @@ def nowhere(machine, text):
 
 
 with subtest("without the key that it was promised a server does not run, and says which"):
-    wait_for("it says so", lambda: "keyring-key" in says(server1) or "credentials" in says(server1))
+    wait_for("it says so", lambda: "waiting for the secret file /var/lib/secrets/keyring-key" in says(server1))
     server1.fail("systemctl is-active floe.service")
 
 with subtest("it starts by itself when the key is there"):

@@ -28,7 +28,13 @@ let
       throw "\nThe inventory${
         if builtins.isAttrs inventory then "" else " ${baseNameOf inventory}"
       } cannot be used:\n${lib.concatMapStringsSep "\n" (e: "- ${e}") checked.errors}";
-  inherit (found) cluster hosts servers;
+  inventoryName = if builtins.isAttrs inventory then "<inventory>" else toString inventory;
+  inherit (found)
+    cluster
+    hosts
+    pools
+    servers
+    ;
   count = builtins.length servers;
   addressOf = name: hosts.${name}.address;
   addresses = map addressOf servers;
@@ -85,9 +91,67 @@ let
       };
     };
 
+  # The machines of pools may have any address in the private network.
+  poolPeers = lib.optional (pools != { }) cluster.privateNetwork;
+  scaledPools = lib.filterAttrs (_: pool: pool.image != null) pools;
+  hetznerIds = builtins.mapAttrs (_: host: host.hetzner.id) (
+    lib.filterAttrs (_: host: host.hetzner.id or null != null) hosts
+  );
+
+  # What hosts and the machines of pools have in common.
+  commonConfig = machine: {
+    system.stateVersion = lib.mkDefault cluster.stateVersion;
+    networking.nftables.enable = lib.mkDefault true;
+    networking.hosts = builtins.listToAttrs (
+      map (name: {
+        name = addressOf name;
+        value = [ name ];
+      }) (builtins.attrNames hosts)
+    );
+    services.openssh.enable = lib.mkDefault true;
+    users.users = lib.mkIf (cluster.sshKeys != [ ]) {
+      root.openssh.authorizedKeys.keys = cluster.sshKeys;
+    };
+    services.floe = {
+      enable = true;
+      inherit (cluster) region;
+      inherit (machine) datacenter;
+      ports.rpc = cluster.rpcPort;
+      cluster = lib.mkIf (jobs != null) {
+        jobs = clusterJobs;
+        owner = builtins.substring 0 64 "cluster.${cluster.name}";
+      };
+    };
+  };
+
+  # Every machine of a pool boots this system, and takes its name, token and servers from the user data.
+  poolModule = pool: {
+    _file = inventoryName;
+    imports = [ self.nixosModules.default ];
+    config = lib.mkMerge [
+      (commonConfig pool)
+      {
+        services.floe = {
+          bindAddress = lib.mkDefault cluster.privateNetwork;
+          firewallPeers = lib.mkDefault poolPeers;
+          client = {
+            enable = true;
+            servers = serverList;
+            advertiseAddress = lib.mkDefault cluster.privateNetwork;
+            bindWildcardDefaultHostNetwork = lib.mkDefault (cluster.bindWildcardDefaultHostNetwork == true);
+            hostNetworks = builtins.mapAttrs (_: lib.mkDefault) cluster.hostNetworks;
+            nodeClass = pool.class;
+            nodePool = pool.name;
+            inherit (pool) meta;
+          };
+        };
+      }
+    ];
+  };
+
   # What the inventory says about one host. The host's own modules may say otherwise.
   hostModule = host: {
-    _file = if builtins.isAttrs inventory then "<inventory>" else toString inventory;
+    _file = inventoryName;
     imports = [
       self.nixosModules.default
     ]
@@ -97,36 +161,30 @@ let
       import ./secrets.nix {
         inherit host;
         tool = cluster.secrets;
-        find = hostFile host "recipient (floe cluster secrets creates the encrypted files)";
+        hasHcloudToken = cluster.hcloudTokenFile != null;
+        find = besideInventory "hosts.${host.name}.recipient (floe cluster secrets creates the encrypted files)";
       }
     );
-    config = {
-      system.stateVersion = lib.mkDefault cluster.stateVersion;
+    config = lib.mkMerge [
+      (commonConfig host)
+      (hostConfig host)
+    ];
+  };
+  hostConfig =
+    host:
+    {
       networking.hostName = host.name;
-      networking.nftables.enable = lib.mkDefault true;
       networking.wireguard = lib.mkIf (host.wireguard != null) (wireguard host);
       # Who has no key gets no answer there.
       networking.firewall.allowedUDPPorts = lib.optional (host.wireguard != null) host.wireguard.port;
-      networking.hosts = builtins.listToAttrs (
-        map (name: {
-          name = addressOf name;
-          value = [ name ];
-        }) (builtins.attrNames hosts)
-      );
-      services.openssh.enable = lib.mkDefault true;
-      users.users = lib.mkIf (cluster.sshKeys != [ ]) {
-        root.openssh.authorizedKeys.keys = cluster.sshKeys;
-      };
       services.floe = lib.mkMerge [
         {
-          enable = true;
-          inherit (host) region datacenter;
           bindAddress = lib.mkDefault host.address;
-          ports.rpc = cluster.rpcPort;
           firewallPeers = lib.mkDefault (
             builtins.concatMap addressesOf (
               builtins.filter (other: other.name != host.name) (builtins.attrValues hosts)
             )
+            ++ poolPeers
           );
           server.enable = host.isServer;
           client.enable = host.isClient;
@@ -151,10 +209,20 @@ let
             hosts = builtins.mapAttrs (_: other: if other.isServer then "server" else "client") hosts;
           };
         })
-        (lib.mkIf (jobs != null) {
-          cluster = {
-            jobs = clusterJobs;
-            owner = builtins.substring 0 64 "cluster.${cluster.name}";
+        (lib.mkIf host.isServer {
+          # The pool `default` is built in.
+          nodePools = builtins.mapAttrs (_: _: { }) (removeAttrs pools [ "default" ]);
+        })
+        (lib.mkIf (host.isServer && scaledPools != { }) {
+          autoscaler.hcloud.tokenFile = lib.mkDefault cluster.hcloudTokenFile;
+          settings.autoscaler.scaling = builtins.mapAttrs (_: import ./pool-policy.nix cluster) scaledPools;
+        })
+        (lib.mkIf (host.isServer && cluster.floatingIp != null) {
+          floatingIp = {
+            inherit (cluster.floatingIp) id address;
+            # Also those without ingress, from which the address can then be taken.
+            servers = hetznerIds;
+            tokenFile = lib.mkDefault cluster.hcloudTokenFile;
           };
         })
         (lib.mkIf host.isClient {
@@ -190,50 +258,83 @@ let
         interface = host.hetzner.interface or null;
         disks = lib.mkIf (host.hetzner.disks or null != null) host.hetzner.disks;
         privateAddress = host.outerAddress;
+        privateNetwork = lib.mkDefault cluster.privateNetwork;
+        floatingIp = lib.mkIf (
+          cluster.floatingIp != null && host.ingress && hetznerIds ? ${host.name}
+        ) cluster.floatingIp.address;
       };
     };
-  };
 
-  # A file named by the key `hardware` or `modules` of a host.
-  hostFile =
-    host: key: file:
+  # A file that the inventory names at the key `at`.
+  besideInventory =
+    at: file:
     if root == null then
-      throw "hosts.${host.name}.${key}: ${file} is relative to the inventory's file; pass mkCluster the inventory as a file, or set root"
+      throw "${at}: ${file} is relative to the inventory's file; pass mkCluster the inventory as a file, or set root"
     else if builtins.pathExists (root + "/${file}") then
       root + "/${file}"
     else
-      throw "hosts.${host.name}.${key}: there is no file ${file} beside the inventory (a flake contains only files tracked by Git: git add it)";
-  extraModules = host: map (hostFile host "modules") host.modules ++ modules;
+      throw "${at}: there is no file ${file} beside the inventory (a flake contains only files tracked by Git: git add it)";
+  # `kind` is "hosts" or "pools".
+  extraModules =
+    kind: machine: map (besideInventory "${kind}.${machine.name}.modules") machine.modules ++ modules;
+  platformModules =
+    kind: machine:
+    [ { nixpkgs.hostPlatform = lib.mkDefault machine.system; } ]
+    ++ lib.optional (machine.hardware != null) (
+      besideInventory "${kind}.${machine.name}.hardware" machine.hardware
+    );
 
+  # Hetzner's addresses are only in these systems, and not in `nodes`, so that a test cannot call them by accident.
+  hcloudApi = "https://api.hetzner.cloud/v1";
   modulesOf =
     host:
-    [
-      (hostModule host)
-      { nixpkgs.hostPlatform = lib.mkDefault host.system; }
-    ]
-    ++ lib.optional (host.hardware != null) (hostFile host "hardware" host.hardware)
-    ++ extraModules host;
-  nixosConfigurations = builtins.mapAttrs (
-    _: host:
-    nixpkgs'.lib.nixosSystem {
-      inherit specialArgs;
-      modules = modulesOf host;
+    [ (hostModule host) ]
+    ++ lib.optional (host.isServer && scaledPools != { }) {
+      services.floe.settings.autoscaler.hcloud.address = lib.mkDefault hcloudApi;
     }
-  ) hosts;
+    ++ lib.optional (host.isServer && cluster.floatingIp != null) {
+      services.floe.floatingIp.apiAddress = lib.mkDefault hcloudApi;
+    }
+    ++ platformModules "hosts" host
+    ++ extraModules "hosts" host;
+  poolModulesOf =
+    pool:
+    [
+      (poolModule pool)
+      self.nixosModules.hetzner
+      {
+        floe.hetzner.kind = "cloud";
+        # A static name would replace the one from the user data.
+        networking.hostName = "";
+        services.floe.client.userDataSource = lib.mkDefault "http://169.254.169.254/hetzner/v1/userdata";
+      }
+    ]
+    ++ platformModules "pools" pool
+    ++ extraModules "pools" pool;
+  forPools = make: lib.mapAttrs' (name: pool: lib.nameValuePair "pool-${name}" (make pool)) pools;
+  system = modules: nixpkgs'.lib.nixosSystem { inherit specialArgs modules; };
+  nixosConfigurations =
+    builtins.mapAttrs (_: host: system (modulesOf host)) hosts
+    // forPools (pool: system (poolModulesOf pool));
+  withImports = module: imports: module // { imports = module.imports ++ imports; };
 in
 {
   inherit nixosConfigurations;
   inherit (found) warnings;
-  inventory = { inherit cluster hosts servers; };
+  inventory = {
+    inherit
+      cluster
+      hosts
+      pools
+      servers
+      ;
+  };
 
   # For NixOS' tests: each host as a module, without hardware and nixpkgs, which the test gives. Its address must be the one that the test gives, too.
-  nodes = builtins.mapAttrs (
-    _: host:
-    let
-      module = hostModule host;
-    in
-    module // { imports = module.imports ++ extraModules host; }
-  ) hosts;
+  # A pool's machine also needs services.floe.client.userDataSource, and servers that call Hetzner the address of a mock.
+  nodes =
+    builtins.mapAttrs (_: host: withImports (hostModule host) (extraModules "hosts" host)) hosts
+    // forPools (pool: withImports (poolModule pool) (extraModules "pools" pool));
 
   # For colmena's makeHive: the same modules, and where each host is.
   colmena = {

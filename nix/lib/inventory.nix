@@ -6,6 +6,7 @@
 #   cluster   with its defaults
 #   hosts     by name, each with its defaults and with `name`, `isServer`, `isClient`; where hosts speak through WireGuard, `address` is the one in the
 #             tunnel, `outerAddress` the one that was given, and `wireguard` has all that is to be known of the host's end
+#   pools     the autoscaled pools by name, each with its defaults and with `name`
 #   servers   the names of those that are servers, in order
 inventory:
 let
@@ -39,6 +40,26 @@ let
     bindWildcardDefaultHostNetwork = null;
     hostNetworks = { };
     wireguard = null;
+    privateNetwork = "10.0.0.0/16";
+    hcloudTokenFile = null;
+    floatingIp = null;
+  };
+  poolKeys = {
+    min = 0;
+    max = null;
+    serverTypes = null;
+    locations = null;
+    network = null;
+    image = null;
+    sshKeys = [ ];
+    policy = { };
+    target = { };
+    datacenter = null;
+    class = null;
+    meta = { };
+    system = "x86_64-linux";
+    hardware = null;
+    modules = [ ];
   };
   hostKeys = {
     address = null;
@@ -70,6 +91,7 @@ let
   };
   hetznerKeys = {
     kind = null;
+    id = null;
     ipv6 = null;
     vlan = null;
     gateway = null;
@@ -117,6 +139,27 @@ let
   isName = text: match "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?" text != null;
   isFile = text: isString text && match "/.*" text != null && match "/nix/store/.*" text == null;
 
+  isIpv4 = text: isString text && match ipv4 text != null;
+  isRange = text: isString text && match "${ipv4}/(3[0-2]|[12]?[0-9])" text != null;
+  # Whether an IPv4 address is in a range.
+  isInRange =
+    range: address:
+    let
+      decimal = text: builtins.fromJSON (builtins.head (match "0*([1-9][0-9]*|0)" text));
+      numbers = text: map decimal (filter isString (builtins.split "[./]" text));
+      value =
+        text:
+        builtins.foldl' (sum: n: sum * 256 + builtins.elemAt (numbers text) n) 0 (
+          builtins.genList (n: n) 4
+        );
+      size = builtins.foldl' (size: _: size * 2) 1 (
+        builtins.genList (n: n) (32 - builtins.elemAt (numbers range) 4)
+      );
+    in
+    isIpv4 address && value address / size == value range / size;
+  isId = value: builtins.isInt value && value > 0;
+  isStrings = value: isList value && all isString value;
+
   isMirror =
     disks:
     isList disks
@@ -128,6 +171,7 @@ let
   givenCluster = if isAttrs (given.cluster or null) then given.cluster else { };
   givenHosts = if isAttrs (given.hosts or null) then given.hosts else { };
   names = attrNames givenHosts;
+  givenPools = if isAttrs (given.pools or null) then given.pools else { };
 
   # Where a host finds its secrets, by the value of cluster.secrets.
   secretPrefixes = {
@@ -156,7 +200,18 @@ let
       || secrets == "agenix" && match "ssh-(ed25519|rsa) [A-Za-z0-9+/=]+( [^\n]*)?" text != null
     );
 
-  cluster = clusterKeys // secretFiles // givenCluster;
+  usesHcloud =
+    has givenCluster "floatingIp"
+    || builtins.any (pool: isAttrs pool && has pool "image") (builtins.attrValues givenPools);
+  hcloudTokenFile =
+    if !usesHcloud then
+      null
+    else if has givenCluster "hcloudTokenFile" then
+      givenCluster.hcloudTokenFile
+    else
+      "${if secretPrefix == null then secretPrefixes.files else secretPrefix}hcloud-token";
+
+  cluster = clusterKeys // secretFiles // givenCluster // { inherit hcloudTokenFile; };
   givenWireguard = if isAttrs cluster.wireguard then cluster.wireguard else { };
   wireguard = wireguardKeys // givenWireguard;
   # A host outside of the tunnel would reach nobody in it, so it is for all or for none.
@@ -215,6 +270,15 @@ let
       isClient = h.role == "client" || h.role == "both";
     }
   ) givenHosts;
+  pools = builtins.mapAttrs (
+    name: pool:
+    poolKeys
+    // pool
+    // {
+      inherit name;
+      datacenter = if has pool "datacenter" then pool.datacenter else cluster.datacenter;
+    }
+  ) givenPools;
   servers = filter (name: hosts.${name}.isServer) names;
   count = length servers;
 
@@ -314,7 +378,7 @@ let
         n.interface != null && n.defaultRoute == true
       ) "${at}: sets both interface and defaultRoute; remove one"
       ++ when (
-        n.cidr != null && !(isString n.cidr && match "${ipv4}/(3[0-2]|[12]?[0-9])" n.cidr != null)
+        n.cidr != null && !(isRange n.cidr)
       ) "${at}.cidr: ${show n.cidr} is not an IPv4 range, such as 203.0.113.0/24"
       ++ when (!(isBool n.defaultRoute)) "${at}.defaultRoute: must be true or false"
       ++
@@ -446,6 +510,9 @@ let
                   "disks"
                 ]
             ++ when (
+              has host.hetzner "id" && !(isId host.hetzner.id && host.hetzner.kind or null == "cloud")
+            ) "${at}.hetzner.id: must be the numeric ID of a cloud server, as in hcloud server list"
+            ++ when (
               has host.hetzner "interface" && !(isString host.hetzner.interface && host.hetzner.interface != "")
             ) "${at}.hetzner.interface: must be the name of the port that is plugged in, such as enp7s0"
             ++
@@ -455,6 +522,123 @@ let
             [ ]
         )
     );
+
+  poolErrors =
+    name:
+    let
+      at = "pools.${name}";
+      pool = poolKeys // givenPools.${name};
+      isSize =
+        builtins.isInt pool.min
+        && builtins.isInt pool.max
+        && 0 <= pool.min
+        && pool.min <= pool.max
+        && pool.max <= 1000;
+      require =
+        key: holds: what:
+        when (!holds) "${at}.${key}: must be ${what}";
+    in
+    when (!(isName name) || builtins.stringLength name > 48 || name == "all")
+      "${at}: a pool name may contain lowercase letters, digits and -, up to 48 characters, and cannot be all"
+    ++ when (
+      givenHosts ? "pool-${name}"
+    ) "${at}: its system is called pool-${name}, and so is a host; rename one"
+    ++ (
+      if !(isAttrs givenPools.${name}) then
+        [ "${at}: must be a set with max, serverTypes, locations and network" ]
+      else
+        unknown at poolKeys givenPools.${name}
+        ++ require "max" isSize "the most machines that may exist at once, with 0 <= min <= max <= 1000"
+        ++ require "serverTypes" (
+          isStrings pool.serverTypes && pool.serverTypes != [ ]
+        ) "a list such as [ \"cx33\" ]"
+        ++ require "locations" (
+          isStrings pool.locations && pool.locations != [ ]
+        ) "a list such as [ \"fsn1\" ]"
+        ++
+          require "network" (isId pool.network)
+            "the numeric ID of the private network, as in hcloud network list"
+        ++ require "image" (
+          pool.image == null || isId pool.image
+        ) "the numeric ID of the snapshot; snapshots have no names"
+        ++ concatMap (key: require key (isStrings pool.${key}) "a list of strings") [
+          "sshKeys"
+          "modules"
+        ]
+        ++ concatMap (key: require key (isAttrs pool.${key}) "a set") [
+          "policy"
+          "target"
+        ]
+        ++ concatMap (key: require key (pool.${key} == null || isString pool.${key}) "a string") [
+          "datacenter"
+          "class"
+          "hardware"
+        ]
+        ++ require "system" (isString pool.system) "a string"
+        ++ require "meta" (
+          isAttrs pool.meta && all isString (builtins.attrValues pool.meta)
+        ) "a set of strings"
+        ++ when (
+          isAttrs pool.policy && pool.policy ? target
+        ) "${at}.policy.target: is generated; put further keys in ${at}.target"
+        ++ when (
+          isSize && pool.max > 10 && isAttrs pool.target && has pool.target "placement_group"
+        ) "${at}.max: is ${toString pool.max}, but a placement group holds at most 10 servers"
+    );
+
+  hasAddress = name: isAttrs givenHosts.${name} && isAddress (givenHosts.${name}.address or null);
+  poolsErrors =
+    if !(isAttrs (given.pools or { })) then
+      [ "pools: must be a set of pools by name" ]
+    else if givenPools == { } then
+      [ ]
+    else if hasTunnel then
+      [
+        "pools: cannot be combined with WireGuard, because a new machine has no key that the hosts know; use a private network instead, or remove the pools"
+      ]
+    else
+      concatMap poolErrors (attrNames givenPools)
+      ++ concatMap (
+        name:
+        when
+          (
+            hasAddress name
+            && isRange cluster.privateNetwork
+            && !(isInRange cluster.privateNetwork givenHosts.${name}.address)
+          )
+          "hosts.${name}.address: is outside cluster.privateNetwork (${cluster.privateNetwork}), through which the machines of pools reach the hosts; correct one of them"
+      ) names;
+
+  hetzners = builtins.mapAttrs (
+    _: host: if isAttrs host then host.hetzner or null else null
+  ) givenHosts;
+  mayHoldFloatingIp =
+    name:
+    isAttrs hetzners.${name}
+    && has hetzners.${name} "id"
+    && givenHosts.${name}.ingress or false == true;
+  floatingIpErrors =
+    let
+      ip = cluster.floatingIp;
+    in
+    if ip == null then
+      [ ]
+    else if !(isAttrs ip) then
+      [ "cluster.floatingIp: must be a set, such as { id = 42; address = \"203.0.113.80\"; }" ]
+    else
+      unknown "cluster.floatingIp" {
+        id = null;
+        address = null;
+      } ip
+      ++ when (
+        !(isId (ip.id or null))
+      ) "cluster.floatingIp.id: must be its numeric ID, as in hcloud floating-ip list"
+      ++ when (
+        !(isIpv4 (ip.address or null))
+      ) "cluster.floatingIp.address: must be its IPv4 address; IPv6 is not supported yet"
+      ++ when (
+        !(builtins.any mayHoldFloatingIp names)
+      ) "cluster.floatingIp: no host can hold it; set ingress = true and hetzner.id on cloud hosts";
 
   clusterErrors =
     unknown "cluster" clusterKeys givenCluster
@@ -481,7 +665,15 @@ let
           "bootstrapSecretFile"
           "joinTokenFile"
           "keyringKeyFile"
+          "hcloudTokenFile"
         ]
+    ++ when (
+      !(isRange cluster.privateNetwork)
+    ) "cluster.privateNetwork: ${show cluster.privateNetwork} is not an IPv4 range, such as 10.0.0.0/16"
+    ++ when (
+      isEncrypted && givenCluster ? hcloudTokenFile
+    ) "cluster.hcloudTokenFile: ${secrets} chooses this path; remove it"
+    ++ floatingIpErrors
     ++ when (
       has cluster "bindWildcardDefaultHostNetwork" && !(isBool cluster.bindWildcardDefaultHostNetwork)
     ) "cluster.bindWildcardDefaultHostNetwork: must be true or false"
@@ -522,7 +714,12 @@ let
         "hosts: ${toString count} are servers (${list servers}), which tolerate no more failures than ${toString (count - 1)}; use an odd number, or acknowledge it: cluster.evenServers = true";
 in
 {
-  inherit cluster hosts servers;
+  inherit
+    cluster
+    hosts
+    pools
+    servers
+    ;
   errors =
     if !(isAttrs inventory) then
       [ "an inventory is a set: { cluster = { name = \"...\"; }; hosts = { ... }; }" ]
@@ -530,6 +727,7 @@ in
       unknown "inventory" {
         cluster = null;
         hosts = null;
+        pools = null;
       } inventory
       ++ when (
         !(isAttrs (given.cluster or null))
@@ -539,6 +737,8 @@ in
       ) "hosts: is missing or empty; write hosts = { NAME = { address = \"...\"; role = \"both\"; }; }"
       ++ (if isAttrs (given.cluster or null) then clusterErrors else [ ])
       ++ concatMap hostErrors names
+      ++ poolsErrors
+      ++ shared "hetzner." hetzners "id"
       ++ concatMap (shared "" givenHosts) [
         "address"
         "publicAddress"
@@ -548,7 +748,13 @@ in
         "address"
         "publicKey"
       ];
-  warnings = when (
-    count > 0 && count - 2 * (count / 2) == 0
-  ) "${toString count} servers tolerate no more failures than ${toString (count - 1)}";
+  warnings =
+    when (
+      count > 0 && count - 2 * (count / 2) == 0
+    ) "${toString count} servers tolerate no more failures than ${toString (count - 1)}"
+    ++ concatMap (
+      name:
+      when (isAttrs givenPools.${name} && !(has givenPools.${name} "image"))
+        "pools.${name}.image: is not set, so the pool gets no machines; upload a snapshot of pool-${name}, and set its ID"
+    ) (attrNames givenPools);
 }

@@ -3,6 +3,7 @@
   # "agenix" or "sops-nix".
   tool,
   host,
+  hasHcloudToken ? false,
   # Finds a file beside the inventory.
   find,
 }:
@@ -16,6 +17,7 @@ let
         "bootstrap-secret"
         "keyring-key"
       ]
+      ++ (if hasHcloudToken then [ "hcloud-token" ] else [ ])
     else
       [ ]
   );

@@ -99,7 +99,10 @@ let
         meta = env.meta or { };
       };
     dockerTools.buildImage = { name, ... }: fake "docker-image-${name}.tar.gz" { };
-    python3.withPackages = _: fake "python3-env" { };
+    python3 = fake "python3" {
+      meta.mainProgram = "python3";
+      passthru.withPackages = _: fake "python3-env" { };
+    };
     writeText = name: text: fake name { inputs = [ text ]; };
     writeTextDir =
       name: text:

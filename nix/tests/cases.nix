@@ -110,7 +110,7 @@ in
           KillMode = "process";
           CapabilityBoundingSet = "";
           LoadCredential = [ "keyring-key:/run/secrets/kek" ];
-          SetCredential = [ ];
+          SetCredential = [ "keyring-key:floe-missing-secret" ];
         };
         users.users.floe.isSystemUser = true;
         networking.firewall.allowedTCPPorts = [ ];
@@ -569,6 +569,19 @@ in
   };
 
   refused = network.refused // {
+    user-data-on-a-server = {
+      module = both server { client.userDataSource = "/run/user-data"; };
+      says = "services.floe.client.userDataSource: is for client-only machines";
+    };
+    half-a-floating-ip = {
+      module = both server {
+        floatingIp = {
+          id = 42;
+          address = "203.0.113.80";
+        };
+      };
+      says = "services.floe.floatingIp: is incomplete: also set apiAddress, servers, tokenFile";
+    };
     nothing-to-do = {
       module = floe { enable = true; };
       says = "services.floe.enable: the agent has no role: set services.floe.server.enable";

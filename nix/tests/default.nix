@@ -28,7 +28,10 @@ let
   switches = import ./switches.nix { inherit lib machine; };
 
   machines = builtins.mapAttrs (_: case: (machine case.module).config) cases.accepted;
-  all = machines // builtins.mapAttrs (_: host: host.config) self.nixosConfigurations;
+  all =
+    machines
+    // inventories.machines
+    // builtins.mapAttrs (_: host: host.config) self.nixosConfigurations;
   configurations = builtins.mapAttrs (_: config: config.services.floe.configuration) all;
   units = builtins.mapAttrs (
     _: config: import ./unit.nix { inherit lib; } config.systemd.services.floe

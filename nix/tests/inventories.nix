@@ -52,7 +52,8 @@ let
       "control-1"
       "worker-1"
     ];
-  expected = {
+  pools = import ./pools.nix { inherit self lib; };
+  expected = pools.expected // {
     only-servers-get-the-shared-secrets = {
       found = ofTemplate (config: config.systemd.services.floe.serviceConfig.LoadCredential);
       is = [
@@ -288,6 +289,10 @@ let
         [ "floe-tunnel-retry.service" ]
       ];
     };
+    preparing-a-tunnel-does-not-reorder-the-agent = {
+      found = prepared.systemd.services.floe.after;
+      is = three.systemd.services.floe.after;
+    };
     places-reach-an-ipv6-end = {
       found = map (peer: peer.endpoint) helsinki.networking.wireguard.interfaces.wg-floe.peers;
       is = [
@@ -430,6 +435,7 @@ let
   };
 in
 {
+  inherit (pools) machines;
   count =
     builtins.length (builtins.attrNames refused) + builtins.length (builtins.attrNames expected);
   problems =

@@ -172,7 +172,9 @@ let
     address = config.networking.primaryIPAddress;
     # Where the inventory says that others reach it; in a tunnel that is no address of the network between the machines.
     declared =
-      if config.networking.wireguard.interfaces == { } then
+      if
+        config.networking.wireguard.interfaces == { } && config.services.floe.client.userDataSource == null
+      then
         config.services.floe.bindAddress
       else
         config.networking.primaryIPAddress;

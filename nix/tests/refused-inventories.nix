@@ -39,8 +39,76 @@ let
     cluster.name = "test";
     inherit hosts;
   };
+  pooled = change: {
+    pools.workers = {
+      max = 11;
+      serverTypes = [ "cx33" ];
+      locations = [ "fsn1" ];
+      network = 7;
+    }
+    // change;
+  };
+  floating =
+    change:
+    lib.recursiveUpdate (with' {
+      cluster.floatingIp = {
+        id = 42;
+        address = "203.0.113.80";
+      };
+      hosts.a = {
+        role = "both";
+        ingress = true;
+        hetzner = {
+          kind = "cloud";
+          id = 1;
+        };
+      };
+    }) change;
 in
 {
+  a-pool-behind-wireguard = {
+    inventory = tunnelled (pooled { });
+    says = "pools: cannot be combined with WireGuard";
+  };
+  a-pool-without-a-limit = {
+    inventory = with' (pooled {
+      max = null;
+    });
+    says = "pools.workers.max: must be the most machines";
+  };
+  a-pool-with-a-named-snapshot = {
+    inventory = with' (pooled {
+      image = "nixos";
+    });
+    says = "pools.workers.image: must be the numeric ID";
+  };
+  a-pool-larger-than-its-placement-group = {
+    inventory = with' (pooled {
+      target.placement_group = 3;
+    });
+    says = "pools.workers.max: is 11, but a placement group holds at most 10";
+  };
+  a-pool-that-cannot-reach-a-host = {
+    inventory = with' (pooled { } // { cluster.privateNetwork = "10.0.0.2/31"; });
+    says = "hosts.a.address: is outside cluster.privateNetwork (10.0.0.2/31)";
+  };
+  a-floating-ip-without-a-holder = {
+    inventory = floating { hosts.a.ingress = false; };
+    says = "cluster.floatingIp: no host can hold it";
+  };
+  a-floating-ip-of-ipv6 = {
+    inventory = floating { cluster.floatingIp.address = "2001:db8::1"; };
+    says = "cluster.floatingIp.address: must be its IPv4 address";
+  };
+  a-server-id-on-two-hosts = {
+    inventory = floating {
+      hosts.b.hetzner = {
+        kind = "cloud";
+        id = 1;
+      };
+    };
+    says = "hosts.b.hetzner.id: 1 is the hetzner.id of a as well";
+  };
   two-hosts-with-one-address = {
     inventory = with' {
       hosts.b.address = "10.0.0.1";

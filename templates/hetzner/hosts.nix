@@ -65,4 +65,13 @@
       };
     };
   };
+
+  # Cloud servers that come and go with demand. See docs/guide/node-autoscaling.md in floe.
+  # pools.workers = {
+  #   max = 5;
+  #   serverTypes = [ "cx33" "cpx32" ];
+  #   locations = [ "fsn1" ];
+  #   network = 4711;
+  #   hardware = "pool.nix";
+  # };
 }

@@ -66,6 +66,8 @@ pub struct Cluster {
     pub join_token_file: Option<String>,
     /// The file of the key that wraps the root keys.
     pub keyring_key_file: Option<String>,
+    /// The file of the Hetzner Cloud API token; `None` if the servers need none.
+    pub hcloud_token_file: Option<String>,
     /// How secrets reach the hosts; `None` if the operator installs them, and hosts join with tokens.
     pub secrets: Option<SecretDelivery>,
     /// The file of a host's own secret; set together with `secrets`.

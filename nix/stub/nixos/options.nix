@@ -129,6 +129,7 @@ in
     nixpkgs.overlays = option (types.listOf types.raw) [ ];
     nixpkgs.config = option types.raw { };
     system.stateVersion = mkOption { type = types.str; };
+    system.build.hetznerImage = mkOption { type = types.raw; };
     system.extraDependencies = option (types.listOf types.package) [ ];
     documentation.enable = option types.bool true;
     virtualisation.diskSize = option types.ints.positive 1024;
@@ -144,6 +145,7 @@ in
           types.str
         ]
       )) { };
+      growPartition = option types.bool false;
       swraid.mdadmConf = option types.lines "";
       loader.systemd-boot.configurationLimit = option (types.nullOr types.int) null;
       loader.grub = {
@@ -158,6 +160,7 @@ in
       types.submodule {
         options = {
           device = mkOption { type = types.str; };
+          autoResize = option types.bool false;
           fsType = option types.str "auto";
           options = option (types.listOf types.str) [ "defaults" ];
         };

@@ -110,6 +110,14 @@ fn each_host_can_decrypt_only_its_own_secrets() {
         assert!(cluster(world, &["secrets", "site"]).ok().contains("All secrets exist"));
         cluster(world, &["secrets", "site", "-renew", "w"]).ok();
         assert_ne!(decrypt("w", "w/host-secret").ok(), first);
+
+        let pool = r#"pools.p = { max = 1; serverTypes = [ "cx33" ]; locations = [ "fsn1" ]; network = 1; image = 2; }; hosts ="#;
+        world.file("site/hosts.nix", read(world, "site/hosts.nix").replace("hosts =", pool));
+        cluster(world, &["secrets", "site"]).fails(1, &["hcloud-token, which does not exist: put a Hetzner Cloud API token"]);
+        world.file(".floe-secrets/site/hcloud-token", "a-token");
+        cluster(world, &["secrets", "site"]).ok();
+        assert_eq!(decrypt("s", "s/hcloud-token").ok(), "a-token");
+        assert_eq!(names(&world.dir().join("site/secrets/w")), ["encrypted-for", "host-secret.age"]);
         fs::remove_dir_all(world.dir().join(".floe-secrets")).unwrap();
         cluster(world, &["secrets", "site"]).fails(1, &["bootstrap-secret, which does not exist"]);
     });

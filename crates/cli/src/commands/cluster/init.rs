@@ -28,7 +28,8 @@ macro_rules! template {
 type Template = &'static [(&'static str, &'static str)];
 const DEFAULT: Template =
     template!("default": "flake.nix", "hosts.nix", "common.nix", "jobs.nix", "hardware/one.nix", "hardware/two.nix", "hardware/three.nix");
-const HETZNER: Template = template!("hetzner": "flake.nix", "hosts.nix", "common.nix", "jobs.nix", "cloud.nix", "dedicated.nix");
+const HETZNER: Template =
+    template!("hetzner": "flake.nix", "hosts.nix", "common.nix", "jobs.nix", "cloud.nix", "dedicated.nix", "pool.nix");
 
 pub(super) fn command(args: &ClusterInitArgs) -> anyhow::Result<ExitCode> {
     let dir = std::path::absolute(&args.dir).with_context(|| format!("resolve {}", args.dir.display()))?;

@@ -3,6 +3,7 @@
 //! ```text
 //! ~/.floe-secrets/CLUSTER/bootstrap-secret    servers; host secrets are derived from it
 //!                         keyring-key         servers
+//!                         hcloud-token        servers; created by the operator
 //!                         HOST.host-secret    that host
 //!                         HOST.wireguard-key  that host; created by the operator
 //! ```
@@ -37,6 +38,7 @@ pub(crate) enum Kind {
     Bootstrap,
     Keyring,
     Wireguard,
+    Hcloud,
 }
 
 impl Kind {
@@ -46,6 +48,7 @@ impl Kind {
             Kind::Bootstrap => "bootstrap-secret",
             Kind::Keyring => "keyring-key",
             Kind::Wireguard => "wireguard-key",
+            Kind::Hcloud => "hcloud-token",
         }
     }
 }
@@ -58,6 +61,7 @@ pub(super) fn of_host<'a>(declared: &'a Declared, host: &'a Host) -> Vec<(Kind, 
         (Kind::Host, cluster.host_secret_file.as_deref()),
         (Kind::Bootstrap, cluster.bootstrap_secret_file.as_deref().filter(|_| is_server && uses_bootstrap)),
         (Kind::Keyring, cluster.keyring_key_file.as_deref().filter(|_| is_server)),
+        (Kind::Hcloud, cluster.hcloud_token_file.as_deref().filter(|_| is_server)),
         (Kind::Wireguard, host.wireguard.as_ref().map(|tunnel| tunnel.private_key_file.as_str())),
     ];
     paths.into_iter().filter_map(|(kind, path)| Some((kind, path?))).collect()
@@ -97,7 +101,7 @@ impl Store {
     pub(super) fn path(&self, kind: Kind, host: &str) -> PathBuf {
         match kind {
             Kind::Host | Kind::Wireguard => self.dir.join(format!("{host}.{}", kind.name())),
-            Kind::Bootstrap | Kind::Keyring => self.dir.join(kind.name()),
+            Kind::Bootstrap | Kind::Keyring | Kind::Hcloud => self.dir.join(kind.name()),
         }
     }
 
@@ -110,6 +114,7 @@ impl Store {
     fn require(&self, kind: Kind, host: &str) -> anyhow::Result<Zeroizing<Vec<u8>>> {
         let remedy = match kind {
             Kind::Wireguard => "put the private key (wg genkey) there",
+            Kind::Hcloud => "put a Hetzner Cloud API token with write access there",
             _ => "restore it from your backup or from a server, or set -secrets-dir; floe cluster secrets creates it for a new cluster",
         };
         self.read(kind, host)?.with_context(|| format!("{host} needs {}, which does not exist: {remedy}", self.path(kind, host).display()))

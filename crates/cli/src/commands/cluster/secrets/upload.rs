@@ -23,7 +23,11 @@ fn copied<'a>(declared: &'a Declared, host: &'a Host) -> impl Iterator<Item = (K
 /// The servers' secrets, if the host is not a server.
 fn forbidden<'a>(declared: &'a Declared, host: &Host) -> impl Iterator<Item = &'a str> {
     let (cluster, is_server) = (&declared.cluster, host.role.is_server());
-    [&cluster.bootstrap_secret_file, &cluster.keyring_key_file].into_iter().flatten().map(String::as_str).filter(move |_| !is_server)
+    [&cluster.bootstrap_secret_file, &cluster.keyring_key_file, &cluster.hcloud_token_file]
+        .into_iter()
+        .flatten()
+        .map(String::as_str)
+        .filter(move |_| !is_server)
 }
 
 /// The paths of the secrets that a host must have as files, or must not have.
@@ -54,7 +58,7 @@ impl Store {
                     host.name,
                     self.path(kind, &host.name).display()
                 ),
-                (Kind::Bootstrap, Some(local), Some(remote)) => local != *remote,
+                (Kind::Bootstrap | Kind::Hcloud, Some(local), Some(remote)) => local != *remote,
                 // Without host secrets it is not needed after the bootstrap.
                 (Kind::Bootstrap, _, None) => declared.cluster.secrets.is_some() || !probe.facts.has_joined,
                 (_, _, remote) => remote.is_none(),
