@@ -13,6 +13,7 @@ pub(crate) fn declared(hosts: impl IntoIterator<Item = Host>) -> Declared {
         bootstrap_secret_file: Some("/etc/floe/bootstrap-secret".to_owned()),
         join_token_file: Some("/etc/floe/join-token".to_owned()),
         keyring_key_file: None,
+        hcloud_token_file: None,
         secrets: None,
         host_secret_file: None,
         ssh_keys: Vec::new(),
