@@ -97,7 +97,7 @@ mod slow {
             });
             assert_eq!(cloud.project().assignments, [1, 2]);
 
-            crate::files::floe(world, &server, &["node", "drain", "-enable", "-yes", "n2"]).ok();
+            host.run(|| crate::files::floe(world, &server, &["node", "drain", "-enable", "-yes", "n2"]).ok());
             let drained = Instant::now();
             wait_assigned(&[1, 2, 1]);
             eprintln!("from the drain to the request: {:?}", drained.elapsed());
