@@ -8,13 +8,13 @@
 #
 # status: activating, rebooting, waiting, committing, rolling-back, rebooting-back; finally done, rolled-back or stuck.
 set -u
+# A unit's default PATH on NixOS has only systemd's programs. The previous generation comes first, because the new one's may be what is broken.
+export PATH=/var/lib/floe-apply/previous/sw/bin:/run/current-system/sw/bin${PATH:+:$PATH}
 cd /var/lib/floe-apply || exit
 exec >>log 2>&1
 target=$(readlink target)
 previous=$(readlink previous)
 profile=/nix/var/nix/profiles/system
-# The new generation's programs may be what is broken.
-PATH=$previous/sw/bin:/run/current-system/sw/bin:$PATH
 ACTIVATION_SECONDS=600
 
 report() {

@@ -19,18 +19,34 @@ describe() {
   cat "$2/switch-inhibitors" 2>/dev/null || true
 }
 
+# ask_systemd SYSTEMCTL_ARGUMENT...: sets $reply. systemd does not respond while it re-executes, as it does during a switch. Silence must not be read as
+# a unit's state, so this retries, and in the end fails the whole operation.
+ask_systemd() {
+  attempts=20
+  until reply=$(systemctl "$@"); do
+    attempts=$((attempts - 1))
+    [ $attempts -gt 0 ] || exit 1
+    sleep 1
+  done
+}
+
 # The marker alone is not enough: a power cut leaves it behind.
 is_on_trial() {
   [ -e $state/trial ] || return 1
-  systemctl is-active --quiet floe-apply-guard.service floe-apply-boot.service && return
+  # A number is a queued job: after a reboot, sshd may start before the guard does.
+  ask_systemd show --property ActiveState,Job --value floe-apply-guard.service floe-apply-boot.service
+  echo "$reply" | grep -Eqx 'active|activating|[0-9]+' && return
   case $(cat $state/status) in
-    rebooting) [ "$(cat $state/boot-id)" = "$(cat /proc/sys/kernel/random/boot_id)" ] || [ "$(systemctl is-system-running)" = starting ] ;;
-    rebooting-back) [ "$(cat $state/boot-id)" = "$(cat /proc/sys/kernel/random/boot_id)" ] ;;
+    rebooting | rebooting-back) [ "$(cat $state/boot-id)" = "$(cat /proc/sys/kernel/random/boot_id)" ] ;;
     *) return 1 ;;
   esac
 }
 
-failed_units() { systemctl list-units --state=failed,auto-restart --plain --no-legend | cut -d' ' -f1; }
+# Sets $reply.
+failed_units() {
+  ask_systemd list-units --state=failed,auto-restart --plain --no-legend
+  reply=$(echo "$reply" | cut -d' ' -f1)
+}
 
 # probe SECRET_FILE...
 probe() {
@@ -77,9 +93,11 @@ status() {
   section expired
   grep -s 'floe: not confirmed in time' $state/log || true
   section agent
-  systemctl is-active floe.service || true
+  ask_systemd show --property ActiveState --value floe.service
+  echo "$reply"
   section failed
-  failed_units | grep -vxFf $state/failed-before 2>/dev/null || true
+  failed_units
+  echo "$reply" | grep -vxFf $state/failed-before 2>/dev/null || true
 }
 
 journal() {
@@ -136,7 +154,8 @@ arm() {
   echo "$5" >restart-agent
   echo "$6" >keep-open
   cat /proc/sys/kernel/random/boot_id >boot-id
-  failed_units >failed-before
+  failed_units
+  echo "$reply" >failed-before
   echo activating >status
   touch trial
   sync
