@@ -3,6 +3,7 @@
 
 mod activate;
 mod health;
+mod install;
 mod report;
 mod run;
 mod tools;

@@ -3,7 +3,7 @@
 use super::{
     Apply, POLL, Prepared,
     health::{Services, member_problem},
-    tools,
+    install,
 };
 use crate::commands::cluster::{
     remote::{Locks, Remote, View, probe_all},
@@ -110,7 +110,7 @@ impl Run<'_> {
         ensure!(!facts.is_installed && !facts.has_joined, "{name}: it is no longer empty, and was not erased: run this command again");
         let partitioner = self.prepared.partitioners.get(name).context("invariant: an installation has a disk layout")?;
         let extra = secrets::stage(&self.apply.store, host, self.uploads(host)?)?;
-        tools::install(&self.apply.project.flake, host, partitioner, &machine.target.system.path, extra.path())?;
+        install::run(&self.apply.project.flake, host, partitioner, &machine.target.system.path, extra.path())?;
         let has_booted = || match probe() {
             Ok(facts) if facts.is_installed => Ok(()),
             Ok(_) => bail!("it still runs the installer or a rescue system"),

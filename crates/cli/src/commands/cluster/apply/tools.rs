@@ -1,6 +1,6 @@
-//! Nix and nixos-anywhere on the operator's machine. Their messages go to standard error.
+//! Nix on the operator's machine. Its messages go to standard error.
 
-use crate::commands::cluster::remote::{Remote, ssh_options};
+use crate::commands::cluster::remote::ssh_options;
 use anyhow::{Context, ensure};
 use floe_api::nixos::BOOT_PARTS;
 use floe_inventory::{
@@ -19,7 +19,7 @@ pub(super) struct Nix<'a> {
     roots: tempfile::TempDir,
 }
 
-fn nix() -> Command {
+pub(super) fn nix() -> Command {
     let mut nix = Command::new("nix");
     nix.args(["--extra-experimental-features", "nix-command flakes"]).stdin(Stdio::null());
     nix
@@ -81,19 +81,5 @@ pub(super) fn copy(host: &Host, system: &str) -> anyhow::Result<()> {
         "{}: copying its system failed, and no host was changed. If its store is full, run nix-collect-garbage there",
         host.name
     );
-    Ok(())
-}
-
-/// Erases a machine and installs a system with the files in `extra`. It keeps its SSH host keys.
-pub(super) fn install(flake: &Path, host: &Host, partitioner: &str, system: &str, extra: &Path) -> anyhow::Result<()> {
-    let is_on_path = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join("nixos-anywhere").is_file());
-    let mut command = if is_on_path { Command::new("nixos-anywhere") } else { nix() };
-    if !is_on_path {
-        command.args(["run", "--inputs-from", ".", "nixpkgs#nixos-anywhere", "--"]);
-    }
-    command.args(["--store-paths", partitioner, system, "--build-on", "local", "--copy-host-keys", "--extra-files"]).arg(extra);
-    command.args(["--target-host", &Remote(host).destination()]);
-    let status = command.current_dir(flake).stdin(Stdio::null()).stdout(std::io::stderr()).status().context("run nixos-anywhere")?;
-    ensure!(status.success(), "{}: nixos-anywhere failed ({status}): fix the error above, and run this command again", host.name);
     Ok(())
 }

@@ -1,0 +1,109 @@
+//! Installs NixOS on an empty machine with nixos-anywhere, whose messages go to standard error.
+
+use super::{POLL, tools::nix};
+use crate::commands::cluster::remote::{Remote, ssh_options};
+use anyhow::{Context, bail, ensure};
+use floe_inventory::Host;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use std::{
+    path::Path,
+    process::{Child, Command, ExitStatus, Stdio},
+    time::{Duration, Instant},
+};
+
+/// How long an installation may take. nixos-anywhere itself retries a failed login without end.
+const INSTALL_DEADLINE: Duration = Duration::from_secs(60 * 60);
+/// Settings that nixos-anywhere chooses itself, whatever it is given.
+const IGNORED_SETTINGS: [&str; 3] = ["userknownhostsfile", "globalknownhostsfile", "stricthostkeychecking"];
+
+/// Erases a machine and installs a system with the files in `extra`. It keeps its SSH host keys.
+pub(super) fn run(flake: &Path, host: &Host, partitioner: &str, system: &str, extra: &Path) -> anyhow::Result<()> {
+    let (name, destination) = (&host.name, Remote(host).destination());
+    let settings = ssh_settings(&ssh_options(), &destination).with_context(|| format!("{name}: it was not erased"))?;
+    let is_on_path = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join("nixos-anywhere").is_file());
+    let mut command = if is_on_path { Command::new("nixos-anywhere") } else { nix() };
+    if !is_on_path {
+        command.args(["run", "--inputs-from", ".", "nixpkgs#nixos-anywhere", "--"]);
+    }
+    command.args(["--store-paths", partitioner, system, "--build-on", "local", "--copy-host-keys", "--extra-files"]).arg(extra);
+    command.args(["--target-host", &destination]).args(settings.iter().flat_map(|setting| ["--ssh-option", setting]));
+    let child = command.current_dir(flake).stdin(Stdio::null()).stdout(std::io::stderr()).spawn().context("run nixos-anywhere")?;
+    let Some(status) = wait_at_most(child, INSTALL_DEADLINE).context("wait for nixos-anywhere")? else {
+        bail!(
+            "{name}: nixos-anywhere did not finish in {} minutes, and was stopped: check that `ssh {destination}` works, and run this command again",
+            INSTALL_DEADLINE.as_secs() / 60
+        );
+    };
+    ensure!(status.success(), "{name}: nixos-anywhere failed ({status}): fix the error above, and run this command again");
+    Ok(())
+}
+
+/// Returns `None` if the child had to be terminated.
+fn wait_at_most(mut child: Child, limit: Duration) -> anyhow::Result<Option<ExitStatus>> {
+    let began = Instant::now();
+    while began.elapsed() < limit {
+        if let Some(status) = child.try_wait()? {
+            return Ok(Some(status));
+        }
+        std::thread::sleep(POLL.min(limit));
+    }
+    // Not SIGKILL, so that it deletes its temporary SSH key.
+    kill(Pid::from_raw(i32::try_from(child.id())?), Signal::SIGTERM)?;
+    child.wait()?;
+    Ok(None)
+}
+
+/// What ssh flags change for a destination, as `KEY=VALUE`. nixos-anywhere ignores `NIX_SSHOPTS` and accepts only this form, so ssh translates them.
+fn ssh_settings(flags: &str, destination: &str) -> anyhow::Result<Vec<String>> {
+    let resolve = |flags: &str| {
+        let output =
+            Command::new("ssh").args(flags.split_whitespace()).args(["-T", "-G", "--", destination]).output().context("run ssh")?;
+        ensure!(output.status.success(), "ssh rejects its options: {}", String::from_utf8_lossy(&output.stderr).trim());
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    let (given, usual) = (resolve(flags)?, resolve("")?);
+    let changed = given.lines().filter(|line| !usual.lines().any(|other| other == *line)).filter_map(|line| line.split_once(' '));
+    let setting = |(key, value): (&str, &str)| {
+        // nixos-anywhere passes them to Nix as one string, which is split at spaces.
+        ensure!(
+            !value.contains(' '),
+            "nixos-anywhere cannot use the SSH setting `{key} {value}` from NIX_SSHOPTS: move it to ~/.ssh/config"
+        );
+        Ok(format!("{key}={value}"))
+    };
+    changed.filter(|(key, _)| !IGNORED_SETTINGS.contains(key)).map(setting).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ssh_flags_become_settings() {
+        let key = tempfile::NamedTempFile::new().expect("a file");
+        let flags = format!("-i {} -p2222 -J me@jump.invalid -o BatchMode=yes -o UserKnownHostsFile=/dev/null", key.path().display());
+        let settings = ssh_settings(&flags, "root@host.invalid").expect("valid flags");
+        for setting in ["batchmode=yes", &format!("identityfile={}", key.path().display()), "port=2222", "proxyjump=me@jump.invalid"] {
+            assert!(settings.iter().any(|found| found == setting), "{setting} is not in {settings:?}");
+        }
+        assert!(!settings.iter().any(|found| found.starts_with("userknownhostsfile") || found.starts_with("ciphers")), "{settings:?}");
+    }
+
+    #[test]
+    fn a_setting_with_spaces_is_refused_by_name() {
+        let config = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&config, "ProxyCommand nc %h %p\n").expect("write");
+        let error = ssh_settings(&format!("-F {}", config.path().display()), "root@host.invalid").expect_err("it has spaces");
+        assert!(error.to_string().contains("`proxycommand nc %h %p` from NIX_SSHOPTS"), "{error}");
+    }
+
+    #[test]
+    fn an_installer_is_stopped_at_the_deadline() {
+        let run = |seconds, limit| wait_at_most(Command::new("sleep").arg(seconds).spawn().expect("sleep"), limit).expect("wait");
+        assert_eq!(run("600", Duration::from_millis(50)), None);
+        assert!(run("0", INSTALL_DEADLINE).is_some_and(|status| status.success()));
+    }
+}
