@@ -5,19 +5,20 @@
     nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
     # Your clone of floe, or any Git URL of it (git+https://..., git+ssh://...).
     floe.url = "git+file:///path/to/floe";
-    floe.inputs.nixpkgs.follows = "nixpkgs";
     disko.url = "github:nix-community/disko";
     disko.inputs.nixpkgs.follows = "nixpkgs";
   };
 
   outputs =
-    { floe, disko, ... }:
+    { floe, ... }@inputs:
     let
       cluster = floe.lib.mkCluster {
+        # For the hosts. floe is built with the nixpkgs of its own lock file, so updating this one does not compile it again.
+        nixpkgs' = inputs.nixpkgs;
         inventory = ./hosts.nix;
         jobs = ./jobs.nix;
         modules = [
-          disko.nixosModules.disko
+          inputs.disko.nixosModules.disko
           ./common.nix
         ];
       };

@@ -109,8 +109,8 @@ fn fill(text: &str, args: &ClusterInitArgs, name: &str, keys: &[String]) -> Stri
             ("floe.url = \"git+file:///path/to/floe\";", _) => vec![format!("floe.url = {};", string(&args.floe))],
             (key, _) if key.contains(EXAMPLE_KEY) => keys.iter().map(|key| string(key)).collect(),
             ("secrets = \"files\";", Some((tool, ..))) => vec![format!("secrets = \"{tool}\";")],
-            (last @ "floe.inputs.nixpkgs.follows = \"nixpkgs\";", Some((tool, url, _))) => {
-                vec![last.to_owned(), format!("{tool}.url = \"{url}\";"), format!("{tool}.inputs.nixpkgs.follows = \"nixpkgs\";")]
+            (first, Some((tool, url, _))) if first.starts_with("nixpkgs.url = ") => {
+                vec![first.to_owned(), format!("{tool}.url = \"{url}\";"), format!("{tool}.inputs.nixpkgs.follows = \"nixpkgs\";")]
             }
             (inputs, Some((tool, ..))) if inputs.starts_with("{ floe, ") => vec![inputs.replacen("floe,", &format!("floe, {tool},"), 1)],
             (modules, Some((tool, _, module))) if modules.contains("./common.nix") => {
