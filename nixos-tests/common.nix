@@ -54,6 +54,9 @@ in
   documentation.enable = false;
   # Each allocation reserves 300 MiB, so the default 1,024 MiB holds only two or three.
   virtualisation.diskSize = 4096;
+  # With a boot loader, the root partition is only as large as the system, whatever the size of the disk.
+  boot.growPartition = config.virtualisation.useBootLoader;
+  virtualisation.fileSystems."/".autoResize = config.virtualisation.useBootLoader;
   services.floe = {
     # The default route of a test's machine leads to the test driver, and its address there is the same on all.
     client.advertiseAddress = lib.mkIf cfg.client.enable cfg.bindAddress;

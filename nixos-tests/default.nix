@@ -40,6 +40,7 @@ let
   # The scenarios of `floe cluster apply`.
   deployed = [
     "apply"
+    "lifecycle"
     "rollback"
     "upgrade"
   ];
@@ -57,6 +58,7 @@ builtins.listToAttrs (
       "gpu-cdi"
       "grow"
       "jobs-declared"
+      "lifecycle"
       "quorum-loss"
       "raft"
       "reboot"

@@ -2,7 +2,7 @@
 # for each generation, which deployed.py hands out in place of a build.
 {
   cluster,
-  # By name: `hosts` as in an inventory, and optionally `jobs`.
+  # By name: `hosts` as in an inventory, and optionally `cluster` and `jobs`.
   generations,
   # For all hosts. `config.declaration` is the name of the generation.
   module ? { },
@@ -15,7 +15,8 @@ let
       bindWildcardDefaultHostNetwork = false;
       bootstrapSecretFile = "/etc/floe/bootstrap-secret";
       keyringKeyFile = "/etc/floe/keyring-key";
-    };
+    }
+    // generation.cluster or { };
     inherit (generation) hosts;
   };
   hosts = import ./declarations.nix {

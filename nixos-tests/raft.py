@@ -46,10 +46,10 @@ with subtest("clients without a token say so, and join with one"):
     wait_for("both are in", lambda: ready(server2) == ["client1", "client2"])
 
 with subtest("the RPC port is open to the others, and to nobody else"):
-    server2.succeed("nc -z server1 4647")
+    server2.succeed("nc -z 192.168.1.3 4647")
     # An address of the same network that the inventory does not name.
     server2.succeed("ip address add 192.168.1.99/24 dev $(ip -o route get 192.168.1.3 | sed 's/.* dev \\([^ ]*\\) .*/\\1/')")
-    server2.fail("nc -z -w 1 -s 192.168.1.99 server1 4647")
+    server2.fail("nc -z -w 1 -s 192.168.1.99 192.168.1.3 4647")
     server2.succeed("ip address delete 192.168.1.99/24 dev $(ip -o route get 192.168.1.3 | sed 's/.* dev \\([^ ]*\\) .*/\\1/')")
     client1.fail("nc -z -w 1 server1 4646")
 

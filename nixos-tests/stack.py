@@ -1,4 +1,6 @@
 start_all()
+# NixOS links files in /etc to the store, and a job file may not follow a link out of its directory.
+left.succeed("cp -rL /etc/stack /root/stack")
 
 
 def curl(host):
@@ -14,7 +16,7 @@ def certificate(host):
 
 
 def floe(arguments):
-    left.succeed(f"cd /etc/stack && floe {arguments} >&2", timeout=600)
+    left.succeed(f"cd /root/stack && floe {arguments} >&2", timeout=600)
 
 
 def start_requests():
@@ -51,7 +53,7 @@ with subtest("both ingress nodes serve the app with one certificate"):
     floe("job run 1-db.hcl")
     wait_for("both are there", lambda: ready(left) == ["left", "right"])
     # The scheduler would pack both instances onto one node.
-    left.succeed("sed -i 's/^job \"app\" {/& \\n spread { attribute = \"${node.unique.name}\" }/' /etc/stack/2-app.hcl")
+    left.succeed("sed -i 's/^job \"app\" {/& \\n spread { attribute = \"${node.unique.name}\" }/' /root/stack/2-app.hcl")
     floe("job run 2-app.hcl")
     t.assertEqual(settled(), ["left", "right"])
     for host in ("left", "right"):

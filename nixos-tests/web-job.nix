@@ -8,6 +8,7 @@ count:
       mode = "bridge";
       port.http.static = 8080;
     };
+    ephemeral_disk.size = 10;
     update.min_healthy_time = "1s";
     migrate.min_healthy_time = "1s";
     shutdown_delay = "3s";
@@ -38,6 +39,10 @@ count:
       template = {
         data = "hello";
         destination = "local/index.html";
+      };
+      logs = {
+        max_files = 1;
+        max_file_size = 1;
       };
       resources.memory = 32;
     };

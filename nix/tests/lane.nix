@@ -3,7 +3,7 @@
 { lib, pkgs }:
 test:
 let
-  # The text would be without these. `path` is left out on purpose: units get Debian's programs.
+  # The text would be without these.
   unwritten = [
     "before"
     "environment"
@@ -14,7 +14,20 @@ let
     assert builtins.all (name: service.${name} == [ ] || service.${name} == { }) unwritten;
     assert removeAttrs service.unitConfig [ "ConditionPathExists" ] == { };
     assert service.restartIfChanged && !service.reloadIfChanged;
-    import ./unit.nix { inherit lib; } service;
+    import ./unit.nix { inherit lib; } service + "Environment=PATH=${searchPath service}\n";
+  # As on NixOS, a service finds only the packages of its `path`, and five more. guest.py fills these directories with Debian's programs.
+  searchPath =
+    service:
+    lib.concatMapStringsSep ":" (name: "/run/lane-path/${name}/bin") (
+      map (package: package.name) service.path
+      ++ [
+        "coreutils"
+        "findutils"
+        "gnugrep"
+        "gnused"
+        "systemd"
+      ]
+    );
   # A path as a name; nothing of it is built.
   plain = package: builtins.unsafeDiscardStringContext (toString package);
   numbers = builtins.concatStringsSep ", ";
@@ -69,24 +82,90 @@ let
     else
       throw "environment.etc.\"${name}\": the lane takes texts only";
 
-  # NixOS makes a unit of each interface of WireGuard, and guest.py does what that one does.
-  tunnel =
-    config: name: interface:
-    lib.nameValuePair "wireguard-${name}.service" {
-      text = unit (
-        config.systemd.services."wireguard-${name}"
-        // {
-          description = "WireGuard Tunnel - ${name}";
-          restartTriggers = [ (builtins.hashString "sha256" (builtins.toJSON interface)) ];
-          serviceConfig = config.systemd.services."wireguard-${name}".serviceConfig // {
-            Type = "oneshot";
-            RemainAfterExit = true;
-            ExecStart = "/usr/bin/python3 /run/lane-system/guest.py tunnel ${name}";
-            ExecStopPost = "/usr/sbin/ip link delete dev ${name}";
-          };
-        }
-      );
+  # A unit that NixOS itself would define, with the ordering and dependencies that it has there.
+  oneshot = dependencies: start: stop: ''
+    [Unit]
+    ${dependencies}
+    [Service]
+    Type=oneshot
+    RemainAfterExit=true
+    ExecStart=${start}
+    ExecStopPost=${stop}
+  '';
+
+  # Scripted networking removes the addresses at shutdown, and orders that after nothing.
+  addressUnit = name: _: {
+    name = "network-addresses-${name}.service";
+    value = {
+      text =
+        oneshot "After=network-pre.target" "/bin/true"
+          "/usr/sbin/ip address flush to 192.168.1.0/24";
       wantedBy = [ "multi-user.target" ];
+    };
+  };
+
+  # A WireGuard interface is a service, one more for each peer that requires it and that it wants, and a target for all of them.
+  tunnelUnits =
+    config: name: interface:
+    let
+      service = "wireguard-${name}.service";
+      given = config.systemd.services."wireguard-${name}";
+      peerUnit = peer: {
+        name = "wireguard-${name}-peer-${builtins.hashString "md5" peer.publicKey}.service";
+        value = {
+          text =
+            oneshot
+              ''
+                Requires=${service}
+                Wants=network-online.target
+                After=${service} network-online.target
+              ''
+              "/bin/sh -ec '/usr/bin/wg set ${name} peer ${peer.publicKey} endpoint ${peer.endpoint} allowed-ips ${builtins.concatStringsSep "," peer.allowedIPs}${
+                lib.concatMapStringsSep "" (ip: "; /usr/sbin/ip route replace ${ip} dev ${name}") peer.allowedIPs
+              }'"
+              "/usr/bin/wg set ${name} peer ${peer.publicKey} remove";
+          wantedBy = [ service ];
+        };
+      };
+      peers = builtins.listToAttrs (map peerUnit interface.peers);
+      members = toString ([ service ] ++ builtins.attrNames peers);
+      start = [
+        "ip link add dev ${name} type wireguard"
+        "ip link set ${name} mtu ${toString interface.mtu}"
+      ]
+      ++ map (ip: "ip address add ${ip} dev ${name}") interface.ips
+      ++ [
+        "wg set ${name} private-key ${interface.privateKeyFile} listen-port ${toString interface.listenPort}"
+        "ip link set ${name} up"
+      ];
+    in
+    peers
+    // {
+      ${service} = {
+        text =
+          unit (
+            given
+            // {
+              description = "WireGuard Tunnel - ${name}";
+              path = [
+                { name = "iproute2"; }
+                pkgs.wireguard-tools
+              ];
+              serviceConfig = given.serviceConfig // {
+                Type = "oneshot";
+                RemainAfterExit = true;
+                ExecStart = "/bin/sh -ec '${builtins.concatStringsSep "; " start}'";
+                ExecStopPost = "/usr/sbin/ip link delete dev ${name}";
+              };
+            }
+          )
+          + "[Unit]\nWants=network.target\nBefore=network.target\n";
+        wantedBy = [ ];
+      };
+      "wireguard-${name}.target" = {
+        text = "[Unit]\nWants=${members}\nAfter=${members}\n";
+        wantedBy = [ "multi-user.target" ];
+      };
     };
 
   # What is built of services.floe.jobs: by its path in the store, the texts of the files in it.
@@ -117,15 +196,16 @@ let
     let
       inherit (config.services) openssh;
       tunnels = config.networking.wireguard.interfaces;
-      isTunnel =
-        name: builtins.elem name (map (tunnel: "wireguard-${tunnel}") (builtins.attrNames tunnels));
+      # floe's modules only add to these.
+      ownUnits = removeAttrs config.systemd.services (
+        [ "systemd-logind" ] ++ map (name: "wireguard-${name}") (builtins.attrNames tunnels)
+      );
+      logind = config.systemd.services.systemd-logind or { };
     in
     {
-      etc =
-        builtins.mapAttrs (etc config) config.environment.etc
-        // lib.mapAttrs' (
-          name: interface: lib.nameValuePair "lane-tunnels/${name}.json" (builtins.toJSON interface)
-        ) tunnels;
+      etc = builtins.mapAttrs (etc config) config.environment.etc // {
+        lane-logind-triggers = toString (logind.restartTriggers or [ ] ++ logind.reloadTriggers or [ ]);
+      };
       units =
         lib.mapAttrs' (
           name: service:
@@ -133,8 +213,9 @@ let
             text = unit service;
             inherit (service) wantedBy;
           }
-        ) (lib.filterAttrs (name: _: !isTunnel name) config.systemd.services)
-        // lib.mapAttrs' (tunnel config) tunnels;
+        ) ownUnits
+        // lib.mapAttrs' addressUnit config.networking.interfaces
+        // lib.foldl' (all: units: all // units) { } (lib.mapAttrsToList (tunnelUnits config) tunnels);
       users = builtins.attrNames config.users.users;
       tmpfiles = config.systemd.tmpfiles.rules;
       firewall = firewall (

@@ -133,6 +133,7 @@ in
     documentation.enable = option types.bool true;
     virtualisation.diskSize = option types.ints.positive 1024;
     virtualisation.useBootLoader = option types.bool false;
+    virtualisation.fileSystems."/".autoResize = option types.bool false;
     boot = {
       kernelModules = strings;
       kernelParams = strings;
@@ -144,6 +145,7 @@ in
           types.str
         ]
       )) { };
+      growPartition = option types.bool false;
       swraid.mdadmConf = option types.lines "";
       loader.systemd-boot.configurationLimit = option (types.nullOr types.int) null;
       loader.grub = {

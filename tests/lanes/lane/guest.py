@@ -2,7 +2,6 @@
 
 usage: guest.py boot            at boot, before anything of it starts: the configuration that the boot loader names, or else the base one
        guest.py switch SYSTEM   while it runs: another one of its configurations
-       guest.py tunnel NAME     what NixOS' unit of an interface of WireGuard does
 
 It does what NixOS' own programs are documented to do: a unit that changed is stopped and started, or restarted if it says X-StopIfChanged=false; one of
 which only X-Reload-Triggers= changed is reloaded; one that is gone is stopped; one that stayed as it is is left alone. The configurations are in
@@ -26,6 +25,21 @@ BOOT_DEFAULT = Path("/boot/lane-default")
 FAILED_UNITS = 4
 # How long switch-to-configuration waits for systemd before it looks for failed units.
 SETTLE_SECONDS = 0.25
+# How long systemd is unreachable when it re-executes: longer than one poll of `floe cluster apply`.
+REEXEC_SECONDS = 2
+LOGIND_TRIGGERS = Path("/etc/lane-logind-triggers")
+# NAME/bin has the programs of one Nix package, for the PATH of units; `system` has all programs, as a system's sw/bin does.
+SEARCH_PATH = Path("/run/lane-path")
+DEBIAN_PACKAGES = {
+    "coreutils": ["coreutils"],
+    "findutils": ["findutils"],
+    "gnugrep": ["grep"],
+    "gnused": ["sed"],
+    "iproute2": ["iproute2"],
+    "openssh": ["openssh-client"],
+    "systemd": ["systemd", "systemd-sysv", "udev"],
+    "wireguard-tools": ["wireguard-tools"],
+}
 
 
 def run(*command):
@@ -100,9 +114,39 @@ def put(files):
     WRITTEN.write_text("".join(f"{path}\n" for path in files))
 
 
+def link_programs(package: str, programs: list[str]) -> None:
+    """Adds programs to a package's directory in SEARCH_PATH. The first of each name counts."""
+    directory = SEARCH_PATH / package / "bin"
+    directory.mkdir(parents=True, exist_ok=True)
+    present = set(os.listdir(directory))
+    for name, program in {os.path.basename(program): program for program in reversed(programs)}.items():
+        if name not in present:
+            os.symlink(program, directory / name)
+
+
+def restrict_path() -> None:
+    """As on NixOS, a unit without a PATH of its own finds only systemd's programs."""
+    for package, debian in DEBIAN_PACKAGES.items():
+        files = [file for name in debian for file in Path(f"/var/lib/dpkg/info/{name}.list").read_text().splitlines()]
+        link_programs(package, [file for file in files if os.path.dirname(file) in ("/bin", "/sbin", "/usr/bin", "/usr/sbin")])
+    must("systemctl", "set-environment", f"PATH={SEARCH_PATH}/systemd/bin")
+
+
+def reexecute_systemd() -> None:
+    """NixOS does this when systemd or its settings change. The real outage is short and easy to miss, so systemd's sockets are hidden for longer."""
+    sockets = [path for path in (Path("/run/systemd/private"), Path("/run/dbus/system_bus_socket")) if path.exists()]
+    for path in sockets:
+        path.rename(f"{path}.hidden")
+    time.sleep(REEXEC_SECONDS)
+    for path in sockets:
+        Path(f"{path}.hidden").rename(path)
+    must("systemctl", "daemon-reexec")
+
+
 def activate(name, system):
     """All but the units: what NixOS' activation does before they are started."""
     put(contents(system))
+    link_programs("system", [f"{directory}/{program}" for directory in (PROGRAMS, "/usr/sbin", "/usr/bin") for program in os.listdir(directory)])
     for user in system["users"]:
         if subprocess.run(["getent", "passwd", user], stdout=subprocess.DEVNULL, check=False).returncode != 0:
             must("useradd", "--system", "--user-group", "--home-dir", "/var/empty", "--shell", "/usr/sbin/nologin", user)
@@ -129,6 +173,7 @@ def boot(systems):
     name = BOOT_DEFAULT.read_text().strip() if BOOT_DEFAULT.exists() else "base"
     Path("/run/booted-system").symlink_to(toplevel(name))
     activate(name, systems[name])
+    restrict_path()
     must("systemctl", "daemon-reload")
     # The targets that are about to be started have more in them now.
     must("systemctl", "--no-block", "start", "default.target")
@@ -149,9 +194,13 @@ def switch(name, system):
     stop = sorted(running - reload - restart)
     if stop:
         must("systemctl", "stop", *stop)
+    logind_triggers = LOGIND_TRIGGERS.read_text()
     activate(name, system)
     must("systemctl", "reset-failed")
-    must("systemctl", "daemon-reload")
+    reexecute_systemd()
+    if LOGIND_TRIGGERS.read_text() != logind_triggers:
+        # NixOS reloads it, which Debian 12's cannot do.
+        must("systemctl", "try-restart", "systemd-logind.service")
     well = True
     if reload:
         print(f"reloading the following units: {', '.join(sorted(reload))}", flush=True)
@@ -169,23 +218,7 @@ def switch(name, system):
     sys.exit(0 if well and not failed else FAILED_UNITS)
 
 
-def tunnel(name):
-    interface = json.loads(Path(f"/etc/lane-tunnels/{name}.json").read_text())
-    must("ip", "link", "add", "dev", name, "type", "wireguard")
-    must("ip", "link", "set", name, "mtu", str(interface["mtu"]))
-    for address in interface["ips"]:
-        must("ip", "address", "add", address, "dev", name)
-    must("wg", "set", name, "private-key", interface["privateKeyFile"], "listen-port", str(interface["listenPort"]))
-    must("ip", "link", "set", name, "up")
-    for peer in interface["peers"]:
-        must("wg", "set", name, "peer", peer["publicKey"], "endpoint", peer["endpoint"], "allowed-ips", ",".join(peer["allowedIPs"]))
-        for address in peer["allowedIPs"]:
-            must("ip", "route", "replace", address, "dev", name)
-
-
 def main(what, name="base"):
-    if what == "tunnel":
-        return tunnel(name)
     systems = json.loads((HERE / name_of_machine() / "systems.json").read_text())
     if name not in systems:
         sys.exit(f"lane: this machine has no configuration {name}; it has {', '.join(sorted(systems))}")
@@ -196,6 +229,6 @@ def main(what, name="base"):
 
 
 if __name__ == "__main__":
-    os.environ.setdefault("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
+    os.environ["PATH"] = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
     assert shutil.which("systemctl"), "guest.py runs inside a machine"
     main(*sys.argv[1:])

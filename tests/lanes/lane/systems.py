@@ -1,7 +1,7 @@
 """What configurations of NixOS make, as the machines of a run see it: a folder of the host that each of them mounts when it boots.
 
     store/           what is /nix/store there: our own program, mounted from where it was built; for other packages a link to Debian's program; folders of files
-    NAME/            the base system of the machine NAME: systems.json, bin/switch-to-configuration, etc/, initrd, specialisation/OTHER/...
+    NAME/            the base system of the machine NAME: systems.json, bin/switch-to-configuration, etc/, sw/, initrd, specialisation/OTHER/...
     nix-env          sets the system profile
     guest.py         the program that puts all of it where NixOS would
 """
@@ -59,6 +59,7 @@ def _machine(folder, systems):
         script = inside / "bin/switch-to-configuration"
         script.write_text(SWITCH.format(name=name))
         script.chmod(0o755)
+        (inside / "sw").symlink_to("/run/lane-path/system")
         (inside / "nixos-version").write_text("test")
         (inside / "initrd").symlink_to(f"/nix/store/{hashlib.sha256(system['initrd'].encode()).hexdigest()[:32]}-initrd")
         units = {f"systemd/system/{unit}": given["text"] for unit, given in system["units"].items()}
