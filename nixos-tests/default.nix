@@ -41,6 +41,7 @@ let
   # The scenarios of `floe cluster apply`.
   deployed = [
     "apply"
+    "lifecycle"
     "rollback"
     "upgrade"
   ];
@@ -59,6 +60,7 @@ builtins.listToAttrs (
       "gpu-cdi"
       "grow"
       "jobs-declared"
+      "lifecycle"
       "quorum-loss"
       "raft"
       "reboot"

@@ -134,6 +134,7 @@ in
     documentation.enable = option types.bool true;
     virtualisation.diskSize = option types.ints.positive 1024;
     virtualisation.useBootLoader = option types.bool false;
+    virtualisation.fileSystems."/".autoResize = option types.bool false;
     boot = {
       kernelModules = strings;
       kernelParams = strings;
