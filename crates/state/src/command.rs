@@ -38,7 +38,7 @@ use std::collections::BTreeSet;
 /// | 11 | [`ACL`]; [`SCALING`] |
 /// | 12 | stops without shutdown delays |
 /// | 13 | [`DISCONNECTS`]; [`crate::plan::SYSTEM_DEPLOYMENTS`]; host networks |
-/// | 14 | see `formats/14.schema` |
+/// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks |
 pub const CLUSTER_VERSION: u32 = 14;
 
 /// From this version of commands on, jobs may hold tasks that wait `after` others, which older servers would drop from the job, and the services of a
