@@ -1,0 +1,77 @@
+//! What a failed update leaves running, and how it is retried.
+
+use super::{agent_with_keyring, failing_fast, run, running};
+use crate::{
+    api::id,
+    files::floe,
+    job::{seconds, service},
+    world::world,
+};
+use serde_json::json;
+
+#[test]
+fn running_the_same_file_again_retries_a_failed_deployment() {
+    world(|world| {
+        let agent = agent_with_keyring(world);
+        let job = failing_fast(service("app", "grep -q 1 /local/ok && exec sleep 600"))
+            .template("{{ if nomadVarExists \"nomad/jobs/app\" }}1{{ end }}", "local/ok");
+        run(world, &agent, &job).fails(2, &[]);
+        agent.api().wait("the job does not count as running", "/v1/job/app", |job| (job["Status"] == "pending").then_some(()));
+        floe(world, &agent, &["var", "put", "nomad/jobs/app", "ok=1"]).ok();
+        run(world, &agent, &job).ok();
+        let alloc = id(&running(&agent, &job, 1)[0]);
+        run(world, &agent, &job).ok();
+        assert_eq!((id(&running(&agent, &job, 1)[0]), &agent.api().get("/v1/job/app")["Version"]), (alloc, &json!(1)));
+    });
+}
+
+#[test]
+fn an_update_that_cannot_be_placed_fails_at_its_deadline_and_reverts() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let job =
+            service("app", "exec sleep 600").network("host").static_port("http", 8080, 0).task(|t| t["KillTimeout"] = json!(seconds(1)));
+        let old = agent.api().run_one(&job);
+        agent.api().wait("it is stable", "/v1/job/app", |job| (job["Stable"] == true).then_some(()));
+        let update = json!({"Canary": 1, "AutoPromote": true, "AutoRevert": true, "MinHealthyTime": "100ms", "HealthyDeadline": "1s", "ProgressDeadline": "2s"});
+        run(world, &agent, &job.clone().script("exec sleep 601").set(|j| j["Update"] = update)).fails(2, &[]);
+        let deployments = floe(world, &agent, &["job", "deployments", "app"]).ok();
+        assert!(deployments.contains("Failed due to progress deadline - rolling back to job version 0"), "{deployments}");
+        assert_eq!(id(&running(&agent, &job, 1)[0]), old);
+    });
+}
+
+#[test]
+fn a_survivor_of_a_failed_update_comes_back_in_its_own_version() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let policy = json!({"Unlimited": true, "Delay": seconds(5), "DelayFunction": "constant"});
+        let job =
+            service("app", "until [ -e /local/crash ]; do sleep 0.1; done; exit 1").copies(2).group(|g| g["ReschedulePolicy"] = policy);
+        run(world, &agent, &job).ok();
+        run(world, &agent, &failing_fast(job.clone().script("exit 1"))).fails(2, &[]);
+        let survivor = id(&running(&agent, &job, 1)[0]);
+        // The task may end, and the session with it, before the command has exited.
+        floe(world, &agent, &["alloc", "exec", &survivor, "/bin/sh", "-c", "touch /local/crash"]);
+        let crashed = agent.api().wait_alloc(&survivor, "it is replaced", |alloc| alloc["NextAllocation"] != "");
+        let replacement = agent.api().wait_status(crashed["NextAllocation"].as_str().unwrap(), "running");
+        assert_eq!(replacement["Job"]["Version"], 0);
+    });
+}
+
+#[test]
+fn a_lower_count_waits_for_the_promotion() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let job = service("app", "exec sleep 600")
+            .copies(4)
+            .set(|j| (j["Update"]["Canary"], j["Update"]["AutoPromote"]) = (json!(1), json!(true)));
+        run(world, &agent, &job).ok();
+        let before = running(&agent, &job, 4);
+        run(world, &agent, &failing_fast(job.clone().script("exit 1").copies(2))).fails(2, &[]);
+        agent.api().wait_quiet("/v1/evaluations");
+        assert!(before.iter().all(|alloc| agent.api().alloc(&id(alloc))["DesiredStatus"] == "run"));
+        run(world, &agent, &job.clone().script("exec sleep 601").copies(2)).ok();
+        assert!(running(&agent, &job, 2).iter().all(|alloc| alloc["JobVersion"] == 2));
+    });
+}
