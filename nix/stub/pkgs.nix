@@ -99,7 +99,10 @@ let
         meta = env.meta or { };
       };
     dockerTools.buildImage = { name, ... }: fake "docker-image-${name}.tar.gz" { };
-    python3.withPackages = _: fake "python3-env" { };
+    python3 = fake "python3" {
+      meta.mainProgram = "python3";
+      passthru.withPackages = _: fake "python3-env" { };
+    };
     writeText = name: text: fake name { inputs = [ text ]; };
     writeTextDir =
       name: text:
@@ -139,6 +142,12 @@ let
               {
                 networking.hostName = lib.mkDefault node;
                 networking.primaryIPAddress = address node;
+                networking.interfaces.eth1.ipv4.addresses = [
+                  {
+                    address = address node;
+                    prefixLength = 24;
+                  }
+                ];
                 # The machines of tests/lanes, for which this is evaluated, have none.
                 nix.enable = false;
                 system.stateVersion = lib.mkOptionDefault "test";
@@ -195,6 +204,7 @@ let
     "caddy"
     "cargo"
     "clippy"
+    "coreutils"
     "deadnix"
     "gitMinimal"
     "hello"
@@ -211,7 +221,8 @@ let
     "rust-analyzer"
     "rustc"
     "rustfmt"
-    "versionCheckHook"
+    "systemd"
+    "wireguard-tools"
   ] (name: fake name { meta.mainProgram = name; });
 in
 self

@@ -13,6 +13,7 @@ mod dns;
 mod document;
 mod drivers;
 mod file;
+mod floating_ip;
 mod host_networks;
 mod images;
 mod ingress;
@@ -154,6 +155,8 @@ pub struct AgentConfig {
     pub(crate) stores: BTreeMap<floe_client::Store, floe_client::StoreSettings>,
     /// How scaling policies are carried out, if they are.
     pub(crate) autoscaler: Option<floe_server::AutoscalerConfig>,
+    /// The floating IP that the leader assigns.
+    pub(crate) floating_ip: Option<floe_server::floating_ip::FloatingIpConfig>,
     /// Where volumes are made.
     pub(crate) host_volumes_dir: Option<PathBuf>,
     /// What makes them.
@@ -250,6 +253,7 @@ impl AgentConfig {
             vault_login: workload_identity::vault_login(&file)?,
             stores: stores::configured(file.vault.as_ref(), file.consul.as_ref(), client)?,
             autoscaler: autoscaler::configured(file.autoscaler.as_ref(), server)?,
+            floating_ip: floating_ip::configured(file.floating_ip.as_ref(), server)?,
             host_volumes_dir: volumes::made_in(&file.client.host_volumes_dir, data_dir.as_deref())?,
             host_volume_plugin_dir: volumes::folder("client.host_volume_plugin_dir", &file.client.host_volume_plugin_dir)?,
             http_port: file.ports.http.unwrap_or(floe_api::HTTP_PORT),
@@ -428,13 +432,13 @@ fn data_dir(args: &AgentArgs, file: &ConfigFile) -> anyhow::Result<Option<PathBu
 
 fn join_token(path: &Path) -> anyhow::Result<Option<String>> {
     let what = || format!("join token file {}", path.display());
-    let bytes = match crate::files::read_bounded(path, MAX_TOKEN_BYTES) {
-        Ok(bytes) => bytes,
+    let text = match crate::files::read_text(path, MAX_TOKEN_BYTES) {
+        Ok(text) => text,
         // A machine that has joined does not need its token any more.
         Err(_) if !path.exists() => return Ok(None),
         Err(error) => return Err(error).with_context(what),
     };
-    Ok(Some(String::from_utf8(bytes).with_context(what)?.trim().to_owned()).filter(|t| !t.is_empty()))
+    Ok(Some(text.trim().to_owned()).filter(|t| !t.is_empty()))
 }
 
 fn servers(args: &AgentArgs, file: &ConfigFile) -> Vec<String> {
@@ -466,6 +470,7 @@ fn network(client: &ClientBlock) -> anyhow::Result<NetworkConfig> {
     if !client.service_subnet.is_empty() {
         network.service_subnet = Some(client.service_subnet.parse().context("client.service_subnet")?);
     }
+    network.mtu = client.bridge_network_mtu;
     network.isolate = client.bridge_network_isolate_namespaces.unwrap_or(false);
     network.hairpin = client.bridge_network_hairpin_mode.unwrap_or(network.hairpin);
     network.validate().context("client network")?;

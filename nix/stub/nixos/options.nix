@@ -29,6 +29,7 @@ let
       requires = strings;
       wantedBy = strings;
       partOf = strings;
+      onFailure = strings;
       unitConfig = section;
       serviceConfig = section;
       sliceConfig = section;
@@ -128,10 +129,12 @@ in
     nixpkgs.overlays = option (types.listOf types.raw) [ ];
     nixpkgs.config = option types.raw { };
     system.stateVersion = mkOption { type = types.str; };
+    system.build.hetznerImage = mkOption { type = types.raw; };
     system.extraDependencies = option (types.listOf types.package) [ ];
     documentation.enable = option types.bool true;
     virtualisation.diskSize = option types.ints.positive 1024;
     virtualisation.useBootLoader = option types.bool false;
+    virtualisation.fileSystems."/".autoResize = option types.bool false;
     boot = {
       kernelModules = strings;
       kernelParams = strings;
@@ -143,6 +146,7 @@ in
           types.str
         ]
       )) { };
+      growPartition = option types.bool false;
       swraid.mdadmConf = option types.lines "";
       loader.systemd-boot.configurationLimit = option (types.nullOr types.int) null;
       loader.grub = {
@@ -157,6 +161,7 @@ in
       types.submodule {
         options = {
           device = mkOption { type = types.str; };
+          autoResize = option types.bool false;
           fsType = option types.str "auto";
           options = option (types.listOf types.str) [ "defaults" ];
         };
@@ -184,6 +189,8 @@ in
       hosts = option (types.attrsOf (types.listOf types.str)) { };
       # Of the machines of NixOS' tests.
       primaryIPAddress = option types.str "";
+      interfaces = option (types.attrsOf (types.attrsOf types.anything)) { };
+      wg-quick.interfaces = option (types.attrsOf (types.attrsOf types.anything)) { };
       useNetworkd = option types.bool false;
       useDHCP = option types.bool true;
       nftables.enable = option types.bool false;
@@ -214,8 +221,13 @@ in
     services.prometheus.scrapeConfigs = option (types.listOf (types.attrsOf types.anything)) [ ];
     services.qemuGuest.enable = option types.bool false;
     services.resolved.enable = option types.bool false;
+    services.resolved.dnsDelegates = option (types.attrsOf (
+      types.submodule { options.Delegate = section; }
+    )) { };
+    services.tailscale.enable = option types.bool false;
     services.xserver.videoDrivers = strings;
     systemd = {
+      package = option types.package pkgs.systemd;
       services = option (types.attrsOf (types.submodule unit)) { };
       slices = option (types.attrsOf (types.submodule unit)) { };
       tmpfiles.rules = strings;

@@ -183,8 +183,7 @@ pub(super) fn job_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(folder).with_context(what)? {
         let path = entry.with_context(what)?.path();
-        let is_job = path.extension().and_then(|e| e.to_str()).is_some_and(|e| ENDINGS.contains(&e));
-        if is_job && !path.is_dir() {
+        if crate::files::has_extension(&path, &ENDINGS) && !path.is_dir() {
             files.push(path);
         }
         if files.len() > MAX_FILES {
@@ -242,7 +241,9 @@ impl Run<'_> {
             // Children are their parents'.
             .filter(|job| job.parent_id.is_empty())
             .map(|job| {
-                let owner = job.meta.as_ref().and_then(owner_of).map(str::to_owned);
+                let owner = job.meta.as_ref().and_then(owner_of);
+                let is_taken = owner.is_some() && owner == self.args.take_over.as_deref() && self.folder.jobs.contains_key(&job.id);
+                let owner = if is_taken { Some(self.owner.name()) } else { owner }.map(str::to_owned);
                 Present { id: job.id, index: job.job_modify_index, owner, stop: job.stop }
             })
             .collect();

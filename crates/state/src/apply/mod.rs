@@ -7,6 +7,7 @@ mod allocs;
 mod auth;
 mod authorities;
 mod children;
+mod clock;
 mod collect;
 mod csi;
 mod deployments;
@@ -18,6 +19,7 @@ mod jobs;
 mod keyring;
 mod locks;
 mod machines;
+mod node_problems;
 mod nodes;
 mod plans;
 mod preemption;
@@ -30,6 +32,7 @@ mod tokens;
 mod variables;
 mod versions;
 mod volume_adoption;
+mod volume_claims;
 mod writer;
 
 use crate::{
@@ -87,6 +90,7 @@ impl Writer<'_> {
             Command::UpdateNodeStatus { updates } => self.update_node_status(updates),
             Command::MarkRestarting { node } => self.mark_restarting(node),
             Command::ExpireDisconnected { node } => self.expire_disconnected(node),
+            Command::AdjustTimers { forward } => Ok(self.adjust_timers(*forward)),
             Command::DeleteNodes { ids } => self.delete_nodes(ids),
             Command::UpdateAllocs { updates } => self.update_allocs(updates),
             Command::StopAlloc { id, no_shutdown_delay } => self.stop_alloc(id, *no_shutdown_delay),
@@ -150,6 +154,11 @@ impl Writer<'_> {
             return Err(Refusal::VersionGoesBack { wanted: version, present });
         }
         self.state.cluster_version = version;
+        if present < crate::volume_claims::DATA_CLAIMS && self.has_data_claims() {
+            self.reassign_volumes();
+        }
+        self.state.keep_trusting_nodes(present, self.now);
+        self.upgrade_services(present);
         Ok(Outcome::Done)
     }
 }
