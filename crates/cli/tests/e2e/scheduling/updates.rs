@@ -75,3 +75,16 @@ fn a_lower_count_waits_for_the_promotion() {
         assert!(running(&agent, &job, 2).iter().all(|alloc| alloc["JobVersion"] == 2));
     });
 }
+
+#[test]
+fn job_reconcile_does_not_retry_a_failed_deployment() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let file = world.file("jobs/app.json", json!({"Job": failing_fast(service("app", "exit 1")).json()}).to_string());
+        let reconcile = || floe(world, &agent, &["job", "reconcile", "-owner", "ci", file.parent().unwrap().to_str().unwrap()]).ok();
+        reconcile();
+        agent.api().wait("the deployment fails", "/v1/job/app/deployment", |d| (d["Status"] == "failed").then_some(()));
+        assert!(reconcile().contains("1 unchanged"));
+        assert_eq!(agent.api().get("/v1/job/app")["Version"], 0);
+    });
+}
