@@ -129,7 +129,7 @@ export function AllocSummary({ alloc }: { alloc: Allocation }): VNode {
               `${port.HostIP}:${port.Value}${port.To > 0 && port.To !== port.Value ? ` → ${port.To}` : ""}`,
             ]),
             ["Devices", devices.map((device) => `${device.Vendor}/${device.Type} ${device.DeviceIDs.join(", ")}`).join("; ")],
-            ["Stopped because", alloc.DesiredDescription],
+            [alloc.DesiredStatus === "run" ? "Note" : "Stopped because", alloc.DesiredDescription],
             ["Replaces", other(alloc.PreviousAllocation)],
             ["Replaced by", other(alloc.NextAllocation)],
           ]}
