@@ -18,7 +18,7 @@ pub(crate) async fn report_health(shared: Arc<Shared>) {
         let is_news = shared.node().attributes.get(STORAGE_PROBLEM).map(String::as_str) != problem;
         match problem {
             Some(problem) if is_news => {
-                tracing::error!("this node is unhealthy and takes no new allocations: {problem}");
+                tracing::warn!("this node is unhealthy and takes no new allocations: {problem}");
                 shared.node.send_modify(|node| _ = Arc::make_mut(node).attributes.insert(STORAGE_PROBLEM.to_owned(), problem.to_owned()));
             }
             None if is_news && good_checks >= GOOD_CHECKS => {

@@ -49,7 +49,7 @@ fn schedules_and_locks_follow_a_corrected_clock() {
         eventually("the keyring is ready", || acquires("before").then_some(()));
 
         fs::write(&flag, "").unwrap();
-        wait_launch("a launch by the wrong clock", now_secs() + 3000);
+        wait_launch("a launch by the wrong clock", now_secs() + 3590);
         shows_next_launch_from(now_secs() + 3590);
         assert!(acquires("during"));
         fs::remove_file(&flag).unwrap();
