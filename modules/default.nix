@@ -8,11 +8,14 @@
     ./ingress.nix
     ./settings.nix
     ./unit.nix
+    ./shutdown.nix
     ./jobs.nix
     ./cluster-jobs.nix
     ./rollback.nix
     ./network.nix
     ./checks.nix
+    ./user-data.nix
+    ./floating-ip.nix
     ./gpu.nix
     ./hetzner-csi.nix
   ];

@@ -26,6 +26,7 @@ let
       bootstrap_expect = server.bootstrapExpect;
       bootstrap_secret_file = credential "bootstrap-secret" server.bootstrapSecretFile;
       inherit (server) hosts;
+      ingress_nodes = server.ingressNodes;
       retry_join = given server.retryJoin;
       oidc_issuer = server.oidcIssuer;
     };
@@ -37,6 +38,13 @@ let
         inherit (cfg.autoscaler.prometheus) address;
         token_file = credential "prometheus-token" cfg.autoscaler.prometheus.tokenFile;
         ca_file = cfg.autoscaler.prometheus.caFile;
+      };
+    };
+    floating_ip = lib.optionalAttrs (cfg.floatingIp.id != null) {
+      inherit (cfg.floatingIp) id address servers;
+      hcloud = {
+        address = cfg.floatingIp.apiAddress;
+        token_file = credential "floating-ip-token" cfg.floatingIp.tokenFile;
       };
     };
     keyring = if server.keyringKeyFile == null then null else { credential.name = "keyring-key"; };

@@ -17,6 +17,7 @@ let
         }
         // inventory.cluster or { };
         inherit (inventory) hosts;
+        pools = inventory.pools or { };
       };
       jobs = inventory.jobs or null;
       modules = [ ./common.nix ];
@@ -40,6 +41,7 @@ let
   # The scenarios of `floe cluster apply`.
   deployed = [
     "apply"
+    "lifecycle"
     "rollback"
     "upgrade"
   ];
@@ -52,11 +54,13 @@ builtins.listToAttrs (
     })
     [
       "apply"
+      "autoscaled"
       "bridge-network"
       "firewall"
       "gpu-cdi"
       "grow"
       "jobs-declared"
+      "lifecycle"
       "quorum-loss"
       "raft"
       "reboot"

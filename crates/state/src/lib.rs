@@ -66,6 +66,7 @@ mod index;
 pub mod keyring;
 pub mod locks;
 pub mod machines;
+mod node_trust;
 mod pack;
 pub mod plan;
 pub mod requests;
@@ -84,6 +85,7 @@ pub mod tokens;
 mod topic;
 mod unpack;
 pub mod variables;
+pub mod volume_claims;
 
 pub use apply::{Applied, Change, Effects};
 pub use command::{Command, Entry, Outcome, Stamp};

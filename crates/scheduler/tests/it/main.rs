@@ -3,6 +3,7 @@
 
 mod support;
 
+mod batch;
 mod clock;
 mod convergence;
 mod csi;
@@ -10,6 +11,7 @@ mod dependencies;
 mod devices;
 mod disconnect;
 mod drain;
+mod failed_updates;
 mod golden;
 mod node_problems;
 mod node_scaling;

@@ -32,6 +32,7 @@ mod tokens;
 mod variables;
 mod versions;
 mod volume_adoption;
+mod volume_claims;
 mod writer;
 
 use crate::{
@@ -153,6 +154,11 @@ impl Writer<'_> {
             return Err(Refusal::VersionGoesBack { wanted: version, present });
         }
         self.state.cluster_version = version;
+        if present < crate::volume_claims::DATA_CLAIMS && self.has_data_claims() {
+            self.reassign_volumes();
+        }
+        self.state.keep_trusting_nodes(present, self.now);
+        self.upgrade_services(present);
         Ok(Outcome::Done)
     }
 }
