@@ -111,7 +111,7 @@ fn artifacts_and_templates_come_when_there_is_room() {
 fn a_node_with_a_full_disk_is_unhealthy_until_there_is_room_and_runs_no_task_twice() {
     world(|world| {
         let server = world.agent("s").server_only().start();
-        world.("failed to write the client state");
+        world.expect_errors(&["failed to write the client state"]);
         let disk = SmallDisk::mount(world, "n1.data");
         let agent = world.agent("n1").client_of(&server).set(|c| c["client"]["gc_disk_usage_threshold"] = json!(100)).start();
         let api = server.api();
