@@ -35,7 +35,7 @@ impl Alias {
                 response.metadata.truncation = found.metadata.truncation;
                 response.answers.extend(found.answers);
             }
-            None => response.metadata.response_code = ResponseCode::ServFail,
+            None => (response.metadata.response_code, response.answers) = (ResponseCode::ServFail, Vec::new()),
         }
         encode(response, self.limit.into())
     }

@@ -82,6 +82,7 @@ fn a_dev_agent_with_a_folder_keeps_its_work() {
         run(world.program("ip", &["link", "delete", "floe"])).ok();
         run(world.program("nft", &["delete", "table", "ip", "floe"])).ok();
         run(world.program("nft", &["delete", "table", "ip", "floe-services"])).ok();
+        run(world.program("nft", &["delete", "table", "ip", "floe-dns"])).ok();
         for entry in std::fs::read_dir("/sys/fs/cgroup").unwrap().flatten() {
             let _ = std::fs::remove_dir(entry.path().join("floe.slice/shims"));
             let _ = std::fs::remove_dir(entry.path().join("floe.slice"));

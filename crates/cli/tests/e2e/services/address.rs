@@ -30,7 +30,8 @@ fn no_request_from_another_node_fails_during_an_update_and_a_restart() {
             })
         };
         api.submit(&shop(1, "a"));
-        let address = eventually("the name resolves", || host.run(|| lookup("172.26.64.1:53", "shop.service.floe").ok()));
+        eventually("the instance passes", || host.run(|| lookup("172.26.64.1:53", "shop.service.consul").ok()));
+        let address = host.run(|| lookup("172.26.64.1:53", "shop.service.floe")).unwrap();
         let is_done = AtomicBool::new(false);
         let requests = || {
             let mut instances = BTreeSet::new();
@@ -65,7 +66,7 @@ fn a_node_that_does_not_acknowledge_delays_the_signal_but_not_the_kill_timeout()
         api.wait_output(&alloc, "t", "ready");
         // The other node must have seen a catalog that differs from the one after the stop.
         api.run_one(&on("n1", checked("later")));
-        eventually("the name resolves", || host.run(|| lookup("172.26.64.1:53", "later.service.floe").ok()));
+        eventually("the name resolves", || host.run(|| lookup("172.26.64.1:53", "later.service.consul").ok()));
         other.signal(nix::sys::signal::Signal::SIGSTOP);
         api.stop(&job);
         other.signal(nix::sys::signal::Signal::SIGCONT);

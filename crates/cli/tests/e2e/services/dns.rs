@@ -55,7 +55,7 @@ fn tasks_resolve_passing_instances_of_their_namespace() {
         let api = agent.api();
         let alloc = api.run_one(&checked("web"));
         let port = wait_health(&agent, "web", "passing")["Port"].clone();
-        eventually("the name resolves", || lookup(GATEWAY, "web.service.floe").ok());
+        eventually("the name resolves", || lookup(GATEWAY, "web.service.consul").ok());
         for mode in ["bridge", "host"] {
             let script = format!("curl -sS http://web.service.floe:8080 http://blue.web.service.consul:{port}; echo end; exec sleep 10000");
             let caller = api.run_one(&service(mode, &script).network(mode));
@@ -142,7 +142,7 @@ fn a_job_serves_port_53_beside_the_nodes_server() {
         agent.start();
         both_respond();
         run(world.program("nft", &["flush ruleset"])).ok();
-        eventually("the rules are restored", || (lookup(GATEWAY, "0a000001.addr.floe") == Ok(own)).then_some(()));
+        eventually("the rules are restored", || exchange(GATEWAY, &query("0a000001.addr.floe"), 1).filter(|r| outcome(r) == Ok(own)));
 
         // The standby would serve the host for another minute.
         agent.api().stop_all_jobs();
@@ -221,7 +221,8 @@ fn no_lookup_or_request_fails_while_agents_restart_and_the_server_is_away() {
         let server = world.agent("s1").server_only().start();
         let client = world.agent("c1").client_of(&server).set(|c| c["client"]["bridge_network_subnet"] = json!("172.26.64.0/20")).start();
         server.api().run_one(&checked("web"));
-        let address = eventually("the name resolves", || lookup(GATEWAY, "web.service.floe").ok());
+        eventually("the instance passes", || lookup(GATEWAY, "web.service.consul").ok());
+        let address = lookup(GATEWAY, "web.service.floe").unwrap();
         // The journal is written just after the update.
         let journal = client.data().join("client/catalog/journal");
         eventually("the journal has it", || fs::read(&journal).unwrap().windows(7).any(|word| word == b"passing").then_some(()));

@@ -84,8 +84,9 @@ impl Footprint {
         add("link", &self.links, &before.links, &ours);
         add("nftables", &self.tables, &before.tables, &|t| {
             t.strip_prefix("table ip ").or_else(|| t.strip_prefix("table ip6 ")).is_some_and(|name| {
-                // Service addresses keep working while the agent is stopped.
-                ours(name.trim_end_matches("-isolation")) || name.split_once("-services").is_some_and(|(bridge, _)| ours(bridge))
+                // Service addresses and names keep working while the agent is stopped.
+                ours(name.trim_end_matches("-isolation").trim_end_matches("-dns"))
+                    || name.split_once("-services").is_some_and(|(bridge, _)| ours(bridge))
             })
         });
         add("mount", &self.mounts, &before.mounts, &|_| false);
