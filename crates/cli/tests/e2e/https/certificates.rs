@@ -71,7 +71,9 @@ mod slow {
 
         /// A request whose certificate is verified. The error is curl's.
         fn visit(&self, node: &IngressNode<'_>, name: &str) -> Result<(), String> {
-            let outcome = node.curl(self.host, &["--fail", "--cacert", self.root.to_str().unwrap(), &format!("https://{name}/")]);
+            let curl = || node.curl(self.host, &["--fail", "--cacert", self.root.to_str().unwrap(), &format!("https://{name}/")]);
+            // A reloading Caddy may close a connection between its handshake and its first request.
+            let outcome = Some(curl()).filter(|first| !matches!(first.code, Some(16 | 52 | 55 | 56))).unwrap_or_else(curl);
             if outcome.code == Some(0) { Ok(()) } else { Err(format!("{}: {}", node.agent.name(), outcome.stderr)) }
         }
 
