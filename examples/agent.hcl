@@ -162,6 +162,18 @@ server {
 #   }
 # }
 
+# One public address for the ingress nodes (docs/guide/floating-ip.md).
+# floating_ip {
+#   id      = 42
+#   address = "203.0.113.80"
+#   servers = { web-1 = 4711, web-2 = 4712 } # Hetzner's server IDs, by node name
+#   hcloud {
+#     address    = "https://api.hetzner.cloud/v1"
+#     token_file = "/run/secrets/hcloud"
+#     ca_file    = ""
+#   }
+# }
+
 # Key-encryption keys encrypt the root keys in the Raft log and in snapshots (docs/guide/key-encryption-keys.md).
 # Every server needs one that decrypts what the others wrote. Keep it outside data_dir.
 # A key with active set to false only decrypts.
@@ -247,6 +259,7 @@ client {
   # host_volume "data" {
   #   path      = "/srv/data" # absolute, without symbolic links
   #   read_only = false       # true: no job may write it
+  #   shared    = false       # true: other nodes have the same data; detected for network file systems
   # }
   # External task drivers (docs/reference/drivers.md).
   # driver "plain" {
@@ -310,6 +323,7 @@ client {
   # advertise_ip                = "192.0.2.1" # absent: the address of the default route
   # bridge_network_name         = "floe" # the nftables table has the same name
   # bridge_network_subnet       = "172.26.64.0/20"
+  # bridge_network_mtu          = 1400 # absent: the smallest MTU of the node's links, at most 1500
   # bridge_network_hairpin_mode = true # an allocation reaches itself through its own port
   # bridge_network_subnet_ipv6  = "" # such as fd00:26::/64, for a dual-stack bridge
   # bridge_network_isolate_namespaces = false # drop direct traffic between allocations of different namespaces

@@ -28,7 +28,10 @@ let
   switches = import ./switches.nix { inherit lib machine; };
 
   machines = builtins.mapAttrs (_: case: (machine case.module).config) cases.accepted;
-  all = machines // builtins.mapAttrs (_: host: host.config) self.nixosConfigurations;
+  all =
+    machines
+    // inventories.machines
+    // builtins.mapAttrs (_: host: host.config) self.nixosConfigurations;
   configurations = builtins.mapAttrs (_: config: config.services.floe.configuration) all;
   units = builtins.mapAttrs (
     _: config: import ./unit.nix { inherit lib; } config.systemd.services.floe
@@ -103,7 +106,18 @@ let
         config = machines.${name};
         view = {
           inherit (config.services.floe) configuration;
-          inherit (config) networking users hardware;
+          inherit (config)
+            networking
+            users
+            hardware
+            services
+            ;
+          stopsBefore = lib.genAttrs config.systemd.services.floe.after (_: true);
+          logindTriggers =
+            let
+              logind = config.systemd.services.systemd-logind or { };
+            in
+            builtins.length (logind.restartTriggers or [ ] ++ logind.reloadTriggers or [ ]);
           unit = config.systemd.services.floe;
           hasNix = builtins.elem config.nix.package config.systemd.services.floe.path;
           hasGit = builtins.any (

@@ -163,6 +163,7 @@ impl Agent {
             let door = common.identity.as_ref().and_then(|i| Some(Doorkeeper::new(i.signers.clone()?, i.credentials.clone(), secret())));
             let server = Server::start(ServerConfig { keks, ..server_config(config) }, consensus, door);
             server.declare_hosts(config.hosts.clone());
+            server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
             self.server = Some(server.clone());
             if let Some(identity) = &common.identity {
                 identity.name_founders(&server).await?;
@@ -197,6 +198,9 @@ impl Agent {
         self.server.iter().for_each(|server| server.attach_volumes(agent.clone()));
         if let (Some(server), Some(autoscaler)) = (&self.server, &config.autoscaler) {
             server.scale_groups(agent.clone(), autoscaler.clone());
+        }
+        if let (Some(server), Some(floating_ip)) = (self.server.clone(), config.floating_ip.clone()) {
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(floe_server::floating_ip::run(server, floating_ip)));
         }
         if config.client {
             let client = Client::start(client_config(common, servers, self.serve_tasks(agent.clone())), common.folder).await?;
@@ -273,6 +277,7 @@ impl Agent {
             }
             server.keep_snapshots(config.snapshots());
             server.declare_hosts(config.hosts.clone());
+            server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
         }
         self.retry_join.send_replace(config.retry_join.clone());
         if let (Some(servers), None) = (&self.servers, &self.server) {

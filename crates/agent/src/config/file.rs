@@ -33,6 +33,7 @@ wire! {
         "vault" vault: Option<VaultBlock>,
         "consul" consul: Option<ConsulBlock>,
         "autoscaler" autoscaler: Option<AutoscalerBlock>,
+        "floating_ip" floating_ip: Option<super::floating_ip::FloatingIpBlock>,
     }
 
     /// Who carries out scaling policies.
@@ -185,6 +186,7 @@ wire! {
         "bootstrap_expect" bootstrap_expect: Option<u16>,
         "bootstrap_secret_file" bootstrap_secret_file: String,
         "hosts" hosts: StringMap,
+        "ingress_nodes" ingress_nodes: Option<Vec<String>>,
         "retry_join" retry_join: Vec<String>,
         "server_join" server_join: ServerJoinBlock,
         "num_schedulers" num_schedulers: Option<u16>,
@@ -220,6 +222,7 @@ wire! {
         "cni_path" cni_path: String,
         "cni_config_dir" cni_config_dir: String,
         "bridge_network_subnet_ipv6" bridge_network_subnet_ipv6: String,
+        "bridge_network_mtu" bridge_network_mtu: Option<u32>,
         "bridge_network_isolate_namespaces" bridge_network_isolate_namespaces: Option<bool>,
         "cdi_spec_dirs" cdi_spec_dirs: Option<Vec<String>>,
         "advertise_ip" advertise_ip: String,
@@ -315,6 +318,7 @@ wire! {
     pub(crate) struct HostVolumeBlock {
         "path" path: String,
         "read_only" read_only: Option<bool>,
+        "shared" shared: Option<bool>,
     }
 
     /// What tasks have downloaded for them.

@@ -40,6 +40,7 @@ mod var;
 mod var_lock;
 mod versions;
 mod volume;
+mod work;
 
 use crate::args::{
     AllocCommand, AutopilotCommand, CaCommand, Cli, Command, ConfigCommand, Global, JobCommand, NodeCommand, OperatorCommand, RaftCommand,
@@ -137,6 +138,10 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             crate::output::line("The configuration is valid");
             Ok(ExitCode::SUCCESS)
         }
+        Command::Config { command: ConfigCommand::UserData(args) } => wait(async {
+            crate::output::line(format!("This machine is {}", floe_agent::install_user_data(&args).await?));
+            Ok(ExitCode::SUCCESS)
+        }),
         Command::Config { command: ConfigCommand::Reload { json } } => wait(reload(&client(global)?, json)),
         Command::Completions { shell } => {
             clap_complete::generate(shell, &mut Cli::command(), "floe", &mut std::io::stdout());
@@ -238,8 +243,8 @@ fn client_from(global: &Global, variables: Variables) -> anyhow::Result<ApiClien
 
 /// The token in a file.
 fn token_in(file: &Path) -> anyhow::Result<String> {
-    let bytes = crate::files::read_bounded(file, MAX_TOKEN_BYTES).with_context(|| format!("read the token in {}", file.display()))?;
-    Ok(String::from_utf8(bytes).with_context(|| format!("read the token in {}", file.display()))?.trim().to_owned())
+    let text = crate::files::read_text(file, MAX_TOKEN_BYTES).with_context(|| format!("read the token in {}", file.display()))?;
+    Ok(text.trim().to_owned())
 }
 
 /// Runs a command that talks to an agent; one thread is enough for that.

@@ -28,7 +28,8 @@ macro_rules! template {
 type Template = &'static [(&'static str, &'static str)];
 const DEFAULT: Template =
     template!("default": "flake.nix", "hosts.nix", "common.nix", "jobs.nix", "hardware/one.nix", "hardware/two.nix", "hardware/three.nix");
-const HETZNER: Template = template!("hetzner": "flake.nix", "hosts.nix", "common.nix", "jobs.nix", "cloud.nix", "dedicated.nix");
+const HETZNER: Template =
+    template!("hetzner": "flake.nix", "hosts.nix", "common.nix", "jobs.nix", "cloud.nix", "dedicated.nix", "pool.nix");
 
 pub(super) fn command(args: &ClusterInitArgs) -> anyhow::Result<ExitCode> {
     let dir = std::path::absolute(&args.dir).with_context(|| format!("resolve {}", args.dir.display()))?;
@@ -83,8 +84,8 @@ fn ssh_keys(given: &[PathBuf]) -> anyhow::Result<Vec<String>> {
     }
     let mut keys = Vec::new();
     for path in &paths {
-        let bytes = files::read_bounded(path, MAX_KEY_FILE_BYTES).with_context(|| format!("read {}", path.display()))?;
-        for line in String::from_utf8_lossy(&bytes).lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let text = files::read_text(path, MAX_KEY_FILE_BYTES).with_context(|| format!("read {}", path.display()))?;
+        for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let is_public = ["ssh-", "ecdsa-", "sk-"].iter().any(|kind| line.starts_with(kind)) && line.contains(' ');
             ensure!(is_public, "{} is not an SSH public key: use the file that ends in .pub", path.display());
             keys.push(line.to_owned());
@@ -109,8 +110,8 @@ fn fill(text: &str, args: &ClusterInitArgs, name: &str, keys: &[String]) -> Stri
             ("floe.url = \"git+file:///path/to/floe\";", _) => vec![format!("floe.url = {};", string(&args.floe))],
             (key, _) if key.contains(EXAMPLE_KEY) => keys.iter().map(|key| string(key)).collect(),
             ("secrets = \"files\";", Some((tool, ..))) => vec![format!("secrets = \"{tool}\";")],
-            (last @ "floe.inputs.nixpkgs.follows = \"nixpkgs\";", Some((tool, url, _))) => {
-                vec![last.to_owned(), format!("{tool}.url = \"{url}\";"), format!("{tool}.inputs.nixpkgs.follows = \"nixpkgs\";")]
+            (first, Some((tool, url, _))) if first.starts_with("nixpkgs.url = ") => {
+                vec![first.to_owned(), format!("{tool}.url = \"{url}\";"), format!("{tool}.inputs.nixpkgs.follows = \"nixpkgs\";")]
             }
             (inputs, Some((tool, ..))) if inputs.starts_with("{ floe, ") => vec![inputs.replacen("floe,", &format!("floe, {tool},"), 1)],
             (modules, Some((tool, _, module))) if modules.contains("./common.nix") => {
