@@ -3,7 +3,7 @@ def shows(machine, words):
 
 
 def at_hetzner():
-    return json.loads(get(control, "http://127.0.0.1:8099/v1/servers?"))["servers"]
+    return json.loads(get(control, "http://127.0.0.1:8099/v1/servers?page=1"))["servers"]
 
 
 start_all()
