@@ -30,6 +30,7 @@ pub mod floating_ip;
 mod hcloud;
 pub mod http;
 pub mod https;
+mod job_ingress;
 mod job_network;
 mod job_scope;
 mod keyring;

@@ -3,13 +3,17 @@
 
 mod support;
 
+mod batch;
+mod clock;
 mod convergence;
 mod csi;
 mod dependencies;
 mod devices;
 mod disconnect;
 mod drain;
+mod failed_updates;
 mod golden;
+mod node_problems;
 mod node_scaling;
 mod preemption;
 mod preview;

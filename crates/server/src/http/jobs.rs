@@ -71,22 +71,24 @@ pub(super) fn submitted(ctx: &Ctx, job: Option<Job>, namespace: Namespace, path_
 pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Failure> {
     // A lagging follower may not have the stored version or the namespace yet.
     let is_namespaced = job.namespace != floe_model::ids::DEFAULT_NAMESPACE;
-    let state =
-        if is_namespaced || floe_model::container_network::relies_on_default(job) || floe_model::service_name::relies_on_default(job) {
-            ctx.present_state().await?
-        } else {
-            ctx.server()?.view()
-        };
+    let needs_stored = floe_model::container_network::relies_on_default(job)
+        || floe_model::service_name::relies_on_default(job)
+        || floe_model::service::ingress::claims(job).next().is_some();
+    let state = if is_namespaced || needs_stored { ctx.present_state().await? } else { ctx.server()?.view() };
     let stored = state.job(&admission::key_of(job)).cloned();
     crate::job_scope::fill_defaults(job, &state, &ctx.server()?.config().region).map_err(Failure::bad)?;
     floe_model::service_name::keep_legacy(job, stored.as_deref(), state.cluster_version());
     let mut warnings = job_network::decide(job, stored.as_deref(), state.cluster_version()).map_err(Failure::bad)?;
     ctx.server()?.config().issuer.add_vault_identities(job);
+    admission::default_disk::restore(job, stored.as_deref());
     warnings.extend(admission::admit_with_networks(job, unknown).map_err(Failure::bad)?);
+    warnings.extend(admission::default_disk::keep_limits(job, stored.as_deref(), state.cluster_version()));
     super::identity::check_job(ctx.server()?, &state, job)?;
-    warnings.extend(job_network::warnings(job, &state));
+    warnings.extend(crate::job_ingress::decide(job, stored.as_deref(), &state).map_err(Failure::bad)?);
+    warnings.extend(job_network::warnings(job, &state, ctx.server()?));
     warnings.extend(super::dependencies::check(ctx, job).await?);
     warnings.extend(crate::job_scope::check(job, &state, ctx.server()?.now()).map_err(Failure::bad)?);
+    warnings.extend(super::volumes::data_left_behind(ctx, job).await?);
     Ok(warnings)
 }
 
@@ -152,6 +154,7 @@ pub(super) fn parse(ctx: &Ctx) -> Result<Reply, Failure> {
     let random = floe_jobspec::RandomOnly(|| uuid::Uuid::new_v4().into_bytes());
     let mut job = floe_jobspec::parse_hcl_text_with(&request.job_hcl, &request.variables, &random).map_err(Failure::bad)?.job;
     if request.canonicalize {
+        canonical::mark_default_disks(&mut job);
         canonical::canonicalize(&mut job);
     }
     // Clients tell these fields from their defaults by null.
