@@ -20,10 +20,42 @@ let
         );
       };
     };
+
+  # The test needs only the start script of each machine. A copy of the machine builds that, so that one system at a time is in memory.
+  detachMachine =
+    {
+      config,
+      extendModules,
+      lib,
+      ...
+    }:
+    let
+      copy = _: (extendModules { modules = [ { isDetachedCopy = true; } ]; }).config.system.build.vm;
+    in
+    {
+      options.isDetachedCopy = lib.mkOption {
+        internal = true;
+        default = false;
+      };
+      options.system.build.vm = lib.mkOption {
+        apply =
+          vm:
+          if config.isDetachedCopy then
+            vm
+          else
+            detach [ ] copy // { meta.mainProgram = "run-${config.system.name}-vm"; };
+      };
+    };
 in
 detach [ ] (
   _:
   (pkgs.extend (_: _: { })).testers.runNixOSTest (
-    scenario { } // { extraBaseModules = detachSpecialisations; }
+    scenario { }
+    // {
+      extraBaseModules.imports = [
+        detachMachine
+        detachSpecialisations
+      ];
+    }
   )
 )

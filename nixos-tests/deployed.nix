@@ -35,6 +35,8 @@ builtins.mapAttrs (_: host: {
     module
   ];
   services.openssh.enable = true;
+  # Turning it on changes the initrd, so the first activation would reboot.
+  networking.nftables.enable = true;
 }) hosts
 // {
   admin =
