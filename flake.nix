@@ -2,9 +2,14 @@
   description = "floe, a NixOS-native cluster appliance";
 
   inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
+  inputs.crane.url = "github:ipetkov/crane/v0.23.4";
 
   outputs =
-    { self, nixpkgs }:
+    {
+      self,
+      nixpkgs,
+      crane,
+    }:
     let
       inherit (nixpkgs) lib;
       systems = [
@@ -52,6 +57,7 @@
         pkgs:
         let
           floe = pkgs.callPackage ./nix/package.nix {
+            craneLib = crane.mkLib pkgs;
             tests = self.checks.${pkgs.stdenv.hostPlatform.system};
           };
         in
@@ -61,7 +67,9 @@
         }
       );
 
-      overlays.default = final: _: { floe = final.callPackage ./nix/package.nix { }; };
+      overlays.default = final: _: {
+        floe = final.callPackage ./nix/package.nix { craneLib = crane.mkLib final; };
+      };
 
       nixosModules = {
         default = withPackage ./modules;

@@ -3,6 +3,7 @@
 #   work  a folder of the script's own
 #   src   the flake, as nix takes it
 #   stub  our stand-in for nixpkgs, the same way
+#   crane the stub of crane, the same way
 work=$(mktemp -d -p "$([ -w /dev/shm ] && echo /dev/shm || echo "${TMPDIR:-/tmp}")" floe-nix.XXXXXX)
 trap 'chmod -R u+w "$work"; rm -rf "$work"' EXIT
 # What nix copies into its store on every command is there, too.
@@ -12,4 +13,4 @@ mkdir -p "$HOME" "$work/src"
 git ls-files -z --cached --others --exclude-standard -- flake.nix flake.lock nix nixos-tests modules hosts templates ui examples/stack Cargo.toml Cargo.lock |
   while IFS= read -r -d '' file; do [ ! -e "$file" ] || printf '%s\0' "$file"; done | xargs -0 cp --parents -t "$work/src"
 # shellcheck disable=SC2034 # for whoever reads this file
-src=path:$work/src stub=path:$work/src/nix/stub
+src=path:$work/src stub=path:$work/src/nix/stub crane=path:$work/src/nix/stub-crane

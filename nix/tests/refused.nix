@@ -27,7 +27,7 @@ let
     legacyPackages.x86_64-linux = pkgsFor "x86_64-linux";
   };
   package = {
-    services.floe.package = (pkgsFor "x86_64-linux").callPackage ../package.nix { };
+    services.floe.package = (import ./stubbed.nix).self.packages.x86_64-linux.floe;
   };
   self.nixosModules = {
     default.imports = [

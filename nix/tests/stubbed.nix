@@ -1,7 +1,8 @@
-# This flake, evaluated with nix/stub as its nixpkgs.
+# This flake, evaluated with stubs as its inputs.
 rec {
   nixpkgs = (import ../stub/flake.nix).outputs { };
-  self = (import ../../flake.nix).outputs { inherit self nixpkgs; };
+  crane = (import ../stub-crane/flake.nix).outputs { };
+  self = (import ../../flake.nix).outputs { inherit self nixpkgs crane; };
   inherit (nixpkgs) lib;
   pkgs = nixpkgs.legacyPackages.x86_64-linux;
 }
