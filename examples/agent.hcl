@@ -259,6 +259,7 @@ client {
   # host_volume "data" {
   #   path      = "/srv/data" # absolute, without symbolic links
   #   read_only = false       # true: no job may write it
+  #   shared    = false       # true: other nodes have the same data; detected for network file systems
   # }
   # External task drivers (docs/reference/drivers.md).
   # driver "plain" {
@@ -322,6 +323,7 @@ client {
   # advertise_ip                = "192.0.2.1" # absent: the address of the default route
   # bridge_network_name         = "floe" # the nftables table has the same name
   # bridge_network_subnet       = "172.26.64.0/20"
+  # bridge_network_mtu          = 1400 # absent: the smallest MTU of the node's links, at most 1500
   # bridge_network_hairpin_mode = true # an allocation reaches itself through its own port
   # bridge_network_subnet_ipv6  = "" # such as fd00:26::/64, for a dual-stack bridge
   # bridge_network_isolate_namespaces = false # drop direct traffic between allocations of different namespaces
@@ -373,6 +375,11 @@ client {
   #   email          = ""
   #   acme_directory = "" # Let's Encrypt
   #   acme_ca_file   = ""
+  #   renew_interval = "10m"
+  #   reserve_ports  = true # false if Caddy runs as a job
+  #
+  #   trusted_proxies = []
+  #   dns_provider    = { name = "hetzner", api_token = "{file./run/secrets/dns-token}" } # for wildcard names
   # }
 
   # Container images: docs/guide/images.md.

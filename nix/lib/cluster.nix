@@ -36,6 +36,9 @@ let
     servers
     ;
   count = builtins.length servers;
+  ingressClients = builtins.attrNames (
+    lib.filterAttrs (_: host: host.ingress && !host.isServer) hosts
+  );
   addressOf = name: hosts.${name}.address;
   addresses = map addressOf servers;
   # Where a host's calls come from. In and outside of the tunnel, for one that moves into it calls others where they still are.
@@ -195,6 +198,7 @@ let
             lib.mkDefault cluster.keyringKeyFile
           );
         })
+        (lib.mkIf (host.isServer && ingressClients != [ ]) { server.ingressNodes = ingressClients; })
         (lib.mkIf (host.isServer && count > 1) {
           server = {
             bootstrapExpect = count;

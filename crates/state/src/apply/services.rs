@@ -3,21 +3,37 @@
 //! So no client has to register anything, and a registration never outlives its allocation: the entry that stops an allocation
 //! removes its services, before the client has even heard of it.
 
+mod hostnames;
+
 use super::writer::{Writer, service_key};
-use crate::{command::TASKS_IN_ORDER, rollout::RolloutRefusal, succession::MAX_SUCCESSORS};
+use crate::{command::TASKS_IN_ORDER, succession::MAX_SUCCESSORS};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, Node, NodeId, NodeStatus, ServiceRegistration, TaskGroup, TaskState,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase},
     endpoint::{endpoint, node_address, readdressed},
     node::RPC_ADDRESS_ATTRIBUTE,
-    service::{CheckStatus, PROVIDER_NATIVE, Routing, Service, connect::target_port, feed::ConnectNode, ingress, needs::SERVICE_HEALTH},
+    service::{
+        CheckStatus, PROVIDER_NATIVE, Routing, Service, connect::target_port, feed::ConnectNode, needs::SERVICE_HEALTH, routes::Role,
+    },
 };
 use std::{collections::BTreeMap, sync::Arc};
 
 /// From this cluster version on, registrations have a status and metadata, are interpolated, follow their node's address, and are removed during a requested restart.
 pub(super) const DYNAMIC_SERVICES: u32 = 13;
+/// From this cluster version on, a dynamic port without `to` is port 80 of the service address.
+const DEFAULT_SERVICE_PORT: u32 = 14;
 
 impl Writer<'_> {
+    /// Registers running instances again after the cluster version rose from `before`, so that old and new ones share a service port.
+    pub(super) fn upgrade_services(&mut self, before: u32) {
+        if before >= DEFAULT_SERVICE_PORT || self.state.cluster_version() < DEFAULT_SERVICE_PORT {
+            return;
+        }
+        let routed = self.state.services().filter(|service| service.routing.is_some());
+        let allocs: BTreeMap<_, _> = routed.filter_map(|s| Some((s.alloc_id.clone(), self.state.alloc(&s.alloc_id)?.clone()))).collect();
+        allocs.values().for_each(|alloc| self.sync_services(alloc));
+    }
+
     /// Moves the ports and services of a node's allocations to the addresses that it has just registered.
     pub(super) fn follow_node_address(&mut self, id: &NodeId) {
         let Some(node) = self.state.node(id).filter(|_| self.state.cluster_version() >= DYNAMIC_SERVICES).cloned() else { return };
@@ -84,29 +100,6 @@ impl Writer<'_> {
         }
     }
 
-    /// A host name leads to one service, which several jobs of its namespace may provide. Checked here because submissions can race.
-    pub(super) fn refuse_claimed_hostname(&self, job: &Job) -> Result<(), RolloutRefusal> {
-        let mut wanted = BTreeMap::new();
-        let taken = |host: &str, owner: &Job| RolloutRefusal::HostnameTaken(host.to_owned(), owner.id.clone(), owner.namespace.clone());
-        for (host, service) in ingress::claims(job).filter(|_| !job.stop) {
-            if wanted.insert(host, service).is_some_and(|other| other != service) {
-                return Err(taken(host, job));
-            }
-        }
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        for other in self.state.jobs().filter(|other| !other.stop && (&other.id, &other.namespace) != (&job.id, &job.namespace)) {
-            let differs = |service: &str, own: &str| service != own || other.namespace != job.namespace;
-            if let Some((host, _)) =
-                ingress::claims(other).find(|(host, service)| wanted.get(host).is_some_and(|own| differs(service, own)))
-            {
-                return Err(taken(host, other));
-            }
-        }
-        Ok(())
-    }
-
     pub(super) fn remove_services(&mut self, id: &AllocId) {
         let keys: Vec<_> = self.state.services_of_alloc(id).map(|s| service_key(s)).collect();
         for key in &keys {
@@ -144,17 +137,23 @@ fn wanted(alloc: &Allocation, node: &Node, version: u32, present: &[Arc<ServiceR
             wanted.lacks_values |= value.is_none();
             value.map_or(field, String::as_str).to_owned()
         });
+        if !floe_model::service_name::may_register(&service.name, version) {
+            return;
+        }
         let Some(mut registration) = registration(alloc, node, job, group, owner, &service) else { return };
         if version >= DYNAMIC_SERVICES {
             let previous = present.iter().find(|old| old.id == registration.id).map(|old| old.health());
             // An older client reports no checks.
             let is_reported = node.attributes.contains_key(SERVICE_HEALTH);
             let status = if is_reported { service.status(owner, &alloc.checks, previous) } else { CheckStatus::Passing };
-            registration.routing = Routing::of(alloc, node, group, &service).map(Box::new);
+            let route = if version >= DEFAULT_SERVICE_PORT { Routing::of } else { Routing::of_version_13 };
+            registration.routing = route(alloc, node, group, &service).map(Box::new);
             registration.connect = service.connect.as_ref().map(|_| {
                 let address = node.attributes.get(RPC_ADDRESS_ATTRIBUTE).cloned().unwrap_or_default();
                 Box::new(ConnectNode { id: node.id.clone(), address, port: target_port(alloc, &service.name).unwrap_or(0) })
             });
+            let role = if alloc.is_canary() { Role::Canary } else { Role::Regular };
+            (registration.hostnames, registration.exposure) = service.exposure(role, job.job_modify_index);
             registration = with_details(registration, node, service, status);
         } else if service.provider != PROVIDER_NATIVE {
             return;
@@ -217,17 +216,7 @@ fn registration(
 
 /// Adds the fields of [`DYNAMIC_SERVICES`].
 fn with_details(registration: ServiceRegistration, node: &Node, service: Service, status: CheckStatus) -> ServiceRegistration {
-    let Service { meta, tagged_addresses, weights, provider, hostnames, .. } = service;
+    let Service { meta, tagged_addresses, weights, provider, .. } = service;
     let (node_name, node_address) = (node.name.clone(), node_address(node));
-    ServiceRegistration {
-        status: Some(status),
-        meta,
-        tagged_addresses,
-        weights,
-        provider,
-        node_name,
-        node_address,
-        hostnames,
-        ..registration
-    }
+    ServiceRegistration { status: Some(status), meta, tagged_addresses, weights, provider, node_name, node_address, ..registration }
 }
