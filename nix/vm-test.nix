@@ -43,7 +43,12 @@ let
           if config.isDetachedCopy then
             vm
           else
-            detach [ ] copy // { meta.mainProgram = "run-${config.system.name}-vm"; };
+            # With these two, lib.getExe reads nothing that would evaluate the copy again.
+            detach [ ] copy
+            // {
+              meta.mainProgram = "run-${config.system.name}-vm";
+              outputSpecified = true;
+            };
       };
     };
 in
