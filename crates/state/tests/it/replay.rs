@@ -5,17 +5,24 @@
 use floe_state::{Digest, Entry, Outcome, State, digest::FORM};
 use std::io::Read;
 
-const RECORDED: &[u8] = include_bytes!("../../../../formats/12.logs.gz");
-
 /// A log index, its entry, and the outcome and state digest that the released build computed.
 type Step = (u64, Entry, Outcome, Digest);
 /// A name, the digest form, the steps from an empty state, and the snapshot after the last one.
 type Log<'a> = (&'a str, &'a str, Vec<Step>, &'a [u8]);
 
 #[test]
-fn released_logs_replay_to_the_same_state() {
+fn logs_of_version_12_replay_to_the_same_state() {
+    replay(include_bytes!("../../../../formats/12.logs.gz"));
+}
+
+#[test]
+fn logs_of_version_13_replay_to_the_same_state() {
+    replay(include_bytes!("../../../../formats/13.logs.gz"));
+}
+
+fn replay(recorded: &[u8]) {
     let mut bytes = Vec::new();
-    flate2::read::GzDecoder::new(RECORDED).read_to_end(&mut bytes).unwrap();
+    flate2::read::GzDecoder::new(recorded).read_to_end(&mut bytes).unwrap();
     let logs: Vec<Log<'_>> = rmp_serde::from_slice(&bytes).unwrap();
     assert!(!logs.is_empty());
     for (name, form, steps, snapshot) in logs {
