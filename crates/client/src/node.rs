@@ -188,7 +188,8 @@ impl Client {
         config.ingress.iter().for_each(|settings| settings.write_into(&mut node));
         let services = crate::catalog::routes::open(&config, &paths, network.as_ref()).await;
         let catalog = watch::Sender::new(services.catalog);
-        let (dns, dns_server) = crate::dns::prepare(&config, &paths, network.is_some(), services.subnet).await;
+        let live = memory.allocs.iter().filter(|alloc| !memory.is_over(alloc)).collect();
+        let (dns, dns_server) = crate::dns::prepare(&config, &paths, network.as_ref(), services.subnet, live).await;
         node.attributes.extend(dns.address.map(|address| (crate::dns::ADDRESS_ATTRIBUTE.to_owned(), address.to_string())));
         let metadata = Metadata::new(config.meta.clone(), std::mem::take(&mut memory.said));
         node.meta = metadata.now().meta;
@@ -230,6 +231,7 @@ impl Client {
             forwarders,
             nvidia,
             cores,
+            collected: crate::disk_monitor::Collected::default(),
             zygote,
             metadata,
             dns,
@@ -291,6 +293,7 @@ impl Client {
         tasks.spawn(stop.clone().run_until_cancelled_owned(crate::csi::release_ended(shared.clone(), registry.clone())));
         tasks.spawn(crate::disk_monitor::keep_watch(shared.clone(), registry.clone(), stop.clone()));
         tasks.spawn(crate::disk_monitor::keep_room(shared.clone(), registry.clone(), stop.clone()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(crate::disk_monitor::report_health(shared.clone())));
         if let Ok(images) = &shared.images {
             tasks.spawn(keep_images(images.clone(), stop.clone()));
         }

@@ -11,10 +11,12 @@
 //! | [`heartbeat::Heartbeats`] | heartbeats, time | nodes that were silent too long |
 //! | [`absence`] | heartbeat deadlines, a view, time | nodes that are disconnected or down |
 //! | [`stall::ListeningClock`] | monotonic time | the time without the leader's own stalls |
+//! | [`clock::ClockWatch`] | a view, wall and monotonic time | steps of the clock, after which timers move |
 //! | [`deadline::expired`] | a view, time | deployments that made no progress |
 //! | [`drain::steps`] | a view, time | whose turn it is to leave a node that drains, and which nodes are empty |
 //! | [`rolling::Rolling`] | allocations that want to act on a change, time | whose turn it is |
 //! | [`autoscaler::Autoscaler`] | a view, what the checks of policies see, time | which policies to look at, another count for a group |
+//! | [`floating_ip::Failover`] | the health of ingress nodes, the holder, time | where the floating IP goes |
 //! | [`periodic::Launcher`] | periodic jobs, time | the launches that are due |
 //! | [`child_queue::ChildQueues`] | blocked evaluations of child jobs | the one to retry for each parent |
 //! | [`garbage::collect`] | a view, time | what is over and old |
@@ -35,9 +37,11 @@ pub mod child_gc;
 pub mod child_queue;
 #[cfg(test)]
 mod children_tests;
+pub mod clock;
 pub mod cron;
 pub mod deadline;
 pub mod drain;
+pub mod floating_ip;
 pub mod garbage;
 pub mod heartbeat;
 pub mod keyring;

@@ -38,7 +38,7 @@ use std::collections::BTreeSet;
 /// | 11 | [`ACL`]; [`SCALING`] |
 /// | 12 | stops without shutdown delays |
 /// | 13 | [`DISCONNECTS`]; [`crate::plan::SYSTEM_DEPLOYMENTS`]; host networks |
-/// | 14 | see `formats/14.schema` |
+/// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks |
 pub const CLUSTER_VERSION: u32 = 14;
 
 /// From this version of commands on, jobs may hold tasks that wait `after` others, which older servers would drop from the job, and the services of a
@@ -103,6 +103,11 @@ pub enum Command {
     UpdateNodeStatus {
         /// The nodes with their new status.
         updates: Vec<NodeStatusUpdate>,
+    },
+    /// The leader's clock has stepped; see [`crate::clock`].
+    AdjustTimers {
+        /// The size of a step forward; zero for a step back.
+        forward: floe_model::Nanos,
     },
     /// Forgets nodes that are down.
     DeleteNodes {
@@ -289,6 +294,8 @@ impl Command {
     pub fn since(&self) -> u32 {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
+            Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
+            Command::RegisterJob(r) if r.job.task_groups.iter().any(|g| !g.has_disk_limit()) => floe_model::group::DEFAULT_DISK_SINCE,
             Command::MarkRestarting { .. } | Command::ExpireDisconnected { .. } => DISCONNECTS,
             Command::LaunchChild(_) => crate::children::CHILD_JOBS,
             Command::RegisterJob(r) if r.job.is_template() && r.job.job_type.is_batch() => crate::children::CHILD_JOBS,
@@ -353,6 +360,7 @@ impl Command {
             Command::EvaluateJob { .. } => "evaluate-job",
             Command::RegisterNode { .. } => "register-node",
             Command::UpdateNodeStatus { .. } => "update-node-status",
+            Command::AdjustTimers { .. } => "adjust-timers",
             Command::DeleteNodes { .. } => "delete-nodes",
             Command::UpdateAllocs { .. } => "update-allocs",
             Command::StopAlloc { .. } => "stop-alloc",

@@ -48,6 +48,7 @@ pub mod archive;
 pub mod auth;
 pub mod authorities;
 pub mod children;
+pub mod clock;
 pub mod command;
 pub mod content;
 pub mod csi;
@@ -84,6 +85,7 @@ pub mod tokens;
 mod topic;
 mod unpack;
 pub mod variables;
+pub mod volume_claims;
 
 pub use apply::{Applied, Change, Effects};
 pub use command::{Command, Entry, Outcome, Stamp};

@@ -178,9 +178,13 @@ pub fn skipping_shutdown_delay(now: Timestamp) -> TaskEvent {
     base(event::SKIPPING_SHUTDOWN_DELAY, now, "Skipping shutdown_delay as requested".to_owned())
 }
 
-/// The allocation ran for as long as it may; the task fails.
+/// Marks the event of [`ran_too_long`].
+pub(crate) const TIMEOUT_DETAIL: &str = "max_run_duration";
+
+/// The allocation ran for as long as it may. The task does not fail, because the work would then be rescheduled.
 pub fn ran_too_long(now: Timestamp, most: Nanos) -> TaskEvent {
-    TaskEvent { fails_task: true, ..base(event::NOT_RESTARTING, now, format!("The group ran longer than its max_run_duration of {most}")) }
+    let details = [(TIMEOUT_DETAIL.to_owned(), most.to_string())].into();
+    TaskEvent { details, ..base(event::NOT_RESTARTING, now, format!("The group ran longer than its max_run_duration of {most}")) }
 }
 
 /// The node was without servers for as long as the job allows; the task fails, so that it is replaced.
@@ -194,6 +198,16 @@ pub fn disk_exceeded(now: Timestamp, used_mb: Option<u64>, size_mb: u64) -> Task
     let used =
         used_mb.map_or_else(|| "nests directories too deep to be measured".to_owned(), |used| format!("uses {used} MiB of the disk"));
     let words = format!("The allocation {used}, and its ephemeral_disk has {size_mb} MiB: raise its size, or let the tasks write less");
+    TaskEvent { fails_task: true, ..base(event::DISK_EXCEEDED, now, words) }
+}
+
+/// The node's disk is nearly full, and the allocation is furthest over its reservation; the task fails.
+pub fn disk_pressure(now: Timestamp, used_mb: Option<u64>, size_mb: u64) -> TaskEvent {
+    let used = used_mb.map_or_else(|| "has too many directories to be measured".to_owned(), |used| format!("uses {used} MiB"));
+    let words = format!(
+        "The node's disk is nearly full, and this allocation is furthest over its reservation: it {used} and reserves {size_mb} MiB. Set \
+         ephemeral_disk.size, move its data to a volume, or free space on the node"
+    );
     TaskEvent { fails_task: true, ..base(event::DISK_EXCEEDED, now, words) }
 }
 

@@ -33,6 +33,7 @@ wire! {
         "vault" vault: Option<VaultBlock>,
         "consul" consul: Option<ConsulBlock>,
         "autoscaler" autoscaler: Option<AutoscalerBlock>,
+        "floating_ip" floating_ip: Option<super::floating_ip::FloatingIpBlock>,
     }
 
     /// Who carries out scaling policies.
@@ -221,6 +222,7 @@ wire! {
         "cni_path" cni_path: String,
         "cni_config_dir" cni_config_dir: String,
         "bridge_network_subnet_ipv6" bridge_network_subnet_ipv6: String,
+        "bridge_network_mtu" bridge_network_mtu: Option<u32>,
         "bridge_network_isolate_namespaces" bridge_network_isolate_namespaces: Option<bool>,
         "cdi_spec_dirs" cdi_spec_dirs: Option<Vec<String>>,
         "advertise_ip" advertise_ip: String,
@@ -262,6 +264,10 @@ wire! {
         "email" email: String,
         "acme_directory" acme_directory: String,
         "acme_ca_file" acme_ca_file: String,
+        "renew_interval" renew_interval: Option<Nanos>,
+        "dns_provider" dns_provider: BTreeMap<String, String>,
+        "trusted_proxies" trusted_proxies: Vec<String>,
+        "reserve_ports" reserve_ports: Option<bool>,
     }
 
     /// The node's DNS server.
@@ -312,6 +318,7 @@ wire! {
     pub(crate) struct HostVolumeBlock {
         "path" path: String,
         "read_only" read_only: Option<bool>,
+        "shared" shared: Option<bool>,
     }
 
     /// What tasks have downloaded for them.

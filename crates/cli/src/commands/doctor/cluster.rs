@@ -90,10 +90,13 @@ impl Cluster {
         let absent = shared(&self.nodes)?.iter().filter(|node| node.status != NodeStatus::Ready);
         let fix = |node: &Node| format!("run floe doctor there; if it is gone for good: floe node revoke {} && floe system gc", node.id);
         let absent = absent.map(|node| finding(format!("node {} is {}", node.name, node.status), fix(node)));
+        let unhealthy = shared(&self.nodes)?.iter().filter(|node| node.status == NodeStatus::Ready && !node.status_description.is_empty());
+        let unhealthy = unhealthy
+            .map(|node| finding(format!("node {} is unhealthy: {}", node.name, node.status_description), "free or repair that disk"));
         let tags = self.members.iter().flatten().filter_map(|member| member.tags.get(INGRESS_WARNINGS_TAG));
         let of_ingress: BTreeSet<_> = tags.flat_map(|text| text.lines()).filter_map(|line| line.split_once("; ")).collect();
         let of_ingress = of_ingress.into_iter().map(|(problem, fix)| finding(problem, fix));
-        Ok(absent.chain(self.ready_nodes()?.filter_map(renamed)).chain(of_ingress).collect())
+        Ok(absent.chain(unhealthy).chain(self.ready_nodes()?.filter_map(renamed)).chain(of_ingress).collect())
     }
 
     pub(super) async fn clocks(&self, client: &ApiClient) -> Outcome {
