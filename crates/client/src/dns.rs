@@ -57,6 +57,9 @@ struct Context {
     subnet: Option<Subnet>,
     subnet_ipv6: Option<Subnet<Ipv6Addr>>,
     datacenter: String,
+    /// The directory of an ingress node's Caddy, which sends queries even if no task runs here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ingress: Option<PathBuf>,
     /// Where service addresses are taken from.
     service_subnet: Option<Subnet>,
     /// The namespaces of the allocations on the bridge, and of the resolver addresses.
@@ -183,7 +186,8 @@ pub(crate) async fn prepare(
     }
     let address = gateway.filter(|gateway| sockets.addresses().contains(&(*gateway).into()));
     let (datacenter, subnet_ipv6) = (config.datacenter.clone(), config.network.subnet_ipv6);
-    let context = Context { settings, subnet, subnet_ipv6, service_subnet, datacenter, namespaces, allocations: BTreeMap::new() };
+    let ingress = config.ingress.as_ref().map(|ingress| ingress.directory.clone());
+    let context = Context { settings, subnet, subnet_ipv6, service_subnet, datacenter, ingress, namespaces, allocations: BTreeMap::new() };
     let ((context, watched), (move_requests, moves)) = (watch::channel(context), mpsc::channel(1));
     let move_requests = (subnet.is_some() && port == PORT).then_some(move_requests);
     let dns = Dns { address, resolver_subnet: config.network.resolver_subnet(), context, moves: move_requests };

@@ -7,6 +7,8 @@ mod certificates;
 mod loader;
 mod proxy;
 
+pub(crate) use proxy::is_running;
+
 use crate::{clock, link::ANSWER_TIMEOUT, runner::Shared};
 use certificates::Certificates;
 use floe_api::rpc::{INGRESS, IngressState, SyncIngress};

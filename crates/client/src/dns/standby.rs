@@ -36,6 +36,8 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 const PERIOD: Duration = Duration::from_secs(1);
 /// How long a standby serves the host when no task is left.
 const HOST_GRACE: Duration = Duration::from_secs(60);
+/// How long it waits for a Caddy that has stopped to start again.
+const CADDY_GRACE: Duration = Duration::from_secs(30);
 
 /// Where the standby listens. The path goes through a descriptor, because that of the data directory may be too long for a socket.
 fn socket_path(dir: &File) -> PathBuf {
@@ -122,7 +124,7 @@ impl<'a> Supervisor<'a> {
     }
 
     async fn adjust(&mut self, context: &Context) -> io::Result<()> {
-        let has_users = !context.allocations.is_empty() || context.settings.host_address.is_some();
+        let has_users = !context.allocations.is_empty() || context.settings.host_address.is_some() || context.ingress.is_some();
         if !(context.settings.standby && has_users) || self.sockets.0.is_empty() {
             return self.dismiss().await;
         }
@@ -158,13 +160,13 @@ fn stand_by(dir: &Path) -> io::Result<()> {
     drop(control.read(&mut [0]));
     let context = saved_context(dir)?;
     let grace = if context.settings.host_address.is_some() { HOST_GRACE } else { Duration::ZERO };
-    let catalog = journal::load(dir, context.service_subnet);
+    let (catalog, ingress) = (journal::load(dir, context.service_subnet), context.ingress.clone());
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let listener = tokio::net::UnixListener::from_std(listener)?;
         let server = Server::start(&sockets, watch::channel(catalog).1, watch::channel(context).1);
         tokio::select! {
             () = until_replaced(&listener, &sockets) => {}
-            () = until_unused(dir, grace) => {}
+            () = until_unused(dir, grace, ingress.as_deref()) => {}
         }
         server.stop().await;
         Ok(())
@@ -183,9 +185,17 @@ async fn until_replaced(listener: &tokio::net::UnixListener, sockets: &Sockets) 
     }
 }
 
-async fn until_unused(dir: &Path, grace: Duration) {
-    let (shims, since) = (dir.with_file_name("shims"), Instant::now());
-    while since.elapsed() < grace || fs::read_dir(&shims).is_ok_and(|mut entries| entries.next().is_some()) {
+async fn until_unused(dir: &Path, grace: Duration, ingress: Option<&Path>) {
+    let (shims, mut end) = (dir.with_file_name("shims"), Instant::now() + grace);
+    loop {
+        if let Some(directory) = ingress
+            && crate::ingress::is_running(directory).await
+        {
+            end = end.max(Instant::now() + CADDY_GRACE);
+        }
+        if Instant::now() >= end && !fs::read_dir(&shims).is_ok_and(|mut entries| entries.next().is_some()) {
+            return;
+        }
         tokio::time::sleep(PERIOD).await;
     }
 }

@@ -53,6 +53,12 @@ fn read(root: &Path, path: PathBuf) -> Option<String> {
     io::read_to_string(File::open(name).ok()?.take(MAX_BYTES.into())).ok()
 }
 
+/// Whether a Caddy runs in this directory.
+pub(crate) async fn is_running(directory: &Path) -> bool {
+    let Ok((_handle, socket)) = find(directory, ADMIN_SOCKET) else { return false };
+    UnixStream::connect(socket).await.is_ok()
+}
+
 impl Proxy {
     pub(super) fn new(settings: &IngressSettings) -> Self {
         // Certificates of a staging directory must not count for the real one.

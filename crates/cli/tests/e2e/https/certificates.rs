@@ -5,6 +5,7 @@ mod slow {
     use crate::{
         api::text,
         command::{Running, run},
+        job::Job,
         world::{World, eventually, hosts::Host, world},
     };
     use serde_json::{Value, json};
@@ -19,6 +20,12 @@ mod slow {
     };
 
     const SHOP: &str = "shop.example.com";
+
+    /// A job that leaves the other ingress node without tasks.
+    fn on_server(id: &str, hosts: &[String]) -> Job {
+        let constraint = json!({ "LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "n1" });
+        echo(id, id, json!({ "Hostnames": hosts })).set(|j| j["Constraints"] = json!([constraint]))
+    }
 
     /// Pebble, and a DNS server that resolves every name to one node.
     struct Authority<'a> {
@@ -98,7 +105,7 @@ mod slow {
             // Each name appears while earlier orders are in progress.
             let names: Vec<_> = (0..6).map(|n| format!("n{n}.example.com")).collect();
             for last in 0..names.len() {
-                issuer.api.run_one(&echo("shop", "shop", json!({ "Hostnames": names[..=last] })));
+                issuer.api.run_one(&on_server("shop", &names[..=last]));
             }
             names.iter().for_each(|name| [&issuer, &other].into_iter().for_each(|node| ca.wait_served(node, name)));
             assert_eq!([ca.count("Added order"), ca.count("Issued certificate")], [names.len(); 2]);
@@ -106,13 +113,20 @@ mod slow {
             // A broken certificate is replaced, and the new issuer does not order the good ones again.
             drop(first);
             other.api.put("/v1/var/floe/ingress/blog~example~com", &json!({ "Items": { "certificate": "nonsense", "key": "nonsense" } }));
-            other.api.run_one(&echo("blog", "blog", json!({ "Hostnames": ["blog.example.com"] })));
+            other.api.run_one(&on_server("blog", &["blog.example.com".to_owned()]));
             ca.wait_served(&other, "blog.example.com");
             other.wait_attribute("without_certificate", "");
             let _first = issuer.caddy();
             ca.wait_served(&issuer, "blog.example.com");
             issuer.wait_attribute("without_certificate", "");
             assert_eq!(ca.count("Issued certificate"), names.len() + 1);
+
+            // A node without tasks serves while its agent is stopped.
+            let client = [&issuer, &other].into_iter().find(|node| !node.agent.is_server()).unwrap();
+            client.agent.terminate();
+            thread::sleep(Duration::from_secs(2));
+            assert_eq!(ca.visit(client, "blog.example.com"), Ok(()));
+            client.agent.start();
         });
     }
 
@@ -152,7 +166,7 @@ mod slow {
                 *caddy = Some(nodes[n].caddy());
                 ca.wait_served(&nodes[n], SHOP);
             };
-            high.api.run_one(&echo("shop", "shop", json!({ "Hostnames": [SHOP] })));
+            high.api.run_one(&on_server("shop", &[SHOP.to_owned()]));
             ca.wait_served(high, SHOP);
             let mut items = eventually("the certificate is stored", || stored(high));
             let is_done = AtomicBool::new(false);

@@ -6,8 +6,13 @@ mod slow {
         job::service,
         world::{eventually, world},
     };
-    use http_body_util::{BodyExt, Full};
-    use hyper::{HeaderMap, Request, Response, body::Incoming, server::conn::http2, service::service_fn};
+    use http_body_util::{BodyExt, StreamBody};
+    use hyper::{
+        HeaderMap, Request, Response,
+        body::{Frame, Incoming},
+        server::conn::http2,
+        service::service_fn,
+    };
     use hyper_util::rt::{TokioExecutor, TokioIo};
     use serde_json::json;
     use std::{convert::Infallible, net::TcpListener};
@@ -90,7 +95,8 @@ mod slow {
             let listener = tokio::net::TcpListener::from_std(listener).unwrap();
             let respond = |request: Request<Incoming>| async {
                 let trailers = HeaderMap::from_iter([("grpc-status".parse().unwrap(), "0".parse().unwrap())]);
-                let body = Full::new(request.collect().await.unwrap().to_bytes()).with_trailers(async { Some(Ok(trailers)) });
+                let frames = [Frame::data(request.collect().await.unwrap().to_bytes()), Frame::trailers(trailers)];
+                let body = StreamBody::new(futures::stream::iter(frames.map(Ok::<_, Infallible>)));
                 Ok::<_, Infallible>(Response::builder().header("content-type", "application/grpc").body(body).unwrap())
             };
             while let Ok((stream, _)) = listener.accept().await {

@@ -54,7 +54,7 @@ fn the_ingress_ports_are_reserved_unless_caddy_is_a_job() {
         let job = |port| web("squatter").static_port("fixed", port, 8081);
         for port in [80, 443] {
             let failure = agent.api().evaluate(&job(port))["FailedTGAllocs"].to_string();
-            assert!(failure.contains("reserved"), "{port}: {failure}");
+            assert!(failure.contains(&format!("ports: {port} (fixed) in use")), "{port}: {failure}");
         }
         agent.terminate();
         agent.reconfigure(|c| c["client"]["host_volume"] = json!({ "caddy": { "path": directory } }));
