@@ -18,6 +18,33 @@ in
       default = false;
       description = "Whether this node serves the `hostnames` of services by HTTPS. This runs Caddy and opens ports 80 and 443.";
     };
+    package = mkOption {
+      type = types.package;
+      default = pkgs.caddy;
+      defaultText = lib.literalExpression "pkgs.caddy";
+      description = "The Caddy to run. Use `pkgs.caddy.withPlugins` to add a DNS provider.";
+    };
+    trustedProxies = mkOption {
+      type = types.listOf types.nonEmptyStr;
+      default = [ ];
+      example = [ "10.0.0.0/16" ];
+      description = "Addresses and CIDR ranges of load balancers whose `X-Forwarded-*` headers are believed.";
+    };
+    dnsProvider = mkOption {
+      type = types.attrsOf types.str;
+      default = { };
+      example = {
+        name = "hetzner";
+        api_token = "{file./run/credentials/floe-ingress.service/dns-token}";
+      };
+      description = "`name` and settings of the Caddy module that answers DNS challenges for wildcard names. They are world-readable, so pass a token through `credentials`.";
+    };
+    credentials = mkOption {
+      type = types.attrsOf (import ./types.nix { inherit lib; }).runtimeFile;
+      default = { };
+      example.dns-token = "/run/secrets/dns-token";
+      description = "Secret files that Caddy reads as `/run/credentials/floe-ingress.service/NAME`. A missing one is empty until `floe-ingress` restarts, so that other sites keep working.";
+    };
     email = mkOption {
       type = types.nullOr types.str;
       default = null;
@@ -39,6 +66,8 @@ in
     ];
     services.floe.settings.client.ingress = {
       inherit directory;
+      trusted_proxies = lib.mkIf (ingress.trustedProxies != [ ]) ingress.trustedProxies;
+      dns_provider = lib.mkIf (ingress.dnsProvider != { }) ingress.dnsProvider;
       email = lib.mkIf (ingress.email != null) ingress.email;
       acme_directory = lib.mkIf (ingress.acmeDirectory != null) ingress.acmeDirectory;
     };
@@ -65,7 +94,9 @@ in
       startLimitIntervalSec = 0;
       stopIfChanged = false;
       serviceConfig = import ./sandbox.nix // {
-        ExecStart = "${lib.getExe pkgs.caddy} run --resume --config /etc/floe-ingress.json";
+        ExecStart = "${lib.getExe ingress.package} run --resume --config /etc/floe-ingress.json";
+        LoadCredential = lib.mapAttrsToList (name: path: "${name}:${path}") ingress.credentials;
+        SetCredential = lib.mapAttrsToList (name: _: "${name}:\\n") ingress.credentials;
         User = "floe-ingress";
         StateDirectory = "floe-ingress";
         StateDirectoryMode = "0700";

@@ -233,8 +233,11 @@ in
               path = mkOption {
                 type = types.strMatching "/[^/].*";
                 example = "/srv/postgres";
-                description = "Path of the directory, without symbolic links. It is not created, so that an unmounted disk is never mistaken for an empty volume.";
+                description = "Path of the directory, file or socket, without symbolic links. It is not created, so that an unmounted disk is never mistaken for an empty volume.";
               };
+              shared =
+                maybe types.bool true
+                  "Whether other nodes have the same data under this name, so that allocations may move. If null, network file systems count as shared.";
               readOnly = mkOption {
                 type = types.bool;
                 default = false;

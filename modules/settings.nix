@@ -75,7 +75,7 @@ let
     node_pool = client.nodePool;
     inherit (client) meta;
     host_volume = builtins.mapAttrs (_: volume: {
-      inherit (volume) path;
+      inherit (volume) path shared;
       read_only = volume.readOnly;
     }) client.hostVolumes;
     driver = builtins.mapAttrs (_: driver: { inherit (driver) socket; }) client.drivers;
@@ -108,6 +108,7 @@ let
       host_paths = client.images.allowHostPaths;
       privileged = client.images.allowPrivileged;
     };
+    bridge_network_mtu = client.bridge.mtu;
     bridge_network_subnet_ipv6 = client.bridge.subnetIPv6;
     bridge_network_isolate_namespaces = client.bridge.isolateNamespaces;
     cni_config_dir = if client.cni.networks == { } then null else "/etc/floe-cni";

@@ -197,6 +197,19 @@ in
       ];
       gives.configuration.client.images.privileged = true;
     };
+    a-shared-host-volume = {
+      module = both client {
+        client.hostVolumes.media = {
+          path = "/mnt/media";
+          shared = true;
+        };
+        client.hostVolumes.local.path = "/srv/local";
+      };
+      gives.configuration.client.host_volume = {
+        media.shared = true;
+        local.shared = "nothing";
+      };
+    };
     drains-before-the-network-stops = {
       module = {
         imports = [ (both client { client.drainOnShutdown = "2m"; }) ];

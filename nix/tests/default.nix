@@ -119,6 +119,7 @@ let
             in
             builtins.length (logind.restartTriggers or [ ] ++ logind.reloadTriggers or [ ]);
           unit = config.systemd.services.floe;
+          ingressUnit = config.systemd.services.floe-ingress or { };
           hasNix = builtins.elem config.nix.package config.systemd.services.floe.path;
           hasGit = builtins.any (
             package: lib.hasPrefix "git" (package.name or "")

@@ -114,6 +114,25 @@
         443
       ];
     };
+    ingress-with-wildcards-behind-a-load-balancer = {
+      module = onClient {
+        client.ingress = {
+          enable = true;
+          trustedProxies = [ "10.0.0.0/16" ];
+          dnsProvider.name = "hetzner";
+          credentials.dns-token = "/run/secrets/dns-token";
+        };
+      };
+      gives.configuration.client.ingress = {
+        trusted_proxies = [ "10.0.0.0/16" ];
+        dns_provider.name = "hetzner";
+      };
+      gives.ingressUnit.serviceConfig.LoadCredential = [ "dns-token:/run/secrets/dns-token" ];
+    };
+    bridge-mtu = {
+      module = onClient { client.bridge.mtu = 1400; };
+      gives.configuration.client.bridge_network_mtu = 1400;
+    };
     dns-disabled = {
       module = onClient {
         client.dns.enable = false;

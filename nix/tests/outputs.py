@@ -48,7 +48,7 @@ def check_units(units, folder):
         text, changed = re.subn(r"(?m)^ExecStart=\S+", "ExecStart=/bin/true", text)
         if changed != 1:
             problems.append(f"the unit of {name} has {changed} ExecStart=")
-        text = re.sub(r"(?m)^ExecReload=\S+", "ExecReload=/bin/true", text)
+        text = re.sub(r"(?m)^(ExecReload|ExecStartPre)=\S+", r"\1=/bin/true", text)
         file.write_text(text)
         if said := verify(file):
             problems.append(f"systemd on the unit of {name}: {said}")
