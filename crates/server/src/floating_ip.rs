@@ -43,6 +43,7 @@ pub async fn run(server: Server, config: FloatingIpConfig) {
             () = lead(&server, &config) => {}
             () = async { drop(leadership.wait_for(|now| !now.is_leader).await) } => {}
         }
+        *server.floating_ip_warning() = None;
     }
 }
 
@@ -56,9 +57,16 @@ async fn lead(server: &Server, config: &FloatingIpConfig) {
         if let Some(problem) = problem.as_ref().filter(|_| problem != reported) {
             tracing::warn!(address = %config.address, problem, "cannot keep the floating IP on a healthy ingress node");
         }
+        *server.floating_ip_warning() = problem.as_ref().map(|problem| warning(config, problem));
         reported = problem;
         sleep(pause.max(TICK)).await;
     }
+}
+
+/// The line that `floe doctor` shows.
+fn warning(config: &FloatingIpConfig, problem: &str) -> String {
+    let (problem, fix) = problem.split_once("; ").unwrap_or((problem, "check the floating_ip block of the servers, and Hetzner's status"));
+    format!("the leader cannot keep the floating IP {} on a healthy node: {problem}; {fix}", config.address).replace(char::is_control, " ")
 }
 
 struct Assigner<'a> {
@@ -78,16 +86,22 @@ impl Assigner<'_> {
             decision = Some(self.reconcile().await?);
         }
         Ok(match decision {
-            Some(Decision::NoCandidate) => Some("no node in floating_ip.servers is a ready ingress node with a working proxy".to_owned()),
+            Some(Decision::NoCandidate) => {
+                Some("no node in floating_ip.servers is a ready ingress node with a working proxy; see floe node status".to_owned())
+            }
             Some(Decision::Foreign(id)) => {
-                Some(format!("it is assigned to server {id}, which is not in floating_ip.servers: unassign it at Hetzner"))
+                Some(format!("it is assigned to server {id}, which is not in floating_ip.servers; unassign it at Hetzner"))
             }
             _ => None,
         })
     }
 
     fn decide(&mut self, state: &State, holder: Option<ServerId>) -> Decision {
-        let health = |name: &String| state.nodes().filter(|node| node.name == *name).map(|node| Health::of(node)).max();
+        // A node that may not be an ingress node gets no certificates.
+        let health = |name: &String| {
+            let named = state.nodes().filter(|node| node.name == *name);
+            named.filter(|node| self.server.check_ingress_node(state, node).is_ok()).map(|node| Health::of(node)).max()
+        };
         let servers = self.config.servers.iter().map(|(name, id)| (*id, health(name).unwrap_or(Health::Down)));
         self.failover.observe(servers, self.server.now());
         self.failover.decide(holder, self.server.now())
@@ -122,7 +136,7 @@ impl Assigner<'_> {
         let body = body.map_err(|failure| format!("read floating IP {id}: {}", failure.message))?;
         let found = body.pointer("/floating_ip/ip").and_then(Value::as_str).unwrap_or_default();
         if found != address.to_string() {
-            return Err(format!("floating IP {id} has the address {found:?}: correct floating_ip.id or floating_ip.address"));
+            return Err(format!("floating IP {id} has the address {found:?}; correct floating_ip.id or floating_ip.address"));
         }
         Ok(body.pointer("/floating_ip/server").and_then(Value::as_u64))
     }

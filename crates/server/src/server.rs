@@ -122,6 +122,7 @@ struct Inner {
     writes: Mutex<Writes>,
     workers: RwLock<Arc<worker::Pool>>,
     providers: crate::sso::provider::Providers,
+    floating_ip_warning: Mutex<Option<String>>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -156,6 +157,7 @@ impl Server {
             writes: Mutex::default(),
             workers,
             providers: Default::default(),
+            floating_ip_warning: Mutex::default(),
             stop,
             tasks,
         };
@@ -173,6 +175,11 @@ impl Server {
     /// Carries out the scaling policies of groups whenever this server leads. `agent` is its way to the nodes.
     pub fn scale_groups(&self, agent: crate::http::Agent, config: AutoscalerConfig) {
         self.inner.tasks.spawn(autoscaler::run(self.clone(), agent, config));
+    }
+
+    /// Why this server, as the leader, cannot place the floating IP: a problem and its fix, separated by `; `.
+    pub(crate) fn floating_ip_warning(&self) -> std::sync::MutexGuard<'_, Option<String>> {
+        self.inner.floating_ip_warning.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Attaches and detaches CSI volumes whenever this server leads. `agent` is its way to the nodes.

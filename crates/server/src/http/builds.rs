@@ -37,7 +37,8 @@ pub(super) async fn own_tags(ctx: &Ctx) -> StringMap {
         tags.insert(CLOCK_TAG.to_owned(), server.now().0.to_string());
         let oldest = server.snapshots().into_iter().map(|(_, status)| status.last.map_or(0, |last| last.0)).min();
         tags.extend(oldest.map(|time| (SNAPSHOT_TAG.to_owned(), time.to_string())));
-        let warnings = server.ingress_warnings(&server.view());
+        let mut warnings = server.ingress_warnings(&server.view());
+        warnings.extend(server.floating_ip_warning().clone());
         tags.extend((!warnings.is_empty()).then(|| (INGRESS_WARNINGS_TAG.to_owned(), warnings.join("\n"))));
     }
     tags

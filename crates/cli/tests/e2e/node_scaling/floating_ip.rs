@@ -18,8 +18,9 @@ fn block(world: &World, cloud: &Cloud) -> Value {
     json!({ "id": FLOATING_ID, "address": FLOATING_ADDRESS, "servers": servers, "hcloud": hcloud })
 }
 
-fn wait_log(server: &Agent, words: &str) {
+fn wait_reported(world: &World, server: &Agent, words: &str) {
     eventually(&format!("a log line with {words:?}"), || server.log().contains(words).then_some(()));
+    eventually("the doctor names it", || crate::files::floe(world, server, &["doctor"]).stdout.contains(words).then_some(()));
 }
 
 #[test]
@@ -30,15 +31,15 @@ fn a_floating_ip_that_cannot_be_placed_is_reported_and_left_alone() {
         config["address"] = json!("203.0.113.81");
         private_file(world, "hcloud.token", "a-wrong-token");
         let server = world.agent("s").server_only().set(|c| c["floating_ip"] = config).start();
-        wait_log(&server, "check floating_ip.hcloud.token_file");
+        wait_reported(world, &server, "check floating_ip.hcloud.token_file");
         private_file(world, "hcloud.token", cloud::TOKEN);
-        wait_log(&server, "correct floating_ip.id or floating_ip.address");
+        wait_reported(world, &server, "correct floating_ip.id or floating_ip.address");
         for (holder, words) in [(Some(9), "assigned to server 9, which is not in"), (None, "no node in floating_ip.servers is a ready")] {
             server.terminate();
             server.reconfigure(|c| c["floating_ip"]["address"] = json!(FLOATING_ADDRESS));
             cloud.project().floating_holder = holder;
             server.start();
-            wait_log(&server, words);
+            wait_reported(world, &server, words);
         }
         assert_eq!(cloud.project().assignments, [0_u64; 0]);
     });
@@ -63,7 +64,7 @@ mod slow {
         world(|world| {
             let host = world.host();
             let (cloud, key) = (host.run(Cloud::start), crate::keyring::kek(world, "a.kek"));
-            let server = world.agent("s").server_only().on(host);
+            let server = world.agent("s").server_only().on(host).set(|c| c["server"]["ingress_nodes"] = json!(["n1", "n2"]));
             let server =
                 server.set(|c| (c["floating_ip"], c["keyring"]) = (block(world, &cloud), json!({ "file": { "path": key } }))).start();
             let node = |name: &str| {
