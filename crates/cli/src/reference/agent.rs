@@ -25,6 +25,7 @@ fn type_name(rust: &str) -> Option<&'static str> {
         "Value" => "block",
         "Vec<String>" => "list of strings",
         "StringMap" | "BTreeMap<String, String>" => "map of strings",
+        "BTreeMap<String, u64>" => "map of numbers",
         _ => return None,
     })
 }
