@@ -67,7 +67,7 @@ impl Server {
     }
 
     /// Refuses a node that is configured for ingress without being allowed to. The error is a problem and its fix, separated by `; `.
-    pub(super) fn check_ingress_node(&self, state: &State, node: &Node) -> Result<(), String> {
+    pub(crate) fn check_ingress_node(&self, state: &State, node: &Node) -> Result<(), String> {
         let Some(names) = self.ingress_names(state).filter(|_| !self.is_server_node(node)) else { return Ok(()) };
         let name = &node.name;
         if !names.contains(name) {
