@@ -47,11 +47,12 @@ let
   );
   # One argument of a unit's command line.
   quote = text: builtins.toJSON (builtins.replaceStrings [ "%" "$" ] [ "%%" "$$" ] text);
-  # systemd itself would fail without naming the file.
-  missing = "floe-missing-secret";
-  requireSecret =
+  # systemd would fail without naming the file. The agent refuses to start with this placeholder, and names it.
+  placeholder =
     secret:
-    "/bin/sh -c 'read -r line <\"$$1\"; [ \"$$line\" != ${missing} ] || { echo \"waiting for the secret file $$2\"; exit 1; }' sh %d/${secret.name} ${quote secret.path}";
+    "${secret.name}:floe-missing-secret ${
+      builtins.replaceStrings [ "%" "\\" ] [ "%%" "\\\\" ] secret.path
+    }";
 
   # Nothing that a server does needs more than its state, its sockets and its secrets.
   serverOnly = import ./sandbox.nix // {
@@ -175,10 +176,9 @@ in
       startLimitIntervalSec = 0;
       serviceConfig = {
         Type = "notify";
-        NotifyAccess = "main";
-        ExecStartPre =
-          map requireSecret needed
-          ++ lib.optional hasUserData "${lib.getExe cfg.package} config user-data -set-hostname -out ${userData} ${quote cfg.client.userDataSource}";
+        # The command that reads the user data reports its error as the status.
+        NotifyAccess = if hasUserData then "exec" else "main";
+        ExecStartPre = lib.optional hasUserData "${lib.getExe cfg.package} config user-data -set-hostname -out ${userData} ${quote cfg.client.userDataSource}";
         ExecStart = "${lib.getExe cfg.package} agent -config /etc/floe/agent.json${lib.optionalString hasUserData " -config ${userData}/agent.json"}";
         # It waits for the agent's answer, so a switch says when the agent refuses what it reads.
         ExecReload = "${lib.getExe cfg.package} config reload -address http://127.0.0.1:${toString cfg.ports.http}";
@@ -195,7 +195,7 @@ in
         UMask = "0077";
         LimitNOFILE = 65536;
         LoadCredential = map (c: "${c.name}:${c.path}") (loseable ++ needed);
-        SetCredential = map (c: "${c.name}:\\n") loseable ++ map (c: "${c.name}:${missing}") needed;
+        SetCredential = map (c: "${c.name}:\\n") loseable ++ map placeholder needed;
       }
       // (if isClient then withClient else serverOnly);
     };

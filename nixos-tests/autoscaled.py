@@ -1,5 +1,6 @@
 def shows(machine, words):
-    wait_for(f"the status says: {words}", lambda: words in machine.execute("systemctl status --full --no-pager floe.service")[1])
+    """The log lines of `systemctl status` do not count: they are gone while the unit waits for its restart."""
+    wait_for(f"the status says: {words}", lambda: words in machine.execute("systemctl status --lines 0 --full --no-pager floe.service")[1])
 
 
 def at_hetzner():
@@ -11,6 +12,7 @@ share_secrets([control])
 
 with subtest("a server names the secret that it waits for"):
     shows(control, "waiting for the secret file /var/lib/secrets/hcloud-token")
+    shows(fixed, "join-token is missing or empty")
     secret(control, "hcloud-token", "token")
     wait_for("it is a cluster", lambda: voters(control) == ["control"])
     let_in(fixed, control)

@@ -110,7 +110,7 @@ in
           KillMode = "process";
           CapabilityBoundingSet = "";
           LoadCredential = [ "keyring-key:/run/secrets/kek" ];
-          SetCredential = [ "keyring-key:floe-missing-secret" ];
+          SetCredential = [ "keyring-key:floe-missing-secret /run/secrets/kek" ];
         };
         users.users.floe.isSystemUser = true;
         networking.firewall.allowedTCPPorts = [ ];

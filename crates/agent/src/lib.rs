@@ -4,6 +4,7 @@
 mod api;
 mod args;
 mod config;
+mod credentials;
 mod departure;
 pub mod files;
 mod host;
@@ -60,6 +61,18 @@ pub fn validate(paths: Vec<PathBuf>) -> anyhow::Result<()> {
 
 /// `floe agent`.
 pub fn command(args: &AgentArgs) -> anyhow::Result<ExitCode> {
+    run_agent(args).inspect_err(report_failure)
+}
+
+/// Makes an error the unit's status. While systemd waits to restart a unit, `systemctl status` shows none of its earlier log lines.
+fn report_failure(error: &anyhow::Error) {
+    Supervisor::from_environment().failed(&format!("{error:#}"));
+}
+
+fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
+    if let Some(directory) = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from).filter(|directory| directory.is_dir()) {
+        credentials::require(&directory)?;
+    }
     let config = AgentConfig::load(args)?;
     let log_level = start_logging(&config.log_level, config.log_json)?;
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));

@@ -70,6 +70,14 @@ impl Supervisor {
         inner.say(&format!("{first}STATUS={}", one_line(status)));
     }
 
+    /// The process is about to exit with this error.
+    pub(crate) fn failed(&self, error: &str) {
+        if let Some(inner) = &self.0 {
+            // systemd drops a message of more than 4 KiB.
+            inner.say(&format!("STATUS={}", one_line(error).chars().take(900).collect::<String>()));
+        }
+    }
+
     /// The agent reads its configuration again.
     pub(crate) fn reloading(&self) {
         let Some(inner) = &self.0 else { return };

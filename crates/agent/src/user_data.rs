@@ -49,7 +49,7 @@ pub async fn install_user_data(args: &UserDataArgs) -> anyhow::Result<String> {
         }
         // A member must be able to restart while the metadata service is away.
         Err(error) => {
-            let Some(name) = stored_name(&config_file) else { return Err(error) };
+            let Some(name) = stored_name(&config_file) else { return Err(error).inspect_err(crate::report_failure) };
             crate::warning(&format!("{error:#}; keeping {}", config_file.display()));
             name
         }

@@ -1,0 +1,21 @@
+//! Secrets that systemd could not load. It would fail without naming the file, so the NixOS module supplies a placeholder that does.
+
+use crate::files;
+use anyhow::{Context, ensure};
+use std::{fs, path::Path};
+
+/// A placeholder is this, followed by the path of the missing file.
+const PLACEHOLDER: &str = "floe-missing-secret ";
+const MAX_PLACEHOLDER_BYTES: usize = 4096;
+
+/// Fails if a credential in the directory is a placeholder.
+pub(crate) fn require(directory: &Path) -> anyhow::Result<()> {
+    let entries = fs::read_dir(directory).with_context(|| format!("list the credentials in {}", directory.display()))?;
+    // Whatever uses a credential reports that it cannot be read.
+    let contents = entries.flatten().filter_map(|entry| files::read_bounded(&entry.path(), MAX_PLACEHOLDER_BYTES).ok());
+    let path =
+        |bytes: Vec<u8>| Some(String::from_utf8_lossy(zeroize::Zeroizing::new(bytes).strip_prefix(PLACEHOLDER.as_bytes())?).into_owned());
+    let missing: std::collections::BTreeSet<String> = contents.filter_map(path).collect();
+    ensure!(missing.is_empty(), "waiting for the secret file {}", Vec::from_iter(missing).join(" and "));
+    Ok(())
+}
