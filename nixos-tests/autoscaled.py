@@ -40,7 +40,8 @@ with subtest("a blocked job orders a machine, which boots and joins under its ow
     wait_for("the job runs there", lambda: running(control, "web") == [server["name"]])
     t.assertEqual(pooled.succeed("uname -n").strip(), server["name"])
     (row,) = [n for n in ask(control, "/v1/nodes") if n["Name"] == server["name"]]
-    t.assertEqual((row["Address"], row["NodePool"], row["NodeClass"]), ("192.168.1.3", "workers", "cloud"))
+    address = ask(control, f"/v1/node/{row['ID']}")["Attributes"]["unique.network.ip-address"]
+    t.assertEqual((address, row["NodePool"], row["NodeClass"]), ("192.168.1.3", "workers", "cloud"))
 
 with subtest("it and the hosts pass each other's firewalls"):
     wait_for("the client is in", lambda: "fixed" in ready(control))
