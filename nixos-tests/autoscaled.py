@@ -1,5 +1,6 @@
 def shows(machine, words):
-    wait_for(f"the status says: {words}", lambda: words in machine.execute("systemctl status --full --no-pager floe.service")[1])
+    """The log lines of `systemctl status` do not count: they are gone while the unit waits for its restart."""
+    wait_for(f"the status says: {words}", lambda: words in machine.execute("systemctl status --lines 0 --full --no-pager floe.service")[1])
 
 
 def at_hetzner():
@@ -11,6 +12,7 @@ share_secrets([control])
 
 with subtest("a server names the secret that it waits for"):
     shows(control, "waiting for the secret file /var/lib/secrets/hcloud-token")
+    shows(fixed, "join-token is missing or empty")
     secret(control, "hcloud-token", "token")
     wait_for("it is a cluster", lambda: voters(control) == ["control"])
     let_in(fixed, control)
@@ -38,7 +40,8 @@ with subtest("a blocked job orders a machine, which boots and joins under its ow
     wait_for("the job runs there", lambda: running(control, "web") == [server["name"]])
     t.assertEqual(pooled.succeed("uname -n").strip(), server["name"])
     (row,) = [n for n in ask(control, "/v1/nodes") if n["Name"] == server["name"]]
-    t.assertEqual((row["Address"], row["NodePool"], row["NodeClass"]), ("192.168.1.3", "workers", "cloud"))
+    address = ask(control, f"/v1/node/{row['ID']}")["Attributes"]["unique.network.ip-address"]
+    t.assertEqual((address, row["NodePool"], row["NodeClass"]), ("192.168.1.3", "workers", "cloud"))
 
 with subtest("it and the hosts pass each other's firewalls"):
     wait_for("the client is in", lambda: "fixed" in ready(control))
