@@ -12,6 +12,8 @@ use serde_json::{Map, Value, json};
 
 /// How long a WebSocket outlives the configuration under which it was opened: a year. By default, a reload closes it.
 const STREAM_CLOSE_DELAY: &str = "8760h";
+/// A `.` or `..` segment of a decoded path. Some servers also end a segment at a backslash or a semicolon.
+const DOT_SEGMENT: &str = r"[/\\]\.\.?([/\\;]|$)";
 
 fn literal(text: &str) -> String {
     text.replace('{', "\\{").replace('}', "\\}")
@@ -32,6 +34,11 @@ fn strip(prefix: &str) -> Value {
 pub(super) fn of(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value {
     let ((host, path), settings) = (key, &route.settings);
     let mut steps = Vec::new();
+    // Caddy matches the cleaned path but forwards the raw one, in which a service could see the prefix of another route.
+    if inputs.routes.range((host.clone(), String::new())..).take_while(|((own, _), _)| own == host).any(|((_, path), _)| path != ROOT) {
+        let dots = json!({ "vars_regexp": { "{http.request.uri.path}": { "pattern": DOT_SEGMENT } } });
+        steps.push(json!({ "match": [dots], "handle": [respond(400, "the path has a . or .. segment\n")] }));
+    }
     if !settings.allow.is_empty() {
         let address = if inputs.trusts_proxies() { "client_ip" } else { "remote_ip" };
         let others = json!({ "not": [{ address: { "ranges": settings.allow } }] });
@@ -48,7 +55,7 @@ pub(super) fn of(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value {
     steps.push(json!({ "handle": login.into_iter().chain(rewrite).chain([proxy(key, route, inputs)]).collect::<Vec<_>>() }));
     let mut requests = json!({ "host": [host] });
     if path != ROOT {
-        set(&mut requests, "path", json!([literal(path), format!("{}/*", literal(path))]));
+        set(&mut requests, "path", json!(["", "/*", ";*"].map(|rest| literal(path) + rest)));
     }
     json!({ "match": [requests], "handle": [{ "handler": "subroute", "routes": steps }], "terminal": true })
 }

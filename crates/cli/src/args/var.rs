@@ -52,7 +52,7 @@ pub(crate) struct VarPutArgs {
     /// Write only if the modify index matches; 0 requires a new variable
     #[arg(long, value_name = "INDEX", conflicts_with = "force")]
     pub(crate) check_index: Option<u64>,
-    /// Ignore the modify index in the specification
+    /// Ignore the modify index in the specification, and store an unusable ingress certificate
     #[arg(long)]
     pub(crate) force: bool,
     /// Output format; the default is a table without the values

@@ -19,6 +19,8 @@ use floe_model::{Allocation, Nanos, TaskState, network::PortMapping, node::core_
 use futures::{StreamExt, TryStreamExt};
 use std::{io::Write, process::ExitCode};
 
+/// The stream carries no reason when it breaks off.
+const BROKEN_OFF: &str = "the logs broke off: the agent is unreachable, or the token was revoked";
 /// Lines that `-tail` shows where nothing is said.
 const TAIL_LINES: usize = 10;
 /// Bytes that a line is taken to have at most, on average, when lines are counted back from the end.
@@ -203,13 +205,13 @@ pub(super) async fn logs(client: &ApiClient, args: &AllocLogsArgs) -> anyhow::Re
         let errors = client.logs(alloc.id.as_str(), &query("stderr")).await?;
         // A closed standard error does not end standard output.
         let errors = errors.map_ok(|piece| drop(std::io::stderr().write_all(&piece)));
-        futures::stream::select(pieces.map_ok(|piece| output::raw(&piece)), errors).try_collect::<()>().await?;
+        futures::stream::select(pieces.map_ok(|piece| output::raw(&piece)), errors).try_collect::<()>().await.context(BROKEN_OFF)?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut pieces = std::pin::pin!(pieces);
     let mut lines = (args.tail && args.bytes.is_none()).then(|| args.lines.unwrap_or(TAIL_LINES));
     while let Some(piece) = pieces.next().await {
-        let piece = piece?;
+        let piece = piece.context(BROKEN_OFF)?;
         match lines.take() {
             Some(count) => output::raw(last_lines(&piece, count)),
             None => output::raw(&piece),

@@ -144,7 +144,8 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
         show_deployment(&deployment, args.verbose);
     }
     output::title("Allocations");
-    allocations(allocs, args.verbose);
+    allocations(allocs.clone(), args.verbose);
+    super::unreachable::warn(client, &allocs).await?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -34,6 +34,7 @@ mod source;
 mod status;
 mod tenancy;
 mod ui;
+mod unreachable;
 mod up;
 mod usage;
 mod var;

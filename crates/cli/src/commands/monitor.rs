@@ -71,6 +71,7 @@ impl<'a> Monitor<'a> {
         if !eval.blocked_eval.is_empty() && !eval.failed_tg_allocs.is_empty() {
             self.progress.say(&format!("  evaluation {} is waiting for capacity", self.id(eval.blocked_eval.as_str())));
         }
+        super::unreachable::warn_of_job(self.client, &self.job).await?;
         let ran = self.allocations(&job, since, &eval).await?;
         Ok(if came == Came::Up { ran } else { came })
     }

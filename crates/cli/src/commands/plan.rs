@@ -25,7 +25,8 @@ pub(super) fn command(global: &Global, args: &JobPlanArgs) -> ExitCode {
 }
 
 async fn plan(client: ApiClient, source: source::Source, args: &JobPlanArgs) -> anyhow::Result<ExitCode> {
-    let mut response = client.in_namespace(source.job.namespace.as_str()).plan_job(source.job, true).await?;
+    let (client, id) = (client.in_namespace(source.job.namespace.as_str()), source.job.id.clone());
+    let mut response = client.plan_job(source.job, true).await?;
     let code = if changes(&response) { SOMETHING } else { NOTHING };
     if !args.diff {
         response.diff = None;
@@ -35,6 +36,7 @@ async fn plan(client: ApiClient, source: source::Source, args: &JobPlanArgs) -> 
         return Ok(ExitCode::from(code));
     }
     response.warnings.lines().for_each(output::warning);
+    super::unreachable::warn_of_job(&client, id.as_str()).await?;
     show(&response, args);
     Ok(ExitCode::from(code))
 }

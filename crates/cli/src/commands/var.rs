@@ -47,6 +47,9 @@ fn init(file: Option<&Path>, format: &str) -> anyhow::Result<ExitCode> {
 
 async fn put(client: &ApiClient, args: &VarPutArgs) -> anyhow::Result<ExitCode> {
     let wish = wish(args)?;
+    if !args.force && client.namespace().is_none_or(|name| name == floe_model::ids::DEFAULT_NAMESPACE) {
+        check_certificate(&wish)?;
+    }
     let seen = (wish.modify_index > 0).then_some(wish.modify_index);
     let check_index = if args.force { None } else { args.check_index.or(seen) };
     let mut written = client.put_variable(&wish, check_index).await.map_err(in_words)?;
@@ -55,6 +58,18 @@ async fn put(client: &ApiClient, args: &VarPutArgs) -> anyhow::Result<ExitCode> 
     }
     show(&written, args.out.unwrap_or(VarForm::Table))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses an ingress certificate that would take its site down.
+fn check_certificate(variable: &Variable) -> anyhow::Result<()> {
+    let Some(host) = floe_model::service::ingress::certificate_host(&variable.path) else { return Ok(()) };
+    let item = |name: &str| variable.items.get(name).map_or("", String::as_str);
+    let problem = match floe_pki::web::inspect(&host, item("certificate"), item("key")) {
+        Err(why) => why,
+        Ok(validity) if (validity.not_before.0..validity.not_after.0).contains(&output::now_nanos()) => return Ok(()),
+        Ok(validity) => format!("it is valid only from {} to {}", validity.not_before, validity.not_after),
+    };
+    bail!("ingress cannot use this certificate for {host}: {problem}; correct the items certificate and key, or store them with -force")
 }
 
 /// What is to be written, from the specification and the items beside it.

@@ -115,6 +115,7 @@ fn var_put_reads_common_files_and_does_not_print_the_values() {
         }
         var(&["put", "app", &format!("@{}", path(world, ".env", "KEY=\"first\nsecond==\"\n"))]).fails(1, &["line 1", "KEY=@FILE"]);
         var(&["put", "app", &format!("@{}", path(world, "v.json", r#"{"version": 1.10}"#))]).fails(1, &["\"version\" in quotes"]);
+        var(&["put", "app", &format!("@{}", path(world, ".env", "A=1\rB=2\r"))]).fails(1, &["CR alone"]);
         let echoed = var(&["put", "-out", "json", "app", &format!("password=@{}", path(world, "password", "hunter2\n"))]);
         assert!(echoed.stderr.contains("ends with the newline"), "{echoed:#?}");
         assert_eq!(echoed.json()["Items"]["password"], "hunter2\n");

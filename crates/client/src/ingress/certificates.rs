@@ -133,9 +133,12 @@ impl Certificates {
         self.best_own(host).or_else(|| self.usable_shared(host))?.validity.clone().ok()
     }
 
-    /// Says when the host's certificate expires, if it should have been renewed.
+    /// Says when the host's certificate expires, if it should have been renewed, or that it is not valid yet.
     pub(super) fn overdue(&self, host: &str, now: Timestamp) -> Option<String> {
         let Validity { not_before, not_after } = self.served(host)?;
+        if now.plus(URGENT) < not_before {
+            return Some(format!("{host} is not valid before {not_before}"));
+        }
         let is_overdue = not_after.since(now).0 <= not_after.since(not_before).0 / OVERDUE_FRACTION;
         is_overdue.then(|| format!("{host} {} at {not_after}", if not_after < now { "expired" } else { "expires" }))
     }

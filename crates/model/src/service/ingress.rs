@@ -50,6 +50,11 @@ pub fn certificate_key(host: &str) -> VariableKey {
     VariableKey { namespace: DEFAULT_NAMESPACE.into(), path: format!("{CERTIFICATES}{}", host.replace('.', "~").replace('*', "_")) }
 }
 
+/// The host name whose certificate a variable of the default namespace holds.
+pub fn certificate_host(path: &str) -> Option<String> {
+    Some(path.strip_prefix(CERTIFICATES)?.replace('~', ".").replace('_', "*")).filter(|host| is_hostname(host))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

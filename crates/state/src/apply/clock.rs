@@ -14,11 +14,11 @@ impl Writer<'_> {
         for row in rows {
             match row {
                 Adjusted::Lock(lock) => _ = self.state.variable_locks.insert(lock.key.clone(), Arc::new(lock)),
-                Adjusted::Launch(launch) => _ = self.put(launch),
+                Adjusted::Launch(launch) => self.put(launch),
                 Adjusted::Node(node) => self.put_node(*node),
                 Adjusted::Deployment(deployment) => self.put_deployment(*deployment),
                 Adjusted::Eval(eval) => _ = self.put_eval(*eval),
-                Adjusted::Pool(pool) => _ = self.put(*pool),
+                Adjusted::Pool(pool) => self.put(*pool),
             }
         }
         Outcome::Done

@@ -36,9 +36,10 @@ fn starts_like_env(text: &str) -> bool {
 }
 
 fn from_env(text: &str) -> anyhow::Result<Variable> {
-    for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with('#')) {
+    for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with('#') || line.contains('\r')) {
         let value = line.split_once('=').map_or("", |(_, value)| value.trim());
         let is_unclosed = ['"', '\''].iter().any(|&quote| value.strip_prefix(quote).is_some_and(|rest| !rest.contains(quote)));
+        ensure!(!line.trim_end().contains('\r'), "line {}: the lines end with CR alone; save the file with LF line endings", index + 1);
         ensure!(!is_unclosed, "line {}: the quote is not closed; pass a value of several lines as KEY=@FILE", index + 1);
     }
     let items = floe_template::parse_env_file(text).map_err(|why| anyhow!(why))?;

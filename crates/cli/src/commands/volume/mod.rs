@@ -56,8 +56,16 @@ pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyh
         }
         VolumeCommand::Delete { volume, kind: _, force } => {
             let id = resolve::volume(client, volume).await?;
+            // Deleting needs no permission to read claims.
+            let claims = match client.volume_claims(Rows::default(), &[]).await {
+                Err(floe_api::ApiError::Refused { status: 403, .. }) => Vec::new(),
+                claims => claims?,
+            };
             client.delete_host_volume(&id, *force).await?;
             output::line(format!("Volume {id} is deleted"));
+            for claim in claims.iter().filter(|claim| claim.volume_id.as_str() == id.as_str()) {
+                output::warning(&format!("it had the data of {}, which will start on any other volume of that name", claim.alloc_name));
+            }
         }
         VolumeCommand::Claim { command: ClaimCommand::List { job, group, volume_name, verbose, json } } => {
             let wanted = [("job_id", job), ("task_group", group), ("volume_name", volume_name)];
@@ -70,7 +78,9 @@ pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyh
             let id = resolve::one("volume claim", claim, found.into_iter().map(|c| c.id).collect())?;
             client.delete_volume_claim(&id).await?;
             output::line(format!("Volume claim {id} is deleted"));
-            output::note("the next replacement starts on another node, without the data, if it cannot stay on this one");
+            output::note(
+                "the next replacement starts on another node, without the data, if it cannot stay on this one; floe alloc stop replaces an allocation now",
+            );
         }
     }
     Ok(ExitCode::SUCCESS)

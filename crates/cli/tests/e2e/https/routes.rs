@@ -55,7 +55,12 @@ mod slow {
                 ("shop.internal/api", "from api\nGET / "),
                 ("shop.internal/api/a%2Fb?c=d", "from api\nGET /a%2Fb?c=d "),
                 ("shop.internal/api//Admin/x", "HTTP/2 403"),
-                ("shop.internal/x/../api/%61dmin", "HTTP/2 403"),
+                ("shop.internal/api/%61dmin", "HTTP/2 403"),
+                ("shop.internal/api/admin;x", "HTTP/2 403"),
+                ("shop.internal/x/../api/admin", "HTTP/2 400"),
+                ("shop.internal/api/admin/../x", "HTTP/2 400"),
+                ("shop.internal/api/admin/%2e%2e%2f..%2fx", "HTTP/2 400"),
+                ("shop.internal/.well/..x", "from root"),
                 ("www.shop.internal/", "location: https://shop.internal\r"),
                 ("www.shop.internal/a/b?c=d", "location: https://shop.internal/a/b?c=d\r"),
                 ("shop.internal/old?c=d", "location: https://shop.internal/?c=d\r"),
@@ -144,6 +149,12 @@ mod slow {
             store_certificate(&node.api, "_~a~test", &certificate, &key);
             store_certificate(&node.api, "_~name~test", &certificate, &key);
             store_certificate(&node.api, "key~a~test", &certificate, &other_key);
+            let put = |key: &std::path::Path| {
+                let items = [format!("certificate=@{}", certificate.display()), format!("key=@{}", key.display())];
+                node.floe(&["var", "put", "floe/ingress/_~a~test", &items[0], &items[1]])
+            };
+            put(&key).ok();
+            put(&other_key).fails(1, &["*.a.test", "the key does not fit", "-force"]);
             let hosts = ["*.a.test", "*.name.test", "key.a.test", "*.none.test", "*.apps.internal"];
             node.api.run_one(&echo("all", "all", json!({ "Hostnames": hosts })));
             node.api.run_one(&echo("one", "one", json!({ "Hostnames": ["one.apps.internal"] })));

@@ -1,0 +1,50 @@
+//! Warns about a job's allocations that are on an unreachable node and are not replaced. Its status is `running` meanwhile.
+
+use crate::output;
+use floe_api::{ApiClient, ApiError, Rows, types::AllocationListStub};
+use floe_model::{AllocClientStatus, AllocDesiredStatus, Nanos};
+
+/// How many allocations are named.
+const MAX_NAMED: usize = 5;
+
+/// Reads the allocations and warns. A job that does not exist yet, or that the token may only submit, gives no warning.
+pub(super) async fn warn_of_job(client: &ApiClient, job: &str) -> Result<(), ApiError> {
+    match client.job_allocations(job, 0, Nanos::ZERO).await {
+        Ok(allocs) => warn(client, &allocs.value).await,
+        Err(error) if is_hidden(&error) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+pub(super) async fn warn(client: &ApiClient, allocs: &[AllocationListStub]) -> Result<(), ApiError> {
+    let is_awaited = |alloc: &&AllocationListStub| {
+        alloc.client_status == AllocClientStatus::Unknown
+            && alloc.desired_status == AllocDesiredStatus::Run
+            && alloc.next_allocation.is_empty()
+    };
+    let awaited: Vec<_> = allocs.iter().filter(is_awaited).collect();
+    let Some(first) = awaited.first() else { return Ok(()) };
+    let claims = match client.volume_claims(Rows::default(), &[("job_id", first.job_id.as_str())]).await {
+        Err(error) if is_hidden(&error) => Vec::new(),
+        claims => claims?,
+    };
+    for alloc in awaited.iter().take(MAX_NAMED) {
+        let own = claims.iter().filter(|claim| claim.alloc_id == alloc.id);
+        let deletions: String = own.map(|claim| format!("`floe volume claim delete {}` and ", output::id(&claim.id, false))).collect();
+        let data = if deletions.is_empty() { "" } else { " without its data" };
+        output::warning(&format!(
+            "{} may not be running, and waits for node {}, which is unreachable. To start it elsewhere{data}, run {deletions}`floe alloc stop {}`",
+            alloc.name,
+            alloc.node_name,
+            output::id(alloc.id.as_str(), false)
+        ));
+    }
+    if awaited.len() > MAX_NAMED {
+        output::warning(&format!("{} more allocations wait for unreachable nodes", awaited.len() - MAX_NAMED));
+    }
+    Ok(())
+}
+
+fn is_hidden(error: &ApiError) -> bool {
+    matches!(error, ApiError::Refused { status: 403 | 404, .. })
+}
