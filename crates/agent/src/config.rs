@@ -190,9 +190,6 @@ impl AgentConfig {
     }
 
     fn complete(args: &AgentArgs, file: ConfigFile, machine: &Machine) -> anyhow::Result<Self> {
-        let text = |flag: &Option<String>, file: &str, default: &str| {
-            flag.clone().or_else(|| Some(file.to_owned()).filter(|f| !f.is_empty())).unwrap_or_else(|| default.to_owned())
-        };
         let mut file = ConfigFile { client: ClientBlock { servers: servers(args, &file), ..file.client }, ..file };
         let server = args.dev || args.server || file.server.enabled == Some(true);
         let client = args.dev || args.client || file.client.enabled == Some(true);
@@ -428,6 +425,11 @@ fn data_dir(args: &AgentArgs, file: &ConfigFile) -> anyhow::Result<Option<PathBu
         bail!("data_dir is missing: set the directory for the agent's state (-data-dir, or data_dir in a configuration file)");
     }
     Ok(data_dir)
+}
+
+/// The flag, else the file's value, else the default.
+fn text(flag: &Option<String>, file: &str, default: &str) -> String {
+    flag.clone().or_else(|| Some(file.to_owned()).filter(|f| !f.is_empty())).unwrap_or_else(|| default.to_owned())
 }
 
 fn join_token(path: &Path) -> anyhow::Result<Option<String>> {

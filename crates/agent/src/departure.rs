@@ -294,6 +294,7 @@ pub(super) async fn machine_goes_down() -> bool {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
     use super::*;
     use floe_model::{AllocDesiredStatus, Job, Timestamp};
     use std::sync::Arc;
