@@ -13,7 +13,7 @@ let
     kind: wrap:
     lib.mapAttrsToList (
       name: spec:
-      "-${kind}-file ${pkgs.writeText "${kind}-${name}.json" (builtins.toJSON (wrap name spec))}"
+      "-${kind}-file ${pkgs.writeTextDir "${kind}-${name}.json" (builtins.toJSON (wrap name spec))}/${kind}-${name}.json"
     );
   reconcile =
     owner: flags: directory:
