@@ -68,6 +68,7 @@ server {
   enabled = true
   # bootstrap_expect = 1 # number of initial servers, at most 7; with 1, other servers join with tokens
   # bootstrap_secret_file = "" # shared by the initial servers: floe server bootstrap-secret
+  # ingress_nodes = [] # the clients that may be ingress nodes, such as ["edge-1"]
   # hosts = {} # may join with their host secrets, such as { web-1 = "client" }
 
   # Other servers, as host or host:port. Used to join, and after address changes.

@@ -184,7 +184,7 @@ impl RouteTable {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::*;
     use floe_model::service::{
         Routing,

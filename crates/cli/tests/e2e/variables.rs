@@ -24,7 +24,7 @@ fn a_variable_is_put_shown_changed_and_purged() {
         let pem = world.file("pem", "two\nlines\n");
         let key = format!("key=@{}", pem.display());
         let written = at(&["put", "app/db", "password=hunter2", &key]).ok();
-        for words in ["Path", "= app/db", "Check Index", "password", "= hunter2"] {
+        for words in ["Path", "= app/db", "Check Index", "password", "= (hidden, 7 bytes)"] {
             assert!(written.contains(words), "{words:?} is not in:\n{written}");
         }
         let shown: Value = at(&["get", "-out", "json", "app/db"]).json();

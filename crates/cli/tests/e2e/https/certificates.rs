@@ -199,7 +199,8 @@ mod slow {
                 restart_caddy(0);
                 ca.resolve_to(low);
                 items = renewed(&items);
-                let is_loaded = || high.admin("/config/apps/tls/certificates/load_pem/0/key", &[]).trim() == items["key"].to_string();
+                let key_as_json = items["key"].to_string();
+                let is_loaded = || high.admin("/config/apps/tls/certificates/load_pem/0/key", &[]).trim() == key_as_json;
                 eventually("the former issuer loads the new one's certificate", || is_loaded().then_some(()));
                 drop(done);
                 visitor.join().unwrap()
