@@ -324,7 +324,7 @@ client {
   # advertise_ip                = "192.0.2.1" # absent: the address of the default route
   # bridge_network_name         = "floe" # the nftables table has the same name
   # bridge_network_subnet       = "172.26.64.0/20"
-  # bridge_network_mtu          = 1400 # absent: the smallest MTU of the node's links, at most 1500
+  # bridge_network_mtu, such as 1400, replaces the default: the smallest MTU of the node's links, at most 1500
   # bridge_network_hairpin_mode = true # an allocation reaches itself through its own port
   # bridge_network_subnet_ipv6  = "" # such as fd00:26::/64, for a dual-stack bridge
   # bridge_network_isolate_namespaces = false # drop direct traffic between allocations of different namespaces

@@ -58,7 +58,9 @@ pub(super) fn block(report: &mut Report, s: &Service, ingress: &Ingress) -> bool
 
 fn fits(report: &mut Report, s: &Service, ingress: &Ingress) -> bool {
     let routes = s.all_hostnames().count().saturating_mul(ingress.prefixes().count());
-    let bytes = serde_json::to_vec(&s.request_settings()).map_or(usize::MAX, |json| json.len()).saturating_mul(routes.max(1));
+    let bytes = serde_json::to_vec(&Ingress { paths: Vec::new(), ..s.request_settings() })
+        .map_or(usize::MAX, |json| json.len())
+        .saturating_mul(routes.max(1));
     if routes > MAX_ROUTES {
         report.say(format_args!("at most {MAX_ROUTES} routes are allowed (host names times paths are {routes}); split the service"));
     } else if bytes > MAX_SETTINGS_BYTES {
