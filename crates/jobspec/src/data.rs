@@ -92,11 +92,15 @@ impl Data {
         };
         let unit = crate::hcl::eval::Unit { source, text, fixed };
         spend(&self.at, cx.budget.work(text.len()))?;
-        let template = crate::hcl::parse_template(text, source).map_err(|mut fault| {
-            fault.at = self.at.clone();
-            fault
-        })?;
-        crate::hcl::template::quoted(cx, &template, unit, env, &self.at)
+        match crate::hcl::parse_template(text, source) {
+            Ok(template) => crate::hcl::template::quoted(cx, &template, unit, env, &self.at),
+            // Generated JSON, such as a rendered Nix job, declares no names and does not escape a shell's `${PORT:-80}`.
+            Err(fault) if !fault.fatal && cx.scope.is_empty_job() => cx.text(text.to_owned(), &self.at),
+            Err(mut fault) => {
+                fault.at = self.at.clone();
+                Err(fault)
+            }
+        }
     }
 
     /// As JSON, without templates.

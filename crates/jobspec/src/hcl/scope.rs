@@ -71,6 +71,11 @@ impl<'a> Scope<'a> {
         self.locals.borrow().keys().cloned().collect()
     }
 
+    /// Whether this is the scope of a job without variables and locals.
+    pub(crate) fn is_empty_job(&self) -> bool {
+        self.is_job && self.variables.is_empty() && self.locals.borrow().is_empty()
+    }
+
     /// `var` or `local` as a whole.
     pub(crate) fn root(&self, cx: &Context<'_>, root: &str, at: &At) -> Fallible<Option<Value>> {
         let names = match root {

@@ -72,6 +72,18 @@ fn lower_case_api_json_is_told_from_the_job_language() {
 }
 
 #[test]
+fn a_nix_job_and_its_json_rendering_are_the_same_job() {
+    let job = |source: &str, format| parse(&ParseInput::text(source, "j", format)).map(|parsed| parsed.job);
+    for text in ["echo ${PORT:-80} ${HOME}", "${#list[@]}", "curl -w %{http_code}", "${NOMAD_PORT_http}", "${"] {
+        let nix = format!("{{ job.a.meta.m = \"{}\"; }}", text.replace("${", "\\${"));
+        let mut json = serde_json::json!({ "job": { "a": { "meta": { "m": text } } } });
+        assert_eq!(job(&json.to_string(), Format::Json).unwrap(), job(&nix, Format::Nix).unwrap(), "{text}");
+        json["locals"] = serde_json::json!({ "l": 1 });
+        assert_eq!(job(&json.to_string(), Format::Json).is_ok(), text == "${NOMAD_PORT_http}", "{text}");
+    }
+}
+
+#[test]
 fn formatting_changes_only_the_space_between_tokens() {
     let messy = "job \"j\"{\n\ta=[ 1,-2 ]# one\nlong=f( \"${ \"}\" }  \" ,3-1) // two\n  \nm=[{\nd=<<-E\n   x  =  {\n E\n}]\n    }\n";
     let tidy = "job \"j\" {\n  a    = [1, -2]                # one\n  long = f(\"${ \"}\" }  \", 3 - 1) // two\n\n  m = [{\n    d = <<-E\n   x  =  {\n E\n  }]\n}\n";
