@@ -231,7 +231,12 @@ impl<'a> Placer<'a> {
         // The first of equals wins: the order is the seed's.
         let best = (0..offers.len()).reduce(|best, i| if mean(&offers, i) > mean(&offers, best) { i } else { best });
         let mut metric = self.metric(want.group, seen);
-        let Some(best) = best.map(|i| offers.swap_remove(i)) else { return Err(Box::new(metric)) };
+        let Some(best) = best.map(|i| offers.swap_remove(i)) else {
+            if self.candidates.unhealthy > 0 {
+                metric.constraint_filtered.insert("missing disk space (see floe node status)".to_owned(), self.candidates.unhealthy);
+            }
+            return Err(Box::new(metric));
+        };
         metric.score_meta_data = score_meta(&best, &offers);
         self.commit(want, &best, metric);
         Ok(())

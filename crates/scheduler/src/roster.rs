@@ -1,7 +1,7 @@
 //! Which nodes may take new work, by datacenter and pool. Built once per version of the node table, not per evaluation.
 
 use crate::feasible::{self, facts::Facts};
-use floe_model::{Job, Node, NodeId, alloc::AllocationMetric};
+use floe_model::{Job, Node, NodeId, NodeStatus, alloc::AllocationMetric};
 use floe_state::{State, Table};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -22,6 +22,8 @@ struct Site {
     first_seat: usize,
     /// All nodes, also those that take no new work.
     total: u64,
+    /// Ready nodes that take no new work because of a storage problem.
+    unhealthy: u64,
 }
 
 impl Roster {
@@ -31,6 +33,7 @@ impl Roster {
             let key = (node.datacenter.clone(), feasible::pool_of(node).to_owned());
             let site = sites.entry(key).or_default();
             site.total += 1;
+            site.unhealthy += u64::from(node.status == NodeStatus::Ready && !node.status_description.is_empty());
             if node.is_schedulable() {
                 site.schedulable.push(node.clone());
             }
@@ -54,7 +57,8 @@ impl Roster {
         if self.facts.is_full() {
             self.facts = self.facts.forgotten();
         }
-        let mut found = Candidates { segments: Vec::new(), len: 0, metric: AllocationMetric::default(), facts: &mut self.facts };
+        let mut found =
+            Candidates { segments: Vec::new(), len: 0, unhealthy: 0, metric: AllocationMetric::default(), facts: &mut self.facts };
         found.metric.node_pool.clone_from(&job.node_pool);
         for ((datacenter, pool), site) in &self.sites {
             if !feasible::covers_pool(job, pool) {
@@ -64,6 +68,7 @@ impl Roster {
             if !feasible::covers_datacenter(job, datacenter) {
                 continue;
             }
+            found.unhealthy += site.unhealthy;
             *found.metric.nodes_available.entry(datacenter.clone()).or_default() += site.schedulable.len() as u64;
             if !site.schedulable.is_empty() {
                 found.segments.push(Segment { before: found.len, first_seat: site.first_seat, nodes: &site.schedulable });
@@ -81,6 +86,8 @@ pub(crate) struct Candidates<'a> {
     segments: Vec<Segment<'a>>,
     /// How many nodes.
     pub(crate) len: usize,
+    /// How many more there would be without storage problems.
+    pub(crate) unhealthy: u64,
     /// What every explanation begins with: how many nodes there are, by pool and datacenter.
     pub(crate) metric: AllocationMetric,
     /// What is known of all nodes, by their seats.

@@ -30,6 +30,17 @@ fn an_unhealthy_node_keeps_its_allocations_and_gets_new_ones_after_it_recovers()
 }
 
 #[test]
+fn a_failed_placement_counts_the_nodes_with_a_full_disk() {
+    let mut w = World::with_nodes(1).of_today();
+    w.add(full());
+    w.register(&service(1));
+    w.settle();
+    let metric = w.state.evals_of_job(&service(1).key()).find_map(|eval| eval.failed_tg_allocs.get("g").cloned()).unwrap();
+    let lines = floe_scheduler::explain(&metric, "g");
+    assert!(lines.contains(&"* Nodes with missing disk space (see floe node status): 1 node excluded by filter".to_owned()), "{lines:?}");
+}
+
+#[test]
 fn storage_problems_wait_for_version_14() {
     let mut w = World::default();
     w.run(Command::SetClusterVersion { version: 13 });
