@@ -1,3 +1,4 @@
+import { execFileSync, spawnSync } from "node:child_process";
 import { expect } from "@playwright/test";
 import { job } from "./agent";
 import { confirm, heading, test } from "./fixtures";
@@ -28,6 +29,23 @@ test("the capacity map shows GPUs and NixOS, and a node is drained", async ({ pa
   await expect(page.getByRole("row", { name: "train" })).toContainText("complete");
   await confirm(page, "Make eligible");
   await expect(heading(page)).toContainText("ready");
+});
+
+test("drained batch work is not shown as complete, and a node with a full disk is a problem", async ({ page, start }) => {
+  const server = await start("server", { client: false });
+  const node = await start("small", { server: { enabled: false }, client: { servers: [server.rpc] } });
+  server.run(job("report", { top: 'type = "batch"' }));
+  await server.running("report");
+  node.cli("node", "drain", "-enable", "-force", "-yes", "-self");
+  await page.goto(`${server.url}/ui/jobs/report@default`);
+  await expect(page.getByRole("row", { name: "report.main[0]" })).toContainText("interrupted");
+
+  await node.kill("SIGINT");
+  execFileSync("mount", ["-t", "tmpfs", "-o", "size=100m,mode=755", "small", `${node.directory}/data`]);
+  await node.start();
+  spawnSync("dd", ["if=/dev/zero", `of=${node.directory}/data/filler`, "bs=1M"]);
+  await page.goto(`${server.url}/ui/`);
+  await expect(page.getByRole("article", { name: "Node small is unhealthy" })).toContainText("the disk of data_dir is full");
 });
 
 test("a follower reports the leader's snapshots, an unhealthy server and a lost quorum", async ({ page, start }) => {

@@ -10,8 +10,10 @@ import { Table } from "./table";
 
 export type AllocRow = Omit<AllocStub, "JobType" | "JobVersion" | "AllocatedResources"> & { JobVersion?: number };
 
-/** The client status, refined by failing checks and by a pending stop. */
+/** The client status, refined by failing checks, a pending stop and unfinished batch work. */
 export function allocState(alloc: AllocRow): string {
+  if (alloc.ClientStatus === "complete" && alloc.ClientDescription.startsWith("Tasks were interrupted")) return "interrupted";
+  if (alloc.ClientStatus === "complete" && alloc.ClientDescription === "allocation exceeded max_run_duration") return "timed out";
   if (!isLive(alloc)) return alloc.ClientStatus;
   if (alloc.DesiredStatus !== "run") return "stopping";
   const fails = Object.values(alloc.Checks ?? {}).some((check) => check.Status === "critical" && check.Output);

@@ -5,7 +5,7 @@ export type Tone = "good" | "bad" | "warn" | "info" | "idle";
 const TONES: Record<Exclude<Tone, "idle">, string[]> = {
   good: ["running", "ready", "healthy", "passing", "success", "successful", "alive"],
   bad: ["failed", "failure", "lost", "down", "critical", "unhealthy", "unavailable"],
-  warn: ["blocked", "unknown", "disconnected", "warning", "paused", "draining", "ineligible"],
+  warn: ["blocked", "unknown", "disconnected", "warning", "paused", "draining", "ineligible", "interrupted", "timed out"],
   info: ["pending", "initializing", "canary"],
 };
 

@@ -61,6 +61,10 @@ function ofNode(node: NodeStub): Problem[] {
     const next = "Check that the machine is up, its agent runs, and it can reach the servers' RPC port.";
     return problem(node.Status === "down" ? "bad" : "warn", `is ${node.Status}`, { cause, next, command: "journalctl -u floe" });
   }
+  if (node.StatusDescription) {
+    const next = "Free or repair its data disk. It gets no new allocations until then, and recovers by itself.";
+    return problem("bad", "is unhealthy", { cause: [node.StatusDescription], next });
+  }
   const broken = Object.entries(node.Drivers).filter(([, driver]) => driver.Detected && !driver.Healthy);
   const devices = (node.NodeResources?.Devices ?? []).flatMap((group) => group.Instances).filter((device) => !device.Healthy);
   if (broken.length || devices.length) {

@@ -80,8 +80,9 @@ function details(event: StreamEvent): Partial<TimelineEntry> {
   return other.Deleted ? { text: "deleted" } : {};
 }
 
-export function nodeState(node: Pick<Node, "Status" | "Drain" | "SchedulingEligibility">): string {
+export function nodeState(node: Pick<Node, "Status" | "StatusDescription" | "Drain" | "SchedulingEligibility">): string {
   if (node.Status !== "ready") return node.Status;
+  if (node.StatusDescription) return "unhealthy";
   return node.Drain ? "draining" : node.SchedulingEligibility === "ineligible" ? "ineligible" : "ready";
 }
 
