@@ -14,7 +14,11 @@ use floe_model::{
     node::SchedulingEligibility,
     service::ingress::{INGRESS_PORT, INGRESS_PROBLEM},
 };
-use std::{cmp::Reverse, collections::BTreeMap, mem};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    mem,
+};
 
 /// How long the holder may be impaired. An agent restart impairs it for a moment.
 pub const GRACE: Nanos = Nanos::from_secs(3);
@@ -48,6 +52,16 @@ impl Health {
             NodeStatus::Ready if serves => Self::Healthy,
             NodeStatus::Ready | NodeStatus::Initializing => Self::Impaired,
             _ => Self::Down,
+        }
+    }
+}
+
+/// Marks servers as impaired whose proxy does not respond to the leader, which is known long before a heartbeat times out. Silence counts only while
+/// another serving node responds: otherwise the cause may be a firewall, or the leader's own network.
+pub fn impair_silent(servers: &mut [(ServerId, Health)], silent: &BTreeSet<ServerId>) {
+    if servers.iter().any(|(id, health)| *health >= Health::Draining && !silent.contains(id)) {
+        for (_, health) in servers.iter_mut().filter(|(id, _)| silent.contains(id)) {
+            *health = Health::Impaired.min(*health);
         }
     }
 }
@@ -182,6 +196,20 @@ mod tests {
         assert_eq!(step(&mut failover, 2, &servers, Some(3)), Assign(1));
         failover.failed(1, at(2));
         assert_eq!(step(&mut failover, 3, &servers, Some(3)), Assign(2));
+    }
+
+    #[test]
+    fn silence_counts_only_while_another_node_responds() {
+        for (before, silent, after) in [
+            ([Healthy, Healthy], &[1][..], [Impaired, Healthy]),
+            ([Down, Draining], &[1], [Down, Draining]),
+            ([Healthy, Healthy], &[1, 2], [Healthy, Healthy]),
+            ([Healthy, Impaired], &[1], [Healthy, Impaired]),
+        ] {
+            let mut servers: Vec<_> = (1..).zip(before).collect();
+            impair_silent(&mut servers, &silent.iter().copied().collect());
+            assert_eq!(servers, (1..).zip(after).collect::<Vec<_>>());
+        }
     }
 
     #[test]

@@ -3,17 +3,32 @@
 use crate::{
     Server,
     hcloud::{Api, HcloudConfig},
+    rpc::ingress::proxy_address,
 };
 use bytes::Bytes;
-use floe_control::floating_ip::{Decision, Failover, Health, ServerId};
+use floe_control::floating_ip::{Decision, Failover, Health, ServerId, impair_silent};
+use floe_model::Node;
 use floe_state::State;
+use futures::future::join_all;
 use hyper::Method;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
-use tokio::time::{Instant, sleep, timeout};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{Ipv4Addr, SocketAddr},
+    time::Duration,
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 
 /// How often the nodes' health is read from the state.
 const TICK: Duration = Duration::from_millis(250);
+/// The pause between two requests to each proxy, and the time that it has to respond.
+const PROBE_PAUSE: Duration = Duration::from_millis(500);
+const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 /// How often the holder is read from the API while nothing has to move.
 const READ_INTERVAL: Duration = Duration::from_secs(30);
 const REQUEST_DEADLINE: Duration = Duration::from_secs(5);
@@ -39,16 +54,47 @@ pub struct FloatingIpConfig {
 pub async fn run(server: Server, config: FloatingIpConfig) {
     let mut leadership = server.consensus().leadership();
     while leadership.wait_for(|now| now.is_leader).await.is_ok() {
+        let (found, silent) = watch::channel(BTreeSet::new());
         tokio::select! {
-            () = lead(&server, &config) => {}
+            () = lead(&server, &config, silent) => {}
+            () = probe(&server, &config, found) => {}
             () = async { drop(leadership.wait_for(|now| !now.is_leader).await) } => {}
         }
         *server.floating_ip_warning() = None;
     }
 }
 
-async fn lead(server: &Server, config: &FloatingIpConfig) {
-    let mut assigner = Assigner { server, config, failover: Failover::default(), holder: None };
+/// The healthiest node with this name. One that may not be an ingress node gets no certificates, and is left out.
+fn ingress_node<'a>(server: &Server, state: &'a State, name: &str) -> Option<&'a Node> {
+    let named = state.nodes().filter(|node| node.name == name && server.check_ingress_node(state, node).is_ok());
+    named.map(|node| &**node).max_by_key(|node| Health::of(node))
+}
+
+/// Keeps `silent` current: the servers whose proxy does not respond to a request.
+async fn probe(server: &Server, config: &FloatingIpConfig, silent: watch::Sender<BTreeSet<ServerId>>) {
+    loop {
+        let proxies: Vec<_> = {
+            let state = server.view();
+            config.servers.iter().filter_map(|(name, id)| Some((*id, proxy_address(ingress_node(server, &state, name)?)?))).collect()
+        };
+        let results = join_all(proxies.into_iter().map(|(id, address)| async move { (!responds(address).await).then_some(id) })).await;
+        silent.send_replace(results.into_iter().flatten().collect());
+        sleep(PROBE_PAUSE).await;
+    }
+}
+
+/// It takes a response, because the kernel accepts connections for a proxy that hangs.
+async fn responds(address: SocketAddr) -> bool {
+    let request = async {
+        let mut stream = TcpStream::connect(address).await?;
+        stream.write_all(b"HEAD / HTTP/1.0\r\n\r\n").await?;
+        stream.read_u8().await
+    };
+    matches!(timeout(PROBE_DEADLINE, request).await, Ok(Ok(_)))
+}
+
+async fn lead(server: &Server, config: &FloatingIpConfig, silent: watch::Receiver<BTreeSet<ServerId>>) {
+    let mut assigner = Assigner { server, config, silent, failover: Failover::default(), holder: None };
     let (mut pause, mut reported) = (Duration::ZERO, None);
     loop {
         let result = assigner.step().await;
@@ -72,6 +118,7 @@ fn warning(config: &FloatingIpConfig, problem: &str) -> String {
 struct Assigner<'a> {
     server: &'a Server,
     config: &'a FloatingIpConfig,
+    silent: watch::Receiver<BTreeSet<ServerId>>,
     failover: Failover,
     /// The server that had the address, and when that was read.
     holder: Option<(Option<ServerId>, Instant)>,
@@ -97,12 +144,9 @@ impl Assigner<'_> {
     }
 
     fn decide(&mut self, state: &State, holder: Option<ServerId>) -> Decision {
-        // A node that may not be an ingress node gets no certificates.
-        let health = |name: &String| {
-            let named = state.nodes().filter(|node| node.name == *name);
-            named.filter(|node| self.server.check_ingress_node(state, node).is_ok()).map(|node| Health::of(node)).max()
-        };
-        let servers = self.config.servers.iter().map(|(name, id)| (*id, health(name).unwrap_or(Health::Down)));
+        let health = |name: &str| ingress_node(self.server, state, name).map_or(Health::Down, Health::of);
+        let mut servers: Vec<_> = self.config.servers.iter().map(|(name, id)| (*id, health(name))).collect();
+        impair_silent(&mut servers, &self.silent.borrow());
         self.failover.observe(servers, self.server.now());
         self.failover.decide(holder, self.server.now())
     }

@@ -66,10 +66,15 @@ pub(super) async fn sync(Shared(members): Shared<Members>, Extension(caller): Ex
 fn issuer(server: &Server, state: &State) -> Option<(NodeId, String)> {
     let mut running = state.nodes().filter(|node| node.status == NodeStatus::Ready && !node.attributes.contains_key(INGRESS_PROBLEM));
     running.find_map(|node| {
-        let port = node.attributes.get(INGRESS_PORT)?.parse().ok()?;
+        let address = proxy_address(node)?;
         server.check_ingress_node(state, node).ok()?;
-        Some((node.id.clone(), SocketAddr::new(node_address(node).parse().ok()?, port).to_string()))
+        Some((node.id.clone(), address.to_string()))
     })
+}
+
+/// Where an ingress node's proxy accepts plain HTTP.
+pub(crate) fn proxy_address(node: &floe_model::Node) -> Option<SocketAddr> {
+    Some(SocketAddr::new(node_address(node).parse().ok()?, node.attributes.get(INGRESS_PORT)?.parse().ok()?))
 }
 
 async fn store(

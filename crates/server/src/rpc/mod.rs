@@ -11,7 +11,7 @@ mod csi;
 mod disks;
 mod enroll;
 mod identity;
-mod ingress;
+pub(crate) mod ingress;
 mod join;
 mod node_trust;
 mod nodes;

@@ -48,6 +48,7 @@ fn a_floating_ip_that_cannot_be_placed_is_reported_and_left_alone() {
 mod slow {
     use super::*;
     use crate::{command::Running, world::hosts::Host};
+    use nix::sys::signal::Signal;
     use std::{fs, path::Path, time::Instant};
 
     fn caddy(world: &World, host: Host, dir: &Path) -> Running {
@@ -76,7 +77,7 @@ mod slow {
             let wait_assigned = |servers: &[u64]| {
                 eventually(&format!("the assignments {servers:?}"), || (cloud.project().assignments == servers).then_some(()));
             };
-            let (n1, _proxy1) = node("n1");
+            let (n1, proxy1) = node("n1");
             wait_assigned(&[1]);
             let (n2, _proxy2) = node("n2");
 
@@ -102,6 +103,21 @@ mod slow {
             let drained = Instant::now();
             wait_assigned(&[1, 2, 1]);
             eprintln!("from the drain to the request: {:?}", drained.elapsed());
+
+            // A frozen machine loses the address while its heartbeat is still valid. The restart ends the hold time.
+            host.run(|| crate::files::floe(world, &server, &["node", "eligibility", "-enable", "n2"]).ok());
+            server.terminate();
+            server.start();
+            eventually("the server leads again", || server.api().try_get("/v1/nodes"));
+            proxy1.signal(Signal::SIGSTOP);
+            n1.kill();
+            let frozen = Instant::now();
+            wait_assigned(&[1, 2, 1, 2]);
+            eprintln!("from the freeze to the request: {:?}", frozen.elapsed());
+            let nodes = server.api().get("/v1/nodes");
+            assert!(nodes.as_array().unwrap().iter().all(|node| node["Status"] == "ready"), "{nodes}");
+            proxy1.signal(Signal::SIGCONT);
+            n1.start();
         });
     }
 }
