@@ -157,6 +157,13 @@ impl Catalog {
         there.max().map(|(_, to)| to)
     }
 
+    /// The ports of a machine to which ingress sends requests.
+    pub fn ingress_ports_on(&self, host: IpAddr) -> BTreeSet<SocketAddr> {
+        let instances = self.services.values().flat_map(|service| service.instances.values());
+        let public = instances.filter(|one| one.exposure.is_some() || !one.hostnames.is_empty());
+        public.filter_map(endpoint).filter(|to| to.ip() == host).collect()
+    }
+
     /// Sets the machines that this node cannot reach. Returns the service addresses whose backends may have changed.
     pub fn set_unreachable(&mut self, hosts: BTreeSet<IpAddr>) -> BTreeSet<Ipv4Addr> {
         let keys = hosts.symmetric_difference(&self.unreachable).filter_map(|host| self.by_peer.get(host)).flatten();

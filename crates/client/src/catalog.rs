@@ -48,7 +48,11 @@ pub(crate) fn start(
     tasks.spawn(stop.clone().run_until_cancelled_owned(acknowledge(shared.link.clone(), to_send)));
     let writer = Arc::new(Writer { catalog, network: shared.network.clone(), turn: Mutex::default() });
     let (is_current, journal) = (watch::Sender::new(false), Journal::new(shared.paths.catalog()));
-    tasks.spawn(stop.clone().run_until_cancelled_owned(peers::run(writer.clone(), is_current.subscribe())));
+    tasks.spawn(stop.clone().run_until_cancelled_owned(peers::run(
+        writer.clone(),
+        is_current.subscribe(),
+        shared.config.ingress.is_some(),
+    )));
     let follower =
         Follower { shared: shared.clone(), catalog: shared.catalog.clone(), writer, is_current, applied, journal, retry: FIRST_RETRY };
     tasks.spawn(stop.clone().run_until_cancelled_owned(follower.run(registered)));

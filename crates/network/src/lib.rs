@@ -61,6 +61,7 @@ mod ports;
 pub mod probe;
 mod rtnl;
 mod services;
+pub mod sockets;
 pub mod subnet;
 
 pub use attachment::{AttachRequest, Attachment, Link, PortMap, Protocol};

@@ -37,6 +37,8 @@ pub(crate) enum Family {
     Route,
     /// nftables and connection tracking.
     Netfilter,
+    /// Other programs' sockets.
+    Sockets,
 }
 
 /// One encoded message and what it is for.
@@ -113,6 +115,7 @@ impl Channel {
     pub(crate) fn open(family: Family) -> Result<Self, KernelError> {
         let (protocol, name, feature) = match family {
             Family::Route => (netlink_sys::protocols::NETLINK_ROUTE, "routing", None),
+            Family::Sockets => (netlink_sys::protocols::NETLINK_SOCK_DIAG, "sock_diag", Some("CONFIG_INET_DIAG (module tcp_diag)")),
             Family::Netfilter => {
                 (netlink_sys::protocols::NETLINK_NETFILTER, "netfilter", Some("CONFIG_NETFILTER_NETLINK (module nfnetlink)"))
             }

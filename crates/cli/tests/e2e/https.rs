@@ -3,6 +3,7 @@
 //! `caddy` on the path must be a supported version. Each node is on a host of its own, from which only the test's CA can be reached.
 
 mod certificates;
+mod outage;
 mod rollouts;
 mod routes;
 

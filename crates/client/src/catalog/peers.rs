@@ -7,19 +7,31 @@ use floe_catalog::{
     Catalog,
     peers::{DIAL_ROUNDS, Dialed, Evidence, Peers, Probe, ROUND},
 };
-use floe_network::probe::{Dial, Pinger};
-use std::{collections::BTreeSet, io::ErrorKind, net::IpAddr, sync::Arc, time::Duration};
+use floe_network::{
+    probe::{Dial, Pinger},
+    sockets::{self, Reset},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::ErrorKind,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::watch;
 
 /// The wait after the sockets could not be opened.
 const OPEN_RETRY: Duration = Duration::from_secs(60);
+/// How many rounds after a machine became unreachable the proxy's connections to it are reset. Otherwise a request on a pooled connection would hang for
+/// many minutes. The first waits for the proxy's next DNS lookup; the second lets WebSockets and slow requests outlast a short outage.
+const RESETS: [(u64, Reset); 2] = [(1, Reset::Stalled), (20, Reset::All)];
 
 /// Runs until it is dropped. It does nothing while no service spans two machines.
-pub(super) async fn run(writer: Arc<Writer>, is_current: watch::Receiver<bool>) {
+pub(super) async fn run(writer: Arc<Writer>, is_current: watch::Receiver<bool>, has_ingress: bool) {
     let mut catalog = writer.catalog.subscribe();
     while catalog.wait_for(|catalog| catalog.peers().next().is_some()).await.is_ok() {
         match Pinger::open() {
-            Ok(pinger) => Prober { pinger, peers: Peers::default(), dials: Vec::new() }.run(&writer, &is_current).await,
+            Ok(pinger) => Prober { pinger, peers: Peers::default(), dials: Vec::new(), has_ingress }.run(&writer, &is_current).await,
             Err(error) => {
                 tracing::warn!(%error, "cannot probe other nodes, so a dead one gets traffic until the servers mark it down");
                 tokio::time::sleep(OPEN_RETRY).await;
@@ -33,12 +45,13 @@ struct Prober {
     peers: Peers,
     /// Each attempt with the round in which it ends. `None` if it could not be made.
     dials: Vec<(u64, IpAddr, Option<Dial>)>,
+    has_ingress: bool,
 }
 
 impl Prober {
     /// Returns when no machine is left to probe.
     async fn run(mut self, writer: &Writer, is_current: &watch::Receiver<bool>) {
-        let mut avoided = BTreeSet::new();
+        let (mut avoided, mut lost_in) = (BTreeSet::new(), BTreeMap::new());
         for round in 0.. {
             let (catalog, is_catalog_current) = (writer.catalog.borrow().clone(), *is_current.borrow());
             self.probe(round, &catalog, is_catalog_current);
@@ -49,6 +62,8 @@ impl Prober {
                 for host in avoided.difference(&unreachable).filter(|host| catalog.port_on(**host).is_some()) {
                     tracing::info!(%host, "a machine responds again; using its service instances");
                 }
+                lost_in.retain(|host, _| unreachable.contains(host));
+                lost_in.extend(lost.iter().map(|host| (*host, round)));
                 writer.update(|catalog| catalog.set_unreachable(unreachable.clone())).await;
                 if let Some(network) = &writer.network
                     && let Err(error) = network.reroute_from(lost).await
@@ -56,6 +71,10 @@ impl Prober {
                     tracing::warn!(error = %floe_errors::chain(&error), "failed to reroute connections to an unreachable machine");
                 }
                 avoided = unreachable;
+            }
+            for (rounds, which) in RESETS.into_iter().filter(|_| self.has_ingress) {
+                let due = lost_in.iter().filter(|(_, since)| **since + rounds == round);
+                reset(due.flat_map(|(host, _)| catalog.ingress_ports_on(*host)).collect(), which).await;
             }
             if catalog.peers().next().is_none() {
                 return;
@@ -76,6 +95,18 @@ impl Prober {
                 }
             }
         }
+    }
+}
+
+async fn reset(ports: BTreeSet<SocketAddr>, which: Reset) {
+    if ports.is_empty() {
+        return;
+    }
+    let result = tokio::task::spawn_blocking(move || sockets::reset(&ports, which).map_err(|error| floe_errors::chain(&error))).await;
+    match result.unwrap_or_else(|error| Err(error.to_string())) {
+        Ok(0) => {}
+        Ok(count) => tracing::info!(count, "reset ingress connections to an unreachable machine"),
+        Err(error) => tracing::warn!(error, "failed to reset ingress connections to an unreachable machine, so requests on them hang"),
     }
 }
 
