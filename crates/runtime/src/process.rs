@@ -99,7 +99,8 @@ pub(crate) fn pidfd_open(pid: i32) -> io::Result<Option<OwnedFd>> {
     if fd < 0 {
         let error = io::Error::last_os_error();
         return match error.raw_os_error() {
-            Some(libc::ESRCH) => Ok(None),
+            // The other two mean that the ID belongs to a thread; which one depends on the kernel's version.
+            Some(libc::ESRCH | libc::ENOENT | libc::EINVAL) => Ok(None),
             _ => Err(error),
         };
     }
@@ -159,6 +160,12 @@ mod tests {
         assert!(!ProcessId { start_time: me().start_time + 1, ..me() }.is_running());
         assert!(!ProcessId { boot_id: "another".to_owned(), ..me() }.is_running());
         assert!(!ProcessId { pid: i32::MAX, ..me() }.is_running());
+    }
+
+    #[test]
+    fn a_pid_that_a_thread_has_reused_counts_as_ended() {
+        let open = || ProcessId { pid: nix::unistd::gettid().as_raw(), ..me() }.open();
+        assert!(std::thread::spawn(open).join().unwrap().unwrap().is_none());
     }
 
     #[test]
