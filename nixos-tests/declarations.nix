@@ -20,11 +20,9 @@ let
       config = lib.mkMerge (
         [
           {
-            specialisation =
-              lib.genAttrs (builtins.attrNames (removeAttrs inventories [ first ]))
-                (declaration: {
-                  configuration = { inherit declaration; };
-                });
+            specialisation = lib.genAttrs (builtins.attrNames (removeAttrs hosts [ first ])) (declaration: {
+              configuration = { inherit declaration; };
+            });
           }
         ]
         ++ lib.mapAttrsToList (
