@@ -1,5 +1,5 @@
 # A scenario as a NixOS test whose evaluation can be garbage-collected piece by piece; see detach.nix. The derivation is that of plain runNixOSTest.
-# `scenario` is a function, and the package set is a new one, so that no value that outlives the test is evaluated as part of it.
+# `scenario` is a function, so that its result does not outlive the test. All tests share one package set.
 pkgs: scenario:
 let
   detach = import ./detach.nix;
@@ -54,7 +54,7 @@ let
 in
 detach [ ] (
   _:
-  (pkgs.extend (_: _: { })).testers.runNixOSTest (
+  pkgs.testers.runNixOSTest (
     scenario { }
     // {
       extraBaseModules.imports = [
