@@ -25,8 +25,11 @@
           evaluate = _: (ours.mkCluster { inherit inventory; }).nixosConfigurations;
         in
         builtins.mapAttrs (
-          name: _: detach [ "config" "system" "build" "toplevel" ] (_: (evaluate { }).${name})
+          name: _:
+          collectGarbage (detach [ "config" "system" "build" "toplevel" ] (_: (evaluate { }).${name}))
         ) (evaluate { });
+      # A collection takes a second, and the systems of nix/stub are too small to need one.
+      collectGarbage = if nixpkgs ? isStub then value: value else import ./nix/collect-garbage.nix;
       detach = import ./nix/detach.nix;
       # What runs on machines: here on those of tests/lanes, and on NixOS in those of its own test driver.
       scenarios = _: import ./nixos-tests { inherit self; };
@@ -88,9 +91,9 @@
 
       checks = forSystems (
         pkgs:
-        builtins.mapAttrs (name: _: import ./nix/vm-test.nix pkgs (_: (scenarios { }).${name})) (
-          scenarios { }
-        )
+        builtins.mapAttrs (
+          name: _: collectGarbage (import ./nix/vm-test.nix pkgs (_: (scenarios { }).${name}))
+        ) (scenarios { })
         // {
           modules =
             import ./nix/tests {

@@ -12,6 +12,7 @@
       pkgsFor = system: import ./pkgs.nix { inherit lib pkgsFor system; };
     in
     {
+      isStub = true;
       legacyPackages = lib.genAttrs systems pkgsFor;
       lib = lib // {
         nixosSystem =
