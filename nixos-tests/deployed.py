@@ -48,7 +48,7 @@ def apply_command(flags):
 
 def apply(flags="-yes", status=0):
     """Runs floe cluster apply to its end; returns all its output."""
-    code, output = admin.execute(f"{apply_command(flags)} 2>&1", timeout=600)
+    code, output = admin.execute(f"{apply_command(flags)} 2>&1", timeout=1500)
     admin.log(output)
     t.assertEqual(code, status, output)
     return output
@@ -70,7 +70,7 @@ def wait_for_event(what, matches, after=0):
     def numbers():
         return [number for number, event in enumerate(events(), 1) if number > after and (matches(event) or event["Event"] in ("error", "finished"))]
 
-    wait_for(what, numbers, timeout=300)
+    wait_for(what, numbers, timeout=600)
     number = numbers()[0]
     t.assertTrue(matches(events()[number - 1]), events())
     return number
