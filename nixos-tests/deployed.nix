@@ -1,5 +1,5 @@
 # The machines of a scenario for `floe cluster apply`: hosts that start without floe, and `admin`, the operator's machine. Each host has a specialisation
-# for each generation, which deployed.py hands out in place of a build.
+# for each generation that contains it, which deployed.py hands out in place of a build.
 {
   cluster,
   # By name: `hosts` as in an inventory, and optionally `cluster` and `jobs`.
