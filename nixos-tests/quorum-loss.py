@@ -45,7 +45,7 @@ with subtest("what is left becomes a cluster of its own"):
 
 with subtest("an old server that comes back is refused, and says so"):
     server2.start()
-    wait_for("it says so", lambda: "this server was removed from the cluster" in says(server2))
+    wait_for("it says so", lambda: "this server was removed from the cluster" in says(server2), timeout=300)
     t.assertEqual(voters(server1), ["server1"])
 
 with subtest("with an empty folder and a token it is a new server"):

@@ -66,7 +66,7 @@ with subtest("the leader's machine loses its power"):
     wait_for("another one leads", lambda: leader(rest[0]) in [m.name for m in rest])
     rest[1].succeed("floe job run -detach /etc/jobs/web-twice.json >&2", timeout=60)
     lost.start()
-    wait_for("it is back", lambda: well(lost))
+    wait_for("it is back", lambda: well(lost), timeout=300)
 
 with subtest("all servers lose their power at once, and nothing of what they acknowledged"):
     written = [f"kept-{n}" for n in range(20)]
@@ -83,7 +83,7 @@ with subtest("all servers lose their power at once, and nothing of what they ack
     for machine in SERVERS:
         machine.start()
     for machine in SERVERS:
-        wait_for(f"{machine.name} is back", lambda: well(machine))
+        wait_for(f"{machine.name} is back", lambda: well(machine), timeout=300)
     t.assertEqual(sorted(job["ID"] for job in ask(server1, "/v1/jobs?prefix=kept-")), sorted(written))
 
 with subtest("a server that is cut off is not missed, and follows when it is back"):

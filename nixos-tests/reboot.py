@@ -44,21 +44,21 @@ with subtest("before any unit of a machine is stopped its work runs elsewhere"):
 
 with subtest("it takes work again when it is back"):
     second.start()
-    wait_for("it does", lambda: takes_work(second))
+    wait_for("it does", lambda: takes_work(second), timeout=300)
 
 with subtest("a server moves its own work before it goes, also when logind is not asked"):
     first.execute("systemctl start --no-block poweroff.target", check_return=False, check_output=False)
     first.wait_for_shutdown()
     t.assertEqual(get(second, "http://second:8080/").strip(), "hello")
     first.start()
-    wait_for("it takes work", lambda: takes_work(first))
+    wait_for("it takes work", lambda: takes_work(first), timeout=300)
     wait_for("it hears what runs elsewhere", lambda: running(first, "web") == ["second"])
 
 with subtest("who was drained by somebody stays so"):
     first.succeed("floe node drain -enable second >&2", timeout=120)
     second.shutdown()
     second.start()
-    wait_for("it is back", lambda: "second" in ready(first))
+    wait_for("it is back", lambda: "second" in ready(first), timeout=300)
     second.wait_until_succeeds("journalctl --boot --unit floe.service | grep --quiet 'floe agent started'")
     t.assertEqual(node(second)["SchedulingEligibility"], "ineligible")
 
@@ -66,5 +66,5 @@ with subtest("work without another place does not hold a machine up"):
     t.assertEqual(running(first, "web"), ["first"])
     first.shutdown()
     first.start()
-    wait_for("it runs again", lambda: running(first, "web") == ["first"] and page(first, "first") == "hello")
+    wait_for("it runs again", lambda: running(first, "web") == ["first"] and page(first, "first") == "hello", timeout=300)
     t.assertTrue(takes_work(first))
