@@ -2,6 +2,8 @@ start_all()
 
 
 def as_nobody(machine, command):
+    # Otherwise a failure of runuser itself would count as a refusal.
+    machine.succeed("runuser -u nobody -- cat /etc/passwd")
     return machine.execute(f"runuser -u nobody -- {command}")[0]
 
 
