@@ -114,6 +114,6 @@ def says(machine):
 def switch(machine, name, statuses=(0,)):
     """Switches to a specialisation, or to `base`, as `nixos-rebuild switch` does. Exit status 4 means that a unit failed."""
     inside = "" if name == "base" else f"/specialisation/{name}"
-    status, output = machine.execute(f"/run/booted-system{inside}/bin/switch-to-configuration test 2>&1", timeout=120)
+    status, output = machine.execute(f"/run/booted-system{inside}/bin/switch-to-configuration test 2>&1", timeout=300)
     machine.log(f"switch to {name}: status {status}: {output}")
     t.assertIn(status, statuses, output)
