@@ -92,13 +92,14 @@ async fn a_connection_that_waits_for_a_dead_machine_moves_and_an_open_one_stays(
     let mut open = connect(&a.netns, (SERVICE, 8080), Duration::from_secs(5)).unwrap();
     run_in(&world.outside(), "nft 'table ip dead { chain input { type filter hook input priority 0; tcp flags == syn drop; }; }'");
     let waiting = inside(&a.netns, || floe_network::probe::Dial::start((SERVICE, 8080).into()).unwrap());
-    let tracked = || run_in(&world.host(), "cat /proc/net/nf_conntrack");
-    assert!((0..100).any(|_| tracked().contains("SYN_SENT")), "{}", tracked());
+    // The caller's sockets to the service address, where state 02 is SYN_SENT and 01 is ESTABLISHED.
+    let tracked = || run_in(&a.netns, "cat /proc/net/tcp");
+    assert!(tracked().contains("070000F0:1F90 02"), "{}", tracked());
     network.route_services(vec![(SERVICE, vec![backend(Some("a"))])]).await.unwrap();
     network.reroute_from(vec![REMOTE.into()]).await.unwrap();
     let has_moved = || {
         std::thread::sleep(Duration::from_millis(100));
-        tracked().matches("ESTABLISHED").count() == 2
+        tracked().matches("070000F0:1F90 01").count() == 2
     };
     assert!((0..200).any(|_| has_moved()), "{}", tracked());
     assert_eq!((waiting.finish(), name(ask(&mut open).unwrap())), (Ok(()), "remote".to_owned()));
