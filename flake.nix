@@ -28,7 +28,7 @@
           name: _:
           collectGarbage (detach [ "config" "system" "build" "toplevel" ] (_: (evaluate { }).${name}))
         ) (evaluate { });
-      # A collection takes a second, and the systems of nix/stub are too small to need one.
+      # Forcing garbage collection is slow, and unnecessary with the stub of nixpkgs.
       collectGarbage = if nixpkgs ? isStub then value: value else import ./nix/collect-garbage.nix;
       detach = import ./nix/detach.nix;
       # What runs on machines: here on those of tests/lanes, and on NixOS in those of its own test driver.
