@@ -1,4 +1,4 @@
-//! What a job must pass before it becomes a command: defaults filled in, the model's rules, and what floe can act on.
+//! Job admission: fills in defaults, validates the job, and rejects features that floe does not support.
 
 pub(crate) mod default_disk;
 
@@ -9,7 +9,7 @@ use floe_state::State;
 use floe_template::{Delimiters, Store, TemplateError};
 use std::collections::BTreeSet;
 
-/// A job that is not taken, with every reason.
+/// The reasons why a job was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} problem{} in the job:\n{}", .0.len(), if .0.len() == 1 { "" } else { "s" }, list(.0))]
 pub struct Rejection(pub Vec<String>);
@@ -18,18 +18,18 @@ fn list(lines: &[String]) -> String {
     lines.iter().map(|l| format!("  * {l}")).collect::<Vec<_>>().join("\n")
 }
 
-/// Fills in the defaults of a job and checks it. Returns warnings.
+/// Fills in a job's defaults and validates it. Returns warnings.
 ///
 /// # Errors
-/// With all reasons why it is not taken.
+/// Returns every problem found.
 pub fn admit(job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Rejection> {
     let warnings = floe_model::container_network::apply_default(job, None);
     Ok([warnings, admit_with_networks(job, unknown)?].concat())
 }
 
-/// Like [`admit`], for a job whose containers' networks are already decided.
+/// Like [`admit`], for a job whose container networks are already decided.
 pub(crate) fn admit_with_networks(job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Rejection> {
-    // What a client sends of the servers' own fields is not believed.
+    // Server-owned fields are never taken from the client.
     change::clear_server_fields(job);
     canonical::mark_default_disks(job);
     canonical::canonicalize(job);
@@ -54,7 +54,7 @@ fn scaling_schedule_problems(job: &Job) -> impl Iterator<Item = String> {
     })
 }
 
-/// Looks at the templates. A task that reads a store outside of the cluster is for nodes that do: that becomes a constraint of its own.
+/// Validates the templates. A task that reads an external store gets a constraint for nodes that have the store configured.
 fn template_problems(job: &mut Job) -> Vec<String> {
     let mut problems = Vec::new();
     for group in &mut job.task_groups {
@@ -72,7 +72,7 @@ fn template_problems(job: &mut Job) -> Vec<String> {
             if task.driver == "wasm" && task.config.get("http_port").is_some_and(|port| !port.is_null()) {
                 constrain(task, "driver.wasm.serve");
             }
-            // An older client would start the task without them.
+            // An older client would start the task without its credentials.
             if task.needs_credentials() {
                 constrain(task, floe_model::identity::NODE_ATTRIBUTE);
             }
@@ -88,18 +88,18 @@ fn problem(group: &str, task: &str, template: &str, error: &TemplateError) -> St
 fn constrain(task: &mut Task, attribute: &str) {
     let l_target = format!("${{attr.{attribute}}}");
     let constraint = Constraint { l_target, r_target: "true".to_owned(), operand: "=".to_owned() };
-    // A job that comes back as it was read has it.
+    // A job that was read from the API and resubmitted already has the constraint.
     if !task.constraints.contains(&constraint) {
         task.constraints.push(constraint);
     }
 }
 
-/// Keeps the counts of the groups of the present version, when the caller asks for that.
+/// Keeps the group counts of the stored job, within each group's scaling bounds.
 pub fn preserve_counts(job: &mut Job, view: &State) {
     let Some(present) = view.job(&key_of(job)) else { return };
     for group in &mut job.task_groups {
         let Some(old) = present.group(&group.name) else { continue };
-        // The least count of a group that names none is that of its file.
+        // Without an explicit minimum, the count in the submitted job is the minimum.
         if let Some(scaling) = &mut group.scaling {
             scaling.min = scaling.min.or(group.count).or(Some(1));
         }

@@ -1,4 +1,4 @@
-//! The audit log's file: one JSON object per line, written and rotated by a thread of its own.
+//! The audit log file: one JSON object per line, written and rotated by a dedicated thread.
 
 use serde_json::{Value, json};
 use std::{
@@ -13,10 +13,10 @@ use std::{
     },
 };
 
-/// How many records may wait for the disk. Further ones are counted as lost.
+/// Maximum number of records waiting to be written. Further records are counted as lost.
 const QUEUE: usize = 4_096;
 
-/// Where the audit log is, and how much of it is kept.
+/// Location and retention of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditConfig {
     /// The current file. Older ones have `.1`, `.2` and so on appended.
@@ -27,7 +27,7 @@ pub struct AuditConfig {
     pub max_files: u32,
 }
 
-/// A handle of the audit log. The thread ends with the last clone.
+/// Handle to the audit log. The writer thread exits when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct AuditLog {
     queue: mpsc::SyncSender<Value>,
@@ -86,7 +86,7 @@ impl AuditConfig {
             self.rotate()?;
             (file, length) = (self.open()?, 0);
         }
-        // A partial line would spoil the next record.
+        // A partial line would corrupt the next record.
         file.write_all(text.as_bytes()).inspect_err(|_| drop(file.set_len(length)))
     }
 

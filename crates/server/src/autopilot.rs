@@ -1,4 +1,4 @@
-//! The autopilot task: while this server leads it watches the other servers, gives a caught-up learner its vote, and removes the dead.
+//! The autopilot task. On the leader, it monitors the other servers, promotes caught-up learners to voters, and removes dead servers.
 
 use floe_consensus::{Consensus, executor};
 use floe_control::autopilot::{Action, Autopilot, Config, Health, Observation, Seen};
@@ -7,12 +7,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How often the servers are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// After a longer gap between two looks this server was stalled, and the others' silence says nothing about them.
+/// A longer gap between two polls means that this server stalled, so missing contact says nothing about its peers.
 const STALL: Duration = Duration::from_secs(5);
 
-/// What the leader knows of the servers' health; nothing on any other server.
+/// Server health as last observed by the leader; `None` on other servers.
 pub(crate) type LatestHealth = watch::Receiver<Option<Health<String>>>;
 
 pub(crate) fn start(consensus: &Consensus, config: Config, stop: &CancellationToken, tasks: &TaskTracker) -> LatestHealth {
@@ -34,7 +33,7 @@ async fn run(consensus: Consensus, config: Config, tell: watch::Sender<Option<He
             autopilot = Autopilot::new(config.clone());
         }
         let Some(observation) = observe(&consensus) else {
-            // What another leader saw meanwhile is not known here.
+            // Earlier observations go stale while another server leads.
             autopilot = Autopilot::new(config.clone());
             tell.send_replace(None);
             continue;
@@ -47,7 +46,7 @@ async fn run(consensus: Consensus, config: Config, tell: watch::Sender<Option<He
     }
 }
 
-/// The servers as this one sees them, if it leads.
+/// Returns this server's view of the Raft members, or `None` if it is not the leader.
 fn observe(consensus: &Consensus) -> Option<Observation<String>> {
     if !consensus.leadership().borrow().is_leader {
         return None;
@@ -58,7 +57,7 @@ fn observe(consensus: &Consensus) -> Option<Observation<String>> {
         id: peer.server.id.to_string(),
         place: (peer.server.address.name.clone(), peer.server.address.rpc.clone()),
         is_voter: peer.is_voter,
-        // Of a leader without others openraft says when it last wrote something.
+        // For a leader without peers, openraft reports the time of its last write instead.
         last_contact: if peer.server.id == status.id { Some(Nanos::ZERO) } else { peer.last_contact.map(nanos) },
         matched: peer.matched.map(|at| at.index),
     });

@@ -1,4 +1,4 @@
-//! Carries out the scaling policies of groups while this server leads: asks what their checks want to know, and writes what `control` makes of it.
+//! Runs the scaling policies on the leader: collects the metrics for their checks, and proposes the counts that `control` computes.
 
 mod hcloud;
 mod pools;
@@ -31,36 +31,35 @@ use serde_json::Value;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::{MissedTickBehavior, timeout};
 
-/// How often it is looked which policies are due.
+/// How often to check which policies are due.
 const TICK: Duration = Duration::from_secs(1);
-/// How many groups are looked at at once.
+/// Maximum number of groups evaluated concurrently.
 const GROUPS_AT_ONCE: usize = 16;
-/// How many nodes are asked at once about the allocations of one group.
+/// Maximum number of concurrent node requests for one group's allocations.
 const CALLS_AT_ONCE: usize = 8;
-/// How long an answer may take.
+/// Timeout for a metrics request.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// The most bytes of an answer.
 const MAX_ANSWER_BYTES: usize = 256 << 10;
 
-/// Whether and how policies are carried out.
+/// Autoscaler configuration.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AutoscalerConfig {
-    /// Whom checks ask whose source is `prometheus`.
+    /// The endpoint for checks whose source is `prometheus`.
     pub prometheus: Option<PrometheusConfig>,
-    /// The policies of node pools.
+    /// Node pool scaling policies.
     pub pools: Vec<PoolPolicy>,
-    /// The API for their `hcloud` targets.
+    /// API access for `hcloud` targets.
     pub hcloud: Option<HcloudConfig>,
 }
 
-/// A Prometheus, or what answers as one.
+/// A Prometheus or Prometheus-compatible endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrometheusConfig {
     /// `scheme://host:port`, with a path prefix if it has one.
     pub address: String,
-    /// The file that holds its bearer token, if it wants one.
+    /// The file with the bearer token, if one is required.
     pub token_file: Option<PathBuf>,
-    /// The authority that vouches for it; absent: the system's.
+    /// The CA certificate to verify the endpoint with. Defaults to the system's trust store.
     pub ca_file: Option<PathBuf>,
     /// The client certificate and the server name to verify.
     pub tls: floe_https::TlsOptions,
@@ -91,7 +90,7 @@ pub(crate) async fn run(server: Server, agent: Agent, config: AutoscalerConfig) 
     let scale = async {
         let mut leadership = server.consensus().leadership();
         while leadership.wait_for(|now| now.is_leader).await.is_ok() {
-            // Files may be others by now.
+            // Rebuilt for each term of leadership, because the files may have changed.
             let prometheus = config.prometheus.as_ref().map(PrometheusConfig::service);
             let sources = Sources { agent: agent.clone(), prometheus };
             let pools: Vec<_> = config.pools.iter().map(|policy| pools::lead(&server, &sources, policy, config.hcloud.as_ref())).collect();
@@ -99,7 +98,7 @@ pub(crate) async fn run(server: Server, agent: Agent, config: AutoscalerConfig) 
                 futures::future::join_all(pools).await;
                 std::future::pending::<()>().await;
             };
-            // All loops end and restart together. A dropped call is recovered like one of a crashed leader.
+            // All loops stop and restart together. A cancelled call is recovered in the same way as after a leader crash.
             tokio::select! {
                 () = lead(&server, &sources) => {}
                 () = pools => {}
@@ -110,7 +109,7 @@ pub(crate) async fn run(server: Server, agent: Agent, config: AutoscalerConfig) 
     server.stopping().run_until_cancelled(scale).await;
 }
 
-/// Resolves when this server no longer leads.
+/// Resolves when this server loses leadership.
 async fn lost(server: &Server) {
     let _ = server.consensus().leadership().wait_for(|now| !now.is_leader).await;
 }
@@ -160,14 +159,14 @@ async fn carry_out(server: &Server, due: &Due, verdict: Verdict) {
     }
 }
 
-/// Where checks have their values from.
+/// The metric sources for checks.
 struct Sources {
     agent: Agent,
     prometheus: Option<Result<Service, String>>,
 }
 
 impl Sources {
-    /// What a policy's checks find, in their order.
+    /// Evaluates a policy's checks and returns the results in the same order.
     async fn look(&self, view: &State, due: &Due) -> Vec<Found> {
         let asks_nodes = due.policy.checks.iter().any(|check| matches!(check.query, Query::Usage(..)));
         let (used, trouble) = if asks_nodes { self.usage(view, due).await } else { (Vec::new(), None) };
@@ -184,7 +183,7 @@ impl Sources {
         futures::future::join_all(due.policy.checks.iter().map(|check| look(check.query.clone()))).await
     }
 
-    /// What the group's allocations use that run, and why some of them are not among those.
+    /// Returns the resource usage of the group's running allocations, and the first error if any could not be measured.
     async fn usage(&self, view: &State, due: &Due) -> (Vec<Used>, Option<String>) {
         let key = due.job.key();
         let runs = |a: &&Arc<Allocation>| a.task_group == due.group && a.client_status == AllocClientStatus::Running && !a.is_terminal();
@@ -235,7 +234,7 @@ impl Sources {
     }
 }
 
-/// The one value of an answer to an instant query: a scalar, or a vector of one.
+/// Extracts the value from an instant query response: a scalar, or a vector with one element.
 fn single_value(said: &Value) -> Result<f64, String> {
     let result = said.pointer("/data/result").and_then(Value::as_array).ok_or("its response has no result")?;
     let sample = match said.pointer("/data/resultType").and_then(Value::as_str) {
@@ -251,7 +250,7 @@ fn single_value(said: &Value) -> Result<f64, String> {
     value.filter(|value| value.is_finite()).ok_or_else(|| "the value is not a number".to_owned())
 }
 
-/// What an allocation uses, and what it asked for.
+/// An allocation's resource usage and allocated resources.
 #[derive(Clone, Copy, Debug)]
 struct Used {
     cpu_percent: f64,
@@ -283,7 +282,7 @@ impl Used {
     }
 }
 
-/// One value of several; `None` of nothing.
+/// Aggregates the values. Returns `None` if there are none.
 fn summed_up(how: Aggregate, values: impl ExactSizeIterator<Item = f64>) -> Option<f64> {
     let count = values.len() as f64;
     match how {

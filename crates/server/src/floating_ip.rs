@@ -26,27 +26,27 @@ use tokio::{
 
 /// How often the nodes' health is read from the state.
 const TICK: Duration = Duration::from_millis(250);
-/// The pause between two requests to each proxy, and the time that it has to respond.
+/// The interval between probes of each proxy. The next constant is the time that a proxy has to respond.
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
 const PROBE_DEADLINE: Duration = Duration::from_secs(1);
-/// How often the holder is read from the API while nothing has to move.
+/// How often the current holder is read from the API while no move is needed.
 const READ_INTERVAL: Duration = Duration::from_secs(30);
 const REQUEST_DEADLINE: Duration = Duration::from_secs(5);
 const ACTION_DEADLINE: Duration = Duration::from_secs(30);
 const ACTION_POLL: Duration = Duration::from_secs(1);
-/// The pause after an error doubles from the first to the second, to spare the API's rate limit.
+/// Minimum and maximum of the exponential backoff after an error, which protects the API's rate limit.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// A floating IP, and the servers that may hold it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FloatingIpConfig {
-    /// Its ID at Hetzner.
+    /// The floating IP's ID at Hetzner.
     pub id: u64,
-    /// Its address. A floating IP with another one is not touched.
+    /// The expected address. A floating IP with a different address is not touched.
     pub address: Ipv4Addr,
     /// Hetzner's server IDs, by node name.
     pub servers: BTreeMap<String, ServerId>,
-    /// The API.
+    /// Hetzner API access.
     pub hcloud: HcloudConfig,
 }
 
@@ -64,13 +64,13 @@ pub async fn run(server: Server, config: FloatingIpConfig) {
     }
 }
 
-/// The healthiest node with this name. One that may not be an ingress node gets no certificates, and is left out.
+/// Returns the healthiest node with this name. Nodes that are not allowed to be ingress nodes get no certificates, and are skipped.
 fn ingress_node<'a>(server: &Server, state: &'a State, name: &str) -> Option<&'a Node> {
     let named = state.nodes().filter(|node| node.name == name && server.check_ingress_node(state, node).is_ok());
     named.map(|node| &**node).max_by_key(|node| Health::of(node))
 }
 
-/// Keeps `silent` current: the servers whose proxy does not respond to a request.
+/// Keeps `unresponsive` up to date with the servers whose proxy fails the probe.
 async fn probe(server: &Server, config: &FloatingIpConfig, silent: watch::Sender<BTreeSet<ServerId>>) {
     loop {
         let proxies: Vec<_> = {
@@ -83,7 +83,7 @@ async fn probe(server: &Server, config: &FloatingIpConfig, silent: watch::Sender
     }
 }
 
-/// It takes a response, because the kernel accepts connections for a proxy that hangs.
+/// Waits for a response, because the kernel still accepts connections for a hung proxy.
 async fn responds(address: SocketAddr) -> bool {
     let request = async {
         let mut stream = TcpStream::connect(address).await?;
@@ -120,12 +120,12 @@ struct Assigner<'a> {
     config: &'a FloatingIpConfig,
     silent: watch::Receiver<BTreeSet<ServerId>>,
     failover: Failover,
-    /// The server that had the address, and when that was read.
+    /// The server that held the address, and when that was read.
     holder: Option<(Option<ServerId>, Instant)>,
 }
 
 impl Assigner<'_> {
-    /// Returns a lasting condition to report, if there is one.
+    /// Returns a persistent problem to report, if there is one.
     async fn step(&mut self) -> Result<Option<String>, String> {
         let known = self.holder.filter(|(_, at)| at.elapsed() < READ_INTERVAL);
         let mut decision = known.map(|(holder, _)| self.decide(&self.server.view(), holder));
@@ -151,7 +151,7 @@ impl Assigner<'_> {
         self.failover.decide(holder, self.server.now())
     }
 
-    /// Decides on current facts, and moves the address if necessary.
+    /// Decides from fresh data, and moves the address if necessary.
     async fn reconcile(&mut self) -> Result<Decision, String> {
         self.holder = None;
         let api = Api::new(&self.config.hcloud, "floating_ip.hcloud", REQUEST_DEADLINE)?;

@@ -1,4 +1,4 @@
-//! A client of the Hetzner Cloud API, for node autoscaling and the floating IP.
+//! Hetzner Cloud API client, for node autoscaling and the floating IP.
 
 use bytes::Bytes;
 use floe_https::service::{Service, Terms};
@@ -8,7 +8,7 @@ use std::{path::PathBuf, time::Duration};
 
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// The Hetzner Cloud API.
+/// Hetzner Cloud API settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HcloudConfig {
     /// The base URL, including `/v1`.
@@ -21,12 +21,12 @@ pub struct HcloudConfig {
 
 pub(crate) struct Api {
     service: Service,
-    /// The configuration block that has the token.
+    /// The name of the configuration block that holds the token.
     block: &'static str,
 }
 
 pub(crate) struct Failure {
-    /// The API's error code, if it certainly refused the request.
+    /// The API's error code, if the request was definitely rejected.
     pub(crate) code: Option<String>,
     /// The API's own explanation.
     pub(crate) reason: String,
@@ -68,7 +68,7 @@ impl Api {
         Err(Failure { code: (400..500).contains(&status).then_some(code), reason, message })
     }
 
-    /// The result of an action; `None` while it runs or cannot be read.
+    /// Returns the result of an action; `None` while it is running or cannot be read.
     pub(crate) async fn outcome(&self, action: u64) -> Option<Result<(), String>> {
         let body = self.call(Method::GET, &format!("/actions/{action}"), Bytes::new()).await.ok()?;
         let field = |path: &str| body.pointer(path).and_then(Value::as_str).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! HTTPS for users without a certificate of their own making: the cluster's authority vouches for whatever name a server is asked by. Whoever trusts the
-//! authority (`floe operator ca cert`) knows by that that a server of the cluster answers.
+//! HTTPS without an operator-supplied certificate: the cluster CA signs a certificate for whichever name a client connects to. A client
+//! that trusts the CA (`floe operator ca cert`) thus knows that it has reached a server of this cluster.
 
 use crate::Server;
 use floe_model::{Nanos, Timestamp};
@@ -12,23 +12,24 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// How long such a certificate counts.
+/// Validity period of an issued certificate.
 const LIFETIME: Nanos = Nanos::from_hours(30 * 24);
-/// How long one is shown before there is another.
+/// Age at which a certificate is replaced.
 const RENEWED_AFTER: Nanos = Nanos::from_hours(10 * 24);
-/// How many names have a certificate at once. Beyond that all are made anew.
+/// Maximum number of cached certificates. The cache is cleared when it is full.
 const MAX_NAMES: usize = 64;
 
-/// Certificates by the names that they are for, each with its authority and when it was made.
+/// Certificates by their names, each with its CA's fingerprint and its issue time.
 type Made = BTreeMap<Vec<String>, (Fingerprint, Timestamp, Arc<ServerConfig>)>;
 
-/// Certificates of the cluster's authority. `known` is the address at which others know this server, where that is not its machine's own.
+/// Issues certificates from the cluster CA on demand. `advertised` is the address at which others reach this server, if that is not a local
+/// address.
 pub fn by_authority(server: &Server, known: Option<IpAddr>) -> ChooseTls {
     let (server, made) = (server.clone(), Mutex::new(Made::new()));
     Arc::new(move |asked, here| {
         let names = match asked {
             Some(host) => vec![host.to_owned()],
-            // Who connects to an address names no host.
+            // A client that connects to an IP address sends no host name.
             None => [Some(here), known.filter(|ip| *ip != here)].into_iter().flatten().map(|ip| ip.to_string()).collect(),
         };
         let authority = server.door().and_then(|door| door.signer(&server.view()).ok());

@@ -9,9 +9,9 @@ use floe_model::{
 };
 use floe_state::State;
 
-/// Keeps public traffic from the canaries of a canonical job. Returns warnings.
+/// Keeps public traffic away from the canaries of a canonical job. Returns warnings.
 ///
-/// An older server would drop an `ingress` block. So while one remains, the block is refused and the default waits.
+/// An older server would drop an `ingress` block. While one remains, the block is refused and the default is not applied.
 pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, state: &State) -> Result<Vec<String>, String> {
     // Version 0 is a new cluster before its first command.
     if (1..INGRESS_ROUTES).contains(&state.cluster_version()) {

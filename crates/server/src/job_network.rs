@@ -15,7 +15,7 @@ const MAX_NAMED_NODES: usize = 3;
 /// Gives containers their default network. Returns warnings.
 ///
 /// While older servers remain, a job must mean the same on all of them, and an older leader would misplace named host networks and single
-/// bridged tasks. So the default waits, and those are refused.
+/// bridged tasks. So the default is not applied, and those features are refused.
 pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, cluster_version: u32) -> Result<Vec<String>, String> {
     // Version 0 is a new cluster before its first command.
     if cluster_version == 0 || cluster_version >= HOST_NETWORKS_SINCE {
@@ -48,7 +48,7 @@ pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, cluster_version: u32) 
     Ok(container_network::relies_on_default(job).then(|| warning.to_owned()).into_iter().collect())
 }
 
-/// Warns about what would keep the job's ports or host names from being reached, or would expose them.
+/// Warns about anything that would make the job's ports or host names unreachable, or would expose them.
 pub(crate) fn warnings(job: &Job, state: &State, server: &Server) -> Vec<String> {
     let unserved = claims(job).next().filter(|_| state.nodes().all(|node| !node.attributes.contains_key(INGRESS_PORT)));
     let no_ingress = unserved
@@ -57,7 +57,7 @@ pub(crate) fn warnings(job: &Job, state: &State, server: &Server) -> Vec<String>
     no_ingress.into_iter().chain(of_ingress).chain(broken_bridges(job, state)).chain(exposed_ports(job, state)).collect()
 }
 
-/// Warns if a port that names no host network would answer on a public address of a node that could receive the job.
+/// Warns if a port without a host network would be reachable on a public address of a node that could receive the job.
 fn exposed_ports(job: &Job, state: &State) -> Option<String> {
     let has_default_port = |group: &&TaskGroup| {
         group.networks.iter().flat_map(NetworkResource::ports).any(|port| host_network::is_default(&port.host_network))
@@ -83,7 +83,8 @@ fn exposed_ports(job: &Job, state: &State) -> Option<String> {
 
 /// Warns about nodes that could receive the job and whose bridge network does not work.
 ///
-/// A firewall problem does not exclude a node from placement: its ports still answer on the node itself, which is enough for some jobs.
+/// A firewall problem does not exclude a node from placement: its ports are still reachable from the node itself, which is enough for some
+/// jobs.
 fn broken_bridges(job: &Job, state: &State) -> Vec<String> {
     if !job.task_groups.iter().any(|group| container_network::namespace_mode(group) == NetworkMode::Bridge) {
         return Vec::new();

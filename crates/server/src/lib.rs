@@ -1,23 +1,24 @@
-//! A server: the endpoints that users and nodes talk to, and the tasks that run the leader's loops and the scheduler.
+//! The server: HTTP and RPC endpoints, and the tasks that run the leader's control loops and the scheduler.
 //!
-//! It decides little itself: admission is the model's rules, what to look at next is `control`'s, where to place is `scheduler`'s, and
-//! every change is a command through `consensus`. It never runs a task and knows nothing of containers.
+//! This crate holds little logic of its own: admission rules come from the model, control decisions from `control`, placements from
+//! `scheduler`, and every state change is a command proposed through `consensus`. It never runs a job's tasks and knows nothing about
+//! containers.
 //!
-//! | task | in | out |
+//! | task | input | output |
 //! |---|---|---|
-//! | leader ([`leader`]) | effects of applied entries, workers' requests, heartbeats, time | deliveries, commands |
-//! | proposer ([`leader`]) | the leader's commands, one after the other | entries |
-//! | worker ([`worker`]), one per core | deliveries | plans |
-//! | autopilot ([`autopilot`]) | the members' health, every second | promotions, removals of dead servers |
-//! | autoscaler ([`autoscaler`]) | scaling policies, what their checks ask for | on the leader, other counts for groups; machines for node pools |
-//! | snapshot agent ([`backup`]), one for each folder or bucket that is configured | time, what is kept there | backups, on the leader |
-//! | attacher ([`csi`]) | attachments of CSI volumes | on the leader, calls of controller plugins and their results |
-//! | keyring ([`keyring`]) | root keys in the state, every second | keys that are opened; on the leader, what is to be done about them |
-//! | rotation ([`rotation`]) | who goes by which authority, every second | the next step of its replacement |
+//! | leader ([`leader`]) | effects of applied entries, worker requests, heartbeats, time | evaluation deliveries, commands |
+//! | proposer ([`leader`]) | the leader's commands, in order | log entries |
+//! | worker ([`worker`]), one per core | evaluation deliveries | plans |
+//! | autopilot ([`autopilot`]) | member health, every second | promotions, removal of dead servers |
+//! | autoscaler ([`autoscaler`]) | scaling policies and their metrics | on the leader: new group counts, machines for node pools |
+//! | snapshot agent ([`backup`]), one per configured directory or bucket | time, existing snapshots | on the leader: backups |
+//! | attacher ([`csi`]) | CSI volume attachments | on the leader: controller plugin calls and their results |
+//! | keyring ([`keyring`]) | root keys in the state, every second | decrypted keys; on the leader: key maintenance |
+//! | rotation ([`rotation`]) | the CA that each agent uses, every second | the next step of a CA rotation |
 //! | event log ([`server::events`]) | effects of applied entries | recent events, for the event stream |
-//! | reporter ([`reports`]) | nodes' reports | one entry for all that arrived meanwhile |
-//! | HTTP ([`http`]) | requests | answers |
-//! | RPC ([`rpc`]) | nodes', servers' and joining machines' requests | answers, streams of desired sets |
+//! | reporter ([`reports`]) | node reports | one log entry per batch |
+//! | HTTP ([`http`]) | requests | responses |
+//! | RPC ([`rpc`]) | requests from nodes, servers and joining machines | responses, streams of desired allocation sets |
 #![forbid(unsafe_code)]
 
 pub mod admission;

@@ -1,4 +1,4 @@
-//! Hands this process's log lines to the callers of `/v1/agent/monitor`. While there are none, no line is formatted.
+//! Delivers this process's log lines to the callers of `/v1/agent/monitor`. While there are none, no line is formatted.
 
 use std::sync::{
     Arc, LazyLock,
@@ -18,9 +18,9 @@ static READERS: [AtomicUsize; 5] = [const { AtomicUsize::new(0) }; 5];
 /// One log event.
 #[derive(Debug)]
 pub struct Line {
-    /// When it happened.
+    /// The event's timestamp.
     pub time: floe_model::Timestamp,
-    /// Its level.
+    /// The event's level.
     pub level: Level,
     /// The module that logged it.
     pub module: &'static str,

@@ -1,4 +1,4 @@
-//! What nodes ask of a server, whatever way it comes: to be known, to be heard, to report, and what they should run.
+//! Transport-independent handling of node requests: registration, heartbeats, allocation reports and desired allocations.
 
 use crate::{
     reports::ReportError,
@@ -9,7 +9,7 @@ use floe_model::{AllocId, Node, NodeId, Timestamp};
 use floe_state::{Change, Command, State, Topic};
 use std::collections::BTreeMap;
 
-/// What a node says of itself must make sense before it gets into the state.
+/// Validates and normalizes a node's registration before it enters the state.
 pub(crate) fn check(mut node: Node) -> Result<Node, String> {
     let missing = [("id", node.id.is_empty()), ("name", node.name.is_empty()), ("datacenter", node.datacenter.is_empty())];
     if let Some((field, _)) = missing.into_iter().find(|(_, empty)| *empty) {
@@ -23,14 +23,14 @@ pub(crate) fn check(mut node: Node) -> Result<Node, String> {
 }
 
 impl Server {
-    /// Writes a node into the state, for the leader. Its lease; `None` when this server does not lead any more.
+    /// Registers a node, on the leader. Returns its lease, or `None` if this server is no longer the leader.
     ///
     /// # Errors
-    /// When it was not written.
+    /// If the registration was not committed.
     pub async fn register(&self, node: Node) -> Result<Option<Lease>, ServerError> {
         let id = node.id.clone();
         let before = self.view().node(&id).filter(|n| n.status.is_unreachable()).cloned();
-        // It counts as a heartbeat however long the write takes.
+        // Count it as a heartbeat now, however long the write takes.
         self.leader().heard(id.clone()).await;
         self.propose(Command::RegisterNode { node: Box::new(node) }).await?;
         if let Some(before) = before {
@@ -39,11 +39,11 @@ impl Server {
         Ok(self.lease(id, false).await)
     }
 
-    /// A node is there. Its lease, which may say that it must register; `None` when this server does not lead.
+    /// Handles a node's heartbeat. Returns its lease, which may require it to register again, or `None` if this server is not the leader.
     pub async fn hear(&self, id: NodeId) -> Option<Lease> {
         let view = self.view();
-        // A node that counts as down must register again, so that what it can do now is known and its jobs are looked at. So must one whose row came
-        // back with a restore: it may be older than the node, and so may be what is known of its allocations.
+        // An unreachable node must register again, so that its capabilities are refreshed and its jobs are evaluated. So must a node whose
+        // row comes from a restored snapshot, because that row and its allocations may be out of date.
         let restored = view.restored().index;
         let known =
             view.node(&id).is_some_and(|n| !n.status.is_unreachable() && !n.restarting && (restored == 0 || n.modify_index > restored));
@@ -55,16 +55,16 @@ impl Server {
         Some(Lease { ttl_ms, unknown, servers: self.rpc_addresses() })
     }
 
-    /// Writes what a node says of its allocations; the index at which it stands.
+    /// Commits a node's allocation report, and returns its index.
     ///
     /// # Errors
-    /// When it was not written. The node says it again.
+    /// If it was not committed. The node then sends it again.
     pub async fn take_report(&self, report: Report) -> Result<u64, ReportError> {
         self.reports().write(report).await
     }
 }
 
-/// What one node was told, by this server or another.
+/// The allocations that have been sent to one node, by this server or another.
 #[derive(Clone, Debug, Default)]
 pub struct Told {
     known: BTreeMap<AllocId, u64>,
@@ -73,12 +73,12 @@ pub struct Told {
 }
 
 impl Told {
-    /// A node that knows these allocations, by the index of their last change, from a state of that index.
+    /// Starts from the allocations that the node already knows, with their modify indexes, as of state index `index`.
     pub fn already(known: BTreeMap<AllocId, u64>, index: u64) -> Self {
         Self { known, not_before: index, is_first: true }
     }
 
-    /// The topics whose changes can bring news after `state`.
+    /// The topics whose changes can produce an update after `state`.
     pub(crate) fn topics(&self, state: &State, node: &NodeId) -> Vec<Topic> {
         // A successor may be on any node.
         if state.index() < self.not_before || state.allocs_of_node(node).any(|alloc| state.awaits_successor(alloc)) {
@@ -87,8 +87,10 @@ impl Told {
         vec![Topic::AllocsOf(node.clone()), Topic::Row(Change::Node(node.clone()))]
     }
 
-    /// What the node does not know yet; `None` when it knows everything. It hears that an allocation is to stop when that need not wait any more
-    /// ([`State::may_run_on`]), and of a lost one only once it cannot be adopted: the stream may reach a node before it has registered again.
+    /// Returns the node's next update, or `None` if it is up to date.
+    ///
+    /// A stop is withheld while the allocation may keep running ([`State::may_run_on`]). A lost allocation is withheld while it can still
+    /// be adopted, because the stream may reach a node before it has registered again.
     pub fn news(&mut self, state: &State, node: &NodeId, now: Timestamp) -> Option<Desired> {
         if state.index() < self.not_before {
             return None;

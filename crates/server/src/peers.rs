@@ -1,4 +1,4 @@
-//! The way to the other servers: calls of the consensus over the RPC port.
+//! Server-to-server communication: the Raft transport over the RPC port, and address announcements.
 
 use axum::body::Bytes;
 use floe_api::rpc::{self, HereIsServer, Servers};
@@ -12,27 +12,27 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-/// The way to the other servers. Clones share connections.
+/// RPC client for the other servers. Clones share connections.
 #[derive(Clone)]
 pub struct Peers {
     channels: Channels,
-    /// For the calls of the consensus.
+    /// Carries Raft RPCs.
     pipes: Pipes,
     own: Arc<str>,
 }
 
 impl Peers {
-    /// Calls go by `channels`, and say that this server listens at `own`.
+    /// Creates a client that sends over `channels` and advertises `own` as this server's RPC address.
     pub fn new(channels: Channels, own: &str) -> Self {
         Self { pipes: Pipes::new(channels.clone(), rpc::RAFT_CALLS, rpc::TARGET_HEADER), channels, own: own.into() }
     }
 
-    /// Where this server listens for RPC.
+    /// This server's advertised RPC address.
     pub fn own_address(&self) -> &str {
         &self.own
     }
 
-    /// Sends a message to a server and waits for the head of its answer.
+    /// Sends a message to a server and waits for the response headers.
     pub(crate) async fn post(
         &self,
         to: &Server,
@@ -100,20 +100,20 @@ impl Transport for Peers {
     }
 }
 
-/// How often the other servers are told where this one is, until it is a member there.
+/// Announcement interval until this server is a member.
 const TELL_SOON: Duration = Duration::from_millis(500);
-/// How often they are told afterwards: a server whose address changed is found again within as much.
+/// Announcement interval afterwards. It bounds how long it takes to find a server whose address has changed.
 const TELL_AGAIN: Duration = Duration::from_secs(10);
-/// How long one of them says no before the log does.
+/// How long a refusal must persist before it is logged.
 const REFUSED_FOR: Duration = Duration::from_secs(3);
-/// How long one of them may take to answer. A new member may have to wait for a leader.
+/// Timeout for an announcement. A new member may have to wait for a leader.
 const TELL_DEADLINE: Duration = Duration::from_secs(10);
-/// The most bytes of an answer.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
 
-/// The announcer task: tells the other servers where this one is, and hears where they are. Until this server is a member all are asked to make
-/// it one. `configured` are the addresses of the configuration, which may change: when
-/// every server has moved, only those are right.
+/// The announcer task: sends this server's address to the other servers, and learns theirs. Until this server is a member, each
+/// announcement is also a request to join.
+///
+/// `configured` holds the addresses from the configuration, which may change. If every server has moved, only those are correct.
 pub async fn announce(
     consensus: Consensus,
     peers: Peers,
@@ -122,7 +122,8 @@ pub async fn announce(
     stop: CancellationToken,
 ) {
     let mut was_removed = false;
-    // Who said that this server is gone. Only these can say otherwise: those that are gone with it may still take it for a member.
+    // The peers that reported this server as removed. Only they can revoke that: peers removed along with it may still consider it a
+    // member.
     let mut gone: BTreeSet<String> = BTreeSet::new();
     let mut said = String::new();
     let mut refused: Option<(String, Instant)> = None;
@@ -140,7 +141,8 @@ pub async fn announce(
             Some((same, since)) if same == *why => (same, since),
             _ => (why.clone(), Instant::now()),
         });
-        // Servers that begin a cluster together are of different ones for a moment. And the same words every half a second would hide the rest of the log.
+        // Servers that bootstrap together are briefly in different clusters. Also, repeating the message every half second would flood the
+        // log.
         if let Some((why, _)) = refused.as_ref().filter(|(why, since)| *why != said && since.elapsed() >= REFUSED_FOR) {
             tracing::warn!("cannot join another server: {why}");
             said.clone_from(why);
@@ -157,7 +159,7 @@ pub async fn announce(
         was_removed = consensus.status().is_removed;
         let pause = if was_removed || (is_known && (told.is_empty() || told.contains(&Told::Known))) { TELL_AGAIN } else { TELL_SOON };
         let changed = async {
-            // Without a sender nothing changes any more.
+            // Without a sender, the addresses never change again.
             if configured.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -168,22 +170,22 @@ pub async fn announce(
     }
 }
 
-/// What a server says of itself.
+/// Builds this server's announcement.
 pub(crate) fn here(consensus: &Consensus, peers: &Peers, name: &str) -> HereIsServer {
     let cluster = consensus.cluster().map(ToString::to_string).unwrap_or_default();
     HereIsServer { name: name.to_owned(), rpc: peers.own_address().to_owned(), version: CLUSTER_VERSION, cluster }
 }
 
-/// What came of telling a server.
+/// The outcome of an announcement to one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Told {
-    /// It knows this one as a member.
+    /// The peer knows this server as a member.
     Known,
-    /// It does not, yet; or it was not reached.
+    /// The peer does not know it as a member yet, or was unreachable.
     NotYet,
-    /// It said no.
+    /// The peer refused.
     Refused(String),
-    /// It said no, for good.
+    /// The peer refused permanently.
     Gone(String),
 }
 
@@ -196,7 +198,7 @@ impl Told {
     }
 }
 
-/// Takes no part any more when somebody says that this server is gone, and takes part again when those who said so know it as a member.
+/// Withdraws from Raft when a peer reports this server as removed, and resumes when such a peer knows it as a member again.
 fn heed(consensus: &Consensus, gone: &mut BTreeSet<String>, targets: &[String], told: &[Told]) {
     let of = |wanted: fn(&Told) -> bool| targets.iter().zip(told).filter(move |(_, told)| wanted(told)).map(|(target, _)| target);
     let say_gone: Vec<String> = of(|told| matches!(told, Told::Gone(_))).cloned().collect();
@@ -209,7 +211,7 @@ fn heed(consensus: &Consensus, gone: &mut BTreeSet<String>, targets: &[String], 
     }
 }
 
-/// Tells one server.
+/// Announces this server to one peer.
 async fn tell(consensus: &Consensus, peers: &Peers, target: &str, here: &HereIsServer) -> Told {
     match exchange_addresses(peers, target, here).await {
         Ok(answer) => {
@@ -226,11 +228,11 @@ async fn tell(consensus: &Consensus, peers: &Peers, target: &str, here: &HereIsS
     }
 }
 
-/// Why there is no answer.
+/// A failed announcement.
 enum NotTold {
     Unreached(String),
     Refused(String),
-    /// For good.
+    /// A permanent refusal.
     Gone(String),
 }
 
@@ -240,7 +242,7 @@ async fn exchange_addresses(peers: &Peers, target: &str, here: &HereIsServer) ->
     let request =
         Request::post(peers.channels.uri(target, rpc::SERVER)).body(Full::new(Bytes::from(body))).map_err(|e| unreached(e.to_string()))?;
     let response = peers.channels.call(target, request, TELL_DEADLINE).await.map_err(|e| match e.is_distrust() {
-        // Nobody but an operator can help here.
+        // Only an operator can fix this.
         true => NotTold::Refused(e.to_string()),
         false => unreached(e.to_string()),
     })?;

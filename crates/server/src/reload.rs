@@ -1,38 +1,39 @@
-//! The way to whoever can read the agent's configuration again. Nothing here knows what stands in one.
+//! The channel through which the API requests a configuration reload. Nothing here knows the configuration's content.
 
 use floe_api::types::AgentReloaded;
 use tokio::sync::{mpsc, oneshot};
 
-/// How many requests may wait; at the bound the next one does.
+/// Capacity of the request queue. Callers wait while it is full.
 const WAITING: usize = 16;
 
-/// A request to read the configuration again. Whoever takes it answers: what came of it, or why the agent goes on with what it had.
+/// A request to reload the configuration. The receiver responds with the result, or with the reason why the agent keeps its old
+/// configuration.
 #[derive(Debug)]
 pub struct ReloadRequest(oneshot::Sender<Result<AgentReloaded, String>>);
 
 impl ReloadRequest {
-    /// Tells whoever asked.
+    /// Sends the result to the requester.
     pub fn answer(self, answer: Result<AgentReloaded, String>) {
-        // Who has gone meanwhile finds it in the log.
+        // If the requester is gone, the result is still in the log.
         let _ = self.0.send(answer);
     }
 }
 
-/// Asks for it. Clones ask the same agent; the default asks nobody.
+/// Handle for requesting reloads. Clones reach the same agent; the default handle reaches none.
 #[derive(Clone, Debug, Default)]
 pub struct Reloads(Option<mpsc::Sender<ReloadRequest>>);
 
 impl Reloads {
-    /// A way, and its other end.
+    /// Creates a handle and the receiver of its requests.
     pub fn channel() -> (Self, mpsc::Receiver<ReloadRequest>) {
         let (requests, taken) = mpsc::channel(WAITING);
         (Self(Some(requests)), taken)
     }
 
-    /// Has the configuration read again, and waits for what comes of it.
+    /// Requests a reload and waits for the result.
     ///
     /// # Errors
-    /// In words, when the agent refuses what stands there, or does not answer.
+    /// A message, if the agent rejects the new configuration or does not respond.
     pub async fn ask(&self) -> Result<AgentReloaded, String> {
         const NOBODY: &str = "this agent cannot reload its configuration: it is stopping, or was started without one";
         let requests = self.0.as_ref().ok_or(NOBODY)?;

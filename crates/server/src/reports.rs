@@ -1,4 +1,5 @@
-//! Nodes' reports: all that arrive while an entry is on its way go into the next one, so that a thousand nodes cost one write a tick.
+//! Batches node reports. All reports that arrive while one log entry is in flight go into the next, so a thousand nodes cost one write per
+//! round.
 
 use floe_api::rpc::Report;
 use floe_consensus::{Consensus, executor};
@@ -6,26 +7,26 @@ use floe_state::{Command, command::AllocUpdate};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How many reports may wait; at the bound a node's request waits for its turn.
+/// Capacity of the report queue. A node's request waits while it is full.
 const WAITING: usize = 1_024;
-/// How many allocations one entry speaks of at most.
+/// A batch takes no further reports once it has this many allocation updates.
 const MAX_UPDATES: usize = 4_096;
 
 type Reply = oneshot::Sender<Result<u64, ReportError>>;
 
-/// A report that did not get into the log, in words; the node sends it again.
+/// A report that was not committed. The node sends it again.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ReportError(String);
 
-/// Hands reports to the task that writes them.
+/// Handle for submitting reports to the writer task.
 #[derive(Clone)]
 pub(crate) struct Reports {
     queue: mpsc::Sender<(Report, Reply)>,
 }
 
 impl Reports {
-    /// Writes a report; returns the index at which it stands.
+    /// Commits a report, and returns its index.
     pub(crate) async fn write(&self, report: Report) -> Result<u64, ReportError> {
         let stopping = || ReportError("this server is stopping; try another server".to_owned());
         let (reply, answer) = oneshot::channel();
@@ -52,7 +53,7 @@ async fn write_batch(consensus: &Consensus, first: (Report, Reply), inbox: &mut 
     let mut next = Some(first);
     while let Some((report, reply)) = next {
         let node_id = report.node_id;
-        // A node speaks for itself only.
+        // A node may update only its own allocations.
         updates.extend(report.allocs.into_iter().map(|a| AllocUpdate { node_id: node_id.clone(), ..a }));
         replies.push(reply);
         next = if updates.len() < MAX_UPDATES { inbox.try_recv().ok() } else { None };
@@ -62,7 +63,7 @@ async fn write_batch(consensus: &Consensus, first: (Report, Reply), inbox: &mut 
         Err(e) => Err(ReportError(e.to_string())),
     };
     for reply in replies {
-        // A node that went away has nothing to hear.
+        // The node may have disconnected.
         let _ = reply.send(result.clone());
     }
 }

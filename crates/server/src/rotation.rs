@@ -1,4 +1,4 @@
-//! The rotation task: while this server leads, and an authority is being replaced, it goes on to the next step as soon as nobody is waited for.
+//! The CA rotation task. On the leader, it advances a rotation to the next step as soon as no agent is pending.
 
 use floe_consensus::Consensus;
 use floe_control::rotation::pending;
@@ -6,7 +6,7 @@ use floe_state::Command;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// How often it looks who is waited for.
+/// How often to check for pending agents.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(consensus: Consensus, stop: CancellationToken) {

@@ -1,4 +1,4 @@
-//! Listening: HTTP/1 and HTTP/2 on one port, in the clear or by TLS, with bounds on headers and a clean stop.
+//! TCP listeners: HTTP/1 and HTTP/2 on one port, in plaintext or over TLS, with header limits and graceful shutdown.
 
 mod activity;
 mod slots;
@@ -33,17 +33,17 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tower::ServiceExt;
 
-/// The largest head of a request in bytes.
+/// Maximum size of a request head.
 pub(crate) const MAX_HEADER_BYTES: usize = 16 * 1024;
-/// How many calls of a member may have been given up before they were looked at. Servers' calls have short deadlines: while a machine stands still, they
-/// end by the hundred, and to close the connection because of that would make it worse. Strangers have the protocol's default (20).
+/// Maximum number of HTTP/2 streams that a member may reset before they are accepted. Server RPCs have short timeouts, so hundreds are
+/// reset while a machine is stalled, and closing the connection would make that worse. Other callers get the default (20).
 const MAX_MEMBERS_RESETS: usize = 10_000;
-/// How long a client may take to send the head of a request.
+/// How long a client may take to send a request head.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long requests under way may take once the agent stops.
+/// How long in-flight requests may take after shutdown starts.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A port that cannot be listened on.
+/// An error while binding a port.
 #[derive(Debug, thiserror::Error)]
 #[error("listen on {address} for {purpose}: {source}{}", hint(.source))]
 pub struct ListenError {
@@ -64,37 +64,37 @@ fn hint(error: &std::io::Error) -> &'static str {
     }
 }
 
-/// Where a request comes from.
+/// The remote address of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Peer(pub(crate) SocketAddr);
 
-/// Is done when the agent stops listening: what goes on by itself is to end then.
+/// Cancelled when the agent stops listening. Long-running streams should end then.
 #[derive(Clone)]
 pub(crate) struct Stopping(pub(crate) CancellationToken);
 
-/// A port that is listened on.
+/// A bound TCP listener.
 #[derive(Debug)]
 pub struct Listener {
     listener: TcpListener,
-    /// The address, with the port that the kernel gave where zero was asked for.
+    /// The bound address, including the assigned port if port zero was requested.
     pub address: SocketAddr,
 }
 
 impl Listener {
-    /// The same port once more, to be listened on before this one is. Who connects while neither is listened on waits.
+    /// Duplicates the listener, so that the copy can be served before this one is. Connections wait in the backlog while neither is served.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// If the socket cannot be duplicated.
     pub fn share(&self) -> std::io::Result<Listener> {
         let socket = self.listener.as_fd().try_clone_to_owned()?;
         Ok(Listener { listener: TcpListener::from_std(socket.into())?, address: self.address })
     }
 }
 
-/// Listens on `address`.
+/// Binds `address`.
 ///
 /// # Errors
-/// When the kernel refuses; the error says what to do.
+/// If binding fails. The error suggests a fix.
 pub async fn listen(address: SocketAddr, purpose: &'static str) -> Result<Listener, ListenError> {
     let fail = |source| ListenError { address, purpose, source };
     let listener = TcpListener::bind(address).await.map_err(fail)?;
@@ -102,7 +102,7 @@ pub async fn listen(address: SocketAddr, purpose: &'static str) -> Result<Listen
     Ok(Listener { listener, address })
 }
 
-/// A service that answers on a port until it is stopped.
+/// Handle to a service that runs on a port until it is stopped.
 #[derive(Clone, Debug)]
 pub struct Serving {
     stop: CancellationToken,
@@ -110,7 +110,7 @@ pub struct Serving {
 }
 
 impl Serving {
-    /// Takes no new connections, and waits for requests under way, at most two seconds.
+    /// Stops accepting connections, and waits up to two seconds for in-flight requests.
     pub async fn stop(&self) {
         self.stop.cancel();
         self.tasks.close();
@@ -120,7 +120,7 @@ impl Serving {
     }
 }
 
-/// Answers on a port. Each request carries as an extension who calls ([`Caller`]).
+/// Serves `router` on a port. Each request carries its [`Caller`] as an extension.
 pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving {
     let serving = Serving { stop: CancellationToken::new(), tasks: TaskTracker::new() };
     let (stop, tasks) = (serving.stop.clone(), serving.tasks.clone());
@@ -134,7 +134,7 @@ pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving 
             let (stream, peer) = match accepted {
                 Ok((stream, address)) => (stream, Peer(address)),
                 Err(error) => {
-                    // Out of file descriptors, most likely: others will end.
+                    // Most likely out of file descriptors. Wait for other connections to close.
                     tracing::warn!(%error, "failed to accept a connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
@@ -144,7 +144,7 @@ pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving 
                 tracing::debug!(peer = %peer.0, "refused a connection: the port is at its connection limit");
                 continue;
             };
-            // Small answers must not wait for the next ones.
+            // Do not delay small responses.
             let _ = stream.set_nodelay(true);
             let (router, stop, acceptor) = (router.clone(), stop.clone(), acceptor.clone());
             tasks.spawn(async move {

@@ -1,4 +1,4 @@
-//! The server's handle: what its endpoints share.
+//! The server handle, which all endpoints share.
 
 pub(crate) mod events;
 
@@ -29,30 +29,30 @@ use std::{
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How a server is set up.
+/// Server configuration.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
-    /// The name that people know it by.
+    /// The server's human-readable name.
     pub name: String,
     /// The version of this build.
     pub version: &'static str,
-    /// The region that it serves.
+    /// The server's region.
     pub region: String,
-    /// The datacenter that it stands in.
+    /// The server's datacenter.
     pub datacenter: String,
-    /// How many evaluations are worked on at once.
+    /// Number of scheduler workers.
     pub workers: usize,
-    /// When a silent node counts as down.
+    /// Heartbeat timing, which determines when a silent node is marked down.
     pub heartbeat: Timing,
-    /// How long things are kept after they are over.
+    /// How long terminal objects are retained before garbage collection.
     pub keep: Thresholds,
-    /// When a new server votes, and when a dead one is removed.
+    /// When autopilot promotes new servers and removes dead ones.
     pub autopilot: autopilot::Config,
-    /// When and where the leader keeps backups at first, if it does; see [`Server::keep_snapshots`].
+    /// The initial configuration of scheduled snapshots, if any; see [`Server::configure_snapshots`].
     pub snapshots: Option<SnapshotConfig>,
-    /// How old root keys become.
+    /// Root key rotation and retention.
     pub keyring: keyring::Config,
-    /// What wraps and opens root keys at first, if anything is configured; see [`Server::use_keks`].
+    /// The initial key-encryption keys, if any; see [`Server::set_keks`].
     pub keks: Option<Arc<Keks>>,
     /// Settings for workload identities.
     pub issuer: floe_model::identity::Issuer,
@@ -77,13 +77,13 @@ impl Default for ServerConfig {
     }
 }
 
-/// A request that the server could not meet.
+/// A failed write.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// The change did not get into the log.
+    /// The command was not committed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The state refused it.
+    /// The state machine refused the command.
     #[error(transparent)]
     Refused(#[from] Refusal),
 }
@@ -128,9 +128,9 @@ struct Inner {
 }
 
 impl Server {
-    /// Starts the server's tasks on the present runtime.
+    /// Starts the server's tasks on the current runtime.
     ///
-    /// `door` lets other machines in; without one everything is in the clear, on loopback.
+    /// `join_handler` admits other machines. Without one, the server runs without TLS, on loopback.
     pub fn start(config: ServerConfig, consensus: Consensus, door: Option<Doorkeeper>) -> Self {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
@@ -167,12 +167,12 @@ impl Server {
         server
     }
 
-    /// Keeps backups as this says from now on, if it does.
+    /// Replaces the configuration of scheduled snapshots. `None` disables them.
     pub fn keep_snapshots(&self, wanted: Option<SnapshotConfig>) {
         self.inner.snapshots.change(self, &self.inner.tasks, wanted);
     }
 
-    /// Carries out the scaling policies of groups whenever this server leads. `agent` is its way to the nodes.
+    /// Starts the autoscaler, which acts whenever this server leads. It reaches nodes through `agent`.
     pub fn scale_groups(&self, agent: crate::http::Agent, config: AutoscalerConfig) {
         self.inner.tasks.spawn(autoscaler::run(self.clone(), agent, config));
     }
@@ -182,27 +182,27 @@ impl Server {
         self.inner.floating_ip_warning.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Attaches and detaches CSI volumes whenever this server leads. `agent` is its way to the nodes.
+    /// Starts the CSI attacher, which acts whenever this server leads. It reaches nodes through `agent`.
     pub fn attach_volumes(&self, agent: crate::http::Agent) {
         self.inner.tasks.spawn(crate::csi::attacher::run(self.clone(), agent));
     }
 
-    /// Wraps and opens root keys with these from now on.
+    /// Replaces the key-encryption keys that wrap and unwrap root keys.
     pub fn use_keks(&self, keks: Option<Arc<Keks>>) {
         *self.inner.keks.write().unwrap_or_else(PoisonError::into_inner) = keks;
         self.root_keys().try_again();
     }
 
-    /// What wraps and opens root keys, if anything is configured.
+    /// The key-encryption keys, if any are configured.
     pub(crate) fn keks(&self) -> Option<Arc<Keks>> {
         self.inner.keks.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// How it was set up.
+    /// The server's configuration.
     pub fn config(&self) -> &ServerConfig {
         &self.inner.config
     }
-    /// The log that it writes to.
+    /// The server's Raft handle.
     pub fn consensus(&self) -> &Consensus {
         &self.inner.consensus
     }
@@ -210,15 +210,15 @@ impl Server {
     pub fn view(&self) -> State {
         self.inner.consensus.view()
     }
-    /// The time by this server's clock. It may go back.
+    /// This server's wall clock time. It may go backwards.
     pub(crate) fn now(&self) -> Timestamp {
         self.consensus().now()
     }
-    /// Whether this server leads, and has applied all that was committed before it did.
+    /// Whether this server is the leader and has applied everything committed before its term.
     pub(crate) fn leads(&self) -> bool {
         self.inner.consensus.leadership().borrow().is_leader
     }
-    /// Where the servers of the cluster listen for RPC, as far as this one knows.
+    /// The RPC addresses of the cluster's servers, as known to this one.
     pub(crate) fn rpc_addresses(&self) -> Vec<String> {
         self.inner.consensus.members().into_iter().map(|m| m.address.rpc).collect()
     }
@@ -228,24 +228,24 @@ impl Server {
     pub(crate) fn leader(&self) -> &LeaderHandle {
         &self.inner.leader
     }
-    /// What the leader knows of the servers' health; `None` on any other server.
+    /// Server health as observed by the leader; `None` on other servers.
     pub(crate) fn servers_health(&self) -> Option<Health<String>> {
         self.inner.health.borrow().clone()
     }
-    /// What became of the backups that this server keeps, for each place by its name.
+    /// The label and status of each snapshot target.
     pub(crate) fn snapshots(&self) -> Vec<(&'static str, SnapshotStatus)> {
         self.inner.snapshots.latest()
     }
-    /// Waits until this server, as the leader, has looked at the servers.
+    /// Waits until this server, as the leader, has polled the servers' health.
     pub(crate) async fn first_look_at_servers(&self) -> Option<Health<String>> {
         let mut health = self.inner.health.clone();
         health.wait_for(Option::is_some).await.ok().and_then(|h| h.clone())
     }
-    /// The root keys that it could open.
+    /// This server's decrypted root keys.
     pub(crate) fn root_keys(&self) -> &RootKeys {
         &self.inner.root_keys
     }
-    /// Turns at planning jobs for whoever asks.
+    /// Limits the number of concurrent plan requests.
     pub(crate) fn plans(&self) -> &Semaphore {
         &self.inner.plans
     }
@@ -274,10 +274,10 @@ impl Server {
         &self.inner.stop
     }
 
-    /// Writes a change and waits until it is applied here.
+    /// Proposes a command and waits until it is applied locally.
     ///
     /// # Errors
-    /// When it did not get into the log, or the state refused it.
+    /// If the command was not committed, or the state machine refused it.
     pub async fn propose(&self, command: Command) -> Result<(u64, Outcome), ServerError> {
         let started = Instant::now();
         let proposed = self.inner.consensus.propose(command).await?;
@@ -299,21 +299,21 @@ impl Server {
         }
     }
 
-    /// Says which servers began the cluster together, by their ids: those are let in by the secret that they share, for a day.
+    /// Records the IDs of the initial servers. For one day, they may join with the shared bootstrap secret.
     ///
     /// # Errors
-    /// When it did not get into the log, or they are too many.
+    /// If the command was not committed, or there are too many initial servers.
     pub async fn begin_founding(&self, founders: impl IntoIterator<Item = String>) -> Result<(), ServerError> {
         self.propose(Command::BeginFounding { founders: founders.into_iter().collect() }).await.map(drop)
     }
 
-    /// Ends the leader's loops and everything that waits for a change; the state can still be read. To be called before the ports are
-    /// closed: a leader that nobody can reach any more must not take that for the silence of its nodes.
+    /// Ends the leader's loops and all waits for state changes. The state remains readable. Call it before closing the ports, so that an
+    /// unreachable leader does not mark its nodes down.
     pub fn begin_stop(&self) {
         self.inner.stop.cancel();
     }
 
-    /// Stops the server's tasks and the log, which is flushed.
+    /// Stops the server's tasks, and flushes and closes the Raft log.
     pub async fn stop(&self) {
         self.inner.stop.cancel();
         self.inner.tasks.close();

@@ -1,13 +1,13 @@
-//! The authorities whose keys this server has: one, and a second while the first is replaced.
+//! The CAs whose private keys this server has: normally one, and two during a rotation.
 
 use floe_pki::{Authority, Fingerprint};
 use floe_state::State;
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// Puts an authority on this server's disk.
+/// Writes a CA to this server's disk.
 type Keep = Box<dyn Fn(&Authority) -> Result<(), String> + Send + Sync>;
 
-/// The authorities that this server can sign as. Clones share them.
+/// The CAs that this server can sign with. Clones share them.
 #[derive(Clone)]
 pub struct Signers(Arc<Shared>);
 
@@ -17,30 +17,30 @@ struct Shared {
 }
 
 impl Signers {
-    /// These authorities; `keep` puts a further one on disk.
+    /// Creates the set from `cas`. `persist` writes each CA that is added later to disk.
     pub fn new(known: Vec<Authority>, keep: impl Fn(&Authority) -> Result<(), String> + Send + Sync + 'static) -> Self {
         Self(Arc::new(Shared { known: RwLock::new(known.into_iter().map(Arc::new).collect()), keep: Box::new(keep) }))
     }
 
-    /// The authority with this certificate (DER).
+    /// Finds a CA by its DER certificate.
     pub fn find(&self, certificate: &[u8]) -> Option<Arc<Authority>> {
         self.find_by(Fingerprint::of(certificate))
     }
 
-    /// The authority with this fingerprint.
+    /// Finds a CA by its fingerprint.
     pub fn find_by(&self, fingerprint: Fingerprint) -> Option<Arc<Authority>> {
         self.all().into_iter().find(|authority| authority.fingerprint() == fingerprint)
     }
 
-    /// All of them.
+    /// Returns all CAs.
     pub fn all(&self) -> Vec<Arc<Authority>> {
         self.0.known.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Takes in an authority: onto the disk first.
+    /// Persists a CA, then adds it.
     ///
     /// # Errors
-    /// When it could not be kept.
+    /// If it could not be persisted.
     pub fn add(&self, authority: Authority) -> Result<(), String> {
         (self.0.keep)(&authority)?;
         self.0.known.write().unwrap_or_else(PoisonError::into_inner).push(Arc::new(authority));
@@ -54,7 +54,7 @@ impl Signers {
         self.0.known.write().unwrap_or_else(PoisonError::into_inner).retain(|authority| !retired.contains(&authority.fingerprint()));
     }
 
-    /// The authority that signs now, if this server has its key already.
+    /// Returns the current signing CA, if this server already has its key.
     pub(crate) fn signer(&self, state: &State) -> Option<Arc<Authority>> {
         match state.authorities() {
             None => self.all().into_iter().next(),

@@ -1,4 +1,5 @@
-//! A worker: takes an evaluation, asks the scheduler, proposes the plan, and tries again when part of it did not fit any more.
+//! Scheduler workers. A worker dequeues an evaluation, runs the scheduler, proposes the plan, and retries if part of the plan no longer
+//! fits.
 
 use crate::leader::LeaderHandle;
 use floe_consensus::{Consensus, ProposeError, executor};
@@ -15,16 +16,16 @@ use std::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How long a worker rests when nobody leads.
+/// How long a worker waits before it retries, while this server is not the leader.
 const REST: Duration = Duration::from_millis(100);
 
-/// What became of an evaluation.
+/// The outcome of processing an evaluation.
 enum End {
-    /// It is answered (or no longer ours to answer).
+    /// The evaluation is complete, or this worker no longer holds it.
     Answered,
-    /// It still fits nowhere, and nothing was written.
+    /// It still cannot be placed, and nothing was written.
     StillBlocked(Arc<Evaluation>),
-    /// The log could not be written: somebody should try again.
+    /// Processing failed, and the evaluation should be redelivered.
     TryAgain,
 }
 
@@ -103,7 +104,7 @@ async fn work(consensus: &Consensus, leader: &LeaderHandle, delivery: &Delivery,
             }
         }
     }
-    // What is still wanted is queued, and waits for a change after the last plan.
+    // Out of attempts: queue the remaining placements until something changes after the last plan.
     let Some(view) = view_at(consensus, based_on).await else { return Ok(End::TryAgain) };
     let Some(wanted) = decide(scheduler, consensus, view, eval.clone()).await else { return Ok(End::TryAgain) };
     let evals = floe_scheduler::give_up(eval, &wanted.plan, consensus.draw());
@@ -111,14 +112,14 @@ async fn work(consensus: &Consensus, leader: &LeaderHandle, delivery: &Delivery,
     Ok(End::Answered)
 }
 
-/// The state once it has come to `index`; `None` when this server stopped.
+/// Waits until the state has reached `index`. Returns `None` if this server has stopped.
 async fn view_at(consensus: &Consensus, index: u64) -> Option<State> {
     let mut views = consensus.watch();
     let view = views.wait_for(|view| view.index() >= index).await.ok()?;
     Some(view.clone())
 }
 
-/// Runs the scheduler on a thread of its own: it may take long, and heartbeats do not wait. `None` when it panicked.
+/// Runs the scheduler on a blocking thread, because it may be slow and must not delay heartbeats. Returns `None` if it panicked.
 async fn decide(scheduler: &mut Scheduler, consensus: &Consensus, view: State, eval: Arc<Evaluation>) -> Option<Decision> {
     let mut own = std::mem::take(scheduler);
     let (now, seed) = (consensus.now(), consensus.draw());

@@ -2,7 +2,7 @@
 
 use floe_model::{Job, change::spec_changed, group::DEFAULT_DISK_SINCE};
 
-/// Restores the mark in a job that was read from the API and is submitted again: Nomad's client libraries drop fields that they do not know.
+/// Restores `size_is_default` in a job that was read from the API and resubmitted: Nomad's client libraries drop unknown fields.
 /// Call it before admission, which clears the index.
 pub(crate) fn restore(job: &mut Job, stored: Option<&Job>) {
     let Some(stored) = stored.filter(|_| job.job_modify_index != 0) else { return };
@@ -54,7 +54,7 @@ mod tests {
         floe_model::wire::from_value(job).unwrap().value
     }
 
-    /// The admitted job, and whether there was a warning.
+    /// Returns the admitted job, and whether there was a warning.
     fn submit(mut job: Job, stored: Option<&Job>, version: u32) -> (Job, bool) {
         restore(&mut job, stored);
         crate::admission::admit(&mut job, &[]).unwrap();

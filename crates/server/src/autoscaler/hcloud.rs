@@ -12,7 +12,7 @@ use std::time::Duration;
 const POOL_LABEL: &str = "floe-pool";
 const MACHINE_LABEL: &str = "floe-machine";
 const DEADLINE: Duration = Duration::from_secs(30);
-/// With 50 servers each.
+/// Each page lists up to 50 servers.
 const MAX_PAGES: u64 = 100;
 /// The error codes for a server type that is sold out in a location.
 const SOLD_OUT: [&str; 2] = ["resource_unavailable", "placement_error"];
@@ -68,7 +68,7 @@ impl Hcloud {
                     let id = |path: &str| body.pointer(path).and_then(Value::as_u64);
                     let server = id("/server/id").ok_or_else(|| CreateError::Unknown("the response has no server ID".to_owned()))?;
                     let passed = if skipped.is_empty() { String::new() } else { format!("; unavailable: {}", skipped.join(", ")) };
-                    // Starting the server and attaching it to its networks are actions of their own.
+                    // Starting the server and attaching it to its networks are separate actions.
                     let next = body.get("next_actions").and_then(Value::as_array).into_iter().flatten();
                     let actions = id("/action/id").into_iter().chain(next.filter_map(|action| action.get("id")?.as_u64())).collect();
                     return Ok(Created { id: server.to_string(), actions, detail: format!(" ({choice}{passed})") });
@@ -114,7 +114,7 @@ impl Hcloud {
         request
     }
 
-    /// Deletes a server that is still labelled as the list showed it.
+    /// Deletes a server, provided that its labels still match the listing.
     pub(super) async fn delete(&self, server: &Listed) -> Result<(), String> {
         let path = format!("/servers/{}", server.id);
         let delete = async {

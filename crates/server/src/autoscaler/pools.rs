@@ -1,4 +1,4 @@
-//! Carries out a node pool's scaling policy while this server leads. Every machine is in the Raft log before the target hears of it.
+//! Runs a node pool's scaling policy on the leader. Every machine is recorded in the Raft log before the target is asked to create it.
 
 use super::{
     HcloudConfig, Sources,
@@ -34,7 +34,7 @@ const SEND_WITHIN: Nanos = Nanos::from_secs(30);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 const MAX_MESSAGE_CHARS: usize = 1_000;
 
-/// Doubles the wait after each failure in a row.
+/// Doubles the wait after each consecutive failure.
 struct Backoff {
     until: Instant,
     wait: Duration,
@@ -61,15 +61,15 @@ struct Pool<'a> {
     policy: &'a PoolPolicy,
     target: Target,
     scaler: Option<PoolScaler>,
-    /// Absent after a failed request: nothing is decided without it.
+    /// `None` after a failed request. No decisions are made without a listing.
     listing: Option<Listing>,
     next_list: Backoff,
     next_create: Backoff,
-    /// The latest node of a machine, as the model for the next ones.
+    /// The newest node of the pool's machines, used as the model for new ones.
     template: Option<Arc<Node>>,
     /// The results of Prometheus queries since the last listing.
     queried: BTreeMap<String, Found>,
-    /// The servers that were asked to be deleted since the last listing.
+    /// The servers whose deletion was requested since the last listing.
     deleted: BTreeSet<String>,
     /// Unfinished create actions, by machine.
     actions: BTreeMap<String, Vec<u64>>,
@@ -241,7 +241,7 @@ impl Pool<'_> {
         self.query(&active).await;
         let (template, queried) = (self.template.clone(), self.queried.clone());
         let mut scaler = self.scaler.take().unwrap_or_else(|| PoolScaler::new(now));
-        // The trial runs of the scheduler can take a while.
+        // Simulated scheduler runs can take a while.
         let decide = move || {
             let limit = record.count(&[MachineState::Booting]) + MAX_STEP;
             let measure = |metric| {

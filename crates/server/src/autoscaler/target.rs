@@ -10,13 +10,13 @@ use tokio::{
     process::Command,
 };
 
-/// How long the program may take. It must stay below `CREATE_GRACE`.
+/// Timeout for the program. It must stay below `CREATE_GRACE`.
 const EXEC_DEADLINE: Duration = Duration::from_secs(120);
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
-/// How much of the end of its standard error goes into an event.
+/// How many trailing lines of standard error go into an event.
 const MAX_ERROR_LINES: usize = 3;
 
-/// What a new machine needs to join.
+/// The name and join parameters of a new machine.
 pub(super) struct Order {
     pub(super) name: String,
     pub(super) join_token: String,
@@ -32,7 +32,7 @@ pub(super) struct Created {
 }
 
 pub(super) enum CreateError {
-    /// The request has ended without a usable machine.
+    /// The request finished without a usable machine.
     Failed(String),
     /// A machine may still appear.
     Unknown(String),
@@ -104,7 +104,7 @@ pub(super) struct Program {
 }
 
 impl Program {
-    /// Returns its standard output.
+    /// Runs the program and returns its standard output.
     async fn run(&self, operation: &str, machine: Option<&str>, input: &str) -> Result<String, CreateError> {
         let describe = |why: String| format!("{} {operation}: {why}", self.command);
         let mut command = Command::new(&self.command);

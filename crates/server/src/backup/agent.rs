@@ -1,7 +1,7 @@
-//! The snapshot agent: while this server leads it keeps a backup of the cluster each interval. There is one for each place that backups are kept
-//! in: one that fails or is slow does not hold up the others.
+//! The snapshot agent: on the leader, saves a backup once per interval. Each target has its own agent, so a slow or failing target does not
+//! hold up the others.
 //!
-//! When the last one was made is what the place says, so a restart or another leader (where they share it) goes on from there.
+//! The time of the last backup is read from the target, so the schedule survives a restart and, if the target is shared, a leader change.
 
 use super::{
     SaveError, save,
@@ -17,38 +17,38 @@ use std::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How long to wait at most before the place is looked at again: somebody may have tidied it up.
+/// Maximum time between two listings of the target, from which an operator may have deleted backups.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
 /// How long to wait after a failure, unless the interval is shorter.
 const AFTER_FAILURE: Duration = Duration::from_secs(60);
 
-/// Where and when backups are kept.
+/// Backup targets and schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotConfig {
-    /// Where; at most one of each kind.
+    /// The targets; at most one of each kind.
     pub targets: Vec<Target>,
-    /// When, and how many.
+    /// The interval and retention.
     pub schedule: Schedule,
 }
 
-/// What became of the backups.
+/// Backup statistics of one target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SnapshotStatus {
-    /// When the newest one was made; only the server that leads knows.
+    /// Creation time of the newest backup. Known only on the leader.
     pub(crate) last: Option<Timestamp>,
-    /// How large the newest one that this server made is; zero before the first.
+    /// Size of the last backup that this server saved; zero before the first.
     pub(crate) bytes: u64,
-    /// How many are kept.
+    /// Number of retained backups.
     pub(crate) kept: usize,
-    /// How many this server made.
+    /// Number of backups that this server saved.
     pub(crate) made: u64,
-    /// How often this server failed to make one.
+    /// Number of failed attempts on this server.
     pub(crate) failures: u64,
     /// Why the last attempt failed; empty if it succeeded.
     pub(crate) error: String,
 }
 
-/// What became of the backups of one place. Where metrics find it; clones share it.
+/// Shared handle to one target's status, which metrics read.
 #[derive(Clone, Debug)]
 struct LatestSnapshots {
     label: &'static str,
@@ -56,18 +56,17 @@ struct LatestSnapshots {
 }
 
 impl LatestSnapshots {
-    /// Of the place with this name.
     fn of(label: &'static str) -> Self {
         Self { label, status: Arc::default() }
     }
 
-    /// The name of the place, and what is known.
+    /// Returns the target's label and status.
     fn get(&self) -> (&'static str, SnapshotStatus) {
         (self.label, self.status.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
     fn edit(&self, change: impl FnOnce(&mut SnapshotStatus)) {
-        // Each change is whole, also when a panic left the lock.
+        // Updates are never left half done, so a poisoned lock is safe to use.
         change(&mut self.status.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
@@ -76,7 +75,7 @@ impl LatestSnapshots {
     }
 }
 
-/// A backup that was not made.
+/// A failed backup attempt.
 #[derive(Debug, thiserror::Error)]
 enum AgentError {
     #[error(transparent)]
@@ -85,7 +84,7 @@ enum AgentError {
     Keep(#[from] TargetError),
 }
 
-/// The snapshot agents of a server, one for each place, as it was last told.
+/// A server's snapshot agents, one per currently configured target.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotAgents(Mutex<Present>);
 
@@ -93,17 +92,17 @@ pub(crate) struct SnapshotAgents(Mutex<Present>);
 struct Present {
     config: Option<SnapshotConfig>,
     latest: Vec<LatestSnapshots>,
-    /// Ends those that run.
+    /// Stops the running agents.
     stop: CancellationToken,
 }
 
 impl SnapshotAgents {
-    /// What became of the backups, for each place by its name.
+    /// Returns each target's label and status.
     pub(crate) fn latest(&self) -> Vec<(&'static str, SnapshotStatus)> {
         self.lock().latest.iter().map(LatestSnapshots::get).collect()
     }
 
-    /// Goes by `wanted` from now on. Agents that already do so are left alone.
+    /// Restarts the agents with a new configuration. Does nothing if it is unchanged.
     pub(crate) fn change(&self, server: &Server, tasks: &TaskTracker, wanted: Option<SnapshotConfig>) {
         let mut present = self.lock();
         if present.config == wanted {
@@ -124,7 +123,7 @@ impl SnapshotAgents {
     }
 }
 
-/// Runs until `stop`. What is under way then is left: what it wrote by half is taken away by the next one.
+/// Runs until `stop` is cancelled. A backup in progress is abandoned; the next one cleans up its partial data.
 async fn run(server: Server, target: Target, schedule: Schedule, status: LatestSnapshots, stop: CancellationToken) {
     stop.run_until_cancelled(keep_on(&server, &target, &schedule, &status)).await;
 }
@@ -144,7 +143,7 @@ async fn keep_on(server: &Server, target: &Target, schedule: &Schedule, status: 
     }
 }
 
-/// Makes a backup if one is due; returns how long to rest.
+/// Saves a backup if one is due. Returns how long to sleep.
 async fn step(server: &Server, target: &Target, schedule: &Schedule, status: &LatestSnapshots) -> Duration {
     match try_step(server, target, schedule, status).await {
         Ok(rest) => {

@@ -1,12 +1,12 @@
-//! A bucket that backups are kept in.
+//! Backup storage in an S3 bucket.
 
 use super::target::{Own, TargetError};
 use floe_control::snapshots::Kept;
 use floe_model::Timestamp;
 use floe_s3::Store;
 
-/// The cluster's backups that are there, the oldest first. Those at the end that are not whole are removed: when the next one is due follows from the
-/// newest, so that must be one.
+/// Lists the cluster's backups, oldest first. Deletes incomplete ones from the end: the newest backup determines when the next is due, so
+/// it must be valid.
 pub(super) async fn list(store: &Store, own: &Own) -> Result<Vec<Kept>, TargetError> {
     let objects = store.list(&own.schedule.stem(&own.cluster)).await?;
     let mut kept = own.kept(objects.iter().map(|o| o.name.as_str()));
@@ -20,7 +20,7 @@ pub(super) async fn list(store: &Store, own: &Own) -> Result<Vec<Kept>, TargetEr
     Ok(kept)
 }
 
-/// Removes the backups that are too many, and the uploads that servers left that died meanwhile.
+/// Deletes backups beyond the retention limit, and aborts uploads left behind by crashed servers.
 pub(super) async fn tidy(store: &Store, own: &Own, now: Timestamp) -> Result<Vec<Kept>, TargetError> {
     let mut kept = list(store, own).await?;
     let surplus = own.schedule.surplus(&kept, now);
@@ -28,7 +28,7 @@ pub(super) async fn tidy(store: &Store, own: &Own, now: Timestamp) -> Result<Vec
         store.remove(&old.name).await?;
     }
     kept.retain(|k| !surplus.contains(k));
-    // Some stores cannot list them, and a rule of the bucket can remove them too: no reason to say that no snapshot was kept.
+    // Not a backup failure: some stores cannot list uploads, and a bucket lifecycle rule can remove them too.
     if let Err(error) = take_back_uploads(store, own).await {
         tracing::info!(%error, "incomplete uploads may remain in the bucket");
     }

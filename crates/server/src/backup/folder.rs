@@ -1,4 +1,4 @@
-//! A folder that backups are kept in. Blocks: to be called on a thread of its own. What a target must do is said in the module `target`.
+//! Backup storage in a local directory. All functions block, so call them on a blocking thread. The `target` module describes the contract.
 
 use floe_control::snapshots::{Kept, Schedule};
 use floe_model::Timestamp;
@@ -10,29 +10,29 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A backup that was not kept.
+/// An error while storing or listing backups.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeepError {
-    /// The disk failed, or is full.
+    /// An I/O error, such as a full disk.
     #[error("{action} {}", .path.display())]
     Io {
-        /// What was tried.
+        /// The attempted operation.
         action: &'static str,
-        /// Of what.
+        /// The affected path.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// What was read back is not what was written.
+    /// The content read back differs from what was written.
     #[error("verify {}: the content differs from what was written", .0.display())]
     Other(PathBuf),
-    /// What was read back is not whole.
+    /// The content read back is not a valid archive.
     #[error("read {} back", .path.display())]
     Archive {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The decoding error.
         #[source]
         source: ArchiveError,
     },
@@ -42,7 +42,7 @@ fn io_error<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) -> K
     move |source| KeepError::Io { action, path: path.to_owned(), source }
 }
 
-/// The backups of the cluster that are in the folder, the oldest first. A folder that is not there is made.
+/// Lists the cluster's backups in the directory, oldest first. Creates the directory if it is missing.
 pub(crate) fn list(folder: &Path, schedule: &Schedule, cluster_id: &str) -> Result<Vec<Kept>, KeepError> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(io_error("create directory", folder))?;
     let mut names = Vec::new();
@@ -52,10 +52,10 @@ pub(crate) fn list(folder: &Path, schedule: &Schedule, cluster_id: &str) -> Resu
     Ok(schedule.kept(cluster_id, names.iter().map(String::as_str)))
 }
 
-/// Writes a backup, which appears once it is whole and on disk, reads it back, and checks what it read. One that is not right is taken away.
+/// Writes a backup atomically and durably, then reads it back and verifies it. Deletes the file if verification fails.
 pub(crate) fn keep(folder: &Path, name: &str, bytes: &[u8]) -> Result<(), KeepError> {
     let (path, temporary) = (folder.join(name), folder.join(format!(".{name}.tmp")));
-    // One of an agent that died while it wrote, in the same second.
+    // An agent that crashed while writing in the same second may have left this file.
     let _ = fs::remove_file(&temporary);
     let written = write(&temporary, &path, bytes).and_then(|()| check(&path, bytes));
     if written.is_err() {
@@ -80,7 +80,7 @@ fn check(path: &Path, bytes: &[u8]) -> Result<(), KeepError> {
     archive::decode(&read).and_then(|archive| archive.check_digest()).map_err(|source| KeepError::Archive { path: path.to_owned(), source })
 }
 
-/// Removes the backups that are too many, and what agents that died while they wrote have left.
+/// Deletes backups beyond the retention limit, and temporary files left behind by crashed agents.
 pub(crate) fn tidy(folder: &Path, schedule: &Schedule, cluster_id: &str, now: Timestamp) -> Result<Vec<Kept>, KeepError> {
     let mut kept = list(folder, schedule, cluster_id)?;
     let surplus = schedule.surplus(&kept, now);

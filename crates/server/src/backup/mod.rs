@@ -1,4 +1,4 @@
-//! Backups of what the cluster agreed on: the state as an archive, and an archive as the state.
+//! Backups of the replicated state: saving it as an archive, and restoring it from one.
 
 mod agent;
 mod bucket;
@@ -20,34 +20,34 @@ use floe_state::{
     archive::{self, ArchiveError, Origin},
 };
 
-/// A backup that could not be made.
+/// An error while taking a backup.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SaveError {
-    /// The state as it is now cannot be known.
+    /// The linearizable read failed.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// No cluster took this server in yet.
+    /// This server has not joined a cluster yet.
     #[error("save a snapshot: this server has not joined a cluster yet")]
     NoCluster,
-    /// It does not fit.
+    /// The state could not be encoded as an archive.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
-    /// The server stops.
+    /// The server is shutting down.
     #[error("save a snapshot: this server is stopping; try another server")]
     Stopping,
 }
 
-/// A backup.
+/// An encoded backup.
 pub(crate) struct Backup {
     /// The archive.
     pub(crate) bytes: Vec<u8>,
-    /// Its SHA-256.
+    /// The archive's SHA-256.
     pub(crate) sha256: [u8; 32],
-    /// The index of the last change in it.
+    /// The Raft index of the last change included.
     pub(crate) index: u64,
 }
 
-/// Takes a backup: of all that was acknowledged before, or of what this server knows, which may be less and needs no leader.
+/// Takes a backup that includes every acknowledged write. With `is_stale`, uses the local state instead, which may lag but needs no leader.
 pub(crate) async fn save(server: &Server, is_stale: bool) -> Result<Backup, SaveError> {
     let consensus = server.consensus();
     let state = if is_stale { server.view() } else { consensus.linearizable().await? };
@@ -59,7 +59,7 @@ pub(crate) async fn save(server: &Server, is_stale: bool) -> Result<Backup, Save
         servers: consensus.members().into_iter().map(|member| member.id.to_string()).collect(),
         redacted: false,
     };
-    // Encoding and compressing take a while: heartbeats do not wait for it.
+    // Encoding and compression are slow and must not delay heartbeats.
     let made = tokio::task::spawn_blocking(move || encode(&state, origin)).await;
     Ok(made.map_err(|_| SaveError::Stopping)??)
 }

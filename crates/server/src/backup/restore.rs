@@ -1,4 +1,4 @@
-//! Restoring: an archive goes through the log in pieces, and becomes the state of all servers with the last entry.
+//! Snapshot restore. The archive is replicated through the Raft log in chunks, and a final entry makes it the state of every server.
 
 use crate::server::ServerError;
 use bytes::Bytes;
@@ -14,43 +14,43 @@ use floe_state::{
 };
 use std::time::Duration;
 
-/// How often an entry of a restore is tried. All of them may be written twice: a piece that came already is taken once, and so is the restore.
+/// Attempts per log entry. All restore entries are idempotent: a duplicate chunk or a duplicate final entry is applied only once.
 const TRIES: usize = 5;
-/// How long the last entry may take: every server reads the whole archive then.
+/// Timeout per log entry, sized for the final one, at which every server decodes the whole archive.
 const LAST_DEADLINE: Duration = Duration::from_secs(120);
 
-/// A backup that was not restored.
+/// An error while restoring a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// It is no archive, or not whole.
+    /// The data is not an archive, or is incomplete.
     #[error("{0}; nothing was changed")]
     Unreadable(#[from] ArchiveError),
-    /// The state as it is now cannot be known.
+    /// The linearizable read failed.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// It was refused, or could not be written.
+    /// The restore was refused, or could not be committed.
     #[error(transparent)]
     Write(#[from] ServerError),
-    /// No cluster took this server in yet.
+    /// This server has not joined a cluster yet.
     #[error("restore the snapshot: this server has not joined a cluster yet")]
     NoCluster,
-    /// A defect of floe.
+    /// The state machine returned an unexpected outcome, which is a bug.
     #[error("restore the snapshot: unexpected outcome: {0}")]
     Strange(String),
-    /// The server stops.
+    /// The server is shutting down.
     #[error("restore the snapshot: this server is stopping; try another server")]
     Stopping,
 }
 
-/// Replaces the state of the cluster. What will not be restored is refused before anything is written, as far as that is known then.
+/// Replaces the cluster state. Problems that can be detected up front are reported before anything is written.
 ///
 /// # Errors
-/// When it is refused, or could not be written. Either all of it is done or nothing.
+/// If the restore is refused or cannot be committed. It is applied either completely or not at all.
 pub async fn restore(consensus: &Consensus, bytes: Bytes, force: bool) -> Result<Restored, RestoreError> {
     restore_by_pieces(consensus, bytes, force, PIECE_BYTES).await
 }
 
-/// As [`restore`], in pieces of at most so many bytes: at least one, and no more than [`PIECE_BYTES`].
+/// Like [`restore`], with a chunk size that is clamped to between 1 and [`PIECE_BYTES`] bytes.
 ///
 /// # Errors
 /// See [`RestoreError`].
@@ -78,12 +78,12 @@ pub async fn restore_by_pieces(consensus: &Consensus, bytes: Bytes, force: bool,
     }
 }
 
-/// What tells one restore from another.
+/// Formats random bits as the unique ID of a restore.
 fn id((high, low): (u64, u64)) -> String {
     uuid::Builder::from_random_bytes((u128::from(high) << 64 | u128::from(low)).to_be_bytes()).into_uuid().to_string()
 }
 
-/// Reads the archive on a thread of its own: heartbeats do not wait for it.
+/// Decodes and verifies the archive on a blocking thread, so that heartbeats are not delayed.
 async fn read(bytes: Bytes) -> Result<Archive, RestoreError> {
     let read = move || {
         let archive = archive::decode(&bytes)?;
@@ -92,7 +92,7 @@ async fn read(bytes: Bytes) -> Result<Archive, RestoreError> {
     Ok(executor::blocking(read).await.map_err(|_| RestoreError::Stopping)??)
 }
 
-/// Writes an entry, and tries again when a leader is lost on the way.
+/// Proposes an entry, retrying if the leader is lost meanwhile.
 async fn write(consensus: &Consensus, command: Command) -> Result<Outcome, ServerError> {
     let mut tries = 1;
     loop {
@@ -120,7 +120,7 @@ fn refused(outcome: Outcome) -> Result<Outcome, Refusal> {
     }
 }
 
-/// Whether the entry was not written because of a leader that was lost, or may have been.
+/// Whether the proposal failed, or may have failed, because of a transient condition such as a lost leader.
 fn is_worth_another_try(error: &ProposeError) -> bool {
     match error {
         ProposeError::Unavailable { .. }

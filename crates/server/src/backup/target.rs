@@ -1,8 +1,10 @@
-//! Where backups are kept. The agent does not know which kind it is.
+//! Backup targets, behind one interface for the snapshot agent.
 //!
-//! Each kind does the same four things: says what is there, of what floe keeps itself; keeps a backup, which appears once it is whole, and is
-//! looked at again; removes those that are too many, and nothing that has another name; and takes away what a server left that died while it
-//! wrote.
+//! Every kind of target does four things:
+//! - lists the backups that floe manages;
+//! - stores a backup so that it appears only when complete, and verifies it;
+//! - deletes backups beyond the retention limit, but nothing with another name;
+//! - cleans up after a server that crashed while writing.
 
 use super::{bucket, folder};
 use bytes::Bytes;
@@ -10,45 +12,45 @@ use floe_control::snapshots::{Kept, Schedule};
 use floe_model::Timestamp;
 use std::{fmt, path::PathBuf};
 
-/// Where backups are kept.
+/// A storage location for backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// A folder of this machine. It is made, for its owner alone, when it is not there.
+    /// A local directory. If missing, it is created with owner-only permissions.
     Folder(PathBuf),
-    /// A bucket of a store that speaks S3.
+    /// A bucket in an S3-compatible store.
     Bucket(Box<floe_s3::Config>),
 }
 
-/// What is not there, or was not kept.
+/// An error while accessing a target.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TargetError {
     #[error(transparent)]
     Folder(#[from] folder::KeepError),
     #[error(transparent)]
     Bucket(#[from] floe_s3::S3Error),
-    /// The server stops.
+    /// The server is shutting down.
     #[error("save a snapshot: this server is stopping")]
     Stopping,
 }
 
-/// Whose backups are meant.
+/// Identifies one cluster's backups within a target.
 #[derive(Clone, Debug)]
 pub(crate) struct Own {
-    /// What they are called, and how many are kept.
+    /// The naming scheme and retention.
     pub(crate) schedule: Schedule,
-    /// The cluster's id.
+    /// The cluster ID.
     pub(crate) cluster: String,
 }
 
 impl Own {
-    /// Those of the cluster's backups that are among these names, the oldest first.
+    /// Selects the cluster's backups from `names`, oldest first.
     pub(crate) fn kept<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<Kept> {
         self.schedule.kept(&self.cluster, names)
     }
 }
 
 impl Target {
-    /// What it is called in the configuration and in metrics.
+    /// The target's name in the configuration and in metrics.
     pub(crate) fn label(&self) -> &'static str {
         match self {
             Target::Folder(_) => "local_storage",
@@ -56,7 +58,7 @@ impl Target {
         }
     }
 
-    /// The backups that are there, the oldest first. The newest is whole.
+    /// Lists the backups, oldest first. The newest is complete.
     pub(crate) async fn list(&self, own: &Own) -> Result<Vec<Kept>, TargetError> {
         let own = own.clone();
         match self.clone() {
@@ -65,7 +67,7 @@ impl Target {
         }
     }
 
-    /// Keeps a backup, and looks whether it is there as it was given.
+    /// Stores a backup and verifies it.
     pub(crate) async fn keep(&self, name: &str, bytes: Bytes) -> Result<(), TargetError> {
         let name = name.to_owned();
         match self.clone() {
@@ -74,7 +76,7 @@ impl Target {
         }
     }
 
-    /// Removes what is too much; returns what is left.
+    /// Deletes backups beyond the retention limit, and returns the remaining ones.
     pub(crate) async fn tidy(&self, own: &Own, now: Timestamp) -> Result<Vec<Kept>, TargetError> {
         let own = own.clone();
         match self.clone() {
@@ -93,12 +95,12 @@ impl fmt::Display for Target {
     }
 }
 
-/// Reads keys and certificates, each time anew: they may have been replaced.
+/// Opens the store. Keys and certificates are read on every call, because they may have been replaced.
 async fn open(config: floe_s3::Config) -> Result<floe_s3::Store, TargetError> {
     aside(move || floe_s3::Store::open(config)).await
 }
 
-/// Works on files on a thread of its own.
+/// Runs file I/O on a blocking thread.
 async fn aside<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, TargetError>
 where
     T: Send + 'static,

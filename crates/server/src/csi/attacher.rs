@@ -1,4 +1,4 @@
-//! The leader has controllers attach and detach volumes, as the state asks. A new leader continues from the state alone.
+//! On the leader, calls CSI controllers to attach and detach volumes according to the state. A new leader resumes from the state alone.
 
 use crate::{Server, http::Agent};
 use floe_api::rpc::CsiOperation;
@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 /// How often the leader looks for volumes of lost allocations.
 const TICK: Duration = Duration::from_secs(2);
-/// The longest pause after a failed call.
+/// The maximum backoff after a failed call.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 pub(crate) async fn run(server: Server, agent: Agent) {
@@ -23,7 +23,7 @@ pub(crate) async fn run(server: Server, agent: Agent) {
     server.stopping().run_until_cancelled(work).await;
 }
 
-/// Works on each volume that needs it, one call at a time per volume. Returns false when the server stops.
+/// Reconciles each volume that needs it, one call at a time per volume. Returns false when the server stops.
 async fn lead(server: &Server, agent: &Agent) -> bool {
     let mut changes = server.consensus().subscribe(vec![Topic::Table(Table::CsiVolumes)]);
     let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
@@ -46,7 +46,8 @@ async fn lead(server: &Server, agent: &Agent) -> bool {
     true
 }
 
-/// The attachments that need the leader. A lost allocation without a replacement keeps its volume, because it runs on if its node returns.
+/// The attachments that the leader must act on. A lost allocation without a replacement keeps its volume, because it resumes if its node
+/// returns.
 fn due<'a>(state: &'a State, volume: &'a CsiVolume) -> impl Iterator<Item = (&'a NodeId, &'a CsiAttachment)> {
     volume
         .attachments
@@ -58,7 +59,7 @@ fn is_abandoned(state: &State, node: &NodeId, attachment: &CsiAttachment) -> boo
     state.can_fence(node, attachment) && !attachment.claims.keys().filter_map(|id| state.alloc(id)).any(|alloc| alloc.is_adoptable())
 }
 
-/// Retries until nothing of the volume is due.
+/// Retries until the volume has no pending attachments.
 async fn settle(server: &Server, agent: &Agent, key: CsiKey) -> CsiKey {
     let mut pause = Duration::from_millis(250);
     loop {

@@ -1,4 +1,4 @@
-//! CSI on servers: the way to a plugin's controller, and the leader's attach and detach loop.
+//! CSI on servers: calls to a plugin's controller, and the leader's attach and detach loop.
 
 pub(crate) mod attacher;
 
@@ -7,7 +7,7 @@ use floe_api::rpc::{AskVolume, CsiCall, CsiError, CsiOperation, CsiReply, Volume
 use floe_model::{Node, NodeStatus, csi::CsiVolume};
 use floe_state::{State, csi::secrets_key};
 
-/// The volume with its secrets decrypted.
+/// Returns the volume with its secrets decrypted.
 pub(crate) async fn with_secrets(server: &Server, state: &State, volume: &CsiVolume) -> Result<CsiVolume, CsiError> {
     let mut volume = volume.clone();
     if let Some(row) = state.variable(&secrets_key(&volume.key())) {

@@ -1,15 +1,15 @@
-//! Who asks, and whether they may.
+//! Authentication and authorization of HTTP requests.
 //!
-//! | who | known by | may |
+//! | principal | identified by | permissions |
 //! |---|---|---|
-//! | root on this machine | the token in [`floe_api::operator_token_file`], which only root can read | everything on a server; on a client what its node is asked |
-//! | another server | its certificate, on the RPC port | everything: it has looked who asks |
-//! | a client's agent | its certificate, on the RPC port, and its word that it asks for itself | what it needs for its own node |
-//! | a task | its workload identity | read its own variables and all services, and what the policies attached to it allow |
-//! | everybody else | a token, or none | what its policies allow, or those of the policy `anonymous` |
+//! | root on this machine | the token in [`floe_api::operator_token_file`], which only root can read | everything on a server; on a client, requests about its node |
+//! | another server | its certificate, on the RPC port | everything: that server has already authorized the caller |
+//! | a client agent | its certificate, on the RPC port, and a header stating that it acts for itself | what it needs for its own node |
+//! | a task | its workload identity | reading its own variables and all services, plus its attached policies |
+//! | any other caller | a token, or none | the token's policies, or the `anonymous` policy |
 //!
-//! What an action needs is said once for each route ([`need_of`]), so that there is none that nobody thought of. What a list shows is narrowed to what its
-//! reader may see ([`Ctx::wants_namespace`]); where the body of a request names a namespace, its handler asks again ([`Ctx::check_namespace`]).
+//! Every route declares its required permission ([`required_permission`]), so none can be overlooked. Lists are filtered to what the caller
+//! may see ([`Ctx::selects_namespace`]). If a request body names a namespace, the handler checks again ([`Ctx::check_namespace`]).
 
 use super::{
     Agent, Ctx,
@@ -40,17 +40,17 @@ use floe_state::State;
 use sha2::{Digest, Sha256};
 use std::sync::{Arc, OnceLock};
 
-/// What a client's agent sends along when it speaks for its node, and not for somebody who asked it.
+/// Header that a client agent sets when it acts for its own node rather than forwarding a caller's request.
 pub(super) const AS_NODE: &str = "x-floe-as-node";
-/// Who may have files of the nodes' Nix stores.
+/// The callers that may fetch files from the nodes' Nix stores, as named in denials.
 const NEAR: &str = "a cluster agent or a local caller";
-/// The driver whose tasks are not kept apart from their node.
+/// The driver whose tasks are not isolated from their node.
 const RAW_EXEC: &str = "raw_exec";
 
-/// Whether an agent looks who asks.
+/// An agent's ACL enforcement settings.
 #[derive(Clone, Debug, Default)]
 pub struct AccessControl {
-    /// The hash of the token by which root on the machine is known.
+    /// Hash of the token that identifies root on this machine. `None` disables ACLs.
     operator: Option<String>,
     /// Whether the first management token may be created without a token.
     pub open_bootstrap: bool,
@@ -61,32 +61,32 @@ pub struct AccessControl {
 }
 
 impl AccessControl {
-    /// Whoever reaches the API may do everything.
+    /// Disables ACLs: every caller that reaches the API may do everything.
     pub fn off() -> Self {
         Self::default()
     }
 
-    /// By tokens. Who has this one is root on the agent's machine.
+    /// Enables ACLs. `token` identifies root on the agent's machine.
     pub fn with_operator(token: &str) -> Self {
         Self { operator: Some(hash(token)), ..Self::default() }
     }
 
-    /// Whether it looks.
+    /// Whether ACLs are enforced.
     pub(crate) fn is_on(&self) -> bool {
         self.operator.is_some()
     }
 }
 
-/// What the servers keep of a token's secret.
+/// Hashes a token's secret. Servers store only the hash.
 pub(super) fn hash(secret: &str) -> String {
     Sha256::digest(secret.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// What a request shows of who sent it.
+/// The credentials presented with a request.
 #[derive(Clone)]
 pub(super) struct Shown {
     token: Option<String>,
-    /// The agent whose certificate it came with.
+    /// The agent whose certificate authenticated the connection.
     member: Option<(Role, NodeId)>,
     as_node: bool,
 }
@@ -102,7 +102,7 @@ impl Shown {
         self.token.clone().unwrap_or_default()
     }
 
-    /// A token alone.
+    /// Credentials that consist of only a token.
     pub(super) fn of_token(token: &str) -> Self {
         Shown { token: Some(token.to_owned()), member: None, as_node: false }
     }
@@ -117,26 +117,26 @@ impl Shown {
     }
 }
 
-/// Who asks.
+/// The authenticated caller.
 #[derive(Clone, Debug)]
 pub(super) enum Who {
-    /// May do everything, by a management token, or as what it is.
+    /// Has all permissions, through a management token or inherently (root, a server, or ACLs are off).
     Operator(Option<Arc<Token>>),
-    /// The agent of a client, for its node.
+    /// A client agent acting for its own node.
     Node(NodeId),
-    /// Has these rights, by a token or without one.
+    /// A caller with policy-based permissions, from a token or anonymous.
     Holder(Arc<Rights>, Option<Arc<Token>>),
-    /// A task, by its workload identity.
+    /// A task, authenticated by its workload identity.
     Workload(Arc<Rights>, Arc<Workload>),
-    /// Has a token or none, and this agent knows no policies.
+    /// Not resolved, because this agent has no ACL state. The caller may or may not have a token.
     Unknown,
 }
 
 impl Who {
-    /// Finds out who sent a request.
+    /// Authenticates the sender of a request.
     ///
     /// # Errors
-    /// When a token is shown that does not count (any more).
+    /// If the presented token is unknown, expired or otherwise invalid.
     pub(super) async fn asks(agent: &Agent, shown: Shown) -> Result<Who, Failure> {
         match shown.member {
             Some((Role::Server, _)) => Ok(Who::Operator(None)),
@@ -145,10 +145,10 @@ impl Who {
         }
     }
 
-    /// Who has this token, or none.
+    /// Resolves a token, or its absence, to a principal.
     ///
     /// # Errors
-    /// When it does not count (any more).
+    /// If the token is unknown, expired or otherwise invalid.
     pub(super) async fn shows(agent: &Agent, token: Option<&str>) -> Result<Who, Failure> {
         let Some(operator) = &agent.access.operator else { return Ok(Who::Operator(None)) };
         let hash = token.map(hash);
@@ -176,7 +176,7 @@ impl Who {
         Who::Holder(Arc::new(Rights::of(state.rules(names))), token)
     }
 
-    /// Whether it may do everything.
+    /// Whether the caller has all permissions.
     pub(super) fn is_operator(&self) -> bool {
         matches!(self, Who::Operator(_))
     }
@@ -189,7 +189,7 @@ impl Who {
         }
     }
 
-    /// Whether two lookups of the same credentials allow the same.
+    /// Whether two lookups of the same credentials yielded the same permissions.
     pub(super) fn has_same_permissions(&self, other: &Who) -> bool {
         match (self, other) {
             (Who::Holder(own, _), Who::Holder(other, _)) | (Who::Workload(own, _), Who::Workload(other, _)) => own == other,
@@ -197,7 +197,7 @@ impl Who {
         }
     }
 
-    /// Whether it is the agent of a node, and asks for what that needs: what runs there, and to have it go elsewhere.
+    /// Whether a client agent requests something that it needs for its own node: reading its allocations, or draining it.
     pub(super) fn asks_for_its_node(&self, route: &Route, state: &State) -> bool {
         let Who::Node(own) = self else { return false };
         match route {
@@ -205,7 +205,7 @@ impl Who {
             Route::Allocation(id) | Route::AllocationServices(id) => {
                 state.alloc(&AllocId::from(id.as_str())).is_some_and(|a| a.node_id == *own)
             }
-            // The list holds those of the node; evaluations say whether there is another place for them.
+            // The list is filtered to the node's allocations. Evaluations show whether they can be placed elsewhere.
             Route::Allocations | Route::JobEvaluations(_) => true,
             _ => false,
         }
@@ -223,7 +223,7 @@ impl Who {
         self.has(|rights| if namespace == "*" { rights.may_anywhere(wanted) } else { rights.may(namespace, wanted) })
     }
 
-    /// Says what is missing.
+    /// Builds a 403 error that names the missing permission.
     pub(super) fn denied(&self, what: &str) -> Failure {
         let hint = match self {
             Who::Holder(_, None) | Who::Unknown => "; no token was given (-token, FLOE_TOKEN); only root on a server can omit it",
@@ -239,14 +239,15 @@ fn forbidden(words: &str) -> Failure {
     Failure::text(StatusCode::FORBIDDEN, words)
 }
 
-/// The token of a request; an empty one is none.
+/// Extracts a request's token. An empty token counts as none.
 pub(super) fn shown_token(headers: &HeaderMap) -> Option<&str> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let bearer = || text(header::AUTHORIZATION.as_str())?.strip_prefix("Bearer ");
     text(TOKEN_HEADER).or_else(|| text(super::consul::TOKEN_HEADER)).or_else(bearer).map(str::trim).filter(|token| !token.is_empty())
 }
 
-/// A token by the hash of its secret. One that this server does not know may have been made a moment ago, by way of another.
+/// Looks up a token by the hash of its secret. A miss is retried with a linearizable read, because another server may have just created the
+/// token.
 async fn find(server: &Server, hash: &str) -> Result<(State, Arc<Token>), Failure> {
     let view = server.view();
     if let Some(token) = view.token_by_hash(hash).cloned() {
@@ -267,9 +268,9 @@ pub(super) struct Need<'r> {
 /// The namespace in which a request acts, for the audit log and idempotency tokens. Clones share it.
 #[derive(Clone, Default)]
 pub(super) struct TargetNamespace {
-    /// That of the query, or of the object in the path. Empty for objects outside namespaces.
+    /// From the query, or from the object in the path. Empty for objects outside namespaces.
     of_route: String,
-    /// The first one that the handler checked, which may come from the body or from a stored object.
+    /// The first namespace that the handler checked, which may come from the body or from a stored object.
     of_handler: Arc<OnceLock<String>>,
 }
 
@@ -283,12 +284,12 @@ impl TargetNamespace {
     }
 }
 
-/// What the route table requires for a request.
+/// Returns the permission that the route table requires for a request.
 pub(super) fn need_of(route: &Route) -> Need<'_> {
     Need { permission: route.spec().permission, object: route.object().unwrap_or_default() }
 }
 
-/// Takes off what only agents say of a request, when it comes from somebody else.
+/// Removes the forwarding header unless the request comes from a server.
 pub(super) fn strip(agent: &Agent, request: &mut Request) {
     let is_server = matches!(request.extensions().get::<Caller>(), Some(Caller::Member(peer)) if peer.role == Role::Server);
     if agent.access.is_on() && !is_server {
@@ -296,11 +297,11 @@ pub(super) fn strip(agent: &Agent, request: &mut Request) {
     }
 }
 
-/// Whether an agent without the server part passes on what somebody asks that it does not know. Some of it would mean another thing elsewhere, or
-/// is never taken from a client; then nothing of it is read.
+/// Checks whether a client agent may forward a request from a caller that it cannot authenticate. Some requests would mean something else
+/// on another agent, and some are never accepted from a client. Those are refused without reading the body.
 ///
 /// # Errors
-/// When it does not.
+/// If the request must not be forwarded.
 pub(super) fn check_passing(who: &Who, route: &Route, request: &Request) -> Result<(), Failure> {
     // The server checks that the identity belongs to a task on this node.
     if who.is_operator() || identity::for_variables(route, request.headers()).is_some() {
@@ -349,27 +350,27 @@ impl Need<'_> {
         TargetNamespace { of_route, of_handler: Arc::default() }
     }
 
-    /// What the rows of a list must allow, too.
+    /// The capability that each row of a list requires as well.
     pub(super) fn capability(&self) -> Option<Capability> {
         match &self.permission {
             Permission::Namespace(wanted) | Permission::Alloc(wanted) | Permission::Eval(wanted) | Permission::Deployment(wanted) => {
                 Some(*wanted)
             }
-            // Those of nodes are allocations, which are of jobs.
+            // A node's rows are allocations, which belong to jobs.
             Permission::Area(Area::Node, Level::Read) => Some(Capability::ReadJob),
             _ => None,
         }
     }
 
-    /// Whether an agent without the server part can say that somebody may.
+    /// Whether a client agent can grant the request without any ACL state.
     pub(super) fn is_met_anywhere(&self, who: &Who, request: &Request) -> bool {
         who.is_operator() || self.permission == Permission::Public || self.permission == Permission::LocalOrMember && is_near(request)
     }
 
-    /// Refuses whom this is not allowed to.
+    /// Checks that the principal has the permission.
     ///
     /// # Errors
-    /// With what is missing.
+    /// Names the missing permission.
     pub(super) fn check(&self, who: &Who, is_near: bool, (state, query): (&State, &Query)) -> Result<(), Failure> {
         if who.is_operator() {
             return Ok(());
@@ -390,7 +391,7 @@ impl Need<'_> {
                 | Capability::HostVolumeRegister),
             ) if query.get("namespace").is_none() && who.may("*", wanted) => Ok(()),
             Permission::Namespace(wanted) => in_namespace(query.namespace().to_string(), wanted),
-            // What does not exist is said to whom may see what is in the default namespace.
+            // A missing object is reported only to callers who have the capability in the default namespace.
             Permission::Alloc(wanted) | Permission::Eval(wanted) | Permission::Deployment(wanted) => {
                 in_namespace(self.object_namespace(state).map_or(DEFAULT_NAMESPACE, Namespace::as_str).to_owned(), wanted)
             }
@@ -398,7 +399,7 @@ impl Need<'_> {
                 let name = format!("{area:?}").to_lowercase();
                 if who.has(|r| r.may_area(area, level)) { Ok(()) } else { Err(who.denied(&format!("{name}:{level}"))) }
             }
-            // The body may name the namespace, and the handler looks again.
+            // The body may name the namespace, and the handler checks again.
             Permission::Variable(VariableCapability::Write)
                 if query.get("namespace").is_none() && who.has(|r| r.may_variable_anywhere(id, VariableCapability::Write)) =>
             {
@@ -411,12 +412,12 @@ impl Need<'_> {
     }
 }
 
-/// Whether somebody may run commands in an allocation.
+/// Checks that the principal may run commands in an allocation.
 ///
 /// # Errors
-/// When not.
+/// Names the missing capability.
 pub(super) fn check_exec(agent: &Agent, who: &Who, id: &AllocId) -> Result<(), Failure> {
-    // Whom an agent without the server part does not know it has refused before.
+    // A client agent has already refused callers that it cannot authenticate.
     let Some(server) = agent.server.as_ref().filter(|_| !who.is_operator()) else {
         return if who.is_operator() { Ok(()) } else { Err(who.denied("a server")) };
     };
@@ -424,7 +425,7 @@ pub(super) fn check_exec(agent: &Agent, who: &Who, id: &AllocId) -> Result<(), F
     let alloc = view.alloc(id);
     let namespace = alloc.map_or(DEFAULT_NAMESPACE, |a| a.namespace.as_str());
     let is_raw = |job: &Arc<Job>| job.task_groups.iter().flat_map(|g| &g.tasks).any(|task| task.driver == RAW_EXEC);
-    // Beside a task that is not kept apart from its node, a command has the rights of the node's root.
+    // A command that runs next to an unisolated task has root privileges on the node.
     let needs_node = alloc.and_then(|a| a.job.as_ref()).is_some_and(is_raw).then_some(Capability::AllocNodeExec);
     let missing = [Some(Capability::AllocExec), needs_node].into_iter().flatten().find(|wanted| !who.may(namespace, *wanted));
     missing.map_or(Ok(()), |wanted| Err(who.denied(&format!("{wanted} in namespace {namespace:?}"))))
@@ -439,19 +440,19 @@ impl Who {
     }
 }
 
-/// Whether somebody on this machine asks, or a member of the cluster.
+/// Whether the caller is on this machine or is a cluster member.
 pub(super) fn is_near(request: &Request) -> bool {
     let is_member = matches!(request.extensions().get::<Caller>(), Some(Caller::Member(_)));
     is_member || request.extensions().get::<Peer>().is_some_and(|peer| peer.0.ip().to_canonical().is_loopback())
 }
 
 impl Ctx {
-    /// Whether something of a namespace may be shown to who asks.
+    /// Whether the caller may see objects in a namespace.
     pub(super) fn may_see(&self, namespace: &Namespace) -> bool {
         self.capability.is_none_or(|wanted| self.who.may(namespace.as_str(), wanted))
     }
 
-    /// Whether an allocation may be shown to who asks.
+    /// Whether the caller may see an allocation.
     pub(super) fn may_see_alloc(&self, alloc: &Allocation) -> bool {
         match &self.who {
             Who::Node(own) => alloc.node_id == *own,
@@ -459,19 +460,19 @@ impl Ctx {
         }
     }
 
-    /// Looks once more, where the body of a request says what it is about.
+    /// Checks the route's capability again, for a namespace that the request body names.
     ///
     /// # Errors
-    /// When that is not allowed there.
+    /// If the caller lacks the capability in that namespace.
     pub(super) fn check_namespace(&self, namespace: &Namespace) -> Result<(), Failure> {
         self.namespace.settle(namespace);
         self.capability.map_or(Ok(()), |wanted| self.check_capability(namespace, wanted))
     }
 
-    /// As [`Ctx::check_namespace`], of something more than the action needs by itself.
+    /// Like [`Ctx::check_namespace`], for a capability beyond the one that the route requires.
     ///
     /// # Errors
-    /// When that is not allowed there.
+    /// If the caller lacks the capability in that namespace.
     pub(super) fn check_capability(&self, namespace: &Namespace, wanted: Capability) -> Result<(), Failure> {
         if self.who.may(namespace.as_str(), wanted) {
             return Ok(());
@@ -479,24 +480,24 @@ impl Ctx {
         Err(self.who.denied(&format!("{wanted} in namespace {:?}", namespace.as_str())))
     }
 
-    /// As [`Ctx::check_namespace`], of a variable.
+    /// Like [`Ctx::check_namespace`], for a variable.
     ///
     /// # Errors
-    /// When that is not allowed there.
+    /// If the caller lacks the capability on that variable.
     pub(super) fn check_variable(&self, namespace: &Namespace, path: &str, wanted: VariableCapability) -> Result<(), Failure> {
         self.namespace.settle(namespace);
         self.who.check_variable(namespace.as_str(), path, wanted)
     }
 
-    /// Whether a variable may be named to who asks.
+    /// Whether the caller may see a variable in a list.
     pub(super) fn may_list_variable(&self, namespace: &Namespace, path: &str) -> bool {
         self.who.has(|rights| rights.may_variable(namespace.as_str(), path, VariableCapability::List))
     }
 
-    /// Refuses a job that would have volumes or plugins which are not for who submits it.
+    /// Checks that the submitter may use the job's volumes and plugins.
     ///
     /// # Errors
-    /// With the first one.
+    /// Names the first one that is denied.
     pub(super) fn check_mounts(&self, job: &Job) -> Result<(), Failure> {
         super::csi::check_job(self, job)?;
         let volumes = job.task_groups.iter().flat_map(|group| group.volumes.values()).filter(|v| v.volume_type == HOST_VOLUME);

@@ -1,4 +1,4 @@
-//! Policies and tokens. A secret is in the answer that makes its token, and nowhere else: the servers keep its hash.
+//! ACL policies and tokens. A secret appears only in the response that creates its token; servers store its hash.
 
 use super::{
     Ctx,
@@ -21,7 +21,7 @@ use floe_state::{Change, Command, State, Table, acl::AclChange, auth::AuthChange
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// What clients match.
+/// Object names in "not found" errors, which clients match on.
 const POLICY: &str = "ACL policy";
 const TOKEN: &str = "ACL token";
 
@@ -37,7 +37,7 @@ impl Row for Arc<Token> {
     }
 }
 
-/// Where nobody looks who asks, tokens would be taken for protection.
+/// Refuses ACL requests while ACLs are disabled, because tokens would give a false sense of protection.
 pub(super) fn refuse_without_control(ctx: &Ctx) -> Result<(), Failure> {
     if ctx.agent.access.is_on() {
         return Ok(());
@@ -45,7 +45,7 @@ pub(super) fn refuse_without_control(ctx: &Ctx) -> Result<(), Failure> {
     Err(Failure::bad("ACL support disabled: this agent allows all requests (acl { enabled = false }, or -dev)"))
 }
 
-/// The ID that the path and the body of a request agree on. Either may be empty.
+/// Returns the ID from the path or the body, which must agree. Either may be empty.
 pub(super) fn path_id(path: String, body: String) -> Result<String, Failure> {
     if !path.is_empty() && !body.is_empty() && path != body {
         return Err(Failure::bad(format!("{path:?} in the path does not match {body:?} in the body")));
@@ -53,7 +53,7 @@ pub(super) fn path_id(path: String, body: String) -> Result<String, Failure> {
     Ok(path.max(body))
 }
 
-/// A token with the names of its roles, leaving out deleted ones.
+/// Converts a token to its API form, with the names of its roles. Deleted roles are left out.
 pub(crate) fn shown(state: &State, token: &Token) -> AclToken {
     let roles = token.roles.iter().filter_map(|id| state.role(id)).map(|role| serde_json::json!({"ID": role.id, "Name": role.name}));
     AclToken { roles: roles.collect(), ..AclToken::from(token) }
@@ -140,7 +140,7 @@ pub(super) async fn token(ctx: &Ctx, accessor: String) -> Result<Reply, Failure>
     ctx.read(Change::Token(accessor.clone()), TOKEN, |state| state.token(&accessor).map(|t| (t.modify_index, shown(state, t)))).await
 }
 
-/// The token that was shown.
+/// Returns the caller's own token.
 pub(super) fn own_token(ctx: &Ctx) -> Result<Reply, Failure> {
     refuse_without_control(ctx)?;
     let token = match &ctx.who {
@@ -166,7 +166,7 @@ pub(super) async fn create_token(ctx: &Ctx) -> Result<Reply, Failure> {
     make(ctx, token, Uuid::new_v4(), AclChange::CreateToken).await
 }
 
-/// The first token, which may do everything.
+/// Creates the first management token.
 pub(super) async fn bootstrap(ctx: &Ctx) -> Result<Reply, Failure> {
     refuse_without_control(ctx)?;
     if !ctx.who.is_operator() && (!ctx.agent.access.open_bootstrap || ctx.credentials.is_from_client()) {
@@ -184,7 +184,7 @@ pub(super) async fn bootstrap(ctx: &Ctx) -> Result<Reply, Failure> {
     make(ctx, token, secret, AclChange::Bootstrap).await
 }
 
-/// Writes a new token, and answers it with its secret.
+/// Stores a new token, and responds with it and its secret.
 async fn make(ctx: &Ctx, token: Token, secret: Uuid, how: fn(Token) -> AclChange) -> Result<Reply, Failure> {
     let token = Token { accessor: Uuid::new_v4().to_string(), ..token };
     let token = store(ctx, token, secret, |token| Command::Acl(Box::new(how(token)))).await?;
@@ -244,7 +244,7 @@ pub(super) async fn delete_token(ctx: &Ctx, accessor: String) -> Result<Reply, F
     Reply::written(&(), index)
 }
 
-/// What a request says of a token, checked.
+/// Validates a request and builds the token that it describes.
 fn wanted(wish: AclToken, state: &State) -> Result<Token, Failure> {
     check_words("name", &wish.name).map_err(Failure::bad)?;
     let role_id = |link: floe_model::Value| {
@@ -270,7 +270,7 @@ fn wanted(wish: AclToken, state: &State) -> Result<Token, Failure> {
     Ok(Token { name: wish.name, kind: wish.kind, policies: wish.policies, roles, global: wish.global, ..Token::default() })
 }
 
-/// When a new token ends, if it does.
+/// Computes a new token's expiration time, if it has one.
 fn end_of(wish: &AclToken, now: Timestamp) -> Result<Option<Timestamp>, Failure> {
     let end = match (wish.expiration_ttl.0, wish.expiration_time) {
         (0, None) => return Ok(None),

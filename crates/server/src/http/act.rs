@@ -1,4 +1,4 @@
-//! What is asked of tasks that run: by the node in this process, or through the agent that has them.
+//! Restarts and signals running tasks, on the local node or through the agent that runs them.
 
 use super::{
     Ctx,
@@ -35,7 +35,7 @@ async fn act(ctx: &Ctx, id: String, verb: &str, task: String, action: TaskAction
     let task = Some(task).filter(|task| !task.is_empty());
     match node.act(ActRequest { alloc: id, task, action }).await {
         Ok(()) => Reply::plain(&serde_json::json!({})),
-        // Somebody else's: a server knows whose.
+        // The allocation is on another node, and a server knows which.
         Err(ActError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.passed_on => {
             proxy::ask_server(ctx, Method::PUT, &path).await.map(Reply::Raw)
         }

@@ -1,4 +1,4 @@
-//! Commands that a job offers by name, for people to run beside its tasks.
+//! Job actions: named commands that operators can run inside a job's tasks.
 
 use super::{Agent, Ctx, answer::Failure, exec, grant::Grant};
 use axum::{extract::Request, http::StatusCode, response::Response};
@@ -6,7 +6,7 @@ use floe_api::{Query, client::escape, types::JobAction};
 use floe_model::{AllocClientStatus, AllocId, JobKey, task::Action};
 use floe_state::{Change, State};
 
-/// The actions of a job.
+/// Lists a job's actions.
 pub(super) async fn list(ctx: &Ctx, id: String) -> Result<super::answer::Reply, Failure> {
     let key = ctx.job_key(&id);
     ctx.read(Change::Job(key.clone()), "job", |state| {
@@ -25,7 +25,7 @@ pub(super) async fn list(ctx: &Ctx, id: String) -> Result<super::answer::Reply, 
     .await
 }
 
-/// What is to run, and beside which task.
+/// An action's command, and the task to run it in.
 #[derive(Debug, PartialEq)]
 struct Found {
     alloc: AllocId,
@@ -33,7 +33,7 @@ struct Found {
     command: Vec<String>,
 }
 
-/// Runs an action of a job, as [`exec::answer`] runs a command: in an allocation that runs, or in the one that is named.
+/// Runs a job action through [`exec::handle`], in the requested allocation or else the newest running one.
 pub(super) async fn run(agent: Agent, mut request: Request, id: String, grant: Grant) -> Result<Response, Failure> {
     let query = Query::parse(request.uri().query().unwrap_or("")).map_err(Failure::bad)?;
     super::check_region(&agent, query.get("region"))?;
@@ -60,7 +60,7 @@ fn find(state: &State, key: &JobKey, query: &Query) -> Result<Found, Failure> {
     let mut live: Vec<_> = live.filter(|a| wanted("allocID").is_none_or(|id| a.id.as_str().starts_with(id))).collect();
     live.sort_by_key(|a| std::cmp::Reverse(a.create_index));
     let found = live.into_iter().find_map(|alloc| {
-        // Of the version that it runs.
+        // Use the job version that the allocation runs.
         let tasks = &alloc.job.as_ref()?.group(&alloc.task_group)?.tasks;
         let (task, action) =
             tasks.iter().filter(|t| is("task", &t.name)).find_map(|t| Some((t, t.actions.iter().find(|a| a.name == action)?)))?;

@@ -1,4 +1,4 @@
-//! The agent itself: who it is, whether it is well, and who the members of the cluster are.
+//! Agent endpoints: identity, health and cluster membership.
 
 use super::{
     Agent, Ctx,
@@ -37,7 +37,7 @@ pub(super) fn regions(ctx: &Ctx) -> Result<Reply, Failure> {
     Reply::plain(&[ctx.server()?.config().region.as_str()])
 }
 
-/// The leader knows who is alive; without one this server says who answers.
+/// Lists the servers. Liveness comes from the leader; without one, this server reports which peers respond.
 pub(super) async fn members(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let status = server.consensus().status();
@@ -82,7 +82,7 @@ fn member(server: &Server, peer: &Peer, version: &str) -> AgentMember {
             tag("dc", &config.datacenter),
             tag("id", peer.id.as_str()),
             tag("build", version),
-            // The newest commands that this member itself said that it knows.
+            // The newest command version that this member has reported to support.
             tag("cluster_version", &peer.address.known_version().to_string()),
             tag("port", port),
             tag("raft_vsn", "3"),
@@ -97,7 +97,7 @@ fn member(server: &Server, peer: &Peer, version: &str) -> AgentMember {
     }
 }
 
-/// What a server that is well says. That it cannot open a root key, or that its clock is wrong, keeps it from nothing else, yet.
+/// The health message of a healthy server. Undecryptable root keys and clock skew are mentioned, but do not make it unhealthy.
 fn well(server: &Server, lag: Option<&Lag>) -> String {
     let closed = server.root_keys().closed();
     let mut but = Vec::new();
@@ -108,12 +108,12 @@ fn well(server: &Server, lag: Option<&Lag>) -> String {
     if but.is_empty() { "ok".to_owned() } else { format!("ok, but {}", but.join("; and ")) }
 }
 
-/// What an agent that is not well says, with what its clock may have to do with it.
+/// The health message of an unhealthy agent, with any clock skew that may be the cause.
 fn unwell(why: &str, lag: Option<&Lag>) -> String {
     lag.map_or_else(|| why.to_owned(), |lag| format!("{why}; {lag}"))
 }
 
-/// Whether the parts of an agent are well.
+/// Returns the health of the agent's client and server.
 pub(super) fn health(agent: &Agent) -> AgentHealth {
     let lag = agent.security.lag();
     let server = agent.server.as_ref().map(|s| match s.consensus().status().leader {
@@ -140,7 +140,7 @@ pub(super) fn health_reply(ctx: &Ctx) -> Result<Reply, Failure> {
     Ok(Reply::plain(&health)?.with_status(status))
 }
 
-/// Has the agent read its configuration again.
+/// Makes the agent reload its configuration.
 pub(super) async fn reload(ctx: &Ctx) -> Result<Reply, Failure> {
     Reply::plain(&ctx.agent.reloads.ask().await.map_err(Failure::bad)?)
 }

@@ -1,4 +1,4 @@
-//! Allocations.
+//! Allocation endpoints.
 
 use super::{
     Ctx,
@@ -11,7 +11,7 @@ use floe_model::{AllocId, Allocation, DeploymentId, EvalId, NodeId};
 use floe_state::{Change, Command, State, Table, rollout::RolloutChange};
 use std::sync::Arc;
 
-/// Lists allocations in their short form, with the parts that are asked for.
+/// Lists allocation stubs, with the optional parts that the query requests.
 async fn stubs(ctx: &Ctx, order: Order, rows: impl FnOnce(&State) -> Result<Vec<Arc<Allocation>>, Failure>) -> Result<Reply, Failure> {
     let resources = ctx.query.flag("resources").map_err(Failure::bad)?;
     let task_states = ctx.query.get("task_states").is_none() || ctx.query.flag("task_states").map_err(Failure::bad)?;
@@ -54,7 +54,7 @@ pub(super) async fn of_job(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
     let all = ctx.query.flag("all").map_err(Failure::bad)?;
     stubs(ctx, Order::Id, |state| {
-        // Those of an earlier job of the same name are shown only when asked for.
+        // Allocations of an earlier job with the same name are listed only on request.
         let created = state.job(&key).map_or(0, |j| j.create_index);
         let shown = |a: &&Arc<Allocation>| all || a.job.as_ref().is_none_or(|j| j.create_index >= created);
         Ok(state.allocs_of_job(&key).filter(shown).cloned().collect())
@@ -80,7 +80,7 @@ pub(super) async fn of_deployment(ctx: &Ctx, id: String) -> Result<Reply, Failur
     .await
 }
 
-/// The allocations of a node in their long form.
+/// Lists a node's allocations in full.
 pub(super) async fn of_node(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = NodeId::from(id);
     let rows = |state: &State| Ok(state.allocs_of_node(&id).filter(|a| ctx.may_see_alloc(a)).cloned().collect());

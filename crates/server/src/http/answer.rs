@@ -1,4 +1,4 @@
-//! What an action answers: a value with its index, or a failure in plain text.
+//! Handler results: a value with its index, or a plain-text error.
 
 use crate::server::ServerError;
 use axum::{
@@ -14,7 +14,7 @@ use floe_state::{
 };
 use serde::Serialize;
 
-/// What a read is true of.
+/// The index and leader information of a read, sent as headers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Meta {
     pub(crate) index: u64,
@@ -31,22 +31,22 @@ impl Meta {
     }
 }
 
-/// An answer.
+/// A successful response.
 pub(crate) enum Reply {
     Json { body: Vec<u8>, meta: Option<Meta>, status: StatusCode, next_token: Option<String> },
     Raw(Response),
 }
 
 impl Reply {
-    /// A value that is not of the state.
+    /// A response without index headers, for a value that is not from the state.
     pub(crate) fn plain(value: &impl Serialize) -> Result<Reply, Failure> {
         Ok(Reply::Json { body: to_json(value)?, meta: None, status: StatusCode::OK, next_token: None })
     }
-    /// A value of the state.
+    /// A response to a state read.
     pub(crate) fn read(value: &impl Serialize, meta: Meta) -> Result<Reply, Failure> {
         Ok(Reply::Json { body: to_json(value)?, meta: Some(meta), status: StatusCode::OK, next_token: None })
     }
-    /// What a write came to.
+    /// A response to a write.
     pub(crate) fn written(value: &impl Serialize, index: u64) -> Result<Reply, Failure> {
         let meta = Meta { index, known_leader: true, last_contact_ms: 0 };
         Ok(Reply::Json { body: to_json(value)?, meta: Some(meta), status: StatusCode::OK, next_token: None })
@@ -83,7 +83,7 @@ impl Reply {
     }
 }
 
-/// JSON that a person reads, with a line break at the end. It is read once more for that, so that all others pay nothing.
+/// Pretty-prints JSON, with a trailing newline. It parses the body again, so that other requests pay nothing for this feature.
 fn indented(json: Vec<u8>) -> Vec<u8> {
     match serde_json::from_slice::<serde_json::Value>(&json) {
         Ok(value) => format!("{value:#}\n").into_bytes(),
@@ -95,7 +95,7 @@ fn to_json(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
     serde_json::to_vec(value).map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("write the response: {e}")))
 }
 
-/// Why there is no answer: a status code and words, as plain text.
+/// An error response: a status code and a plain-text message.
 #[derive(Debug)]
 pub(crate) struct Failure {
     status: StatusCode,
@@ -111,24 +111,23 @@ impl Failure {
     pub(crate) fn status(&self) -> StatusCode {
         self.status
     }
-    /// The words alone.
     pub(crate) fn into_message(self) -> String {
         self.message
     }
-    /// The request makes no sense.
+    /// A 400 Bad Request.
     pub(crate) fn bad(error: impl std::fmt::Display) -> Self {
         Failure::text(StatusCode::BAD_REQUEST, error.to_string())
     }
-    /// The thing does not exist. The words are what clients match.
+    /// A 404 Not Found. Clients match on the message.
     pub(crate) fn not_found(what: &str) -> Self {
         Failure::text(StatusCode::NOT_FOUND, format!("{what} not found"))
     }
-    /// A read that failed is true of an index, too: who waits for a thing to come goes on from there.
+    /// Adds index headers, so that a client waiting for the object to appear can block from that index.
     pub(crate) fn with_meta(mut self, meta: Meta) -> Self {
         self.meta = Some(meta);
         self
     }
-    /// The same in a form that programs go by.
+    /// Adds a machine-readable reason.
     pub(crate) fn with_reason(mut self, reason: Option<Reason>) -> Self {
         self.reason = reason;
         self
@@ -156,7 +155,7 @@ impl From<ProposeError> for Failure {
     }
 }
 
-/// What a program may do about a write that did not get into the log, or of which nobody knows.
+/// The machine-readable reason for a write that was not committed, or whose outcome is unknown.
 fn reason(error: &ProposeError) -> Option<Reason> {
     match error {
         ProposeError::Timeout { .. } | ProposeError::OutcomeUnknown { .. } | ProposeError::Interrupted { .. } => Some(Reason::InDoubt),
@@ -205,7 +204,7 @@ fn refused(refusal: &Refusal) -> Failure {
         | Refusal::Auth(_)
         | Refusal::Machine(_)
         | Refusal::Scaling(_) => Failure::bad(refusal),
-        // Clients match the words; the code is what they have always got.
+        // Clients match on the message, and expect this status code.
         Refusal::IndexConflict { .. } => Failure::text(StatusCode::INTERNAL_SERVER_ERROR, refusal.to_string()),
         Refusal::VersionGoesBack { .. }
         | Refusal::NodeNotDown(_)

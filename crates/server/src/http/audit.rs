@@ -1,4 +1,4 @@
-//! Decides which requests the audit log records, and what it says about them. Bodies, secrets and query strings are left out.
+//! Decides which requests the audit log records, and with which fields. Bodies, secrets and query strings are left out.
 
 use super::{
     Agent,
@@ -12,7 +12,7 @@ use floe_rpc::Caller;
 use serde_json::{Map, Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The most characters of a caller's text in one field.
+/// Maximum length of caller-supplied text in one field.
 const MAX_FIELD_CHARS: usize = 512;
 
 wire! {
@@ -25,7 +25,7 @@ wire! {
     }
 }
 
-/// The record of one request. It is written when it is dropped, so also if the caller disconnects while its write goes on.
+/// The audit record of one request. It is written on drop, so a write is recorded even if the caller disconnects first.
 #[derive(Default)]
 pub(super) struct Record {
     log: Option<AuditLog>,

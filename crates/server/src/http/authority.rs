@@ -1,4 +1,4 @@
-//! The cluster's authority: which one there is, and its replacement.
+//! CA endpoints: status and rotation.
 
 use super::{
     Ctx,
@@ -22,7 +22,7 @@ async fn newest(ctx: &Ctx) -> Result<State, Failure> {
     ctx.server()?.consensus().linearizable().await.map_err(unread)
 }
 
-/// How far a replacement has come, and who is waited for.
+/// Reports the trusted CAs, the rotation step, and the agents that the rotation is waiting for.
 pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
     let (state, door) = (newest(ctx).await?, door(ctx)?);
     let members = ctx.server()?.consensus().members();
@@ -54,7 +54,7 @@ fn describe(certificate: &[u8], signs: bool) -> Result<AuthorityStatus, String> 
     Ok(AuthorityStatus { fingerprint: known.0.to_string(), not_before, not_after, signs, certificate: pem(certificate) })
 }
 
-/// A certificate as text.
+/// Encodes a DER certificate as PEM.
 fn pem(der: &[u8]) -> String {
     let text = STANDARD.encode(der);
     let mut lines = String::from("-----BEGIN CERTIFICATE-----\n");
@@ -67,7 +67,7 @@ fn pem(der: &[u8]) -> String {
     lines + "\n-----END CERTIFICATE-----\n"
 }
 
-/// Begins the replacement of the authority; with `force` goes on to its next step without those that are waited for; with `cancel` gives it up.
+/// Starts a CA rotation. With `force`, advances to the next step without waiting for pending agents. With `cancel`, aborts it.
 pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
     let (force, cancel) = (ctx.query.flag("force").map_err(Failure::bad)?, ctx.query.flag("cancel").map_err(Failure::bad)?);
     let (state, door, server) = (newest(ctx).await?, door(ctx)?, ctx.server()?);
@@ -92,7 +92,7 @@ pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
             let present = door.signer(&state).map_err(|(_, why)| internal(why))?;
             let next = Authority::create(present.cluster(), server.now(), AUTHORITY_LIFETIME).map_err(|e| internal(e.to_string()))?;
             let command = Command::BeginRotation { present: present.certificate().to_vec(), next: next.certificate().to_vec() };
-            // Its key is on this server's disk before anybody hears of it.
+            // Persist the new key on this server before the CA is announced.
             door.signers().add(next).map_err(internal)?;
             command
         }

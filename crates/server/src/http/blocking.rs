@@ -1,4 +1,4 @@
-//! Reads: consistent by default, any server's with `stale`, and blocking with `index`.
+//! State reads: linearizable by default, local with `stale`, and blocking with `index`.
 
 use super::{
     Ctx,
@@ -10,8 +10,8 @@ use serde::Serialize;
 use std::time::Duration;
 
 impl Ctx {
-    /// A read of one `row`: `find` gives it with the index at which it last changed. With `index` in the query the answer waits until
-    /// that is greater, or `wait` has passed. What does not exist has the index of its table, so that who waits hears that it went.
+    /// Reads one row. `find` returns the value with its modify index. If the query has `index`, blocks until the modify index exceeds it or
+    /// `wait` elapses. A missing row has its table's index, so that a waiting client notices the deletion.
     pub(crate) async fn read<T: Serialize>(
         &self,
         row: Change,
@@ -21,7 +21,7 @@ impl Ctx {
         self.read_topics(row.table(), vec![Topic::Row(row)], what, find).await
     }
 
-    /// As [`Ctx::read`], for a value whose index depends on whole tables. The first is the value's own.
+    /// Like [`Ctx::read`], for a value whose index depends on whole tables. The first table is the value's own.
     pub(crate) async fn read_across<T: Serialize>(
         &self,
         tables: &[Table],
@@ -46,20 +46,20 @@ impl Ctx {
         }
     }
 
-    /// The state that an answer is read from, once the index that `index_of` finds in it is greater than the one in the query. The
-    /// index of the answer is never smaller than the one in the query, because clients take that for a broken server.
-    /// It looks again only when one of `topics` changes.
+    /// Waits until `index_of` exceeds the query's index or the wait elapses, and returns the state to respond from. The response index is
+    /// never below the query's, because clients treat that as a broken server.
+    /// `index_of` is evaluated again only when one of `topics` changes.
     pub(crate) async fn state_after(&self, topics: Vec<Topic>, index_of: impl Fn(&State) -> u64) -> Result<(State, Meta), Failure> {
         let server = self.server()?;
         let after = self.query.number("index").map_err(Failure::bad)?.unwrap_or(0);
         let wait = self.query.wait().map_err(Failure::bad)?.to_std();
         let stale = self.query.flag("stale").map_err(Failure::bad)?;
         let mut changes = server.consensus().subscribe(if after == 0 { Vec::new() } else { topics });
-        // Up to a sixteenth is added, so that many clients that began together do not come back together.
+        // Jitter keeps clients that started together from returning together.
         let deadline = self.received + wait + jitter(wait);
         let mut state = if stale { server.view() } else { linearizable(server).await? };
         loop {
-            // Of what a restore brought back all counts as changed then, also a row that is older than what the client saw.
+            // Every row counts as changed at a restore, even one that is older than what the client has seen.
             let index = index_of(&state).max(state.restored().index);
             if index > after || after == 0 || tokio::time::Instant::now() >= deadline {
                 let meta = self.meta(index.max(after))?;
@@ -74,22 +74,22 @@ impl Ctx {
         }
     }
 
-    /// The state now: all that was written before, or with `stale` in the query what this server has of it.
+    /// Returns the current state: linearizable, or this server's local copy if the query has `stale`.
     pub(super) async fn present_state(&self) -> Result<State, Failure> {
         let server = self.server()?;
         if self.query.flag("stale").map_err(Failure::bad)? { Ok(server.view()) } else { linearizable(server).await }
     }
 
-    /// What a read at `index` is true of.
+    /// Builds the response metadata for a read at `index`.
     pub(super) fn meta(&self, index: u64) -> Result<Meta, Failure> {
         let consensus = self.server()?.consensus();
         let last_contact_ms = u64::try_from(consensus.last_contact().as_millis()).unwrap_or(u64::MAX);
-        // Clients take zero for "do not block".
+        // Clients treat index zero as "do not block".
         Ok(Meta { index: index.max(1), known_leader: consensus.leadership().borrow().leader.is_some(), last_contact_ms })
     }
 }
 
-/// Between nothing and a sixteenth of `wait`.
+/// A random duration of up to a sixteenth of `wait`.
 fn jitter(wait: Duration) -> Duration {
     let share = u32::try_from(crate::leader::seed().0 % 1024).unwrap_or(0);
     wait / 16 / 1024 * share

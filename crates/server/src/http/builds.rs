@@ -1,4 +1,4 @@
-//! Which build each server runs: during an upgrade they differ, and only the server itself knows its own.
+//! Queries each server's build. Builds differ during an upgrade, and only the server itself knows its own.
 
 use super::{Ctx, proxy};
 use floe_api::{CLOCK_TAG, INGRESS_WARNINGS_TAG, SNAPSHOT_TAG, types::AgentSelf};
@@ -9,12 +9,12 @@ use futures::future::join_all;
 use http_body_util::{BodyExt, Limited};
 use std::{collections::BTreeMap, time::Duration};
 
-/// How long another server may take to say it. All are asked at once.
+/// Timeout for a peer's response. All peers are queried concurrently.
 const WITHIN: Duration = Duration::from_millis(500);
-/// The most that one says of itself: its whole configuration is in it.
+/// Size limit of a peer's response, which includes its whole configuration.
 const MAX_ANSWER: usize = 4 << 20;
 
-/// The builds of these servers; none of one that does not say it.
+/// Returns the build of each server that reports one.
 pub(super) async fn of(ctx: &Ctx, peers: &[Peer], own: &ServerId) -> BTreeMap<ServerId, String> {
     tags_of(ctx, peers, own).await.into_iter().filter_map(|(id, mut tags)| Some((id, tags.remove("build")?))).collect()
 }
@@ -29,7 +29,8 @@ pub(super) async fn tags_of(ctx: &Ctx, peers: &[Peer], own: &ServerId) -> BTreeM
     join_all(peers.iter().map(ask)).await.into_iter().flatten().collect()
 }
 
-/// What only this server knows: its build, its NixOS generation, its clock, its ingress warnings, and as the leader its newest scheduled snapshot.
+/// The tags that only this server knows: its build, NixOS generation, clock and ingress warnings, and on the leader its newest scheduled
+/// snapshot.
 pub(super) async fn own_tags(ctx: &Ctx) -> StringMap {
     let mut tags = tokio::task::spawn_blocking(floe_api::nixos::attributes).await.unwrap_or_default();
     tags.insert("build".to_owned(), ctx.agent.version.to_owned());

@@ -19,7 +19,7 @@ use floe_state::{
     children::{Dispatch, LaunchCause, LaunchChild},
 };
 
-/// The longest `IdPrefixTemplate`.
+/// Maximum length of `IdPrefixTemplate`.
 const MAX_ID_PREFIX_BYTES: usize = 128;
 
 pub(super) async fn next_launch(ctx: &Ctx, id: String) -> Result<Reply, Failure> {

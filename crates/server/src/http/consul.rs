@@ -14,13 +14,13 @@ use floe_state::{Change, State, Table, Topic};
 use serde::Serialize;
 use std::{borrow::Cow, sync::Arc};
 
-/// Where Consul's clients send their token.
+/// The header in which Consul clients send their token.
 pub(super) const TOKEN_HEADER: &str = "x-consul-token";
 
-/// Consul's name for its datacenter unless it is given another. It has nothing to do with the datacenters of nodes.
+/// Consul's default datacenter name. It is unrelated to the datacenters of nodes.
 const DEFAULT_DATACENTER: &str = "dc1";
 
-/// Parameters of Consul that would change the result, or carry a token.
+/// Consul parameters that would change the result or carry a token.
 const UNSUPPORTED: [&str; 6] = ["node-meta", "near", "peer", "partition", "sameness-group", "token"];
 
 /// A request's query. On these routes `ns` is renamed, so that access control sees the namespace.
@@ -63,7 +63,7 @@ pub(super) async fn checks(ctx: &Ctx) -> Result<Reply, Failure> {
     reply(ctx, &instances.iter().map(|instance| ConsulCheck::from(&**instance)).collect::<Vec<_>>(), meta)
 }
 
-/// The instances of one service or of all, as far as the query selects them and the caller may read them.
+/// Returns the instances of one service or of all, filtered by the query and the caller's permissions.
 async fn instances(ctx: &Ctx, name: Option<&str>) -> Result<(Vec<Arc<ServiceRegistration>>, Meta), Failure> {
     if let Some(parameter) = UNSUPPORTED.iter().find(|parameter| ctx.query.get(parameter).is_some_and(|value| !value.is_empty())) {
         return Err(Failure::bad(format!("not supported yet: query parameter {parameter}")));
@@ -94,12 +94,12 @@ fn datacenter<'a>(state: &State, asked: Option<&'a str>) -> Result<Option<&'a st
         None | Some("") => Ok(None),
         Some(name) if state.nodes().any(|node| node.datacenter == name) => Ok(Some(name)),
         Some(DEFAULT_DATACENTER) => Ok(None),
-        // Consul's clients know this text.
+        // Consul clients match on this text.
         Some(name) => Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("No path to datacenter: no node is in {name:?}"))),
     }
 }
 
-/// Consul's clients fail without its names for the headers.
+/// Adds Consul's names for the index headers, without which its clients fail.
 fn reply(ctx: &Ctx, value: &impl Serialize, meta: Meta) -> Result<Reply, Failure> {
     let mut response = Reply::read(value, meta)?.into_response(ctx.query.flag("pretty").map_err(Failure::bad)?);
     let headers = response.headers_mut();

@@ -1,4 +1,4 @@
-//! Deployments.
+//! Deployment endpoints.
 
 use super::{
     Ctx,
@@ -24,17 +24,17 @@ pub(super) async fn of_job(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
     let all = ctx.query.flag("all").map_err(Failure::bad)?;
     let rows = |state: &State| {
-        // Those of an earlier job of the same name are shown only when asked for.
+        // Deployments of an earlier job with the same name are listed only on request.
         let created = state.job(&key).map_or(0, |j| j.create_index);
         Ok(state.deployments_of_job(&key).filter(|d| all || d.job_create_index >= created).cloned().collect())
     };
     ctx.list(&[Table::Deployments], Order::Newest, rows, |_, d: &Arc<Deployment>| d.clone()).await
 }
 
-/// `null` when the job never had one.
+/// Returns `null` if the job has no deployment.
 pub(super) async fn latest_of_job(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
-    // When the latest is forgotten an older one takes its place, whose own index would go back.
+    // Uses the table index: when the latest deployment is garbage-collected, an older one with a lower index takes its place.
     let find = |state: &State| Some((state.table_index(Table::Deployments), state.latest_deployment(&key).cloned()));
     ctx.read_across(&[Table::Deployments], "deployment", find).await
 }

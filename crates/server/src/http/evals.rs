@@ -1,4 +1,4 @@
-//! Evaluations.
+//! Evaluation endpoints.
 
 use super::{
     Ctx,

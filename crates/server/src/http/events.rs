@@ -18,11 +18,11 @@ use futures::StreamExt;
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How long a stream may be silent.
+/// An idle stream sends a heartbeat at this interval.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// After a stream catches up, it pauses this long per open stream. That bounds the socket writes per second of all streams together.
 const PAUSE_PER_STREAM: Duration = Duration::from_micros(250);
-/// The most bytes that a stream hands to its connection at once.
+/// Maximum number of bytes that a stream passes to its connection at once.
 const CHUNK_BYTES: usize = 32 << 10;
 
 const TOPICS: &[(&str, Guard)] = &[
@@ -87,7 +87,7 @@ pub(super) async fn stream(ctx: &Ctx) -> Result<Reply, Failure> {
         heartbeat_at: Instant::now(),
     };
     let chunks = futures::stream::unfold(stream, |mut stream| async move { Some((Ok::<_, Infallible>(stream.chunk().await?), stream)) });
-    // The encoding keeps out the compressor, which would need far more memory than the stream.
+    // Setting the encoding bypasses the compressor, which would need far more memory than the stream itself.
     let headers = [(header::CONTENT_TYPE, "application/json"), (header::CONTENT_ENCODING, "identity"), (header::CACHE_CONTROL, "no-cache")];
     let mut response = (headers, Body::from_stream(chunks.take_until(stopped))).into_response();
     meta.write(response.headers_mut());

@@ -1,11 +1,11 @@
-//! A program that somebody runs beside a task's, from the user to the node.
+//! `alloc exec`: relays an interactive command between the user and the node that runs the task.
 //!
 //! ```text
-//! user --websocket, a JSON frame a message--> any server --HTTP/2 on the RPC port, a JSON frame a line, both ways at once--> the node's agent
+//! user --WebSocket, one JSON frame per message--> any server --HTTP/2 on the RPC port, one JSON frame per line, full duplex--> the node's agent
 //! ```
 //!
-//! docs/decisions/0039 says why not websockets all the way. An agent that has the node itself leaves the second step out. One that is a client only
-//! answers for its own allocations: servers refuse what it would pass on.
+//! docs/decisions/0039 explains why the second hop is not a WebSocket. An agent that runs the allocation itself skips that hop. A client
+//! agent serves only its own allocations, because servers would refuse what it forwards.
 
 use super::{
     Agent,
@@ -40,26 +40,26 @@ use std::{sync::PoisonError, time::Duration};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::io::StreamReader;
 
-/// How often a user is asked whether they are there.
+/// How often the user's connection is pinged.
 const PING_EVERY: Duration = Duration::from_secs(15);
-/// How long a user may be silent, who answers each ping if there.
+/// How long a user may be silent. A live connection responds to every ping.
 const SILENCE: Duration = Duration::from_secs(60);
-/// How many frames of a user wait for the program.
+/// How many input frames are buffered for the process.
 const WAITING: usize = 16;
-/// How long a user may take to send the first frame, where there is to be one.
+/// How long a user may take to send the handshake frame, if one is expected.
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// How long a user may take to leave who was refused.
+/// How long to wait for a refused user to close the connection.
 const GOODBYE: Duration = Duration::from_secs(5);
-/// How long the node may take to start the program.
+/// How long the node may take to start the process.
 const START: Duration = Duration::from_secs(60);
-/// The longest reason that a websocket is closed with, in bytes.
+/// Maximum length of a WebSocket close reason.
 const MAX_REASON_BYTES: usize = 120;
-/// Who asks, on the way to the node.
+/// Header that identifies the caller to the node.
 const ASKED_BY: &str = "x-floe-asked-by";
 
 type Output = BoxStream<'static, Result<ExecOutput, String>>;
 
-/// Answers a request for `alloc`, which is a websocket's beginning, or comes from a server.
+/// Handles an exec request for `alloc`: either a WebSocket upgrade, or a stream forwarded by a server.
 pub(super) async fn answer(
     agent: Agent,
     request: Request,
@@ -100,7 +100,7 @@ pub(super) async fn answer(
         let message = format!("Unknown allocation {:?}", wish.alloc.as_str());
         return Ok(upgrade.on_upgrade(async move |socket| close(socket, &message).await));
     }
-    // Before the upgrade, so that what goes wrong is an answer like others.
+    // Start before the upgrade, so that a failure is an ordinary HTTP error.
     let output = begin(&agent, wish, input).await?;
     Ok(upgrade.on_upgrade(move |socket| converse(socket, to_program, output, grant)))
 }
@@ -119,7 +119,7 @@ fn asked_by(parts: &Parts, passed_on: bool) -> String {
     told.unwrap_or_else(|| parts.extensions.get::<Peer>().map_or_else(|| "unknown".to_owned(), |peer| peer.0.to_string()))
 }
 
-/// Runs it where the allocation is.
+/// Starts the command on the allocation's node.
 async fn begin(agent: &Agent, wish: ExecRequest, input: BoxStream<'static, ExecInput>) -> Result<Output, Failure> {
     match proxy::node_of(agent, &wish.alloc)? {
         Some(node) => elsewhere(agent, &node, wish, input).await,
@@ -127,7 +127,7 @@ async fn begin(agent: &Agent, wish: ExecRequest, input: BoxStream<'static, ExecI
     }
 }
 
-/// Runs it on the node in this process.
+/// Starts the command on the local node.
 async fn own(agent: &Agent, wish: ExecRequest, input: BoxStream<'static, ExecInput>) -> Result<Output, Failure> {
     let node = agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
     let output = node.exec(wish, input).await.map_err(|error| match &error {
@@ -140,7 +140,7 @@ async fn own(agent: &Agent, wish: ExecRequest, input: BoxStream<'static, ExecInp
     Ok(output.map(Ok).boxed())
 }
 
-/// Has it run by the agent of another node.
+/// Starts the command through another node's agent.
 async fn elsewhere(
     agent: &Agent,
     node: &floe_model::Node,
@@ -165,22 +165,22 @@ async fn elsewhere(
 }
 
 fn line(frame: &impl Serialize) -> Vec<u8> {
-    // These frames are texts and numbers: there is nothing that could not be written.
+    // Frames hold only strings and numbers, so serialization cannot fail.
     let mut line = serde_json::to_vec(frame).unwrap_or_default();
     line.push(b'\n');
     line
 }
 
-/// Frames as the body of an answer.
+/// Streams frames as a response body.
 fn lines_of(output: Output) -> Response {
     let lines = output.map(|frame| frame.map(|frame| Bytes::from(line(&frame))).map_err(std::io::Error::other));
     let mut response = Response::new(Body::from_stream(lines));
-    // A stream that must not wait in a compressor: see the router.
+    // The router exempts this content type from compression, which would buffer the stream.
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     response
 }
 
-/// Frames from a body; ends with it, or with the first that is none.
+/// Decodes frames from a body. Ends with the body, or after the first invalid frame.
 fn lines<T: DeserializeOwned + Send + 'static>(body: Body) -> impl futures::Stream<Item = Result<T, String>> + Send + 'static {
     use tokio_util::codec::{FramedRead, LinesCodec};
     let bytes = StreamReader::new(body.into_data_stream().map(|piece| piece.map_err(std::io::Error::other)));
@@ -196,7 +196,8 @@ fn lines<T: DeserializeOwned + Send + 'static>(body: Body) -> impl futures::Stre
     })
 }
 
-/// The first frame says who the user is: `{"version":1,"auth_token":"..."}`. Browsers cannot send a header. Who sent one all the same is known by it.
+/// Authenticates the user from the first frame, `{"version":1,"auth_token":"..."}`, because browsers cannot set headers. Without a token in
+/// the frame, the request headers apply.
 async fn shake_hands(
     mut socket: WebSocket,
     agent: Agent,
@@ -240,22 +241,22 @@ async fn close(mut socket: WebSocket, why: &str) {
     }
     let reason = why.get(..end).unwrap_or_default().into();
     let left = async {
-        // Who has gone needs no reason.
+        // The send fails if the user has already disconnected.
         let _ = socket.send(Message::Close(Some(CloseFrame { code: close_code::ERROR, reason }))).await;
         while let Some(Ok(_)) = socket.recv().await {}
     };
     drop(tokio::time::timeout(GOODBYE, left).await);
 }
 
-/// Passes frames to and fro until the program has ended, or the user is gone or loses the permission. What is dropped here ends the program.
+/// Relays frames until the process exits, or the user disconnects or loses permission. Dropping the streams ends the process.
 async fn converse(socket: WebSocket, to_program: mpsc::Sender<ExecInput>, output: Output, grant: Grant) {
     let (mut to_user, mut from_user) = socket.split();
     let heard = Heard::default();
     let failure = {
         let tell = async {
             tell(&mut to_user, output).await;
-            // The user may still be reading, and leaves when they have it all. A connection that is closed while they say something is reset, and what was
-            // on the way is lost.
+            // The user may still be reading, and disconnects when done. Closing while the user is sending would reset the connection and
+            // lose the data in flight.
             std::future::pending().await
         };
         tokio::select! {
@@ -270,7 +271,8 @@ async fn converse(socket: WebSocket, to_program: mpsc::Sender<ExecInput>, output
     }
 }
 
-/// Since when nothing is heard of a user. `None` while what they said waits for the program, which may take as long as it wants: nobody listens then.
+/// The time since which the user has been silent. `None` while input waits for the process: that may take arbitrarily long, and the socket
+/// is not read meanwhile.
 #[derive(Default)]
 struct Heard(std::sync::Mutex<Option<Instant>>);
 
@@ -278,7 +280,7 @@ impl Heard {
     fn set(&self, since: Option<Instant>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = since;
     }
-    /// Lasts until the user is taken for gone.
+    /// Resolves when the user has been silent for too long.
     async fn silence(&self) {
         while self.0.lock().unwrap_or_else(PoisonError::into_inner).is_none_or(|since| since.elapsed() <= SILENCE) {
             tokio::time::sleep(PING_EVERY).await;
@@ -286,7 +288,7 @@ impl Heard {
     }
 }
 
-/// Passes on what the user says, until they leave.
+/// Forwards the user's input until the user disconnects.
 async fn hear(mut from_user: impl Stream<Item = Result<Message, axum::Error>> + Unpin, to_program: mpsc::Sender<ExecInput>, heard: &Heard) {
     loop {
         heard.set(Some(Instant::now()));
@@ -298,16 +300,16 @@ async fn hear(mut from_user: impl Stream<Item = Result<Message, axum::Error>> + 
             Message::Close(_) => return,
             Message::Ping(_) | Message::Pong(_) => continue,
         };
-        // What is no frame cannot be answered with one; the program must not run on without its user.
+        // An invalid frame ends the session, and the process must not outlive it.
         let Ok(frame) = frame else { return };
         if frame != ExecInput::default() {
-            // A program that reads no more may say something yet.
+            // A process that no longer reads input may still produce output.
             let _ = to_program.send(frame).await;
         }
     }
 }
 
-/// Tells the user what the program says, until its end or theirs.
+/// Sends the process's output to the user, until either side ends.
 async fn tell(mut to_user: impl Sink<Message> + Unpin, mut output: Output) {
     let mut ping = tokio::time::interval_at(Instant::now() + PING_EVERY, PING_EVERY);
     loop {

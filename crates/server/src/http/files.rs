@@ -1,4 +1,4 @@
-//! Files of allocations: from the node in this process, or through the agent that has them.
+//! Allocation file access, on the local node or through the agent that has the allocation.
 
 use super::{
     Ctx,
@@ -20,14 +20,14 @@ use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 pub(super) async fn answer(ctx: &Ctx, action: FileAction, id: String) -> Result<Reply, Failure> {
     let alloc = AllocId::from(id);
     let path = format!("/v1/client/fs/{}/{}", action.as_str(), floe_api::client::escape(alloc.as_str()));
-    // What is wrong with the question is said here, and not by another agent.
+    // Validate before forwarding, so that this agent reports a bad request.
     let wish = Wish::parse(ctx, action, alloc.clone())?;
     if let Some(answer) = proxy::to_node_of(ctx, &alloc, Method::GET, &path).await? {
         return Ok(Reply::Raw(answer));
     }
     let node = ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
     match wish.put_to(node.as_ref()).await {
-        // Somebody else's: a server knows whose.
+        // The allocation is on another node, and a server knows which.
         Err(NodeError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.passed_on => {
             proxy::ask_server(ctx, Method::GET, &path).await.map(Reply::Raw)
         }
@@ -35,11 +35,11 @@ pub(super) async fn answer(ctx: &Ctx, action: FileAction, id: String) -> Result<
     }
 }
 
-/// What is asked, understood.
+/// A parsed file request.
 enum Wish {
     List(FilePath),
     Stat(FilePath),
-    /// The bytes themselves, or frames.
+    /// File content, as raw bytes or as frames.
     Read(FileRead, Shape),
 }
 
@@ -82,7 +82,7 @@ impl Wish {
         })
     }
 
-    /// The outer error is the node's, the inner one this server's.
+    /// The outer error comes from the node, the inner one from this agent.
     async fn put_to(self, node: &dyn NodeApi) -> Result<Result<Reply, Failure>, NodeError> {
         Ok(match self {
             Wish::List(folder) => Reply::plain(&node.list_files(folder).await?),
@@ -103,12 +103,12 @@ fn stream(pieces: BoxStream<'static, Result<FilePiece, NodeError>>, path: String
         })
     });
     let mut response = Response::new(Body::from_stream(bytes.map_err(std::io::Error::other)));
-    // A stream of unknown length that must not wait in a compressor: see the router.
+    // The router exempts this content type from compression, which would buffer the stream.
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     response
 }
 
-/// A piece as clients read it: JSON with the bytes in base64.
+/// Encodes a chunk as the JSON frame that clients expect, with the data in base64.
 fn frame(path: &str, piece: &FilePiece) -> Bytes {
     use base64::Engine as _;
     let event = piece.event.map(|event| ("FileEvent", event.as_str().into()));
@@ -119,7 +119,7 @@ fn frame(path: &str, piece: &FilePiece) -> Bytes {
     Bytes::from(serde_json::Value::Object(json).to_string())
 }
 
-/// What a node does not do, as an answer.
+/// Converts a node error to an HTTP error.
 pub(super) fn failure(error: &NodeError) -> Failure {
     let status = match error {
         NodeError::UnknownAlloc(_) | NodeError::UnknownTask { .. } | NodeError::NotFound(_) => StatusCode::NOT_FOUND,

@@ -1,5 +1,4 @@
-//! What is over: folders of allocations, removed by the node in this process or through the agent that has them; and everything, forgotten by the
-//! servers.
+//! Garbage collection endpoints: allocation directories on a node (local or remote), and terminal objects on the servers.
 
 use super::{
     Ctx,
@@ -11,13 +10,13 @@ use axum::http::{Method, StatusCode};
 use floe_control::garbage::{Thresholds, collect};
 use floe_model::{AllocId, NodeId};
 
-/// Forgets all that is over, however young. The nodes hear of it, and remove the folders.
+/// Garbage-collects all terminal objects, regardless of age. Nodes then remove the allocation directories.
 pub(super) async fn everywhere(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let mut last = Vec::new();
     loop {
         let commands = collect(&server.view(), server.now(), Thresholds::NOTHING);
-        // What is not forgotten when it was asked for is not asked for again.
+        // Stop if the previous round made no progress.
         if commands.is_empty() || commands == last {
             return Reply::plain(&serde_json::json!({}));
         }

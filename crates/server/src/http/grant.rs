@@ -21,7 +21,7 @@ use std::time::Duration;
 /// How often an open request checks a token that can expire.
 const EXPIRY_CHECK_PERIOD: Duration = Duration::from_secs(2);
 
-/// A caller, and what it requested.
+/// An authenticated caller and its request.
 pub(super) struct Grant {
     agent: Agent,
     credentials: Shown,
@@ -29,7 +29,7 @@ pub(super) struct Grant {
     query: Query,
     is_near: bool,
     pub(super) who: Who,
-    /// `who` reflects every change up to this index.
+    /// `principal` reflects every change up to this index.
     index: u64,
 }
 
@@ -51,7 +51,7 @@ impl Grant {
         Ok(Self { agent: agent.clone(), credentials, route, query, is_near, who, index })
     }
 
-    /// What a request tells about its sender.
+    /// Extracts the credentials, and whether the sender is local or a cluster member.
     pub(super) fn origin(request: &Request) -> (Shown, bool) {
         (Shown::by(request), is_near(request))
     }

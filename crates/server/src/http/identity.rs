@@ -1,4 +1,4 @@
-//! Verifies workload identities, and publishes the keys with which other services do.
+//! Verifies workload identities, and publishes the keys that other services verify them with.
 
 use super::{
     Ctx,
@@ -23,7 +23,7 @@ use floe_state::State;
 
 /// The task that a valid token belongs to.
 pub(super) struct Verified {
-    /// A state that has its allocation.
+    /// A state that contains the task's allocation.
     pub(super) state: State,
     pub(super) workload: Workload,
     node: NodeId,

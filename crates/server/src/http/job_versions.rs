@@ -35,7 +35,7 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     // A repeated request only fetches its earlier outcome, and may have pushed its target out of the history.
     let target = state.job_version(&key, version).or(is_repeated.then_some(current));
     let job = Job { version_tag: None, ..(**target.ok_or_else(|| Failure::bad(RolloutRefusal::NoVersion(version)))?).clone() };
-    // The caller and today's namespace rules must allow what the old version uses.
+    // The caller's permissions and the current namespace rules must allow what the old version uses.
     ctx.check_mounts(&job)?;
     let warnings = crate::job_scope::check(&job, &state, ctx.server()?.now()).map_err(Failure::bad)?.join("\n");
     let submission = state.submission(&key, version).map(|source| (**source).clone());

@@ -1,4 +1,4 @@
-//! Jobs.
+//! Job endpoints.
 
 use super::{
     Ctx,
@@ -18,11 +18,11 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 impl Ctx {
-    /// The body as a request, with the keys that nobody knows.
+    /// Decodes the request body, and collects its unknown keys.
     pub(crate) fn decode<T: DeserializeOwned>(&self) -> Result<wire::Decoded<T>, Failure> {
         wire::from_slice(&self.body).map_err(Failure::bad)
     }
-    /// The key of a job of the namespace that is asked for.
+    /// Returns the key of a job in the requested namespace.
     pub(crate) fn job_key(&self, id: &str) -> JobKey {
         JobKey { namespace: self.query.namespace(), id: id.into() }
     }
@@ -30,10 +30,10 @@ impl Ctx {
 
 const MAX_EVAL_PRIORITY: u64 = 100;
 
-/// What the counts of a job follow from.
+/// The tables that a job summary is derived from.
 const SUMMARY_TABLES: &[Table] = &[Table::Jobs, Table::Allocs, Table::Evals];
 
-/// The job, or the failure that clients know.
+/// Looks up a job, or fails with the "not found" error that clients match on.
 pub(crate) fn find<'s>(state: &'s State, key: &JobKey) -> Result<&'s Arc<Job>, Failure> {
     state.job(key).ok_or_else(|| Failure::not_found("job"))
 }
@@ -50,7 +50,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     .await
 }
 
-/// The job of a request, in the namespace that is meant. `path_id` is the id that the path names, if it names one.
+/// Takes the job from a request, resolves its namespace and checks the caller's permissions. `path_id` is the job ID in the path, if any.
 pub(super) fn submitted(ctx: &Ctx, job: Option<Job>, namespace: Namespace, path_id: Option<String>) -> Result<Job, Failure> {
     let mut job = job.ok_or_else(|| Failure::bad("Job must be specified"))?;
     if job.id.is_empty() {
@@ -127,7 +127,7 @@ pub(super) async fn register(ctx: &Ctx, path_id: Option<String>) -> Result<Reply
     Reply::written(&response, index)
 }
 
-/// Says which groups have another count than their job says, because they were scaled.
+/// Warns about scaled groups whose current count differs from the count in the submitted job.
 fn kept_counts(wanted: &Job, state: &State) -> Vec<String> {
     let Some(present) = state.job(&wanted.key()) else { return Vec::new() };
     let groups = wanted.task_groups.iter().filter(|group| group.is_scaled());
@@ -157,7 +157,7 @@ pub(super) fn parse(ctx: &Ctx) -> Result<Reply, Failure> {
         canonical::mark_default_disks(&mut job);
         canonical::canonicalize(&mut job);
     }
-    // Clients tell these fields from their defaults by null.
+    // Clients distinguish unset fields from their defaults by `null`.
     let mut shown = serde_json::json!(job);
     for field in ["Namespace", "Region", "NodePool"] {
         shown.get_mut(field).filter(|value| **value == "").map(serde_json::Value::take);
@@ -221,7 +221,7 @@ pub(super) async fn evaluate(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     deregistered(outcome, index)
 }
 
-/// The answers to stopping and to evaluating have the same form.
+/// Builds the response to both stop and evaluate, which have the same shape.
 fn deregistered(outcome: Outcome, index: u64) -> Result<Reply, Failure> {
     let (eval_id, job_modify_index) = job_outcome(outcome)?;
     Reply::written(&JobDeregisterResponse { eval_id, eval_create_index: index, job_modify_index, index }, index)

@@ -1,4 +1,4 @@
-//! The root keys: which there are, a new one, and one less. No key is ever in an answer.
+//! Root key endpoints: list, rotate and remove. Responses never contain key material.
 
 use super::{
     Ctx,
@@ -13,12 +13,12 @@ use floe_state::{
     keyring::{Activation, KeyState, KeyringChange, WrappedKey},
 };
 
-/// What root keys seal with: each message by a key that is derived from the root key for it alone.
+/// The encryption algorithm. Each message is encrypted with its own key, derived from the root key.
 const ALGORITHM: &str = "chacha20-poly1305";
-/// How long a key may be prepublished: as long as it waits, the leader makes no other by itself.
+/// Maximum prepublication time. While a prepublished key waits, the leader does not rotate automatically.
 pub(super) const MAX_PREPUBLISHED: Nanos = Nanos::from_hours(365 * 24);
 
-/// The root keys, oldest first.
+/// Lists the root keys, oldest first.
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let (state, meta) = ctx.state_after(vec![Topic::Index], State::index).await?;
     let server = ctx.server()?;
@@ -47,11 +47,11 @@ fn shown(state: &State, key: &WrappedKey, closed: Option<&String>) -> RootKeyMet
     }
 }
 
-/// Makes a new root key.
+/// Creates a new root key.
 pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let activation = activation(ctx)?;
-    // Whom this server saw active must be what all agree on.
+    // Catch up first, so that this server's view of the active key is current.
     let unread = |e: floe_consensus::ReadError| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string());
     server.consensus().linearizable().await.map_err(unread)?;
     if activation == Activation::Full {
@@ -87,7 +87,7 @@ fn activation(ctx: &Ctx) -> Result<Activation, Failure> {
     Ok(Activation::At(at))
 }
 
-/// Forgets a root key.
+/// Deletes a root key.
 pub(super) async fn remove(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
     let (id, state) = (KeyId::new(id), ctx.server()?.view());

@@ -15,7 +15,7 @@ use floe_state::{
 /// The default TTL and delay.
 const DEFAULT: Nanos = Nanos::from_secs(15);
 const MIN_TTL: Nanos = Nanos::from_secs(10);
-/// The longest TTL and delay.
+/// The maximum TTL and delay.
 const MAX: Nanos = Nanos::from_hours(24);
 const MAX_ID_BYTES: usize = 128;
 
@@ -38,7 +38,7 @@ pub(super) fn operation(ctx: &Ctx) -> Result<Option<Operation>, Failure> {
     Ok(chosen)
 }
 
-/// The `Lock` field of a request.
+/// Parses the `Lock` field of a request.
 pub(super) fn given(field: Option<Value>) -> Result<VariableLock, Failure> {
     let decoded = wire::from_value::<VariableLock>(field.unwrap_or_default()).map_err(|error| Failure::bad(format!("Lock: {error}")))?;
     match decoded.unknown.first() {
@@ -52,7 +52,7 @@ fn shown(lock: &Lock) -> VariableLock {
     VariableLock { id: lock.id.clone(), ttl: TextDuration(lock.ttl), delay: TextDuration(lock.delay) }
 }
 
-/// The lock of a variable, for a management token: its ID allows releasing it.
+/// Returns a variable's lock, but only to a management token, because the lock ID allows releasing it.
 pub(super) fn visible(ctx: &Ctx, state: &State, key: &VariableKey) -> Option<VariableLock> {
     state.lock(key, ctx.server().ok()?.now()).filter(|_| ctx.who.is_operator()).map(|lock| shown(lock))
 }

@@ -1,7 +1,7 @@
-//! Logins: a provider's JWT or authorization code in, an ACL token out.
+//! Login endpoints: exchange a provider's JWT or authorization code for an ACL token.
 //!
-//! An OIDC login keeps no state between its two requests, so they may reach different servers. Its nonce and PKCE verifier are derived
-//! from the client's secret nonce and the `state` parameter.
+//! An OIDC login keeps no state between its two requests, so they may reach different servers. Its nonce and PKCE verifier are derived from
+//! the client's secret nonce and the `state` parameter.
 
 use super::{
     Ctx, acl,

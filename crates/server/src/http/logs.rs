@@ -1,4 +1,4 @@
-//! A task's output: from the node in this process, or through the agent that has it.
+//! Task logs, from the local node or through the agent that has the allocation.
 
 use super::{
     Ctx,
@@ -25,7 +25,7 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let plain = ctx.query.flag("plain").map_err(Failure::bad)?;
     let pieces = match node.logs(request).await {
         Ok(pieces) => pieces,
-        // Somebody else's: a server knows whose.
+        // The allocation is on another node, and a server knows which.
         Err(LogError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.passed_on => {
             return proxy::ask_server(ctx, Method::GET, &format!("/v1/client/fs/logs/{}", floe_api::client::escape(id.as_str())))
                 .await
@@ -35,7 +35,7 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     };
     let bytes = pieces.map(move |piece| piece.map(|p| if plain { p.data } else { frame(&p) })).map_err(std::io::Error::other);
     let mut response = Response::new(Body::from_stream(bytes));
-    // A stream of unknown length that must not wait in a compressor: see the router.
+    // The router exempts this content type from compression, which would buffer the stream.
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     Ok(Reply::Raw(response))
 }
@@ -53,12 +53,12 @@ fn parse(ctx: &Ctx, alloc: AllocId) -> Result<LogRequest, Failure> {
         other => return Err(Failure::bad(format!("origin {other:?} must be start or end"))),
     };
     let offset = ctx.query.number("offset").map_err(Failure::bad)?.unwrap_or(0);
-    // Nomad's CLI follows a whole log with origin=end&offset=0. floe's reads plain text, and means by that "only new output".
+    // Nomad's CLI sends `origin=end&offset=0` to follow a whole log. floe's CLI, which reads plain text, sends it to get only new output.
     let from_end = from_end && (offset > 0 || ctx.query.flag("plain").map_err(Failure::bad)?);
     Ok(LogRequest { alloc, task: task.to_owned(), kind, follow: ctx.query.flag("follow").map_err(Failure::bad)?, offset, from_end })
 }
 
-/// A piece as clients read it: JSON with the bytes in base64.
+/// Encodes a chunk as the JSON frame that clients expect, with the data in base64.
 fn frame(piece: &LogPiece) -> Bytes {
     let json = serde_json::json!({ "File": piece.file, "Offset": piece.offset, "Data": base64(&piece.data) });
     Bytes::from(json.to_string())

@@ -1,4 +1,4 @@
-//! What jobs see of a node as its meta: from the node in this process, or from the one that is named.
+//! Reads and updates node metadata, on the local node or on the node that the request names.
 
 use super::{
     Ctx,

@@ -1,4 +1,4 @@
-//! Figures for monitoring, as JSON or in Prometheus' text form, computed when they are asked for.
+//! Metrics, as JSON or in the Prometheus text format, computed on request.
 
 use super::{
     Ctx,
@@ -85,11 +85,11 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
 
 fn sample<N: TryInto<u64>>(name: &'static str, help: &'static str, value: N) -> Sample {
     let value = value.try_into().unwrap_or(u64::MAX);
-    // Figures up to 2^53 are exact; beyond, monitoring does not care.
+    // Values are exact up to 2^53, which is enough for monitoring.
     Sample { name, help, labels: Vec::new(), value: value as f64 }
 }
 
-/// What the snapshot agent does, for each place that it keeps snapshots in. How old the newest one is only the leader knows.
+/// Snapshot agent metrics for one target. Only the leader knows the age of the newest snapshot.
 fn of_snapshots(target: &'static str, status: SnapshotStatus, now: Timestamp) -> Vec<Sample> {
     let mut samples = vec![
         sample("floe_snapshot_made_total", "Scheduled snapshots saved since this server started", status.made),
@@ -147,7 +147,7 @@ fn of_summaries(state: &State, is_visible: impl Fn(&Namespace) -> bool) -> Vec<S
     samples
 }
 
-/// Words that Nomad's dotted names keep joined to the next one.
+/// Name segments that Nomad's dotted names join to the next one with an underscore.
 const COMPOUNDS: [&str; 6] = ["job.", "total.", "used.", "inodes.", "throttled.", "nomad.blocked."];
 
 fn dotted(name: &str) -> String {
@@ -182,7 +182,7 @@ fn render(samples: Vec<Sample>) -> Result<String, std::fmt::Error> {
     Ok(text.lines().map(without_empty_labels).fold(String::new(), |text, line| text + &line + "\n"))
 }
 
-/// A family without labels writes `name{} value`, which is right but nothing that people grep for.
+/// A family without labels renders as `name{} value`. That is valid, but operators grep for `name value`.
 fn without_empty_labels(line: &str) -> std::borrow::Cow<'_, str> {
     match line.split_once("{} ") {
         Some((name, value)) if !name.contains(['#', '{']) => format!("{name} {value}").into(),

@@ -1,8 +1,8 @@
-//! The HTTP API of an agent: one extractor layer that keeps the wire's rules, and one function an action.
+//! An agent's HTTP API: one dispatch layer that implements the wire conventions, and one handler function per route.
 //!
-//! The rules (what real clients rely on): PUT and POST are the same; JSON keys match in any case; booleans of queries are Go's words;
-//! errors are plain text; reads carry `X-Nomad-Index`, `-KnownLeader` and `-LastContact`; a read with `index` waits until there is
-//! something newer; answers are compressed when asked for. An agent that is no server passes what it cannot answer on to one.
+//! Real clients rely on these conventions: PUT and POST are equivalent; JSON keys are case-insensitive; query booleans use Go's spellings;
+//! errors are plain text; reads carry `X-Nomad-Index`, `-KnownLeader` and `-LastContact`; a read with `index` blocks until there is newer
+//! data; responses are compressed on request. A client agent forwards the requests that it cannot serve to a server.
 
 mod access;
 pub(crate) mod acl;
@@ -106,37 +106,37 @@ pub use ui::{install_ui, user_router};
 pub(crate) use variables::{items_of, store_items};
 pub use waiting::waiting_router;
 
-/// The parts of an agent that answer requests.
+/// The parts of an agent that serve requests.
 #[derive(Clone)]
 pub struct Agent {
-    /// The server part, when it has one.
+    /// The server, if this agent runs one.
     pub server: Option<Server>,
-    /// The node part, once it has started.
+    /// The client node, once it has started.
     pub node: Arc<OnceLock<Arc<dyn NodeApi>>>,
-    /// Where servers listen for RPC.
+    /// The servers' RPC addresses.
     pub servers: Servers,
-    /// How agents speak with each other.
+    /// Transport security between agents.
     pub security: Security,
-    /// What the agent says of itself: its configuration as JSON, secrets left out.
+    /// The agent's configuration as JSON, without secrets.
     pub config: Arc<RwLock<serde_json::Value>>,
-    /// Has that read again.
+    /// Triggers a configuration reload.
     pub reloads: Reloads,
-    /// Whether it looks who asks.
+    /// ACL enforcement settings.
     pub access: AccessControl,
     /// The version of this build.
     pub version: &'static str,
 }
 
-/// The API as a service.
+/// Builds the router of the HTTP API.
 pub fn router(agent: Agent) -> Router {
-    // A log that is followed must not wait in a compressor's buffer.
+    // A followed log must not be held back in the compressor's buffer.
     let compress = CompressionLayer::new()
         .gzip(true)
         .compress_when(DefaultPredicate::new().and(NotForContentType::const_new("application/octet-stream")));
     Router::new().fallback(entry).with_state(agent).layer(compress)
 }
 
-/// (The router answers HEAD with the head of what GET answers.)
+/// Handles one request. For HEAD, the router sends the headers of the GET response.
 async fn entry(State(agent): State<Agent>, request: Request) -> Response {
     let (mut record, method, uri) = (audit::Record::begin(&agent, &request), request.method().clone(), request.uri().clone());
     let response = dispatch(agent, request, &mut record).await.unwrap_or_else(Failure::into_response);
@@ -145,22 +145,22 @@ async fn entry(State(agent): State<Agent>, request: Request) -> Response {
     response
 }
 
-/// A request, taken apart.
+/// A parsed request, as handlers see it.
 pub(crate) struct Ctx {
     pub(crate) agent: Agent,
     pub(crate) query: Query,
     pub(crate) body: Bytes,
-    /// The id that the caller gave this write.
+    /// The caller's idempotency token for this write.
     pub(crate) request: Option<RequestId>,
-    /// Another agent asks, because it found that this one must know.
+    /// Whether another agent forwarded the request to this one.
     pub(crate) passed_on: bool,
     who: Who,
     /// Kept so that a stream can authenticate its caller again.
     credentials: Shown,
-    /// What of a namespace the action needs.
+    /// The namespace capability that the route requires.
     capability: Option<Capability>,
     namespace: TargetNamespace,
-    /// When the request arrived. A blocking read waits from then, also if it is restarted.
+    /// When the request arrived. A blocking read's wait counts from then, even if the read is restarted.
     received: tokio::time::Instant,
 }
 
@@ -197,7 +197,7 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
     }
     if agent.server.is_none() && !(answers_alone(&agent, &route) && need.is_met_anywhere(&who, &request)) {
         if request.headers().contains_key(proxy::PASSED_ON) {
-            // To pass it on once more could go round for ever.
+            // Forwarding it again could loop forever.
             let words = format!("this agent does not serve {} {} (yet)", request.method(), uri.path());
             return Err(Failure::text(StatusCode::SERVICE_UNAVAILABLE, words));
         }
@@ -210,7 +210,7 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
         return Ok(response);
     }
     if let Route::ExecAllocation(id) = route {
-        // Its body, if it has one, goes on for as long as the program does.
+        // The body, if any, streams for as long as the command runs.
         return exec::answer(agent, request, id, grant, record.fork()).await;
     }
     let query = query.map_err(Failure::bad)?;
@@ -218,7 +218,7 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
     let mut namespace = TargetNamespace::default();
     if let Some(server) = &agent.server {
         let mut view = server.view();
-        // A lagging follower must not take a new object to be in the default namespace.
+        // A lagging follower must not assume that a newly created object is in the default namespace.
         if (!who.is_operator() || token.is_some()) && need.lacks_object(&view) {
             view = blocking::linearizable(server).await?;
         }
@@ -270,7 +270,7 @@ async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant) -> Result<Respons
     }
 }
 
-/// There is one region so far; a request for another one must not be answered by this one.
+/// There is only one region. A request for a different one must not be served here.
 fn check_region(agent: &Agent, wanted: Option<&str>) -> Result<(), Failure> {
     let own = agent.server.as_ref().map(|s| s.config().region.as_str());
     match (wanted, own) {
@@ -297,7 +297,7 @@ fn plain_health(agent: &Agent, path: &str) -> Option<Response> {
     }
 }
 
-/// Whether an agent without a server part answers this by itself.
+/// Whether a client agent serves this route itself.
 fn answers_alone(agent: &Agent, route: &Route) -> bool {
     route.spec().served_by == ServedBy::Agent || route.is_of_node() && agent.node.get().is_some()
 }
@@ -305,7 +305,7 @@ fn answers_alone(agent: &Agent, route: &Route) -> bool {
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Reads a body. One that is announced to be too large is refused before it comes.
+/// Reads a request body. A body whose declared length is too large is refused without being read.
 async fn read_body(body: Body, limit: usize) -> Result<Bytes, Failure> {
     let too_large = || Failure::text(StatusCode::PAYLOAD_TOO_LARGE, format!("the body is larger than the limit of {limit} bytes"));
     if body.size_hint().lower() > limit as u64 {
@@ -332,12 +332,12 @@ fn websocket_only(_: &Ctx, _id: String) -> Result<Reply, Failure> {
 }
 
 impl Ctx {
-    /// Writes a change; once, if the caller gave it an id.
+    /// Proposes a command; at most once, if the caller sent an idempotency token.
     pub(crate) async fn write(&self, command: Command) -> Result<(u64, Outcome), Failure> {
         Ok(self.server()?.propose(self.once(command)).await?)
     }
 
-    /// Writes a deletion. A job or policy that does not exist is no error, and gives no outcome.
+    /// Proposes a deletion. A missing job or policy is not an error, and yields no outcome.
     async fn delete(&self, command: Command) -> Result<(u64, Option<Outcome>), Failure> {
         let server = self.server()?;
         match server.propose(self.once(command)).await {
@@ -349,7 +349,7 @@ impl Ctx {
         }
     }
 
-    /// The server part. An agent without one never comes here: `dispatch` passes those requests on.
+    /// Returns the server. Handlers that need it never run on a client agent, because `dispatch` forwards their requests.
     pub(crate) fn server(&self) -> Result<&Server, Failure> {
         self.agent.server.as_ref().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent is not a server"))
     }

@@ -1,4 +1,4 @@
-//! Nodes.
+//! Node endpoints.
 
 use super::{
     Ctx,
@@ -34,7 +34,7 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     ctx.read(Change::Node(id.clone()), "node", |state| state.node(&id).map(|n| (n.modify_index, NodeDetails((**n).clone())))).await
 }
 
-/// Begins or ends a drain.
+/// Starts or cancels a drain.
 pub(super) async fn drain(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let wish = ctx.decode::<NodeDrainRequest>()?.value;
     let node = named(id, &wish.node_id)?;
@@ -51,7 +51,7 @@ pub(super) async fn drain(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     .await
 }
 
-/// Says whether a node takes new work.
+/// Sets whether a node is eligible for scheduling.
 pub(super) async fn eligibility(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let wish = ctx.decode::<NodeEligibilityRequest>()?.value;
     let node = named(id, &wish.node_id)?;
@@ -87,7 +87,7 @@ pub(super) async fn purge(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     updated(index, outcome)
 }
 
-/// The node of the path, which the body may name as well.
+/// Returns the node ID in the path. An ID in the body must match it.
 fn named(path: String, body: &NodeId) -> Result<NodeId, Failure> {
     if body.is_empty() || *body.as_str() == path {
         return Ok(path.into());

@@ -24,7 +24,7 @@ use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 const LIFETIME: Nanos = Nanos::from_mins(10);
-/// The lifetime of the token that stands in for root's local one, which only one agent knows.
+/// The lifetime of the token issued in place of root's local token, which only one agent knows.
 const ROOT_SESSION: Nanos = Nanos::from_hours(12);
 
 /// Masks a secret, or unmasks a masked one.

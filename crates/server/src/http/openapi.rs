@@ -1,4 +1,4 @@
-//! Serves the OpenAPI document, which a test of floe-api generates from the route table.
+//! Serves the OpenAPI document, which a floe-api test generates from the route table.
 
 use super::{
     Ctx,

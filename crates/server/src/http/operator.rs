@@ -1,4 +1,4 @@
-//! What operators ask: who agrees with whom, and tokens for machines that are to join.
+//! Operator endpoints: Raft membership, autopilot, node revocation and join tokens.
 
 use super::{
     Ctx,
@@ -15,11 +15,11 @@ use floe_model::{Nanos, Timestamp, acl::TextDuration};
 use floe_state::{Command, tokens::JoinRole};
 use std::{collections::BTreeMap, time::Duration};
 
-/// How long a token counts, unless the request says otherwise.
+/// Default lifetime of a join token.
 const TOKEN_LIFETIME: Nanos = Nanos::from_mins(60);
-/// How long this server may take to hear who leads now.
+/// How long to wait for this server to learn the current leader.
 const HEAR_OF_LEADER: Duration = Duration::from_secs(2);
-/// How long a token may count.
+/// Maximum lifetime of a join token.
 const MAX_TOKEN_LIFETIME: Nanos = Nanos::from_mins(30 * 24 * 60);
 
 pub(super) fn autopilot_config(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -34,7 +34,7 @@ pub(super) fn autopilot_config(ctx: &Ctx) -> Result<Reply, Failure> {
     })
 }
 
-/// The membership as this server knows it.
+/// Returns this server's view of the Raft configuration.
 pub(super) fn configuration(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let status = server.consensus().status();
@@ -59,7 +59,7 @@ fn raft_server(member: &Member, leader: Option<&ServerId>) -> RaftServer {
     }
 }
 
-/// The member that `id` or `address` in the query names.
+/// Returns the member that the query selects by `id` or `address`.
 fn named(ctx: &Ctx) -> Result<Option<Member>, Failure> {
     let given = |name| ctx.query.get(name).filter(|v| !v.is_empty());
     let members = ctx.server()?.consensus().members();
@@ -76,12 +76,12 @@ fn named(ctx: &Ctx) -> Result<Option<Member>, Failure> {
     }
 }
 
-/// Removes a server for good.
+/// Permanently removes a server.
 pub(super) async fn remove(ctx: &Ctx) -> Result<Reply, Failure> {
     let member = named(ctx)?.ok_or_else(|| Failure::bad("specify the id or address of the server to remove"))?;
     let consensus = ctx.server()?.consensus();
     let status = consensus.status();
-    // Only the leader knows who answers.
+    // Only the leader knows which servers are reachable.
     if !ctx.passed_on && status.leader.as_ref().is_some_and(|leader| leader.id != status.id) {
         let answer = proxy::to_leader(ctx, Method::DELETE, "/v1/operator/raft/peer").await?;
         if member.id != status.id {
@@ -89,9 +89,9 @@ pub(super) async fn remove(ctx: &Ctx) -> Result<Reply, Failure> {
         }
         return Ok(Reply::Raw(answer));
     }
-    // A server that is refused and could not be removed would be missed in every majority.
+    // Check first: a server that is revoked but cannot be removed would still count toward the quorum size.
     consensus.may_remove(member.id.clone()).await.map_err(failure)?;
-    // Before it is removed: between the two it must not ask to be a member again.
+    // Revoke before removing, so that the server cannot rejoin in between.
     ctx.server()?.propose(Command::RefuseAgent { id: member.id.to_string() }).await?;
     let is_another = member.id != *consensus.id();
     consensus.remove(member.id).await.map_err(failure)?;
@@ -101,15 +101,15 @@ pub(super) async fn remove(ctx: &Ctx) -> Result<Reply, Failure> {
     Reply::plain(&serde_json::Value::Null)
 }
 
-/// Waits until this server has the change that the leader made, so that whoever asks it for the members next sees what became of them. It is done
-/// in any case.
+/// Waits until this server has applied the leader's membership change, so that the next read here shows it. The change is committed even if
+/// the wait fails.
 async fn see_change(consensus: &Consensus) {
     if let Err(error) = consensus.linearizable().await {
         tracing::debug!(%error, "a committed membership change may not be visible on this server yet");
     }
 }
 
-/// Takes in again a server that was removed for good.
+/// Re-adds a server that was permanently removed.
 pub(super) async fn add(ctx: &Ctx) -> Result<Reply, Failure> {
     let given = |name: &str| ctx.query.get(name).filter(|v| !v.is_empty()).map(str::to_owned);
     let (Some(id), Some(rpc)) = (given("id"), given("address")) else {
@@ -134,9 +134,10 @@ pub(super) async fn add(ctx: &Ctx) -> Result<Reply, Failure> {
             )));
         }
     }
-    // In this order: a member is not refused, and who is refused may be tried again.
+    // Add before lifting the revocation: a member is accepted even while revoked, and a failed request can be retried as long as the server
+    // is revoked.
     if member.is_none() {
-        // What it is called, and which version it knows, it says itself when it comes. One of an older build stops by itself.
+        // The server reports its name and version when it connects. One with an outdated build shuts itself down.
         let address = ServerAddress::new(id.clone(), rpc);
         server.consensus().add_learner(ServerId::from(id.clone()), address).await.map_err(failure)?;
         see_change(server.consensus()).await;
@@ -145,7 +146,7 @@ pub(super) async fn add(ctx: &Ctx) -> Result<Reply, Failure> {
     Reply::plain(&serde_json::Value::Null)
 }
 
-/// Refuses a client for good: its certificate counts no more.
+/// Permanently revokes a client, so that its certificate is no longer accepted.
 pub(super) async fn revoke(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     if let Err(why) = id.parse::<floe_pki::AgentId>() {
@@ -160,7 +161,7 @@ pub(super) async fn revoke(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     Reply::plain(&serde_json::Value::Null)
 }
 
-/// Has another server lead.
+/// Transfers leadership to another server.
 pub(super) async fn transfer(ctx: &Ctx) -> Result<Reply, Failure> {
     let to = named(ctx)?;
     let consensus = ctx.server()?.consensus();
@@ -170,7 +171,7 @@ pub(super) async fn transfer(ctx: &Ctx) -> Result<Reply, Failure> {
     };
     let from = leader_now();
     consensus.transfer_leadership(to.map(|m| m.id)).await.map_err(failure)?;
-    // This server may be the last one to hear of it.
+    // This server may be the last to learn of the new leader.
     let mut leadership = consensus.leadership();
     let _ = tokio::time::timeout(HEAR_OF_LEADER, leadership.wait_for(|l| l.leader.is_some())).await;
     let to = leader_now();
@@ -183,7 +184,7 @@ fn failure(error: ChangeError) -> Failure {
     Failure::text(if impossible { StatusCode::BAD_REQUEST } else { StatusCode::INTERNAL_SERVER_ERROR }, error.to_string())
 }
 
-/// A token that lets one machine join.
+/// Creates a token that lets one machine join.
 pub(super) async fn join_token(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let request = if ctx.body.is_empty() { JoinTokenRequest::default() } else { ctx.decode::<JoinTokenRequest>()?.value };
@@ -206,14 +207,14 @@ pub(super) async fn join_token(ctx: &Ctx) -> Result<Reply, Failure> {
     Reply::plain(&JoinTokenResponse { token: token.text().to_string(), role: role.to_string(), expires, servers })
 }
 
-/// Whether the servers are well, as the leader sees them.
+/// Reports server health as the leader sees it.
 pub(super) async fn health(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let status = server.consensus().status();
     if status.leader.as_ref().is_some_and(|leader| leader.id != status.id) {
         return proxy::to_leader(ctx, Method::GET, "/v1/operator/autopilot/health").await.map(Reply::Raw);
     }
-    // A leader has looked at the servers within its first second.
+    // A new leader polls the servers within its first second.
     let looked = tokio::time::timeout(HEAR_OF_LEADER, server.first_look_at_servers()).await.ok().flatten();
     let health = looked.ok_or_else(|| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, "No cluster leader"))?;
     let builds = builds::of(ctx, &status.peers, &status.id).await;
@@ -240,7 +241,7 @@ fn server_health(health: &autopilot::ServerHealth<String>, status: &Status, buil
         version: peer.and_then(|p| builds.get(&p.server.id)).cloned().unwrap_or_default(),
         leader: health.is_leader,
         last_contact: health.last_contact.unwrap_or(Nanos::ZERO),
-        // Of the leader itself nothing is matched.
+        // The leader has no match index for itself.
         last_term: peer.and_then(|p| p.matched).map_or(if health.is_leader { status.term } else { 0 }, |at| at.term),
         last_index: health.last_index.unwrap_or(0),
         healthy: health.healthy,

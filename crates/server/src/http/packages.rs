@@ -1,7 +1,7 @@
-//! The Nix stores of all nodes as one binary cache. A node's own nix asks its agent for what no other cache has:
+//! Serves the Nix stores of all nodes as one binary cache. A node's Nix queries its own agent for paths that no other cache has:
 //!
 //! ```text
-//! nix ── HASH.narinfo ──▶ its agent ──▶ a server ──▶ every node with nix, at once; the first that has it answers
+//! nix ── HASH.narinfo ──▶ its agent ──▶ a server ──▶ all nodes with Nix, concurrently; the first that has the path responds
 //! nix ── nar/NODE/HASH.nar ──▶ its agent ──▶ a server ──▶ that node
 //! ```
 
@@ -21,11 +21,11 @@ use floe_model::{Node, NodeId, NodeStatus};
 use futures::{StreamExt, stream};
 use std::{sync::Arc, time::Duration};
 
-/// How long a node may take to say whether it has a path.
+/// How long a node may take to report whether it has a path.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
-/// How many nodes are asked at once.
+/// Maximum number of nodes queried concurrently.
 const ASKED_AT_ONCE: usize = 32;
-/// What nix is told of the cache: it may ask for many paths at once, and asks here last.
+/// The `nix-cache-info` content: allows mass queries, and makes Nix try this cache last.
 const ABOUT_CACHE: &str = "WantMassQuery: 1\nPriority: 100\n";
 
 pub(super) async fn read(ctx: &Ctx, file: String) -> Result<Reply, Failure> {
@@ -47,7 +47,7 @@ pub(super) async fn read(ctx: &Ctx, file: String) -> Result<Reply, Failure> {
     }
 }
 
-/// From the store of the node in this process.
+/// Serves a file from the local node's store.
 async fn here(ctx: &Ctx, wanted: PackageFile) -> Result<Reply, NodeError> {
     let node = ctx.agent.node.get().ok_or_else(|| NodeError::NotFound("this agent runs no tasks".to_owned()))?;
     let mut response = Response::new(Body::from_stream(node.package(wanted).await?));
@@ -55,7 +55,7 @@ async fn here(ctx: &Ctx, wanted: PackageFile) -> Result<Reply, NodeError> {
     Ok(Reply::Raw(response))
 }
 
-/// From the first node that has it, as a server finds out.
+/// Serves a file from the first other node that has it. A client agent delegates the search to a server.
 async fn elsewhere(ctx: &Ctx, path: &str, missing: &NodeError) -> Result<Reply, Failure> {
     let Some(server) = &ctx.agent.server else { return proxy::ask_server(ctx, Method::GET, path).await.map(Reply::Raw) };
     let own = ctx.agent.node.get().map(|node| node.node_id());

@@ -1,4 +1,4 @@
-//! Lists: by prefix and namespace, narrowed by a filter, in either order, in pages.
+//! List endpoints: prefix and namespace selection, filtering, ordering and pagination.
 
 use super::{
     Ctx,
@@ -12,21 +12,21 @@ use serde::Serialize;
 use std::sync::Arc;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// The most rows of a page.
+/// Maximum number of rows per page.
 pub(crate) const MAX_PER_PAGE: u64 = 10_000;
 
-/// In which order a list is; `reverse` turns it round.
+/// A list's sort order. The `reverse` parameter inverts it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// By namespace (where the rows have names, not random ids) and id.
+    /// By namespace (for rows with names rather than random IDs), then by ID.
     Id,
-    /// The oldest first; by id when a prefix of ids is asked for.
+    /// Oldest first; by ID if the query has a prefix.
     Oldest,
-    /// The newest first.
+    /// Newest first.
     Newest,
 }
 
-/// What a row is sorted by and found again by; unique within a list.
+/// A row's sort and pagination key, unique within a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key<'a> {
     pub(crate) created: u64,
@@ -59,7 +59,7 @@ rows! {
     Node: |r| "", r.id.as_str();
 }
 
-/// What of a list is asked for.
+/// The filter, order and page that a list request selects.
 struct Page {
     filter: Option<Filter>,
     order: Order,
@@ -68,7 +68,7 @@ struct Page {
     from: Option<(u64, String, String)>,
 }
 
-/// Characters that a token keeps as they are: it travels in a header and in a query.
+/// Characters to escape in a pagination token, which travels in a header and in a query string.
 const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'/').remove(b'~');
 
 impl Page {
@@ -88,19 +88,19 @@ impl Page {
         })
     }
 
-    /// What of a key counts in this order.
+    /// Clears the parts of a key that this order ignores.
     fn key<'k>(&self, key: Key<'k>) -> Key<'k> {
         if self.order == Order::Id { Key { created: 0, ..key } } else { Key { namespace: "", ..key } }
     }
 
-    /// The rows of the page, shown, and where the next page begins.
+    /// Returns the page's rendered rows, and the token of the next page.
     fn cut<T: Row, U: Serialize>(&self, mut rows: Vec<T>, show: impl Fn(&T) -> U) -> Result<(Vec<U>, Option<String>), Failure> {
         rows.sort_by(|a, b| self.key(a.key()).cmp(&self.key(b.key())));
         let falling = self.reverse != (self.order == Order::Newest);
         if falling {
             rows.reverse();
         }
-        // The row of the token may be gone by now; then the page begins at its place.
+        // The token's row may have been deleted. The page then starts at its former position.
         let begin = self.from.as_ref().map_or(0, |(created, namespace, id)| {
             let from = Key { created: *created, namespace, id };
             rows.partition_point(|row| if falling { self.key(row.key()) > from } else { self.key(row.key()) < from })
@@ -124,7 +124,7 @@ impl Page {
         Ok((kept, next))
     }
 
-    /// A page that begins at `key`, in a form that only this module reads.
+    /// Encodes the opaque token of a page that starts at `key`.
     fn token(&self, key: Key<'_>) -> String {
         let id = utf8_percent_encode(key.id, PLAIN);
         match self.order {
@@ -144,18 +144,18 @@ fn parse_token(order: Order, token: &str) -> Result<(u64, String, String), Failu
     }
 }
 
-/// Does what may take up to half a second without holding up the other requests of this thread.
+/// Runs blocking work, which may take up to half a second, without holding up this thread's other requests.
 pub(super) fn aside<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
-        // There is no other thread that could take over.
+        // There is no other worker thread to take over.
         RuntimeFlavor::CurrentThread => work(),
         _ => tokio::task::block_in_place(work),
     }
 }
 
 impl Ctx {
-    /// A list: the `rows` of the state, each as `show` makes it. It last changed when one of `tables` did: a row that goes away leaves
-    /// no other trace.
+    /// Serves a list of `rows`, each converted by `render`. Its index is the highest among `tables`, because a deleted row leaves no other
+    /// trace.
     pub(crate) async fn list<T: Row, U: Serialize>(
         &self,
         tables: &[Table],
@@ -179,17 +179,17 @@ impl Ctx {
         Ok(Reply::read(&rows, meta)?.with_next_token(next))
     }
 
-    /// Whether a row's id begins as is asked for.
+    /// Whether a row's ID has the requested prefix.
     pub(crate) fn wants_id(&self, id: &str) -> bool {
         self.query.get("prefix").is_none_or(|prefix| id.starts_with(prefix))
     }
 
-    /// Whether a row of `namespace` is asked for, and may be seen.
+    /// Whether `namespace` is requested, and visible to the caller.
     pub(crate) fn wants_namespace(&self, namespace: &Namespace) -> bool {
         self.names_namespace(namespace) && self.may_see(namespace)
     }
 
-    /// Whether a row of `namespace` is asked for, whoever asks.
+    /// Whether `namespace` is requested, regardless of the caller's permissions.
     pub(crate) fn names_namespace(&self, namespace: &Namespace) -> bool {
         let wanted = self.query.get("namespace").filter(|n| !n.is_empty()).unwrap_or(DEFAULT_NAMESPACE);
         wanted == "*" || *namespace == *wanted
@@ -202,7 +202,7 @@ mod tests {
     use super::*;
     use floe_model::Evaluation;
 
-    /// Evaluations whose ids run against their age.
+    /// Evaluations whose ID order is the reverse of their creation order.
     fn rows(n: u64) -> Vec<Arc<Evaluation>> {
         (0..n)
             .map(|i| {
@@ -224,7 +224,7 @@ mod tests {
         shown.iter().map(|e| e.create_index - 100).collect()
     }
 
-    /// All pages of a list, with a row taken away between any two pages when `shrinks`.
+    /// Reads all pages of a list. With `shrinks`, deletes a row between every two pages.
     fn all(query: &str, order: Order, shrinks: bool) -> Vec<u64> {
         let (mut rows, mut found, mut token) = (rows(10), Vec::new(), String::new());
         loop {

@@ -1,4 +1,4 @@
-//! What registering a job would come to: the scheduler is asked about a copy of the state, and nothing is written.
+//! `job plan`: runs the scheduler against a copy of the state, without writing anything.
 
 use super::{
     Ctx,
@@ -13,9 +13,9 @@ use floe_scheduler::Preview;
 use floe_state::State;
 use std::time::Duration;
 
-/// How many jobs a server plans at once: each keeps a processor busy, and evaluations that are wanted in earnest come first.
+/// Maximum number of concurrent plan requests. Each occupies a CPU core, and real evaluations take priority.
 pub(crate) const MAX_PLANS: usize = 2;
-/// How long a request waits for its turn.
+/// How long a request waits for a permit.
 const TURN: Duration = Duration::from_secs(10);
 
 pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -46,7 +46,7 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     Reply::read(&response, meta)
 }
 
-/// Runs the scheduler on a thread of its own: it may take long, and heartbeats do not wait.
+/// Runs the scheduler on a blocking thread, because it may be slow and must not delay heartbeats.
 async fn preview(ctx: &Ctx, state: State, job: Job) -> Result<Preview, Failure> {
     let consensus = ctx.server()?.consensus();
     let (now, seed) = (consensus.now(), consensus.draw());

@@ -1,5 +1,5 @@
-//! Passing requests on: to a server when this agent is none, and to the agent of another node for what only that node knows. Both go to
-//! the other's RPC port.
+//! Request forwarding: from a client agent to a server, and to another node's agent for data that only that node has. Both use the peer's
+//! RPC port.
 
 use super::{
     Agent, Ctx,
@@ -17,17 +17,17 @@ use floe_rpc::{CallError, Channels, Security, StreamedBody};
 use http_body_util::{BodyExt, Full};
 use std::time::Duration;
 
-/// How long the other side may take to begin its answer: longer than the longest wait of a blocking query.
+/// How long a peer may take to start its response. It exceeds the longest wait of a blocking query.
 const ANSWER: Duration = Duration::from_secs(6 * 60);
 
-/// Headers that speak of one connection and are not passed on.
+/// Hop-by-hop headers, which are not forwarded.
 const HOP_BY_HOP: &[header::HeaderName] =
     &[header::CONNECTION, header::TRANSFER_ENCODING, header::UPGRADE, header::HOST, header::CONTENT_LENGTH];
 
-/// Marks a request to the agent of a node: it is answered there or nowhere.
+/// Marks a forwarded request, which the receiver must not forward again.
 pub(super) const PASSED_ON: &str = "x-floe-passed-on";
 
-/// A request that goes to another agent.
+/// A request to another agent.
 struct Forward {
     method: Method,
     path_and_query: String,
@@ -35,7 +35,7 @@ struct Forward {
     body: Bytes,
 }
 
-/// Passes a request on to a server.
+/// Forwards a request to a server.
 pub(super) async fn to_server(agent: &Agent, request: Request, who: &Who, max_body: usize) -> Result<Response, Failure> {
     let (parts, body) = request.into_parts();
     let path_and_query = parts.uri.path_and_query().map_or("/", |p| p.as_str()).to_owned();
@@ -44,7 +44,7 @@ pub(super) async fn to_server(agent: &Agent, request: Request, who: &Who, max_bo
     HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(name)));
     headers.remove(AS_NODE);
     if who.is_operator() && !super::access::shown_token(&headers).is_some_and(floe_model::identity::is_jwt) {
-        // Root's token is this machine's own.
+        // Root's token is valid only on this machine.
         headers.remove(floe_api::TOKEN_HEADER);
         headers.remove(super::consul::TOKEN_HEADER);
         headers.remove(header::AUTHORIZATION);
@@ -53,7 +53,7 @@ pub(super) async fn to_server(agent: &Agent, request: Request, who: &Who, max_bo
     ask_servers(agent, &Forward { method: parts.method, path_and_query, headers, body }).await
 }
 
-/// Has a server check a token.
+/// Asks a server to validate a token.
 pub(super) async fn authenticate(agent: &Agent, token: &str) -> Result<Response, Failure> {
     let mut value = header::HeaderValue::from_str(&format!("Bearer {token}")).map_err(Failure::bad)?;
     value.set_sensitive(true);
@@ -61,12 +61,12 @@ pub(super) async fn authenticate(agent: &Agent, token: &str) -> Result<Response,
     ask_servers(agent, &Forward { method: Method::POST, path_and_query, headers, body: Bytes::new() }).await
 }
 
-/// Asks a server for `path`, with the query and body of the present request.
+/// Sends the current request's query and body to `path` on a server.
 pub(super) async fn ask_server(ctx: &Ctx, method: Method, path: &str) -> Result<Response, Failure> {
     ask_servers(&ctx.agent, &again(ctx, method, path, as_node())).await
 }
 
-/// Asks the node of an allocation, unless that is the one in this process, or this agent is no server and must find out by itself.
+/// Forwards the request to an allocation's node. Returns `None` if [`node_of`] does.
 pub(super) async fn to_node_of(ctx: &Ctx, id: &AllocId, method: Method, path: &str) -> Result<Option<Response>, Failure> {
     match node_of(&ctx.agent, id)? {
         Some(node) => to_node(&node, ctx, method, path).await.map(Some),
@@ -74,7 +74,7 @@ pub(super) async fn to_node_of(ctx: &Ctx, id: &AllocId, method: Method, path: &s
     }
 }
 
-/// The node of an allocation, unless that is the one in this process, or this agent is no server and must find out by itself.
+/// Looks up an allocation's node. Returns `None` if it is the local node, or if this agent is a client, which cannot look it up.
 pub(super) fn node_of(agent: &Agent, id: &AllocId) -> Result<Option<std::sync::Arc<Node>>, Failure> {
     let Some(server) = &agent.server else { return Ok(None) };
     let view = server.view();
@@ -85,7 +85,7 @@ pub(super) fn node_of(agent: &Agent, id: &AllocId) -> Result<Option<std::sync::A
     view.node(&alloc.node_id).cloned().map(Some).ok_or_else(|| Failure::not_found("node"))
 }
 
-/// Asks the agent of another node with a body that goes on after the answer has begun. `deadline` is for its beginning.
+/// Sends a request with a streaming body to another node's agent. `timeout` covers only the start of the response.
 pub(super) async fn stream_to_node(
     agent: &Agent,
     node: &Node,
@@ -105,7 +105,7 @@ pub(super) async fn stream_to_node(
     Ok(answer.map(Body::new))
 }
 
-/// Asks the node of this id, unless it is the one in this process, or nobody named one and there is one here.
+/// Forwards the request to the given node. Returns `None` if no node is given, or if it is the local one.
 pub(super) async fn to_node_named(ctx: &Ctx, wanted: Option<&NodeId>, method: Method, path: &str) -> Result<Option<Response>, Failure> {
     let Some(id) = wanted.filter(|id| ctx.agent.node.get().is_none_or(|own| own.node_id() != **id)) else { return Ok(None) };
     let Some(server) = &ctx.agent.server else {
@@ -118,7 +118,7 @@ pub(super) async fn to_node_named(ctx: &Ctx, wanted: Option<&NodeId>, method: Me
     to_node(view.node(id).ok_or_else(|| Failure::not_found("node"))?, ctx, method, path).await.map(Some)
 }
 
-/// Has the leader answer `path`, for what only it knows.
+/// Forwards the request to the leader, for data that only the leader has.
 pub(super) async fn to_leader(ctx: &Ctx, method: Method, path: &str) -> Result<Response, Failure> {
     let leader = ctx.server()?.consensus().status().leader.map(|l| l.address.rpc);
     let Some(address) = leader.filter(|_| !ctx.passed_on) else {
@@ -128,13 +128,13 @@ pub(super) async fn to_leader(ctx: &Ctx, method: Method, path: &str) -> Result<R
     answer.map_err(|e| Failure::text(StatusCode::BAD_GATEWAY, format!("cannot reach the leader at {address}: {e}")))
 }
 
-/// Asks one server, and no other, for what it says of itself.
+/// Sends a GET to one specific server, which will not forward it.
 pub(super) async fn read(channels: &Channels, address: &str, path: &str, deadline: Duration) -> Result<Response, CallError> {
     let forward = Forward { method: Method::GET, path_and_query: path.to_owned(), headers: passed_on(), body: Bytes::new() };
     send(channels, address, &forward, deadline).await
 }
 
-/// Says that this agent asks for its node.
+/// The header stating that this agent acts for its own node.
 fn as_node() -> HeaderMap {
     HeaderMap::from_iter([(header::HeaderName::from_static(AS_NODE), header::HeaderValue::from_static("true"))])
 }
@@ -143,14 +143,14 @@ fn passed_on() -> HeaderMap {
     HeaderMap::from_iter([(header::HeaderName::from_static(PASSED_ON), header::HeaderValue::from_static("true"))])
 }
 
-/// Asks the agent of another node, with the query and body of the present request.
+/// Sends the current request's query and body to another node's agent.
 async fn to_node(node: &Node, ctx: &Ctx, method: Method, path: &str) -> Result<Response, Failure> {
     let address = address_of(node)?;
     let answer = send(&channels_to(node, &ctx.agent.security)?, address, &again(ctx, method, path, passed_on()), ANSWER).await;
     answer.map_err(|e| Failure::text(StatusCode::BAD_GATEWAY, format!("cannot reach node {} at {address}: {e}", node.name)))
 }
 
-/// Asks the agent of another node for what only servers may ask it: reads, or with a body writes.
+/// Calls a server-only endpoint on another node's agent: GET, or POST if there is a body.
 pub(crate) async fn to_agent(agent: &Agent, node: &Node, path: &str, body: Option<Bytes>) -> Result<Response, Failure> {
     let address = address_of(node)?;
     let method = if body.is_some() { Method::POST } else { Method::GET };
@@ -165,7 +165,7 @@ fn address_of(node: &Node) -> Result<&str, Failure> {
     address.map(String::as_str).ok_or_else(unknown)
 }
 
-/// A way to the agent of this node, and to no other. What is asked of nodes is asked rarely, so the connection is not kept.
+/// Creates channels that accept only this node's certificate. Requests to nodes are rare, so the connection is not kept.
 fn channels_to(node: &Node, security: &Security) -> Result<Channels, Failure> {
     match security {
         Security::Plain => Ok(Channels::new(Security::Plain)),
@@ -180,7 +180,7 @@ fn again(ctx: &Ctx, method: Method, path: &str, headers: HeaderMap) -> Forward {
     Forward { method, path_and_query: format!("{path}{}", ctx.query.to_uri()), headers, body: ctx.body.clone() }
 }
 
-/// Asks one server after the other, until one can be reached.
+/// Tries the servers in order until one is reachable.
 async fn ask_servers(agent: &Agent, forward: &Forward) -> Result<Response, Failure> {
     let (mut last, mut reason) = ("this agent has no known servers".to_owned(), None);
     for server in agent.servers.all() {
@@ -190,7 +190,7 @@ async fn ask_servers(agent: &Agent, forward: &Forward) -> Result<Response, Failu
                 agent.servers.failed(&server);
                 last = format!("cannot reach server {server}: {error}");
                 if !error.is_certainly_unsent() {
-                    // It may be a write, which that server has taken.
+                    // The server may have accepted a write, so it must not be sent to another.
                     reason = Some(floe_api::Reason::InDoubt);
                     break;
                 }

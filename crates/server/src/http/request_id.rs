@@ -10,10 +10,10 @@ use floe_state::{
 
 /// From this cluster version on, a token is stored with its namespace. Before it, a retry may reach a server that does not add one.
 const SCOPED_TOKENS: u32 = 14;
-/// Between the namespace and the token.
+/// Separates the namespace from the token.
 const SEPARATOR: char = '\0';
 
-/// The token in the query, or in the header of the RFC draft, which puts it in quotes.
+/// Reads the token from the query, or from the `Idempotency-Key` header, whose RFC draft puts it in quotes.
 pub(super) fn token(query: &Query, request: &Request) -> Option<String> {
     let in_header = || {
         let text = request.headers().get("idempotency-key")?.to_str().ok()?.trim();

@@ -12,12 +12,13 @@ use floe_state::{
 };
 use std::collections::BTreeMap;
 
-/// An ID in the body is optional, but must be that of the path, for which permissions were checked.
+/// An ID in the body is optional, but must match the one in the path, for which permissions were checked.
 pub(super) fn check_id(field: &str, in_body: &str, in_path: &str) -> Result<(), Failure> {
     if in_body.is_empty() || in_body == in_path { Ok(()) } else { Err(Failure::bad(format!("{field} does not match the ID in the path"))) }
 }
 
-/// Clients match this message. A retry is left to apply, which knows whether the first attempt ended the deployment.
+/// Rejects actions on a terminal deployment, with a message that clients match on. A request with an idempotency token is left to the state
+/// machine, which knows whether the first attempt ended the deployment.
 fn check_active(ctx: &Ctx, id: &str, action: &str) -> Result<(), Failure> {
     let has_ended = ctx.server()?.view().deployment(&id.into()).is_some_and(|deployment| !deployment.is_active());
     if has_ended && ctx.request.is_none() { Err(Failure::bad(format!("can't {action} terminal deployment"))) } else { Ok(()) }

@@ -1,4 +1,4 @@
-//! Counts of groups, and the policies by which they change. A policy is a part of its job, so nothing of it is kept beside that.
+//! Scaling endpoints: group counts and scaling policies. A policy is part of its job, and is not stored separately.
 
 use super::{
     Ctx,
@@ -14,12 +14,12 @@ use floe_state::{Command, State, Table, scaling::ScaleJob};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
-/// The most bytes of what is remembered with an event.
+/// Maximum combined size of a scaling event's message and metadata.
 const MAX_EVENT_BYTES: usize = 4 << 10;
-/// What the status of a job's counts follows from.
+/// The tables that a job's scale status is derived from.
 const STATUS_TABLES: &[Table] = &[Table::Jobs, Table::Allocs, Table::ScalingEvents];
 
-/// A policy of a group.
+/// A group's scaling policy.
 struct OfGroup {
     id: String,
     job: Arc<Job>,
@@ -48,7 +48,7 @@ impl OfGroup {
         Some(OfGroup { id, job: job.clone(), policy })
     }
 
-    /// Those of all jobs that are not stopped.
+    /// The policies of all jobs that are not stopped.
     fn all(state: &State) -> impl Iterator<Item = Self> {
         state.jobs().filter(|job| !job.stop).flat_map(|job| job.task_groups.iter().filter_map(|group| Self::new(job, group)))
     }
@@ -70,7 +70,7 @@ pub(super) fn with_policies(job: &Arc<Job>) -> Arc<Job> {
     shown
 }
 
-/// The id of a group's policy. It follows from whose it is, so that it stays when the policy changes.
+/// Derives a policy's ID from its job and group, so that the ID is stable when the policy changes.
 pub(super) fn policy_id(job: &JobKey, group: &str) -> String {
     let hash = Sha256::digest(format!("{}\0{}\0{group}", job.namespace, job.id));
     let mut bytes = [0; 16];
@@ -94,7 +94,7 @@ pub(super) async fn policy(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let check = |namespace: &Namespace| ctx.check_capability(namespace, Capability::ReadScalingPolicy);
     let found = OfGroup::all(&ctx.server()?.view()).find(|row| row.id == id);
     check(&found.map_or_else(|| Namespace::from(DEFAULT_NAMESPACE), |row| row.job.namespace.clone()))?;
-    // It may be there only later, and of another namespace.
+    // During a blocking read the policy may appear later, in another namespace.
     let find = |state: &State| OfGroup::all(state).find(|row| row.id == id && check(&row.job.namespace).is_ok());
     ctx.read_across(&[Table::Jobs], "scaling policy", |state| find(state).map(|row| (row.job.modify_index, row.policy))).await
 }

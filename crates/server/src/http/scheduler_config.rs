@@ -1,4 +1,4 @@
-//! The scheduler's settings.
+//! Scheduler configuration endpoints.
 
 use super::{
     Ctx,

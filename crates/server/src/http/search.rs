@@ -11,7 +11,7 @@ use floe_model::{Job, Namespace, acl::Capability};
 use floe_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most results per context.
+/// Maximum number of results per context.
 const MAX_PREFIX_MATCHES: usize = 20;
 const MAX_FUZZY_MATCHES: usize = 100;
 const MIN_FUZZY_BYTES: usize = 2;
@@ -78,7 +78,7 @@ impl Scope {
     }
 }
 
-/// Keeps the `limit` lowest items, and one more as the sign of truncation.
+/// Keeps the `limit` lowest items, plus one to detect truncation.
 fn keep<T: Ord>(best: &mut BTreeSet<T>, item: T, limit: usize) {
     best.insert(item);
     if best.len() > limit + 1 {

@@ -1,4 +1,4 @@
-//! Services.
+//! Service endpoints.
 
 use super::{
     Ctx,
@@ -14,7 +14,7 @@ use std::{
     sync::Arc,
 };
 
-/// A namespace is a row of the list of services.
+/// The service list has one row per namespace.
 impl Row for ServiceListStub {
     fn key(&self) -> Key<'_> {
         Key { created: 0, namespace: "", id: self.namespace.as_str() }

@@ -1,4 +1,4 @@
-//! Snapshots of the cluster, to keep elsewhere and to restore.
+//! Snapshot endpoints: save, restore and status.
 
 use super::{
     Ctx,
@@ -18,7 +18,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use floe_api::{DIGEST_HEADER, snapshot_status::SnapshotTargetStatus, types::SnapshotRestoreResponse};
 use std::time::Duration;
 
-/// How long the root keys of a snapshot may take to be opened before a restore is answered.
+/// How long a restore response waits for the snapshot's root keys to be decrypted.
 const KEYS_WITHIN: Duration = Duration::from_secs(3);
 
 /// The status of scheduled snapshots, which only the leader knows.
@@ -37,14 +37,14 @@ pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
     Reply::plain(&targets.collect::<Vec<_>>())
 }
 
-/// The state as a file: of everything that was acknowledged, or with `stale` of what this server knows.
+/// Returns the state as an archive: with every acknowledged write, or from this server's local state if the query has `stale`.
 pub(super) async fn save(ctx: &Ctx) -> Result<Reply, Failure> {
     let is_stale = ctx.query.flag("stale").map_err(Failure::bad)?;
     let backup = backup::save(ctx.server()?, is_stale).await.map_err(save_failure)?;
     let digest = format!("sha-256={}", STANDARD.encode(backup.sha256));
     let mut response = Response::new(Body::from(backup.bytes));
     let headers = response.headers_mut();
-    // It is compressed already, and this type is not compressed again: see the router.
+    // The archive is already compressed, and the router exempts this content type from compression.
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     let digest = HeaderValue::from_str(&digest).map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
     headers.insert(HeaderName::from_static(DIGEST_HEADER), digest);
@@ -60,7 +60,7 @@ fn save_failure(error: SaveError) -> Failure {
     Failure::text(status, error.to_string())
 }
 
-/// The state becomes what is in a file. What is of another cluster, or redacted, is taken only with `force`, unless nothing is lost by it.
+/// Replaces the state with an archive's. An archive that is redacted or from another cluster needs `force`, unless nothing would be lost.
 pub(super) async fn restore(ctx: &Ctx) -> Result<Reply, Failure> {
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
     let server = ctx.server()?;
@@ -74,12 +74,12 @@ pub(super) async fn restore(ctx: &Ctx) -> Result<Reply, Failure> {
     Reply::written(&response, restored.index)
 }
 
-/// What cannot be opened of what was restored.
+/// Returns a warning about restored root keys that this server cannot decrypt; empty if there are none.
 async fn closed_keys(server: &Server) -> String {
-    // One that takes longer is told of in the log, and in the server's health.
+    // A key that fails after the timeout is reported in the log and in the server's health.
     let _ = tokio::time::timeout(KEYS_WITHIN, server.root_keys().tried(&server.view())).await;
     let mut closed = server.root_keys().closed();
-    // Those of the state before may still be known.
+    // Keys from before the restore may still be listed.
     closed.retain(|id, _| server.view().root_key(id).is_some());
     closed.iter().next().map_or_else(String::new, |(id, why)| {
         format!("{} root keys cannot be decrypted by this server, nor can the variables they encrypt; the first, {id}: {why}", closed.len())

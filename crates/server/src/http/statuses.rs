@@ -16,7 +16,7 @@ use std::{
 
 struct Listed {
     job: Arc<Job>,
-    /// Includes the namespace, because one entry can modify jobs of the same ID in several.
+    /// Includes the namespace, because one log entry can modify jobs with the same ID in several namespaces.
     id: String,
     children: Vec<JobStatus>,
 }

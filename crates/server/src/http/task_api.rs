@@ -19,7 +19,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::UnixStream;
 use tower::ServiceExt;
 
-/// Serves one connection of a task until it closes.
+/// Serves one connection from a task until it closes.
 pub async fn serve_task(agent: Agent, stream: UnixStream) {
     let router = super::router(agent.clone()).layer(from_fn_with_state(agent, require_token));
     let service = service_fn(move |request: Request<Incoming>| router.clone().oneshot(request));
@@ -35,7 +35,7 @@ async fn require_token(State(agent): State<Agent>, request: Request, next: Next)
     if verdict.status().is_success() { next.run(request).await } else { verdict }
 }
 
-/// Responds with success if the headers have a valid token. A client asks a server.
+/// Responds with success if the headers have a valid token. A client agent asks a server to check it.
 pub(crate) async fn authenticate(Extension(agent): Extension<Agent>, headers: HeaderMap) -> Response {
     let Some(token) = shown_token(&headers) else {
         let message = "the task API needs a token: add identity { env = true } to the task, and send NOMAD_TOKEN as a bearer token";

@@ -1,4 +1,4 @@
-//! What allocations and machines use: from the node in this process, or through the agent that has them.
+//! Resource usage of allocations and hosts, from the local node or through another node's agent.
 
 use super::{
     Ctx,
@@ -19,7 +19,7 @@ pub(super) async fn of_alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let node = ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
     match node.alloc_usage(id).await {
         Ok(usage) => Reply::plain(&usage),
-        // Somebody else's: a server knows whose.
+        // The allocation is on another node, and a server knows which.
         Err(NodeError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.passed_on => {
             proxy::ask_server(ctx, Method::GET, &path).await.map(Reply::Raw)
         }

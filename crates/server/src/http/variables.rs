@@ -1,4 +1,4 @@
-//! Variables: sealed here before they go into the log, and opened here when they are read.
+//! Variable endpoints. Items are encrypted here before they enter the Raft log, and decrypted here when they are read.
 
 use super::{
     Ctx,
@@ -27,7 +27,7 @@ use floe_state::{
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// What clients match.
+/// The object name in "not found" errors, which clients match on.
 const WHAT: &str = "variable";
 
 impl Row for Arc<Variable> {
@@ -48,7 +48,7 @@ pub(super) fn metadata(row: &Variable) -> VariableMetadata {
     }
 }
 
-/// The variables by namespace and path, without what they hold.
+/// Lists variable metadata, without items, ordered by namespace and path.
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let rows = |state: &State| {
         let wanted = state.variables().filter(|v| ctx.wants_namespace(&v.key.namespace) && ctx.wants_id(&v.key.path));
@@ -116,7 +116,7 @@ pub(super) async fn put(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
     commit(ctx, command, key, wish.items, None).await
 }
 
-/// Writes a variable, and responds with it, or with the one that is in the way.
+/// Writes a variable and responds with it, or with the conflicting variable.
 pub(super) async fn commit(
     ctx: &Ctx,
     command: Command,
@@ -162,9 +162,9 @@ fn check_index(ctx: &Ctx) -> Result<Option<u64>, Failure> {
     ctx.query.number("cas").map_err(Failure::bad)
 }
 
-/// A write that was not done.
+/// A failed write.
 enum Refused {
-    /// Another one was first; what clients get shows its variable.
+    /// A check-and-set or lock conflict. The response shows the current variable.
     Conflict(Failure),
     Other(Failure),
 }
@@ -180,23 +180,22 @@ async fn write(ctx: &Ctx, command: Command) -> Result<(u64, Outcome), Refused> {
     })
 }
 
-/// The variable that was in the way, or what stands for none. Who may write it may not read it by that.
+/// Responds with 409 and the conflicting variable, or an empty one if none exists. Items are included only if the caller may read them.
 async fn conflict(ctx: &Ctx, key: &VariableKey, failure: Failure) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let shown = match server.view().variable(key) {
         Some(row) if ctx.check_variable(&key.namespace, &key.path, VariableCapability::Read).is_err() => shown(row, StringMap::new()),
-        // It cannot be shown here; the words say as much.
+        // If decryption fails, return the plain conflict error.
         Some(row) => opened(server, row).await.map_err(|_| failure)?,
         None => types::Variable { namespace: key.namespace.clone(), path: key.path.clone(), ..types::Variable::default() },
     };
-    // An empty lock tells a held lock from a wrong index, without revealing its ID.
+    // An empty lock distinguishes a held lock from a wrong index, without revealing its ID.
     let lock = server.view().lock(key, server.now()).map(|_| serde_json::json!(VariableLock::default()));
     Ok(Reply::plain(&types::Variable { lock, ..shown })?.with_status(StatusCode::CONFLICT))
 }
 
-/// How long a request waits for the cluster's first root key, or until this server has opened one that is new.
+/// How long a request waits for the cluster's first root key, or for this server to decrypt a new one.
 const KEY_WAIT: Duration = Duration::from_secs(5);
-/// How often it looks.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 pub(super) async fn seal(server: &Server, key: &VariableKey, items: &StringMap) -> Result<Sealed, Failure> {
@@ -204,7 +203,7 @@ pub(super) async fn seal(server: &Server, key: &VariableKey, items: &StringMap) 
     active.seal(&key.context(), &variable::pack(items)).map_err(|error| internal(error.to_string()))
 }
 
-/// A root key of the state, opened. One that may still come or open is waited for.
+/// Returns the decrypted root key that `find` selects, waiting if it may still be created or decrypted.
 async fn wait_for_key(server: &Server, find: impl Fn(&State) -> Option<KeyId>) -> Result<Arc<RootKey>, Failure> {
     let deadline = Instant::now() + KEY_WAIT;
     loop {
@@ -236,7 +235,7 @@ fn internal(message: String) -> Failure {
     Failure::text(StatusCode::INTERNAL_SERVER_ERROR, message)
 }
 
-/// The variable with what it holds.
+/// Decrypts a variable.
 async fn opened(server: &Server, row: &Variable) -> Result<types::Variable, Failure> {
     let root = wait_for_key(server, |_| Some(row.items.key.clone())).await?;
     let plain = root.open(&row.key.context(), &row.items).map_err(|error| internal(format!("variable {}: {error}", row.key)))?;
@@ -249,7 +248,7 @@ fn shown(row: &Variable, items: StringMap) -> types::Variable {
     types::Variable { namespace, path, create_index, modify_index, create_time, modify_time, items, lock: None }
 }
 
-/// What a variable holds, or why this server cannot say.
+/// Returns a variable's decrypted items, or the reason why this server cannot decrypt them.
 pub(crate) async fn items_of(server: &Server, row: &Variable) -> Result<StringMap, String> {
     opened(server, row).await.map(|variable| variable.items).map_err(Failure::into_message)
 }

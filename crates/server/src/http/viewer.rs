@@ -41,7 +41,7 @@ impl Viewer {
         }
     }
 
-    /// Refuses a caller who certainly sees no object of this kind in `namespace`, which may be `*`.
+    /// Refuses a caller who cannot possibly see any object of this kind in `namespace`, which may be `*`.
     pub(super) fn check(&self, guard: Guard, namespace: &str) -> Result<(), Failure> {
         let missing = match guard {
             Guard::Variable | Guard::Management if self.via_client => "a server agent".to_owned(),
@@ -58,7 +58,7 @@ impl Viewer {
         Err(self.who.denied(&missing))
     }
 
-    /// As [`Viewer::check`], where one of several kinds is enough.
+    /// Like [`Viewer::check`], where one of several kinds is enough.
     pub(super) fn check_any(&self, guards: impl Iterator<Item = Guard>, namespace: &str) -> Result<(), Failure> {
         let mut refusal = None;
         for guard in guards {

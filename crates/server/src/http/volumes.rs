@@ -1,7 +1,7 @@
-//! Host volumes: made, registered and removed by their nodes, and written down before and after.
+//! Host volume endpoints. Nodes create, register and remove the volumes, and the state is updated before and after each operation.
 //!
-//! A volume is in the state before its node hears of it, and out of use before the node removes it. So whatever dies in between, nothing is on a node that
-//! nobody knows of, and the same request brings it to its end.
+//! A volume is recorded before its node is called, and is taken out of use before the node removes it. A crash in between therefore leaves
+//! no untracked volume on a node, and repeating the request completes the operation.
 
 use super::{
     Agent, Ctx,
@@ -27,13 +27,13 @@ use floe_scheduler::volumes::node_for;
 use floe_state::{Command, Outcome, State, Table, host_volumes::HostVolumeChange};
 use std::{sync::Arc, time::Duration};
 
-/// What clients match.
+/// The object name in "not found" errors, which clients match on.
 const WHAT: &str = "volume";
-/// What the state of a volume follows from.
+/// The tables that a volume's state is derived from.
 const TABLES: &[Table] = &[Table::HostVolumes, Table::Nodes];
-/// How long the answer waits for the node to offer what it has made.
+/// How long a response waits for the node to advertise a new volume.
 const OFFERED_WITHIN: Duration = Duration::from_secs(5);
-/// The most that a node answers, in bytes.
+/// Size limit of a node's response.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
 
 impl Row for Arc<HostVolume> {
@@ -83,7 +83,7 @@ pub(super) async fn claims(ctx: &Ctx) -> Result<Reply, Failure> {
     ctx.list(&[Table::VolumeClaims], Order::Id, rows, |_, claim: &Arc<VolumeClaim>| claim.clone()).await
 }
 
-/// Whose volume it is says the volume, not who asks.
+/// Checks the caller's permission in the volume's own namespace, rather than the one in the query.
 async fn check_owner(ctx: &Ctx, id: &VolumeId) -> Result<(), Failure> {
     ctx.present_state().await?.host_volume(id).map_or(Ok(()), |volume| ctx.check_namespace(&volume.namespace))
 }
@@ -96,7 +96,7 @@ pub(super) async fn delete_claim(ctx: &Ctx, id: String) -> Result<Reply, Failure
     Reply::written(&serde_json::json!({}), index)
 }
 
-/// Has a volume made or registered.
+/// Creates or registers a volume.
 pub(super) async fn put(ctx: &Ctx, wish: Wish) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<HostVolumeRequest>()?;
     let mut volume = decoded.value.volume.ok_or_else(|| Failure::bad("Volume is missing: provide a volume specification"))?;
@@ -143,7 +143,7 @@ pub(super) async fn data_left_behind(ctx: &Ctx, job: &Job) -> Result<Vec<String>
     work.await.map_err(|error| internal(format!("check the job's volumes: {error}")))
 }
 
-/// Removes a volume with what is in it.
+/// Deletes a volume and its data.
 pub(super) async fn delete(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
     let (agent, id) = (ctx.agent.clone(), VolumeId::from(id));
@@ -152,7 +152,7 @@ pub(super) async fn delete(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     Reply::written(&serde_json::json!({}), index)
 }
 
-/// Goes on although nobody may wait for it any more.
+/// Runs `work` to completion, even if the caller disconnects.
 pub(super) async fn finish<T: Send + 'static>(work: impl Future<Output = Result<T, Failure>> + Send + 'static) -> Result<T, Failure> {
     tokio::spawn(work).await.unwrap_or_else(|error| Err(internal(error.to_string())))
 }
@@ -210,7 +210,7 @@ async fn make(agent: &Agent, mut wish: HostVolume) -> Result<(u64, HostVolume), 
     Ok((index, volume))
 }
 
-/// The volume, once its node offers it, or as it stands when that takes too long.
+/// Waits until the node advertises the volume, and returns it. On timeout, returns it in its current state.
 async fn offered(server: &Server, id: &VolumeId) -> Option<HostVolume> {
     let mut changes = server.consensus().watch();
     let ready = async {
@@ -253,7 +253,7 @@ async fn remove(agent: &Agent, id: &VolumeId, force: bool) -> Result<u64, Failur
     Ok(change(server, HostVolumeChange::Delete { id: id.clone() }).await?.0)
 }
 
-/// Has a node do something, be it the one in this process.
+/// Sends a volume request to a node, which may be the local one.
 pub(crate) async fn on_node(agent: &Agent, node: &Node, ask: AskVolume) -> Result<VolumeAnswer, Failure> {
     if let Some(own) = agent.node.get().filter(|own| own.node_id() == node.id) {
         return Ok(volumes::ask(&**own, ask).await);

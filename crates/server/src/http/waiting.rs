@@ -1,5 +1,5 @@
-//! The HTTP API of an agent that is in no cluster yet: it says what it waits for. What it waits for may be that its configuration is put right, so
-//! that can be read again.
+//! The HTTP API of an agent that has not joined a cluster yet. It reports what the agent is waiting for, and allows a reload, because the
+//! cause may be a configuration error.
 
 use crate::reload::Reloads;
 use axum::{
@@ -11,7 +11,7 @@ use axum::{
 };
 use tokio::sync::watch;
 
-/// Answers everything with `why`, as it is at the moment, but what `reloads` is for.
+/// Responds to every request except a reload with 503 and the current value of `reason`.
 pub fn waiting_router(why: watch::Receiver<String>, reloads: Reloads) -> Router {
     let answer = |State(why): State<watch::Receiver<String>>| async move { (StatusCode::SERVICE_UNAVAILABLE, why.borrow().clone()) };
     let reload = || async move { reload(&reloads).await };

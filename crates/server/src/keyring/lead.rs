@@ -1,4 +1,4 @@
-//! What the leader does about root keys, as [`floe_control::keyring`] decides.
+//! Root key maintenance on the leader, as decided by [`floe_control::keyring`].
 
 use super::{NO_KEK, TRY_AGAIN};
 use crate::{Server, server::ServerError};
@@ -13,43 +13,43 @@ use floe_state::{
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// How much of sealed items goes into one entry.
+/// Approximate size limit of a log entry of re-encrypted variables.
 const RESEAL_BYTES: usize = 256 << 10;
-/// What a variable takes beside them.
+/// Estimated overhead per variable, in addition to its encrypted items.
 const RESEAL_ROW_BYTES: usize = 256;
 
-/// A change of the root keys that is not made.
+/// A failed change to the root keys.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeyringError {
-    /// Nothing wraps.
+    /// There is no key-encryption key to wrap with.
     #[error("{NO_KEK}")]
     NoKek,
-    /// A key-encryption key does not wrap.
+    /// A key-encryption key failed to wrap the root key.
     #[error(transparent)]
     Kek(#[from] KekError),
-    /// No key was drawn, or nothing was sealed.
+    /// Key generation or encryption failed.
     #[error(transparent)]
     Seal(#[from] SealError),
-    /// A variable does not open.
+    /// A variable could not be decrypted.
     #[error("variable {0}: {1}; write it again, or purge it (floe var purge)")]
     Open(String, OpenError),
-    /// It did not get into the log.
+    /// The change was not committed.
     #[error(transparent)]
     Propose(#[from] ServerError),
-    /// No signing key was generated.
+    /// Generating a signing key failed.
     #[error(transparent)]
     Sign(#[from] floe_keyring::jwt::SignError),
-    /// What is needed is not here any more; it is looked at again.
+    /// A required key is no longer available. The next poll tries again.
     #[error("root keys changed concurrently")]
     Changed,
 }
 
-/// The key-encryption keys of this server, if there are any that wrap.
+/// Returns this server's key-encryption keys, if any of them can wrap.
 fn keks(server: &Server) -> Result<Arc<Keks>, KeyringError> {
     server.keks().filter(|keks| !keks.ids().is_empty()).ok_or(KeyringError::NoKek)
 }
 
-/// Makes a root key, wrapped with all key-encryption keys of this server. Returns its id and the index of the change.
+/// Creates a root key, wrapped with all of this server's key-encryption keys. Returns its ID and the index of the change.
 pub(crate) async fn make(server: &Server, activation: Activation) -> Result<(KeyId, u64), KeyringError> {
     let keks = keks(server)?;
     let after = server.view().active_root_key().map(|key| key.id.clone());
@@ -78,16 +78,16 @@ async fn propose(server: &Server, change: KeyringChange) -> Result<u64, KeyringE
     Ok(server.propose(Command::Keyring(Box::new(change))).await?.0)
 }
 
-/// The leader's part; kept also while another one leads, to say nothing twice.
+/// Maintenance state. It is kept across leadership changes, so that the same error is not logged twice.
 #[derive(Debug, Default)]
 pub(super) struct Leader {
     said: String,
-    /// When something failed last.
+    /// The time of the last failure.
     failed: Option<Instant>,
 }
 
 impl Leader {
-    /// Does what is to be done now. After a failure it rests, so that nobody is asked for wraps all the time.
+    /// Runs the steps that are due. Backs off after a failure, so that key providers are not flooded with wrap requests.
     pub(super) async fn look(&mut self, server: &Server) {
         let state = server.view();
         let probe = Command::Keyring(Box::new(KeyringChange::Publish { id: KeyId::default() }));
@@ -140,7 +140,7 @@ async fn carry_out(server: &Server, step: Step) -> Result<(), KeyringError> {
     }
 }
 
-/// Seals all variables of a key anew, some at a time: what is one entry must stay small.
+/// Re-encrypts all variables of a key with the active key, in batches that keep log entries small.
 async fn reseal(server: &Server, id: &KeyId) -> Result<(), KeyringError> {
     let key = server.root_keys().get(id).ok_or(KeyringError::Changed)?;
     let mut done = 0;
@@ -153,7 +153,7 @@ async fn reseal(server: &Server, id: &KeyId) -> Result<(), KeyringError> {
                 break;
             }
             let context = variable.key.context();
-            // One that does not open holds up no other.
+            // A variable that cannot be decrypted must not hold up the others.
             let plain = match key.open(&context, &variable.items) {
                 Ok(plain) => plain,
                 Err(error) => {

@@ -1,8 +1,8 @@
-//! The root keys that this server could open, and the keyring task: it opens them as they appear in the state, on every server, and while this server
-//! leads it does what [`floe_control::keyring`] says.
+//! This server's decrypted root keys, and the keyring task. On every server the task decrypts keys as they appear in the state. On the
+//! leader it also performs the maintenance that [`floe_control::keyring`] decides on.
 //!
-//! A server that cannot open a key goes on with everything that does not need it, and says what to configure: in its log, in its health, in a
-//! metric, and where the keys are listed.
+//! A server that cannot decrypt a key continues with everything that does not need it. It reports the problem in its log, its health, a
+//! metric and the key list.
 
 mod lead;
 
@@ -19,28 +19,28 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// How often the state is looked at.
+/// How often the state is polled.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How often who waits for keys looks whether they were tried.
+/// How often [`RootKeys::wait_for_attempts`] polls.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// How soon it is tried again to open a key, or to do what failed: a Vault may have been out of reach.
+/// Delay before retrying a decryption or a failed maintenance step, for example while Vault is unreachable.
 const TRY_AGAIN: Duration = Duration::from_secs(15);
 
-/// Why there are no root keys.
+/// The error message for a server without a key-encryption key.
 pub(crate) const NO_KEK: &str = "this server has no key-encryption key, so it cannot create root keys: on every server, add a keyring \
     block (keyring \"file\", \"credential\", \"age\" or \"transit\") with a key stored outside the data directory, and reload (floe config \
     reload); see docs/guide/keys.md";
 
-/// A key that could not be opened.
+/// A failed attempt to decrypt a key.
 #[derive(Clone, Debug)]
 struct Closed {
     why: String,
-    /// The row that was tried: another wrap may help.
+    /// The modify index of the row that was tried. A changed row may have a usable wrap.
     modify_index: u64,
     tried: Instant,
 }
 
-/// The root keys of this server. Clones share them.
+/// This server's root keys. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RootKeys(Arc<RwLock<Known>>);
 
@@ -51,22 +51,22 @@ struct Known {
 }
 
 impl RootKeys {
-    /// The key, if it could be opened.
+    /// Returns a key, if it has been decrypted.
     pub(crate) fn get(&self, id: &KeyId) -> Option<Arc<RootKey>> {
         self.read(|known| known.opened.get(id).cloned())
     }
 
-    /// The ids of those that could be opened.
+    /// The IDs of the decrypted keys.
     fn ids(&self) -> BTreeSet<KeyId> {
         self.read(|known| known.opened.keys().cloned().collect())
     }
 
-    /// Why keys could not be opened.
+    /// The keys that could not be decrypted, with the reasons.
     pub(crate) fn closed(&self) -> BTreeMap<KeyId, String> {
         self.read(|known| known.closed.iter().map(|(id, closed)| (id.clone(), closed.why.clone())).collect())
     }
 
-    /// Waits until it was tried to open each key of this state.
+    /// Waits until decryption has been attempted for every key in `state`.
     pub(crate) async fn tried(&self, state: &State) {
         let is_new = |id: &KeyId| self.read(|known| !known.opened.contains_key(id) && !known.closed.contains_key(id));
         while state.root_keys().any(|key| is_new(&key.id)) {
@@ -79,7 +79,7 @@ impl RootKeys {
     }
 
     fn edit(&self, edit: impl FnOnce(&mut Known)) {
-        // Each change is whole, also when a panic left the lock.
+        // Updates are never left half done, so a poisoned lock is safe to use.
         edit(&mut self.0.write().unwrap_or_else(PoisonError::into_inner));
     }
 
@@ -91,12 +91,12 @@ impl RootKeys {
         });
     }
 
-    /// There are other key-encryption keys now: what could not be opened is tried again at once.
+    /// Makes failed keys eligible for an immediate retry. Call it when the key-encryption keys change.
     pub(crate) fn try_again(&self) {
         self.edit(|known| known.closed.clear());
     }
 
-    /// Opens what is new, and forgets what is gone.
+    /// Decrypts new keys, and drops those that are no longer in the state.
     async fn follow(&self, state: &State, keks: Option<&Keks>) {
         self.edit(|known| {
             known.opened.retain(|id, _| state.root_key(id).is_some());

@@ -1,4 +1,4 @@
-//! What the leader has on its desk: the values of `control`, fed with what happens. No waiting here.
+//! The leader's in-memory state: the state machines from `control`, driven by events. Nothing here blocks or awaits.
 
 use super::{Counts, Request};
 use crate::server::ServerConfig;
@@ -22,7 +22,7 @@ use tokio::{
     time::Instant,
 };
 
-/// How many pairs of an ended allocation and a blocked evaluation are compared for one entry.
+/// Maximum number of (terminal allocation, blocked evaluation) pairs compared for one log entry.
 const MAX_UNBLOCK_CHECKS: usize = 100_000;
 
 pub(super) struct Desk {
@@ -37,16 +37,16 @@ pub(super) struct Desk {
     idle_workers: VecDeque<(Arc<[JobType]>, oneshot::Sender<Delivery>)>,
     commands: mpsc::Sender<Command>,
     nodes: usize,
-    /// When this desk began: see [`Desk::steady`].
+    /// The origin of [`LeaderState::steady`].
     began: Instant,
     clock: ListeningClock,
     wall_clock: ClockWatch,
-    /// The stall that `progress` has yet to make up for.
+    /// Stall time that has yet to be credited to `progress`.
     stalled: Option<Nanos>,
     progress: ProgressGrace,
-    /// When nodes have had time to reach this leader, after its election or its last stall.
+    /// The time by which nodes have had a chance to reach this leader, after its election or its last stall.
     reachable_at: Timestamp,
-    /// Spreads heartbeats; any cheap sequence will do.
+    /// Pseudo-random sequence that spreads heartbeats. Its quality does not matter.
     jitter: u16,
 }
 
@@ -74,8 +74,8 @@ impl Desk {
         }
     }
 
-    /// The time by a clock that nobody sets. Nodes and workers are waited for by this one: when the machine's clock is
-    /// put ahead, they have not been silent. Nor have they while this server was stalled.
+    /// Returns the monotonic time, excluding stalls of this server. Node and worker timeouts use it, so that neither a wall clock step nor
+    /// a stall counts as their silence.
     fn steady(&mut self) -> Timestamp {
         if let Some(stall) = self.clock.advance(Nanos::from_std(self.began.elapsed())) {
             tracing::warn!(duration_ms = stall.as_millis(), "the leader was stalled; extending heartbeat deadlines");
@@ -87,9 +87,9 @@ impl Desk {
         self.clock.now()
     }
 
-    /// Starts over from the state: this server has just become the leader, or missed entries, or all of them are other ones after a restore.
+    /// Rebuilds everything from the state: after an election, after missed entries, or after a snapshot restore.
     pub(super) fn rebuild(&mut self, view: &State, now: Timestamp) {
-        // What workers hold is of no use any more, and their tokens must not look like new ones.
+        // Outstanding deliveries are void, and their tokens must not collide with new ones.
         self.broker = self.broker.emptied();
         self.blocked = Blocked::default();
         self.child_queues = ChildQueues::default();
@@ -97,13 +97,13 @@ impl Desk {
         self.wall_clock.search_soon();
         self.is_broker_paused = view.scheduler_config().pause_eval_broker;
         self.heartbeats = Heartbeats::new(self.config.heartbeat);
-        // A leader that died may have seen room become free and told nobody: everything that is blocked is looked at once more.
+        // The previous leader may have died before it acted on freed capacity, so retry every blocked evaluation.
         let _none = self.blocked.capacity_changed(view.index());
         for eval in view.evals().filter(|eval| !eval.is_terminal() && !planted::is_on(Bug::NewDeskForgetsEvaluations)) {
             self.eval_changed(view, &eval.id, now);
         }
         let steady = self.steady();
-        // How long the cluster had no leader is not known.
+        // The length of the leaderless period is unknown.
         self.progress.grant(view, Nanos::MAX, steady);
         for node in view.nodes().filter(|n| !n.status.is_unreachable() && !planted::is_on(Bug::NewDeskExpectsNobody)) {
             self.heartbeats.expect(&node.id, steady);
@@ -112,7 +112,7 @@ impl Desk {
         self.deliver();
     }
 
-    /// An entry was applied.
+    /// Handles an applied log entry.
     pub(super) fn applied(&mut self, state: &State, effects: &Effects, now: Timestamp) {
         if effects.changes.contains(&Change::Everything) && !planted::is_on(Bug::DeskMissesRestore) {
             return self.rebuild(state, now);
@@ -141,7 +141,7 @@ impl Desk {
                     Some(alloc) => ended.extend(alloc.is_terminal().then_some(alloc)),
                     None => room = true,
                 },
-                // What may be given out now, or goes to somebody else.
+                // A volume may have become available, or changed hands.
                 Change::HostVolume(_) | Change::VolumeClaim(_) | Change::CsiVolume(_) => room = true,
                 _ => {}
             }
@@ -173,7 +173,7 @@ impl Desk {
             self.broker.forget_if_moved(&eval);
             self.broker.enqueue(eval, now);
         } else if eval.status == EvalStatus::Blocked {
-            // A blocked evaluation that a worker looked at again is written once more when its reasons have changed.
+            // A worker rewrites a blocked evaluation when the reasons for blocking have changed.
             self.broker.forget(&eval.id);
             if let Some(eval) = self.blocked.block(eval) {
                 self.broker.enqueue(eval, now);
@@ -239,7 +239,7 @@ impl Desk {
         }
     }
 
-    /// Gives evaluations to workers that wait.
+    /// Delivers evaluations to idle workers.
     fn deliver(&mut self) {
         if self.is_broker_paused {
             return;
@@ -262,7 +262,7 @@ impl Desk {
         }
     }
 
-    /// Time passed.
+    /// Runs the time-based work.
     pub(super) fn tick(&mut self, view: &State, now: Timestamp) {
         self.check_clock(view, now);
         let mut evals = Vec::new();
@@ -306,7 +306,7 @@ impl Desk {
         self.deliver();
     }
 
-    /// Moves stored timers after a step of the wall clock.
+    /// Adjusts stored timers after a step of the wall clock.
     fn check_clock(&mut self, view: &State, now: Timestamp) {
         let Some(change) = self.wall_clock.tick(view, now, Nanos::from_std(self.began.elapsed())) else { return };
         let command = change.command(view);
@@ -338,7 +338,7 @@ impl Desk {
         }
     }
 
-    /// Forgets what is over.
+    /// Garbage-collects terminal objects.
     pub(super) fn collect(&mut self, view: &State, now: Timestamp) {
         for command in garbage::collect(view, now, self.config.keep) {
             self.propose(command);

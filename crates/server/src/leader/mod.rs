@@ -1,7 +1,9 @@
-//! The leader's loop: one task owns the broker, the blocked evaluations and the heartbeats, and lives through changes of leadership.
+//! The leader control loop. One task owns the evaluation broker, the blocked evaluations and the heartbeat timers, and outlives leadership
+//! changes.
 //!
-//! While this server leads it hears of every applied entry and acts; when it stops leading everything is dropped, because all of it is
-//! rebuilt from the state by the next leader. It never waits for the log: commands go to the proposer task, one after the other.
+//! While this server leads, the loop reacts to every applied entry. On losing leadership it drops everything, because the next leader
+//! rebuilds it all from the state. The loop never waits for the Raft log: it queues commands for the proposer task, which proposes them in
+//! order.
 
 mod desk;
 
@@ -16,16 +18,15 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How many requests may wait for the leader; at the bound callers wait for their turn.
+/// Capacity of the request queue. Callers wait while it is full.
 const WAITING: usize = 4_096;
-/// How many commands may wait for the proposer; beyond, the loop tries again at the next tick.
+/// Capacity of the proposer's queue. If it is full, the loop retries at the next tick.
 const WAITING_COMMANDS: usize = 1_024;
-/// How often the loop looks at the clock when nothing else wakes it.
+/// How often the loop checks its timers.
 const TICK: Duration = Duration::from_millis(250);
-/// How often garbage is collected.
 const COLLECT_EVERY: Duration = Duration::from_secs(5 * 60);
 
-/// What is asked of the leader.
+/// A request to the leader control loop.
 pub(crate) enum Request {
     Dequeue { types: Arc<[JobType]>, reply: oneshot::Sender<Delivery> },
     Ack { eval: EvalId, token: u64 },
@@ -37,7 +38,7 @@ pub(crate) enum Request {
     Counts { reply: oneshot::Sender<Counts> },
 }
 
-/// Figures of the leader's loop.
+/// Statistics of the leader control loop.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) broker: BrokerCounts,
@@ -45,7 +46,7 @@ pub(crate) struct Counts {
     pub(crate) watched_nodes: usize,
 }
 
-/// Asks the leader's loop.
+/// Handle for sending requests to the leader control loop.
 #[derive(Clone)]
 pub(crate) struct LeaderHandle {
     requests: mpsc::Sender<Request>,
@@ -58,7 +59,7 @@ impl LeaderHandle {
         answer.await.ok()
     }
 
-    /// The next evaluation, once there is one. `None` when leadership changed: ask again.
+    /// Waits for the next evaluation. Returns `None` if leadership changed; the caller should retry.
     pub(crate) async fn dequeue(&self, types: Arc<[JobType]>) -> Option<Delivery> {
         self.ask(|reply| Request::Dequeue { types, reply }).await
     }
@@ -76,11 +77,12 @@ impl LeaderHandle {
         let (eval, token) = (delivery.eval.id.clone(), delivery.token);
         self.ask(|reply| Request::IsOutstanding { eval, token, reply }).await.unwrap_or(false)
     }
-    /// A node is alive; how many milliseconds until it must be heard of again. `None` when this server does not lead.
+    /// Records a node's heartbeat, and returns its TTL in milliseconds. Returns `None` if this server is not the leader.
     pub(crate) async fn heard(&self, node: NodeId) -> Option<u64> {
         self.ask(|reply| Request::Heard { node, reply }).await
     }
-    /// Whether an allocation may act on what changed for all of its group. `None` when this server does not lead.
+    /// Requests permission for an allocation to apply a change that affects its whole group. Returns `None` if this server is not the
+    /// leader.
     pub(crate) async fn turn(&self, view: State, asked: AskTurn) -> Option<Turn> {
         self.ask(|reply| Request::Turn { view: Box::new(view), asked, reply }).await
     }
@@ -89,7 +91,7 @@ impl LeaderHandle {
     }
 }
 
-/// Random bits, for what is no part of the agreement.
+/// Random bits, for uses outside the replicated state.
 pub(crate) fn seed() -> (u64, u64) {
     uuid::Uuid::new_v4().as_u64_pair()
 }
@@ -102,7 +104,7 @@ pub(crate) fn start(config: &ServerConfig, consensus: &Consensus, stop: &Cancell
     LeaderHandle { requests }
 }
 
-/// The proposer task. A command that fails is only logged: what it was for is still true at the next tick, which proposes it again.
+/// The proposer task. A failed command is only logged: its cause still holds at the next tick, which proposes it again.
 async fn propose_all(consensus: Consensus, mut commands: mpsc::Receiver<Command>, stop: CancellationToken) {
     while let Some(Some(command)) = stop.run_until_cancelled(commands.recv()).await {
         let name = command.name();
@@ -133,7 +135,7 @@ async fn run(
             biased;
             () = stop.cancelled() => return,
             changed = leadership.changed() => if changed.is_err() { return },
-            // Dropping a request is its answer: somebody else leads.
+            // Dropping a request tells the caller that this server is not the leader.
             request = inbox.recv() => if request.is_none() { return },
         }
     }
@@ -148,7 +150,7 @@ async fn lead(
     leadership: &mut tokio::sync::watch::Receiver<Leadership>,
     stop: &CancellationToken,
 ) -> std::ops::ControlFlow<()> {
-    // Subscribed before the view is taken, so that no entry falls between them.
+    // Subscribe before taking the view, so that no entry is missed in between.
     let mut events = consensus.events();
     let mut desk = Desk::new(config, commands.clone(), consensus.now());
     desk.rebuild(&consensus.view(), consensus.now());
@@ -157,7 +159,7 @@ async fn lead(
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut collect = tokio::time::interval_at(tokio::time::Instant::now() + COLLECT_EVERY, COLLECT_EVERY);
     loop {
-        // In an order that nobody draws, so that a simulation can run it again. What comes seldom comes first: it cannot hold up the rest.
+        // Biased, so that a simulation can replay it deterministically. Rare events come first, because they cannot starve the rest.
         tokio::select! {
             biased;
             () = stop.cancelled() => return std::ops::ControlFlow::Break(()),

@@ -1,4 +1,4 @@
-//! What agents ask about the cluster's authorities: which are trusted, which one signs, and, servers only, for a key.
+//! CA RPCs: agents poll for the trusted and signing CAs, and servers fetch CA private keys.
 
 use super::{Failure, Members, decode, encode, join};
 use axum::{
@@ -16,14 +16,15 @@ use floe_state::{
     authorities::{Rotation, RotationStep},
 };
 
-/// How often an agent asks, in milliseconds.
+/// An agent's polling interval.
 const ASK_EVERY_MS: u64 = 10_000;
-/// How often it asks while an authority is replaced.
+/// The polling interval during a CA rotation.
 const ASK_SOON_MS: u64 = 1_000;
-/// No server hears more often of agents than this, in milliseconds between two of them.
+/// Minimum average spacing between the polls of all agents. Large clusters get a longer interval.
 const APART_MS: u64 = 20;
 
-/// An agent says whom it trusts and who signed its certificate, and hears what should be. What it says of itself is noted.
+/// Handles an agent's poll. The agent reports its trusted CAs and its certificate's signer, and receives the current CAs. Its rotation
+/// progress is recorded.
 pub(super) async fn ask(Shared(members): Shared<Members>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
     let door = join::door(&members)?;
     let Caller::Member(peer) = caller else { return Err((StatusCode::FORBIDDEN, join::IN_THE_CLEAR.to_owned())) };
@@ -35,7 +36,7 @@ pub(super) async fn ask(Shared(members): Shared<Members>, Extension(caller): Ext
     };
     let id = peer.id.to_string();
     if rotation.is_some_and(|rotation| !rotation.done.contains(&id) && has_done(rotation, &asks)) {
-        // Who is not noted now is noted when it asks again.
+        // If this fails, the agent's next poll records it.
         if let Err(error) = members.server.propose(Command::NoteRotation { round, id }).await {
             tracing::debug!(%error, "failed to record an agent's CA rotation progress");
         }
@@ -44,7 +45,7 @@ pub(super) async fn ask(Shared(members): Shared<Members>, Extension(caller): Ext
     Ok(encode(&Authorities { round, certificates, again_ms })?.into_response())
 }
 
-/// Whether an agent that says this has done what the present step asks.
+/// Whether the agent's report shows that it has completed the current rotation step.
 fn has_done(rotation: &Rotation, asks: &AskAuthorities) -> bool {
     let next = Fingerprint::of(&rotation.next).to_string();
     asks.trusts.contains(&next) && (rotation.step == RotationStep::Trust || asks.signer == next)
@@ -56,7 +57,7 @@ fn again_ms(state: &State, is_rotating: bool) -> u64 {
     agents.saturating_mul(APART_MS).max(least)
 }
 
-/// Another server needs the key of an authority of the cluster, as it needed the first one's when it joined.
+/// Sends a CA private key to another server, which needs it just as it needed the first CA's key when it joined.
 pub(super) async fn key(Shared(members): Shared<Members>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
     let door = join::door(&members)?;
     let Caller::Member(peer) = caller else { return Err((StatusCode::FORBIDDEN, join::IN_THE_CLEAR.to_owned())) };

@@ -1,6 +1,6 @@
-//! What servers that begin a cluster together ask of each other: those that still wait, and those that are in the cluster already.
+//! The bootstrap protocol between initial servers, as served by those that are still waiting and by those already in the cluster.
 //!
-//! Nobody has a certificate that counts yet. What is said is sealed with the servers' secret; see [`floe_pki::bootstrap`].
+//! No valid certificates exist yet, so messages are encrypted with the bootstrap secret; see [`floe_pki::bootstrap`].
 
 use super::{Failure, Members, encode, join};
 use axum::{
@@ -20,23 +20,23 @@ use floe_pki::{
 use floe_state::Command;
 use tokio::sync::watch;
 
-/// The most bytes of a message as it travels: MessagePack takes up to two for each byte.
+/// Maximum size of an encoded message. MessagePack needs up to two bytes per payload byte.
 const MAX_MESSAGE_BYTES: usize = 2 * MAX_SEALED_BYTES + 1024;
 
-/// A question of `from`, as it travels.
+/// Builds an encrypted request from `from`, and returns it with its encoding.
 ///
 /// # Errors
-/// When it cannot be encoded.
+/// If it cannot be encoded.
 pub fn seal_question(secret: &BootstrapSecret, from: AgentId) -> Result<(Sealed, Vec<u8>), String> {
     let question = secret.ask(from, &[]);
     let message = write(&question).map_err(|(_, why)| why)?;
     Ok((question, message))
 }
 
-/// What the answer to `question` says, and who says it.
+/// Decrypts the response to `request`, and returns its sender and content.
 ///
 /// # Errors
-/// When it is not the answer of a holder of the secret to this question, or of another version.
+/// If it is not a response to this request from a holder of the secret, or comes from an incompatible version.
 pub fn open_answer(secret: &BootstrapSecret, question: &Sealed, message: &[u8]) -> Result<(AgentId, Standing), String> {
     let answer = read(message).map_err(|(_, why)| why)?;
     let opened = secret.read_answer(question, &answer).map_err(|e| format!("cannot decode its response: {e}"))?;
@@ -71,14 +71,14 @@ pub(super) fn reply(secret: &BootstrapSecret, own: AgentId, question: &Sealed, s
     Ok(write(&secret.answer(own, question, &encode(standing)?))?.into_response())
 }
 
-/// What a server that waits shares with its port.
+/// The state that a waiting server shares with its RPC port.
 #[derive(Clone)]
 struct Waiting {
     secret: BootstrapSecret,
     own: watch::Receiver<Founder<AgentId>>,
 }
 
-/// The RPC port of a server that waits: it says how far it is, and nothing else.
+/// Builds the RPC router of a server that is waiting to bootstrap. It only reports the server's bootstrap progress.
 pub fn waiting_router(secret: BootstrapSecret, own: watch::Receiver<Founder<AgentId>>) -> Router {
     let wait = || async {
         let why = "this server has not joined a cluster yet: it is waiting for the other initial servers (bootstrap_expect)";
@@ -98,7 +98,7 @@ async fn waiting(Shared(waiting): Shared<Waiting>, body: Bytes) -> Result<Respon
     reply(&waiting.secret, own.id, &question, &Standing::Waiting { expect: own.expect, supports })
 }
 
-/// A server of the cluster answers one that waits.
+/// Handles a waiting server's request on a server that is already in the cluster.
 pub(super) async fn member(Shared(members): Shared<Members>, body: Bytes) -> Result<Response, Failure> {
     let door = join::door(&members)?;
     let secret = door.secret.as_ref().ok_or_else(|| {
@@ -110,7 +110,7 @@ pub(super) async fn member(Shared(members): Shared<Members>, body: Bytes) -> Res
     reply(secret, door.credentials.me().id, &question, &standing)
 }
 
-/// Gives one of the servers that began the cluster its token. The same question again, also by somebody who recorded it, changes nothing.
+/// Issues an initial server's join token. Repeating the request changes nothing, even if it is a replay.
 async fn admit(members: &Members, door: &join::Doorkeeper, secret: &BootstrapSecret, id: AgentId) -> Standing {
     let server = &members.server;
     let state = match server.consensus().linearizable().await {

@@ -36,7 +36,7 @@ struct Stream {
     server: Server,
     changes: floe_consensus::Subscription,
     node: NodeId,
-    /// The least index to respond from.
+    /// The minimum state index to respond from.
     index: u64,
     feed: ServiceFeed,
     unsent: VecDeque<CatalogFrame>,
@@ -62,7 +62,7 @@ impl Stream {
         }
     }
 
-    /// Queues what changed. False if the node or this server was removed from the cluster.
+    /// Queues the pending changes. Returns false if the node or this server was removed from the cluster.
     fn refill(&mut self) -> bool {
         let view = self.server.view();
         if view.is_agent_refused(self.node.as_str()) || self.server.consensus().status().is_removed {

@@ -1,4 +1,4 @@
-//! Connections to `connect` services: the route on which a node accepts them, and the servers' decision about who may make them.
+//! Connections to `connect` services: the route on which a node accepts them, and their authorization by the servers.
 
 use super::{Failure, Members, decode, encode, unavailable};
 use crate::http::Agent;

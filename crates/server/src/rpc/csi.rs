@@ -1,4 +1,4 @@
-//! Nodes claim, list and release CSI volumes. Any server responds.
+//! RPCs with which nodes claim, list and release CSI volumes. Any server handles them.
 
 use super::{Failure, Members, decode, encode, nodes::speaks_for, unavailable};
 use crate::{Server, ServerError, csi::with_secrets};
@@ -13,7 +13,7 @@ use floe_rpc::Caller;
 use floe_state::{Change, State, Topic, csi::CsiAction};
 use std::time::Duration;
 
-/// How long a claim waits for the volume before the node is told why.
+/// How long a claim waits for the volume before the node is told the reason for the delay.
 const CLAIM_WAIT: Duration = Duration::from_secs(2);
 
 pub(super) async fn ask(Shared(members): Shared<Members>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Vec<u8>, Failure> {
@@ -55,7 +55,7 @@ async fn claim(server: &Server, state: &State, node: &NodeId, id: AllocId, label
     }
 }
 
-/// Proposes what brings the claim closer to being granted.
+/// Proposes the next step toward granting the claim.
 async fn step(server: &Server, node: &NodeId, wanted: &CsiUse, (alloc, label): (&AllocId, &str)) -> Result<CsiAnswer, ServerError> {
     let (state, waiting) = (server.view(), |why: &str| Ok(CsiAnswer::Waiting(why.to_owned())));
     let Some(volume) = state.csi_volume(&wanted.key) else { return waiting("it is not created or registered") };

@@ -1,4 +1,4 @@
-//! What an allocation kept goes to the node of its successor: that node asks a server, and the server the node that has it.
+//! Ephemeral disk migration. The successor's node asks a server, which fetches the data from the previous allocation's node.
 
 use super::{Failure, Members, decode, nodes::speaks_for};
 use crate::http::{Agent, proxy};
@@ -16,7 +16,7 @@ use floe_api::{
 use floe_model::{AllocId, NodeStatus};
 use floe_rpc::Caller;
 
-/// For a node that has the successor: what the allocation before it kept.
+/// Streams the previous allocation's disk to the node that runs its successor.
 pub(super) async fn of_previous(
     Shared(members): Shared<Members>,
     Extension(agent): Extension<Agent>,
@@ -26,7 +26,7 @@ pub(super) async fn of_previous(
     let asked: FetchDisk = decode(&body)?;
     speaks_for(&caller, &asked.node_id)?;
     let view = members.server.view();
-    // Another server may have told the node of it already.
+    // The node may have learned of the allocation from a server that is further ahead.
     let alloc = view.alloc(&asked.alloc).ok_or_else(|| not_yet(format!("allocation {} is not known here", asked.alloc)))?;
     if alloc.node_id != asked.node_id {
         return Err((StatusCode::FORBIDDEN, format!("allocation {} is not on node {}", asked.alloc, asked.node_id)));
@@ -46,7 +46,7 @@ pub(super) async fn of_previous(
         view.node(&previous.node_id).ok_or_else(|| (StatusCode::NOT_FOUND, format!("node {} no longer exists", previous.node_id)))?;
     let path = format!("{}{}", rpc::DISK_HERE, previous.id);
     match proxy::to_agent(&agent, node, &path, None).await {
-        // Nobody is to wait for it.
+        // Tell the caller not to keep waiting for an unreachable node.
         Err(_) if matches!(node.status, NodeStatus::Down | NodeStatus::Disconnected) => {
             Err((StatusCode::GONE, format!("cannot reach node {}, which is {}", node.name, node.status)))
         }
@@ -54,7 +54,7 @@ pub(super) async fn of_previous(
     }
 }
 
-/// For servers: what an allocation of the node in this process kept.
+/// Streams the disk of an allocation on the local node. Only servers may call it.
 pub(super) async fn here(Extension(agent): Extension<Agent>, Path(id): Path<String>) -> Result<Response, Failure> {
     let node = agent.node.get().ok_or_else(|| (StatusCode::SERVICE_UNAVAILABLE, "this agent runs no tasks yet".to_owned()))?;
     match node.disk(AllocId::from(id)).await {
@@ -64,7 +64,7 @@ pub(super) async fn here(Extension(agent): Extension<Agent>, Path(id): Path<Stri
     }
 }
 
-/// It is worth while to ask again.
+/// An error after which the caller should retry.
 fn not_yet(why: String) -> Failure {
     (StatusCode::CONFLICT, why)
 }

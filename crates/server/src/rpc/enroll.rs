@@ -24,7 +24,8 @@ pub(super) fn named_hash(hash: &str, name: &str) -> String {
     join::hex(TokenHash(Sha256::digest(format!("{hash}/{name}")).into()))
 }
 
-/// The hash under which a host's token is stored. One from before [`NAMED_TOKENS`] stays where it is, with the machine that used it.
+/// The hash under which a host's token is stored. A token from before [`NAMED_TOKENS`] keeps its hash, and stays bound to the machine that
+/// used it.
 fn stored_hash(state: &State, hash: String, name: &str) -> String {
     if state.cluster_version() < NAMED_TOKENS || state.join_token(&hash).is_some() { hash } else { named_hash(&hash, name) }
 }

@@ -1,4 +1,5 @@
-//! Names the ingress node that orders certificates, and passes them to the others. They are stored as variables, and so are encrypted.
+//! Selects the ingress node that orders certificates, and distributes them to the others. They are stored as variables, and so are
+//! encrypted.
 
 use super::{Failure, Members, decode, encode, nodes::speaks_for};
 use crate::{Server, http};
@@ -19,7 +20,7 @@ use floe_rpc::Caller;
 use floe_state::State;
 use std::net::SocketAddr;
 
-/// The most certificates in one response. The node asks again for the rest.
+/// Maximum number of certificates per response. The node requests the rest later.
 const MAX_CERTIFICATES: usize = 50;
 /// The items of a certificate's variable.
 const ITEMS: [&str; 3] = ["certificate", "key", "acme_directory"];
@@ -62,7 +63,7 @@ pub(super) async fn sync(Shared(members): Shared<Members>, Extension(caller): Ex
     Ok(encode(&state)?.into_response())
 }
 
-/// The first ready node whose proxy runs.
+/// Selects the issuer: the first ready ingress node whose proxy is running.
 fn issuer(server: &Server, state: &State) -> Option<(NodeId, String)> {
     let mut running = state.nodes().filter(|node| node.status == NodeStatus::Ready && !node.attributes.contains_key(INGRESS_PROBLEM));
     running.find_map(|node| {

@@ -1,4 +1,4 @@
-//! The door: a machine with a token gets a certificate; a member gets its next one in time.
+//! The join endpoint: issues a certificate to a machine that has a join token, and renews members' certificates.
 
 use super::{Failure, Members, decode, encode, enroll::named_hash, node_trust::IngressNodes};
 use crate::{server::ServerError, signers::Signers};
@@ -19,13 +19,13 @@ use std::{
     sync::{Arc, PoisonError, RwLock},
 };
 
-/// How long a certificate counts. Members renew theirs after two thirds of it.
+/// Validity period of an agent certificate. Members renew theirs after two thirds of it.
 pub const CERTIFICATE_LIFETIME: Nanos = Nanos::from_mins(30 * 24 * 60);
 
-/// How long a cluster's authority counts.
+/// Validity period of a cluster CA.
 pub const AUTHORITY_LIFETIME: Nanos = Nanos::from_mins(10 * 365 * 24 * 60);
 
-/// Lets machines into the cluster: this server has the authority's key.
+/// Admits machines to the cluster, using this server's CA keys.
 #[derive(Clone)]
 pub struct Doorkeeper {
     pub(super) signers: Signers,
@@ -37,7 +37,7 @@ pub struct Doorkeeper {
 }
 
 impl Doorkeeper {
-    /// A doorkeeper with the cluster's authorities. `secret` is that of the servers that begin the cluster together, for as long as it is configured.
+    /// Creates a handler. `secret` is the bootstrap secret of the initial servers, while it is configured.
     pub fn new(signers: Signers, credentials: Credentials, secret: Option<BootstrapSecret>) -> Self {
         Self { signers, credentials, secret, hosts: Arc::default(), ingress_nodes: Arc::default() }
     }
@@ -50,25 +50,25 @@ impl Doorkeeper {
         self.hosts.read().unwrap_or_else(PoisonError::into_inner).get(name) == Some(&role)
     }
 
-    /// A new token, and what the cluster is to know it by.
+    /// Generates a join token, and returns it with the hash that the cluster stores.
     pub(crate) fn draw_token(&self, state: &State) -> Result<(JoinToken, String), Failure> {
         let token = JoinToken::draw(self.signer(state)?.fingerprint());
         let hash = hex(token.hash());
         Ok((token, hash))
     }
 
-    /// The authorities whose keys this server has.
+    /// The CAs whose keys this server has.
     pub(crate) fn signers(&self) -> &Signers {
         &self.signers
     }
 
-    /// The authority that signs now.
+    /// The current signing CA.
     pub(crate) fn signer(&self, state: &State) -> Result<Arc<Authority>, Failure> {
         let why = "the cluster CA was rotated, and this server does not have the new CA key yet: retry, or use another server";
         self.signers.signer(state).ok_or_else(|| (StatusCode::SERVICE_UNAVAILABLE, why.to_owned()))
     }
 
-    /// The certificates of the authorities that are trusted now, that of the one which signs first.
+    /// The certificates of the trusted CAs, with the signing CA first.
     pub(crate) fn authorities(&self, state: &State) -> Vec<Vec<u8>> {
         match state.authorities() {
             None => self.credentials.trust().certificates().iter().map(|c| c.to_vec()).collect(),
@@ -94,14 +94,14 @@ pub(super) fn door(members: &Members) -> Result<&Doorkeeper, Failure> {
     members.server.door().ok_or_else(|| (StatusCode::NOT_IMPLEMENTED, IN_THE_CLEAR.to_owned()))
 }
 
-/// A machine joins. The token is used up before the certificate leaves, so that it serves only one machine.
+/// Handles a join request. The token is consumed before the certificate is returned, so it admits only one machine.
 pub(super) async fn join(Shared(members): Shared<Members>, body: Bytes) -> Result<Response, Failure> {
     let door = door(&members)?;
     let join: Join = decode(&body)?;
     let token: JoinToken = join.token.parse().map_err(|e: floe_pki::TokenError| (StatusCode::BAD_REQUEST, e.to_string()))?;
     let (role, as_role) = if join.server { (Role::Server, JoinRole::Server) } else { (Role::Client, JoinRole::Client) };
     let state = members.server.view();
-    // Told before the token is used up: the machine comes again when it is upgraded.
+    // Check before the token is consumed, so that the machine can retry after an upgrade.
     let (known, cluster) = (join.version.max(1), state.cluster_version());
     if join.server && known < cluster {
         let why = format!(
@@ -123,7 +123,7 @@ pub(super) async fn join(Shared(members): Shared<Members>, body: Bytes) -> Resul
     Ok(encode(&joined)?.into_response())
 }
 
-/// A member's next certificate, for the same key, name and role.
+/// Renews a member's certificate, for the same key, name and role.
 pub(super) async fn renew(
     Shared(members): Shared<Members>,
     Extension(caller): Extension<Caller>,

@@ -1,7 +1,7 @@
-//! The RPC port: what nodes and other servers ask. The API is served here too, so that an agent without a server part can pass requests on.
+//! The RPC port, which serves nodes and other servers. It also serves the HTTP API, so that client agents can forward requests.
 //!
-//! Who calls is known from its certificate ([`Caller`]). A stranger can only ask to join, by a token, a host secret or the bootstrap secret;
-//! what is for servers is refused to clients; a node speaks for itself only.
+//! The caller is identified by its certificate ([`Caller`]). An unauthenticated caller can only ask to join, with a token, a host secret or
+//! the bootstrap secret. Server-only routes are refused to clients, and a node may act only for itself.
 
 mod authorities;
 mod bootstrap;
@@ -48,13 +48,13 @@ use std::{
     time::Duration,
 };
 
-/// How long the leader may take for what is passed on to it.
+/// Timeout for a request forwarded to the leader.
 const FORWARD_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Servers of other agreements that are remembered.
+/// Maximum number of remembered servers of other Raft clusters.
 const MAX_FOREIGNERS: usize = 100;
 
-/// What the endpoints share.
+/// State shared by the RPC handlers.
 #[derive(Clone)]
 pub(crate) struct Members {
     pub(crate) server: Server,
@@ -63,19 +63,19 @@ pub(crate) struct Members {
     applied: withdrawal::Applied,
 }
 
-/// Servers of other agreements that were told of in the log, so that each is told of once.
+/// The servers of other Raft clusters that have been logged, so that each is logged once.
 #[derive(Default)]
 struct Foreigners(Mutex<BTreeSet<String>>);
 
 impl Foreigners {
-    /// Whether this one is to be told of: beyond the bound nobody is.
+    /// Records a server, and returns whether it should be logged. Returns false once the set is full.
     fn is_new(&self, id: &str) -> bool {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.len() < MAX_FOREIGNERS && known.insert(id.to_owned())
     }
 }
 
-/// The RPC port as a service.
+/// Builds the router of a server's RPC port.
 pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
     let members = Members { server, peers, foreigners: Arc::default(), applied: withdrawal::Applied::default() };
     let of_servers = Router::new()
@@ -119,15 +119,15 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
         .with_state(members)
 }
 
-/// The RPC port of an agent without the server part: what servers ask of its node. Only they: a client that is refused at the servers must not
-/// come in by another one, which would pass on what it asks. Other clients may only connect to `connect` services.
+/// Builds the router of a client agent's RPC port, on which servers call its node. Only servers may: otherwise a revoked client could have
+/// its requests forwarded by another client. Other clients may only connect to `connect` services.
 pub fn node_router(agent: Agent) -> Router {
     let (here, tunnels) = (of_node(&agent), connect::router(&agent));
     let of_servers = here.fallback_service(http::router(agent)).layer(from_fn(servers_only));
     tunnels.fallback_service(of_servers).layer(from_fn(members_only))
 }
 
-/// What servers ask of the node in this process.
+/// The routes on which servers call the local node.
 fn of_node<S: Clone + Send + Sync + 'static>(agent: &Agent) -> Router<S> {
     let routes = Router::new().route(&format!("{}{{alloc}}", rpc::DISK_HERE), get(disks::here)).route(rpc::VOLUME, post(volumes::here));
     routes.layer(Extension(agent.clone()))
@@ -143,8 +143,8 @@ async fn members_only(Extension(caller): Extension<Caller>, request: Request, ne
     }
 }
 
-/// Who was removed for good has a certificate all the same, for a while. Calls of the consensus are answered by the consensus, which tells a server
-/// that it was removed.
+/// Rejects removed agents, whose certificates stay valid for a while. Raft RPCs pass through, because Raft itself tells a server that it
+/// was removed.
 async fn no_removed_ones(State(members): State<Members>, Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
     let Caller::Member(peer) = caller else { return next.run(request).await };
     let id = peer.id.to_string();
@@ -164,8 +164,9 @@ async fn no_removed_ones(State(members): State<Members>, Extension(caller): Exte
     }
 }
 
-/// Whether the cluster refuses this agent, or agreement, now. A server that hears it takes no part any more: see
-/// [`Consensus::retire`](floe_consensus::Consensus::retire). So it is not said from memory: who was itself removed knows only who was refused then.
+/// Whether the cluster currently refuses this agent or cluster ID. A server that is told so withdraws from Raft: see
+/// [`Consensus::retire`](floe_consensus::Consensus::retire). So this uses a linearizable read, because the local state is stale if this
+/// server was itself removed.
 pub(super) async fn is_refused_now(members: &Members, id: &str) -> Result<bool, Failure> {
     let unknown = |e| {
         (
@@ -176,8 +177,8 @@ pub(super) async fn is_refused_now(members: &Members, id: &str) -> Result<bool, 
     members.server.consensus().linearizable().await.map(|state| state.is_agent_refused(id)).map_err(unknown)
 }
 
-/// A client passes on what is asked of it; a machine that runs other people's tasks is not where a cluster is operated from, nor where everybody's
-/// secrets are read, nor a way into the tasks of other machines.
+/// Rejects restricted API requests that come through a client. A machine that runs untrusted tasks must not operate the cluster, read
+/// arbitrary secrets, or reach into the tasks of other machines.
 async fn clients_do_not_operate(
     State(members): State<Members>,
     Extension(caller): Extension<Caller>,
@@ -218,7 +219,7 @@ async fn servers_only(Extension(caller): Extension<Caller>, request: Request, ne
     }
 }
 
-/// What a server says to those who should ask another one.
+/// The error with which a removed server sends callers to another server.
 const REMOVED: &str = "this server was removed from the cluster: try another server";
 
 type Failure = (StatusCode, String);
@@ -236,13 +237,13 @@ fn unavailable(error: impl std::fmt::Display) -> Failure {
 }
 
 impl Members {
-    /// Passes what only the leader can answer on to it, once.
+    /// Forwards a request to the leader, at most once.
     async fn to_leader(&self, path: &str, headers: &HeaderMap, body: Bytes) -> Result<Response, Failure> {
         if headers.contains_key(rpc::FORWARDED_HEADER) {
             return Err(unavailable("this server is not the leader"));
         }
         if self.server.consensus().status().is_removed {
-            // The leader would refuse this server, and who asks would take it for a refusal of its own.
+            // The leader would refuse this server, and the caller would take the refusal for its own.
             return Err(unavailable(REMOVED));
         }
         let leader = self.server.consensus().leadership().borrow().leader.clone();
@@ -277,7 +278,7 @@ mod tests {
         Caller::Member(Arc::new(Peer { id, role, cluster, name: "x".parse().unwrap(), not_after: floe_model::Timestamp(0) }))
     }
 
-    /// What the RPC port of a node without the server part answers to `caller`.
+    /// Returns the status with which a client agent's RPC port responds to `caller`.
     async fn node_answers(caller: Caller) -> StatusCode {
         node_says(caller, "/livez").await
     }
@@ -306,12 +307,12 @@ mod tests {
         assert_eq!(node_answers(Caller::Stranger).await, StatusCode::UNAUTHORIZED);
     }
 
-    /// A server with the key of an authority, the authority's certificate, and its RPC port.
+    /// Starts a server that has a CA key. Returns it with the CA certificate and its RPC router.
     async fn port_of(folder: &std::path::Path, key: &Keypair) -> (Server, Vec<u8>, Router) {
         port_at_version(folder, key, CLUSTER_VERSION).await
     }
 
-    /// As [`port_of`], for a server that supports cluster versions up to `version`.
+    /// Like [`start_server`], for a server that supports cluster versions up to `version`.
     pub(super) async fn port_at_version(folder: &std::path::Path, key: &Keypair, version: u32) -> (Server, Vec<u8>, Router) {
         let now = floe_model::Timestamp(std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos().try_into().unwrap());
         let authority = Authority::create(ClusterId::draw(), now, CERTIFICATE_LIFETIME).unwrap();

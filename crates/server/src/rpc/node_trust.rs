@@ -1,7 +1,7 @@
-//! What a client cannot decide for itself: its name, and whether it is an ingress node and so gets the certificate keys.
+//! Decisions that a client cannot make for itself: its name, and whether it is an ingress node and so gets the certificate keys.
 //!
-//! A client keeps the name under which it joined. `server.ingress_nodes` lists names, and each means the oldest node that has it, so a
-//! machine gains nothing by joining under the name of another. Servers are fully trusted, as is every agent of a cluster without TLS.
+//! A client keeps the name under which it joined. `server.ingress_nodes` lists names, and each refers to the oldest node with that name, so
+//! a machine gains nothing by joining under another's name. Servers are fully trusted, as is every agent of a cluster without TLS.
 
 use crate::Server;
 use floe_api::REQUESTED_NAME_ATTRIBUTE;
@@ -20,7 +20,7 @@ const TRUSTS_CLIENTS: &str = "any client can choose its name, declare itself an 
 #[derive(Default)]
 pub(super) struct IngressNodes {
     names: RwLock<Option<Vec<String>>>,
-    /// Whether the log has the warning about a cluster that trusts its clients.
+    /// Whether the warning about trusted clients has been logged.
     has_warned: AtomicBool,
 }
 
@@ -42,7 +42,7 @@ impl Server {
         self.consensus().members().iter().any(|member| member.id.as_str() == node.id.as_str())
     }
 
-    /// Gives a registering client the name that the servers know it by. Returns whether it requested another.
+    /// Resets a registering client's name to the one that the servers know. Returns whether it requested another.
     pub(super) fn decide_name(&self, caller: &Caller, node: &mut Node) -> bool {
         let peer = match caller {
             Caller::Member(peer) if peer.role == Role::Client => peer,
@@ -66,7 +66,7 @@ impl Server {
         true
     }
 
-    /// Refuses a node that is configured for ingress without being allowed to. The error is a problem and its fix, separated by `; `.
+    /// Refuses a node that is configured for ingress but not authorized for it. The error is a problem and its fix, separated by `; `.
     pub(crate) fn check_ingress_node(&self, state: &State, node: &Node) -> Result<(), String> {
         let Some(names) = self.ingress_names(state).filter(|_| !self.is_server_node(node)) else { return Ok(()) };
         let name = &node.name;
@@ -87,7 +87,7 @@ impl Server {
         }
     }
 
-    /// What the operator should change about the ingress nodes. Each is a problem and its fix, separated by `; `.
+    /// Warnings about the ingress nodes. Each is a problem and its fix, separated by `; `.
     pub(crate) fn ingress_warnings(&self, state: &State) -> Vec<String> {
         let current = || state.nodes().filter(|node| !state.is_agent_refused(node.id.as_str()));
         let ingress = || current().filter(|node| node.attributes.contains_key(INGRESS_PORT));
@@ -157,7 +157,7 @@ mod tests {
             assert_eq!(status, StatusCode::OK, "{body:?}");
         }
 
-        /// The issuer, if the node is told about a certificate; otherwise why it is not.
+        /// Returns the issuer if the node receives a certificate update; otherwise the reported problem.
         async fn sync(&self) -> Result<NodeId, String> {
             let request = SyncIngress { node_id: self.id.clone(), known: vec![("a.test".to_owned(), 1)], obtained: Vec::new() };
             let state: IngressState = decode(&self.call(rpc::INGRESS, encode(&request).unwrap()).await.1).unwrap();

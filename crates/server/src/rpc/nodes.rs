@@ -1,4 +1,4 @@
-//! What nodes ask: registration, heartbeats, reports, and the stream of what they should run.
+//! Node RPCs: registration, heartbeats, reports, and the stream of desired allocations.
 
 use super::{Failure, Members, REMOVED, decode, encode, unavailable};
 use crate::{
@@ -37,7 +37,7 @@ pub(super) async fn register(
     leased(members.server.register(node).await.map_err(unavailable)?)
 }
 
-/// A node speaks for itself only; a server passes on what nodes say.
+/// Checks that a client acts only for its own node. A server may forward any node's request.
 pub(super) fn speaks_for(caller: &Caller, node: &NodeId) -> Result<(), Failure> {
     match caller {
         Caller::Member(peer) if peer.role == floe_pki::Role::Client && peer.id.to_string() != node.as_str() => {
@@ -77,7 +77,7 @@ fn leased(lease: Option<Lease>) -> Result<Response, Failure> {
     Ok(encode(&lease.ok_or_else(|| unavailable("this server is not the leader"))?)?.into_response())
 }
 
-/// Whose turn it is to act on what changed for a whole group.
+/// Handles a request for permission to apply a change that affects a whole group.
 pub(super) async fn turn(
     Shared(members): Shared<Members>,
     Extension(caller): Extension<Caller>,
@@ -135,7 +135,7 @@ pub(super) async fn desired(
     Ok(Body::from_stream(frames).into_response())
 }
 
-/// One node's stream: what it knows, and what it is told next.
+/// One node's stream of desired allocations.
 struct Watcher {
     server: Server,
     changes: floe_consensus::Subscription,
@@ -144,14 +144,14 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// The next frame: a change, or a sign of life. `None` when the server stops.
+    /// Returns the next frame: an update or a keepalive. `None` ends the stream.
     async fn next(&mut self) -> std::io::Result<Option<Bytes>> {
         let keepalive = tokio::time::sleep(Duration::from_millis(KEEPALIVE_MS));
         tokio::pin!(keepalive);
         loop {
             let view = self.server.view();
             self.changes.follow(self.told.topics(&view, &self.node));
-            // A server that was removed hears no more of what nodes should do.
+            // A removed server no longer learns of changes, and a revoked node must not receive them.
             if view.is_agent_refused(self.node.as_str()) || self.server.consensus().status().is_removed {
                 return Ok(None);
             }

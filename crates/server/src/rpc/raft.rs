@@ -1,4 +1,4 @@
-//! What servers ask of each other.
+//! Server-to-server RPCs: Raft calls and address announcements.
 
 use super::{Failure, Members, decode, encode, is_refused_now, unavailable};
 use crate::{peers, serve::Stopping};
@@ -16,7 +16,7 @@ use floe_rpc::{
     pipes::{Verdict, answer_calls},
 };
 
-/// A call of the consensus.
+/// Handles a single Raft RPC.
 pub(super) async fn call(
     Shared(members): Shared<Members>,
     Path(kind): Path<String>,
@@ -32,7 +32,7 @@ pub(super) async fn call(
     Ok((status, answer).into_response())
 }
 
-/// Calls of the consensus by a pipe.
+/// Handles a stream of Raft RPCs on one pipe.
 pub(super) async fn calls(
     Shared(members): Shared<Members>,
     Extension(Stopping(stop)): Extension<Stopping>,
@@ -47,7 +47,7 @@ pub(super) async fn calls(
     Ok(Body::new(answers).into_response())
 }
 
-/// Whom a call is for.
+/// Returns the ID of the server that a call is addressed to.
 fn target(headers: &HeaderMap) -> Result<ServerId, Failure> {
     let target = headers.get(rpc::TARGET_HEADER).and_then(|v| v.to_str().ok());
     let missing = || (StatusCode::BAD_REQUEST, format!("{} is missing", rpc::TARGET_HEADER));
@@ -61,12 +61,12 @@ async fn handle(consensus: &Consensus, target: &ServerId, kind: &[u8], body: &[u
     };
     match consensus.handle(target, rpc, body).await {
         Ok(answer) => (Verdict::Done, answer),
-        // Whatever the reason: nothing was done, and the caller counts on that.
+        // Whatever the error, nothing was applied, and the caller relies on that.
         Err(error) => (Verdict::Refused, error.to_string().into_bytes()),
     }
 }
 
-/// A server says where it is. One that is no member becomes a learner; autopilot makes it a voter when it has caught up.
+/// Handles a server's address announcement. A non-member is added as a learner; autopilot promotes it once it has caught up.
 pub(super) async fn here_is_server(
     Shared(members): Shared<Members>,
     Extension(caller): Extension<Caller>,
@@ -90,8 +90,8 @@ pub(super) async fn here_is_server(
     Ok(encode(&Servers { id: consensus.id().to_string(), own, is_member })?.into_response())
 }
 
-/// Refuses a server whose log is of another agreement: one of the two goes on from a backup of the other, or from what was left of it, and has the same
-/// authority, so certificates do not tell them apart.
+/// Refuses a server whose log belongs to another Raft cluster. One cluster was recovered from the other's backup or remains and shares its
+/// CA, so certificates cannot tell them apart.
 async fn of_one_agreement(members: &Members, id: &ServerId, here: &HereIsServer) -> Result<(), Failure> {
     let consensus = members.server.consensus();
     let Some(own) = consensus.cluster().filter(|own| !here.cluster.is_empty() && own.as_str() != here.cluster) else { return Ok(()) };

@@ -1,7 +1,7 @@
-//! What templates of tasks read, for the node that the tasks run on.
+//! Serves the values that task templates read, to the node that runs the tasks.
 //!
-//! A node is answered for its own allocations only: of variables those that the task may read, of services all in its namespace.
-//! A task that is over is answered nothing any more. A call waits until there is something that the node does not know, as blocking queries do.
+//! A node gets values only for its own non-terminal allocations: the variables that the task may read, and all services in its namespace.
+//! Like a blocking query, a call waits until there is a value that the node does not have.
 
 use super::{
     Failure, Members, REMOVED, decode, encode,
@@ -33,9 +33,9 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// How many bytes of values one answer holds; the others come with the next one. One value may be as large on top of that.
+/// Size limit of one response; the remaining values follow in the next. The last value may exceed the limit by up to the same amount.
 const ANSWER_BYTES: usize = 3 << 20;
-/// The version of what is not there.
+/// The version of a value that does not exist.
 const ABSENT: u64 = 1;
 
 pub(super) async fn ask(
@@ -85,7 +85,7 @@ async fn wait(server: &Server, access: &AccessControl, asked: &AskValues) -> Res
     }
 }
 
-/// The parts of the state that the answer depends on.
+/// The parts of the state that the response depends on.
 fn topics(view: &State, asked: &AskValues) -> Vec<Topic> {
     let mut topics = BTreeSet::from([Topic::AllocsOf(asked.node_id.clone())]);
     for want in &asked.wants {
@@ -106,7 +106,7 @@ fn topics(view: &State, asked: &AskValues) -> Vec<Topic> {
     topics.into_iter().collect()
 }
 
-/// What the node does not know, up to the bound of an answer.
+/// Returns the values that have changed for the node, up to the response size limit.
 async fn news(server: &Server, access: &AccessControl, view: &State, asked: &AskValues) -> Vec<Value> {
     let (mut values, mut bytes) = (Vec::new(), 0);
     for (place, want) in (0..).zip(&asked.wants) {
@@ -124,7 +124,7 @@ async fn news(server: &Server, access: &AccessControl, view: &State, asked: &Ask
     values
 }
 
-/// What there is for a want.
+/// The result of looking up one requested value.
 enum Finding<'a> {
     Trouble(String),
     Denied(String),
@@ -165,10 +165,10 @@ impl<'a> Finding<'a> {
         }
     }
 
-    /// What the node says back when it knows this. It means nothing to anybody else, so each build may count as it likes.
+    /// The version that the node echoes once it has this value. It is opaque, so builds need not compute it alike.
     fn version(&self) -> u64 {
         match self {
-            // To be asked for again: why may change without a change of the state.
+            // Hashes the message, which may change without a state change.
             Finding::Trouble(why) => digest(&("trouble", why)),
             Finding::Denied(why) => digest(&("denied", why)),
             Finding::Absent => ABSENT,
@@ -199,7 +199,7 @@ impl<'a> Finding<'a> {
     }
 }
 
-/// A value that no frame can carry must not keep the others from arriving.
+/// Replaces a value that is too large for a frame with an error, so that it does not block the others.
 fn fits(value: Value) -> Value {
     let bytes = rmp_serde::to_vec_named(&value).map_or(usize::MAX, |encoded| encoded.len());
     if bytes <= ANSWER_BYTES {
@@ -209,7 +209,7 @@ fn fits(value: Value) -> Value {
     Value { trouble, version: value.version, ..Value::default() }
 }
 
-/// The allocation of the want, if the node runs it.
+/// Returns the requested allocation, if it runs on the node and has the task.
 fn placed<'a>(view: &'a State, node: &NodeId, want: &Want) -> Result<&'a Allocation, String> {
     let alloc = view.alloc(&want.alloc).filter(|a| a.node_id == *node && !a.client_status.is_terminal());
     let alloc =
@@ -224,6 +224,6 @@ fn placed<'a>(view: &'a State, node: &NodeId, want: &Want) -> Result<&'a Allocat
 fn digest(what: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     what.hash(&mut hasher);
-    // Neither nothing nor what is absent.
+    // Avoid the reserved versions: zero (unknown) and `ABSENT`.
     hasher.finish().max(ABSENT + 1)
 }

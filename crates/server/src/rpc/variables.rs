@@ -34,7 +34,7 @@ impl<'a> TaskView<'a> {
         self.rights.as_ref().is_none_or(|rights| rights.may_variable(key.namespace.as_str(), &key.path, wanted))
     }
 
-    /// The variable, or why the task may not read it.
+    /// Returns the variable, or the reason why the task may not read it.
     pub(super) fn read(&self, key: &VariableKey) -> Result<Option<&'a Variable>, String> {
         if self.may(key, VariableCapability::Read) {
             return Ok(self.state.variable(key).map(|row| &**row));

@@ -1,4 +1,4 @@
-//! Host volumes that a server has this node make or remove.
+//! Volume operations that a server requests from this node.
 
 use super::{Failure, decode, encode};
 use crate::http::Agent;
@@ -9,13 +9,13 @@ use floe_api::{
     rpc::{AskVolume, VolumeAnswer},
 };
 
-/// For servers: by the node in this process.
+/// Handles a server's volume request on the local node.
 pub(super) async fn here(Extension(agent): Extension<Agent>, body: Bytes) -> Result<Vec<u8>, Failure> {
     let node = agent.node.get().ok_or_else(|| (StatusCode::NOT_FOUND, "this agent runs no tasks".to_owned()))?;
     encode(&ask(&**node, decode(&body)?).await)
 }
 
-/// Has a node do it.
+/// Runs a volume request on a node.
 pub(crate) async fn ask(node: &dyn NodeApi, asked: AskVolume) -> VolumeAnswer {
     let done = match asked {
         AskVolume::Csi(call) => return VolumeAnswer::Csi(node.call_csi(*call).await),

@@ -1,4 +1,5 @@
-//! Tells a node when no other node routes to its instance any more. Only the leader hears the acknowledgements, and it does not store them.
+//! Tells a node when no other node routes to its service instance any more. Only the leader receives the acknowledgements, and it does not
+//! persist them.
 
 use super::{Failure, Members, decode, encode, nodes::speaks_for};
 use axum::{

@@ -1,5 +1,5 @@
-//! The connection limits of one port. Unauthenticated connections cannot keep anyone else out: at a limit, the oldest one from the address that has
-//! the most is closed to admit the new one.
+//! The connection limits of one port. Unauthenticated connections cannot lock other callers out: at a limit, the oldest one from the
+//! address with the most connections is closed to admit the new one.
 
 use std::{
     collections::BTreeMap,

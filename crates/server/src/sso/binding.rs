@@ -1,4 +1,4 @@
-//! From verified claims to a token's name and permissions.
+//! Maps verified claims to a token's name and permissions.
 
 use floe_api::Filter;
 use floe_model::{

@@ -36,7 +36,7 @@ pub(crate) struct Discovery {
     jwks_uri: String,
 }
 
-/// What is known about an auth method's provider.
+/// The discovery document and keys of an auth method's provider.
 #[derive(Default)]
 pub(crate) struct Provider {
     pub(crate) discovery: Discovery,
@@ -92,7 +92,7 @@ impl Providers {
     }
 }
 
-/// Whoever can change these responses can log in as anyone, so they need TLS unless they stay on this machine.
+/// An attacker who can alter these responses can log in as anyone, so TLS is required except on loopback.
 pub(crate) fn check_url(text: &str) -> Result<Url, String> {
     let url = Url::parse(text).map_err(|error| format!("URL {text:?}: {error}"))?;
     let is_local = url.scheme() == "http" && url.host_str().is_some_and(floe_https::is_loopback);
@@ -105,7 +105,7 @@ pub(crate) fn client(config: &AuthMethodConfig) -> Result<floe_https::Client, St
     floe_https::client_trusting(pem.trim(), settings).map_err(|error| format!("JWKSCACert or DiscoveryCaPem: {error}"))
 }
 
-/// A GET, or with a form a POST. Redirects are not followed.
+/// Sends a GET, or a POST if there is a form. Redirects are not followed.
 async fn call(client: &floe_https::Client, url: &str, authorization: Option<String>, form: Option<String>) -> Result<Value, String> {
     let mut request = Request::builder().uri(check_url(url)?.as_str()).header(header::ACCEPT, "application/json");
     request = request.header(header::USER_AGENT, "floe");

@@ -1,4 +1,4 @@
-//! Whatever goes wrong in whatever order, the newest snapshot that is listed is whole, and nothing of anybody else is touched.
+//! Under any sequence of faults, the newest listed snapshot is complete and unrelated objects are untouched.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 #[path = "../../../../s3/tests/support/mod.rs"]
@@ -57,13 +57,13 @@ impl World {
         self.own.schedule.name(CLUSTER, at(round), 7)
     }
 
-    /// What is kept in a round: every other one goes in parts.
+    /// The backup content for a round. Every second one is large enough for a multipart upload.
     fn content(round: usize) -> Bytes {
         let byte = u8::try_from(round).unwrap();
         Bytes::from(vec![byte; if round.is_multiple_of(2) { 900 } else { 2100 }])
     }
 
-    /// As the agent does it, for so many rounds; looks each time it hears what is there.
+    /// Runs the agent's steps for each round, checking every listing.
     async fn rounds(&self, rounds: std::ops::Range<usize>) {
         for round in rounds {
             let Ok(kept) = self.target.list(&self.own).await else { continue };
@@ -86,7 +86,7 @@ impl World {
     }
 }
 
-/// Something of somebody else for each way to take it for ours.
+/// Keys of unrelated objects, one for each way of mistaking an object for this cluster's backup.
 fn foreign(own: &Own) -> Vec<String> {
     let other = own.schedule.name("ffffffffffffffff", at(0), 1);
     let stem = own.schedule.stem(CLUSTER);
@@ -123,7 +123,7 @@ proptest! {
         runtime().block_on(async {
             world.rounds(0..12).await;
             world.fake.state().faults.clear();
-            // Faults are over: what is there is what should be, and nothing else.
+            // With the faults cleared, the bucket must converge to exactly the expected objects.
             world.rounds(12..15).await;
         });
         let mut expected = foreign(&world.own);

@@ -25,7 +25,7 @@ use floe_model::{
 use floe_state::{State, Table};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// What clients match.
+/// The object name in "not found" errors, which clients match on.
 const WHAT: &str = "volume";
 const TABLES: &[Table] = &[Table::CsiVolumes, Table::Nodes];
 
@@ -47,7 +47,7 @@ impl From<CsiError> for Failure {
     }
 }
 
-/// The route that a request means: Nomad lists both volume types under one path, with different permissions.
+/// Selects the actual route: Nomad lists both volume types under one path, with different permissions.
 pub(super) fn refine(route: Route, request: &Request) -> Result<Route, Failure> {
     if request.headers().get("x-nomad-csi-secrets").is_some_and(|secrets| !secrets.is_empty()) {
         let message = "not supported yet: X-Nomad-CSI-Secrets; set secrets in the volume specification";
@@ -68,7 +68,7 @@ pub(super) fn check_job(ctx: &Ctx, job: &Job) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The plugins that nodes report. Those of an unreachable node are unhealthy.
+/// Collects the plugins that nodes report. Plugins on an unreachable node are unhealthy.
 pub(super) fn all_plugins(state: &State) -> BTreeMap<String, CsiPlugin> {
     let mut all = BTreeMap::<String, CsiPlugin>::new();
     for node in state.nodes() {

@@ -25,7 +25,7 @@ use floe_state::{
 };
 use std::collections::BTreeMap;
 
-/// Fields that Nomad's clients send and that say nothing about a new volume.
+/// Fields that Nomad's clients send but that are irrelevant to a new volume.
 const IGNORED: &[&str] =
     &["Region", "Namespace", "SecretID", "Headers", "PolicyOverride", "ReadAllocs", "WriteAllocs", "ResourceExhausted", "ExtraKeysHCL"];
 
@@ -113,7 +113,7 @@ async fn apply(server: &Server, agent: &Agent, wanted: CsiVolume, wish: Wish) ->
     Ok((index, volume))
 }
 
-/// Has the controller confirm the capabilities, if the plugin has one.
+/// Asks the controller, if the plugin has one, to validate the capabilities.
 async fn validate(agent: &Agent, state: &State, volume: &CsiVolume) -> Result<(), Failure> {
     if state.nodes().any(|node| node.csi_controller_plugins.contains_key(&volume.plugin_id)) {
         call(agent, state, volume, CsiOperation::Validate).await?;
@@ -122,7 +122,7 @@ async fn validate(agent: &Agent, state: &State, volume: &CsiVolume) -> Result<()
 }
 
 async fn create(server: &Server, agent: &Agent, state: &State, volume: &mut CsiVolume) -> Result<u64, Failure> {
-    // Specifications that serve both create and register have one; the provider assigns it.
+    // A specification used for both create and register has an external ID, but here the provider assigns it.
     volume.external_id.clear();
     let (node, pending) = (controller(state, volume)?, state.csi_volume(&volume.key()));
     if pending.is_some_and(|pending| pending.name != volume.name) {

@@ -92,7 +92,7 @@ impl<'s> Entry<'s> {
             // Variables without a namespace are internal.
             Change::Variable(key) if !key.namespace.is_empty() => {
                 let (row, deleted) = self.row(|state| state.variable(key))?;
-                // Copies, so that the log does not keep the items alive.
+                // Copy the metadata, so that the event log does not keep the items alive.
                 let (own, created, modified) = (key.clone(), (row.create_index, row.create_time), (row.modify_index, row.modify_time));
                 let payload = move || {
                     json!({"Deleted": deleted, "Metadata": {

@@ -11,10 +11,10 @@ use tokio::sync::Notify;
 
 /// How many events are kept.
 const KEPT_EVENTS: usize = 4096;
-/// How many entries are kept however many events they have, and replayed to a reader that gives no index.
+/// How many entries are retained regardless of their event count, and replayed to a reader that gives no index.
 const RECENT_ENTRIES: usize = 100;
 
-/// The events that a reader asks for. `*` matches any namespace, topic or key.
+/// The events that a reader subscribes to. `*` matches any namespace, topic or key.
 pub(crate) struct Selection {
     pub(crate) namespace: Namespace,
     /// Pairs of topic and key.
@@ -59,7 +59,7 @@ struct Cursor {
     selection: Arc<Selection>,
     /// The lowest index that the reader may still need.
     next: u64,
-    /// It has read everything that it selects, so `next` follows the log without waking it.
+    /// The reader has consumed all its events, so `next` advances with the log without waking it.
     is_idle: bool,
     wake: Arc<Notify>,
 }
