@@ -1,7 +1,7 @@
-//! Measures what one apply costs, and how that grows with the allocations that the state holds.
+//! Measures the cost of one apply, and how it grows with the number of allocations in the state.
 //!
-//! `cargo run --release -p floe-state --example apply_bench [LARGEST]`: sizes go from 1,000 to LARGEST (1,000,000) in steps of ten.
-//! Every apply works on a clone of the state, as in a server, where readers hold the state before it.
+//! `cargo run --release -p floe-state --example apply_bench [LARGEST]`: sizes go from 1,000 to LARGEST (1,000,000) in factors of ten. Every
+//! apply works on a clone of the state, as in a server, where readers hold the previous state.
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::cast_precision_loss, clippy::cast_possible_wrap, clippy::panic)]
 
 use floe_model::{
@@ -20,13 +20,13 @@ use floe_state::{
 use std::time::Duration;
 
 const NODES: usize = 1000;
-/// Allocations of one job, where there are many jobs.
+/// Allocations per job in the scenarios with many jobs.
 const PER_JOB: usize = 500;
-/// How much one command holds: reports, placements.
+/// Updates or placements per command.
 const BATCH: usize = 100;
-/// How long each measurement runs at least.
+/// The minimum duration of each measurement.
 const MEASURE: Duration = Duration::from_millis(500);
-/// A step through ids that visits them all in no order that the state knows.
+/// A stride that visits all allocations in an order unrelated to the state's.
 const STRIDE: usize = 7919;
 
 struct Bench {
@@ -52,7 +52,7 @@ impl Bench {
         self.state.apply(self.state.index() + 1, &entry);
     }
 
-    /// Adds `count` allocations of jobs of `per_job`; each job is on one node, so that filling is quick.
+    /// Adds `count` allocations, `per_job` to a job. Each job runs on one node, to keep setup fast.
     fn fill(&mut self, count: usize, per_job: usize, job_type: JobType) {
         for first in (0..count).step_by(per_job) {
             let at = self.allocs.len();
@@ -71,7 +71,7 @@ impl Bench {
         let job = job(id, job_type);
         let key = job.key();
         self.run(Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None }));
-        // Answered: nothing is open.
+        // Complete the job's evaluations, so that none is open.
         let evals = self.state.evals_of_job(&key).map(|e| done(e)).collect();
         self.run(Command::UpdateEvals { evals });
         (**self.state.job(&key).unwrap()).clone()
@@ -81,12 +81,12 @@ impl Bench {
         Allocation { id: self.ids.next_uuid().into(), ..alloc(job, node, index) }
     }
 
-    /// `count` allocations that are there, spread over all.
+    /// Samples `count` existing allocations from across the state.
     fn some(&self, turn: usize, count: usize) -> Vec<&(AllocId, NodeId)> {
         (0..count).filter_map(|i| self.allocs.get((turn * count + i) * STRIDE % self.allocs.len())).collect()
     }
 
-    /// Seconds that one of `commands` costs, each applied to a clone of the state.
+    /// The average CPU seconds per command, each applied to a clone of the state.
     fn measure(&self, commands: &[Command]) -> f64 {
         let entries: Vec<Entry> = commands.iter().map(|c| entry(self.state.index(), c.clone())).collect();
         let start = cpu_time();
@@ -106,7 +106,7 @@ impl Bench {
         (0..64).map(|turn| Command::UpdateAllocs { updates: of(turn) }).collect()
     }
 
-    /// Plans that place a job of [`BATCH`] on nodes of all kinds, and plans that stop as many.
+    /// Plans that each place [`BATCH`] allocations of a new job on different nodes.
     fn placements(&mut self) -> Vec<Command> {
         let job = self.register(&format!("next-{}", self.allocs.len()), JobType::Service);
         let plan = |this: &mut Self, turn: usize| {
@@ -167,12 +167,12 @@ fn job(id: &str, job_type: JobType) -> Job {
     Job { id: id.into(), name: id.to_owned(), namespace: "default".into(), job_type, task_groups: vec![group], ..Job::default() }
 }
 
-/// One with a host port of its own, among the first allocations of a node.
+/// An allocation with one host port.
 fn alloc(job: &Job, node: &NodeId, index: usize) -> Allocation {
     let mut held = AllocatedTaskResources::default();
     (held.cpu.cpu_shares, held.memory.memory_mb) = (1, 1);
     let mut resources = AllocatedResources { tasks: [("task".to_owned(), held)].into(), ..AllocatedResources::default() };
-    // A port on an address of its own: none clashes with any other.
+    // Each port has its own address, to avoid collisions.
     let host_ip = format!("{}:{index}", job.id);
     resources.shared.ports =
         vec![PortMapping { label: "http".to_owned(), value: 20_000 + (index % 10_000).cast_signed() as i64, to: 80, host_ip }];
@@ -199,7 +199,7 @@ fn report(id: &AllocId, node: &NodeId, status: AllocClientStatus, healthy: Optio
     }
 }
 
-/// Time that this thread spent on a processor, so that a busy machine does not count.
+/// This thread's CPU time, which other load on the machine does not affect.
 fn cpu_time() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     Duration::from_nanos(text.split_whitespace().next().unwrap().parse().unwrap())
@@ -233,7 +233,7 @@ fn filled(size: usize, per_job: usize, job_type: JobType) -> Bench {
 fn main() {
     let largest: usize = std::env::args().nth(1).map_or(1_000_000, |n| n.parse().unwrap());
     let sizes: Vec<usize> = std::iter::successors(Some(1000), |n| Some(n * 10)).take_while(|n| *n <= largest).collect();
-    // Quadratic where something is wrong: a lesser largest size shows that as well.
+    // A regression here would be quadratic, which a smaller maximum size shows just as well.
     let one_job: Vec<usize> = sizes.iter().copied().filter(|n| *n <= 100_000).collect();
     let running = AllocClientStatus::Running;
     let many = |size| filled(size, PER_JOB, JobType::Service);
@@ -257,7 +257,7 @@ fn main() {
             let ended = part.iter().map(|(id, node)| report(id, node, AllocClientStatus::Complete, None)).collect();
             bench.run(Command::UpdateAllocs { updates: ended });
         }
-        // New ones, with the greatest ids that there can be.
+        // Add one allocation with the greatest possible ID.
         let job = (**bench.state.jobs().next().unwrap()).clone();
         let node = bench.nodes.first().unwrap().clone();
         let last = Allocation { id: "ffffffff-ffff-4fff-8fff-ffffffffffff".into(), ..alloc(&job, &node, n) };

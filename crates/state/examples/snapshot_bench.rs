@@ -1,7 +1,7 @@
-//! Measures snapshots as bytes: how long they take to write and to read, and how large they are.
+//! Measures snapshot size, and encoding and decoding time.
 //!
-//! `cargo run --release -p floe-state --example snapshot_bench [ALLOCATIONS]`. Allocations that were placed and nothing more, and ones that run, with what
-//! their nodes said of them.
+//! `cargo run --release -p floe-state --example snapshot_bench [ALLOCATIONS]`. Covers newly placed allocations, and running ones with their
+//! client-reported state.
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::cast_precision_loss)]
 
 use floe_model::{
@@ -13,9 +13,9 @@ use floe_model::{
 use floe_state::{Command, Entry, Plan, Stamp, State, command::RegisterJob, ids::IdSource};
 use std::time::{Duration, Instant};
 
-/// Allocations of one job, which are one plan.
+/// Allocations per job, placed in one plan.
 const PER_JOB: usize = 500;
-/// Allocations on one node.
+/// Allocations per node.
 const PER_NODE: usize = 100;
 const NOW: i64 = 1_700_000_000_000_000_000;
 const TIMES: u32 = 3;
@@ -36,7 +36,7 @@ fn measure(what: &str, state: &State) {
     println!("| {what} | {:.1} | {write} | {reading} |", bytes.len() as f64 / 1e6);
 }
 
-/// What came of it, and the least time and processor time that it took.
+/// Runs `work` several times. Returns its result, and the minimum wall-clock and CPU times.
 fn least<T>(work: impl Fn() -> T) -> (T, [Duration; 2]) {
     let once = || {
         let (began, used) = (Instant::now(), cpu_time());
@@ -97,7 +97,7 @@ fn job(i: usize) -> Job {
     Job { id: format!("web{i}").into(), name: "web".to_owned(), namespace: "default".into(), task_groups: vec![group], ..Job::default() }
 }
 
-/// What the scheduler and the node say of an allocation that runs.
+/// Fills in the fields that the scheduler and the client set on a running allocation.
 fn run(alloc: &mut Allocation, i: usize) {
     let mut held = AllocatedTaskResources::default();
     (held.cpu.cpu_shares, held.memory.memory_mb) = (100, 300);
@@ -121,7 +121,7 @@ fn run(alloc: &mut Allocation, i: usize) {
     alloc.task_states = [("server".to_owned(), task)].into();
 }
 
-/// Time that this process spent on processors, so that a busy machine does not count.
+/// This process's CPU time, which other load on the machine does not affect.
 fn cpu_time() -> Duration {
     let text = std::fs::read_to_string("/proc/self/stat").unwrap();
     let mut ticks = text.rsplit_once(')').unwrap().1.split_whitespace().skip(11).take(2).map(|n| n.parse::<u64>().unwrap());

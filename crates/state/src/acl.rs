@@ -1,6 +1,7 @@
-//! Policies and tokens: what is done to them, and when it is not.
+//! ACL policies and tokens: commands, refusals and queries.
 //!
-//! Tokens are found by the hash of their secret. Whoever makes one draws the secret, and gives it to its holder; no entry of the log has it.
+//! Tokens are keyed by the hash of their secret. The proposer generates the secret and returns it to the holder; it never appears in the
+//! Raft log.
 
 use crate::State;
 use floe_model::{
@@ -10,41 +11,41 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// From this version of commands on there are policies and tokens.
+/// The cluster version that introduces ACL policies and tokens.
 pub const ACL: u32 = 11;
 /// From this cluster version on, a token may name a policy that does not exist yet.
 pub const POLICIES_MAY_FOLLOW: u32 = 13;
-/// How many policies there are at most.
+/// The maximum number of policies.
 pub const MAX_POLICIES: usize = 4_096;
-/// How many tokens there are at most.
+/// The maximum number of tokens.
 pub const MAX_TOKENS: usize = 8_192;
 
 /// See [`crate::Command::Acl`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[expect(clippy::large_enum_variant, reason = "the command boxes it")]
 pub enum AclChange {
-    /// Writes a policy, new or not.
+    /// Creates or replaces a policy.
     PutPolicy(Policy),
-    /// Forgets a policy. Tokens that name it lose what it allowed.
+    /// Deletes a policy. Tokens that name it lose its permissions.
     DeletePolicy {
-        /// Which one.
+        /// The policy name.
         name: String,
     },
-    /// Writes a new token.
+    /// Creates a token.
     CreateToken(Token),
-    /// Writes the first token, which may do everything. Refused when there is one that may.
+    /// Creates the initial management token. Refused if an unexpired management token exists.
     Bootstrap(Token),
-    /// Changes what a token is called, and what it may do. Its secret and its end stay.
+    /// Updates a token's name and permissions. Its secret and expiry are unchanged.
     UpdateToken(Token),
-    /// Forgets a token.
+    /// Deletes a token.
     DeleteToken {
-        /// What people call it by.
+        /// The accessor ID.
         accessor: String,
     },
 }
 
 impl AclChange {
-    /// The name of the kind of change, for logs and metrics.
+    /// The command name for logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {
             AclChange::PutPolicy(_) => "put-policy",
@@ -57,7 +58,7 @@ impl AclChange {
     }
 }
 
-/// Why nothing was done to a policy or a token.
+/// Why an [`AclChange`] was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AclRefusal {
     /// No such policy.
@@ -66,34 +67,34 @@ pub enum AclRefusal {
     /// No such token.
     #[error("ACL token not found")]
     TokenNotFound,
-    /// A token that would allow less than was meant.
+    /// The token names a policy that does not exist, so it would grant less than intended.
     #[error("there is no policy {0:?}: create it first (floe acl policy apply)")]
     NoSuchPolicy(String),
-    /// Somebody was first.
+    /// A management token already exists.
     #[error(
         "ACL bootstrap already done: a management token exists. Root on a server can create more (floe acl token create -type management)"
     )]
     Bootstrapped,
-    /// More than servers hold.
+    /// The table is at [`MAX_POLICIES`].
     #[error("there are {MAX_POLICIES} policies already: delete some first")]
     TooManyPolicies,
-    /// More than servers hold.
+    /// The table is at [`MAX_TOKENS`].
     #[error("there are {MAX_TOKENS} tokens already: delete some first")]
     TooManyTokens,
 }
 
 impl State {
-    /// All policies in order of their names.
+    /// All policies, in order of name.
     pub fn policies(&self) -> impl Iterator<Item = &Arc<Policy>> {
         self.acl_policies.values()
     }
 
-    /// The policy of this name.
+    /// The policy with this name.
     pub fn policy(&self, name: &str) -> Option<&Arc<Policy>> {
         self.acl_policies.get(name)
     }
 
-    /// All tokens, also those whose time is over and that are not forgotten yet.
+    /// All tokens, including expired ones that have not been removed yet.
     pub fn tokens(&self) -> impl Iterator<Item = &Arc<Token>> {
         self.acl_tokens.values()
     }
@@ -103,17 +104,17 @@ impl State {
         self.acl_tokens.get(hash)
     }
 
-    /// The token that people call so.
+    /// The token with this accessor ID.
     pub fn token(&self, accessor: &str) -> Option<&Arc<Token>> {
         self.acl_tokens.values().find(|token| token.accessor == accessor)
     }
 
-    /// What the policies of these names say, as far as they exist.
+    /// The rules of the named policies. Missing policies are skipped.
     pub fn rules<'s>(&'s self, names: &'s [String]) -> impl Iterator<Item = &'s Rules> {
         names.iter().filter_map(|name| self.policy(name)).map(|policy| &policy.rules)
     }
 
-    /// Whether a token is there that may do everything.
+    /// Whether an unexpired management token exists.
     pub(crate) fn has_management(&self, now: Timestamp) -> bool {
         self.acl_tokens.values().any(|token| token.kind == floe_model::acl::TokenKind::Management && !token.is_expired(now))
     }

@@ -1,53 +1,54 @@
-//! The cluster's authorities: which one signs, which are trusted, and how far a change from one to the next has come.
+//! The cluster's certificate authorities (CAs): which one signs, which are trusted, and the progress of a rotation.
 //!
-//! | step | who signs | who is trusted | ends when every server and every live node |
+//! | step | signing CA | trusted CAs | ends when every server and every live node |
 //! |---|---|---|---|
-//! | (none) | the present one | the present one | |
-//! | [`RotationStep::Trust`] | the present one | both | trusts both |
-//! | [`RotationStep::Renew`] | the next one | both | has a certificate of the next one |
+//! | (none) | current | current | |
+//! | [`RotationStep::Trust`] | current | both | trusts both |
+//! | [`RotationStep::Renew`] | next | both | has a certificate from the next CA |
 //!
-//! After that the next one is the present one. Only certificates are here, which are public: keys go from server to server.
+//! The next CA then becomes the current one. Only certificates, which are public, are stored here; private keys are transferred between
+//! servers.
 
 use floe_model::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Which authorities there are.
+/// The current CA and any rotation in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authorities {
-    /// The index of the last change. Whoever knows of a later one does not listen to who knows of an earlier one.
+    /// The index of the last change. An agent ignores CA state from an earlier round than the one it has.
     pub round: u64,
-    /// The certificate of the present authority, in DER.
+    /// The current CA's certificate, in DER.
     pub present: Vec<u8>,
-    /// A change that is under way.
+    /// The rotation in progress, if any.
     pub rotation: Option<Rotation>,
 }
 
-/// A change from one authority to the next.
+/// A CA rotation in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotation {
-    /// The certificate of the next authority, in DER.
+    /// The next CA's certificate, in DER.
     pub next: Vec<u8>,
-    /// How far it has come.
+    /// The current step.
     pub step: RotationStep,
-    /// When it began.
+    /// The start time.
     pub begun: Timestamp,
-    /// The ids of the agents that have done what this step asks of them.
+    /// The IDs of the agents that have completed the current step.
     pub done: BTreeSet<String>,
 }
 
-/// What every agent is to do.
+/// The action that every agent must complete in a rotation step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RotationStep {
-    /// Trust the next authority beside the present one.
+    /// Trust the next CA in addition to the current one.
     Trust,
-    /// Get a certificate of the next authority.
+    /// Obtain a certificate from the next CA.
     Renew,
 }
 
 impl Authorities {
-    /// The certificates that are trusted; that of the one that signs is the first.
+    /// The trusted CA certificates, the signing CA first.
     pub fn trusted(&self) -> Vec<&[u8]> {
         match &self.rotation {
             None => vec![&self.present],

@@ -22,7 +22,7 @@ pub struct LaunchChild {
 /// Why a child is launched.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum LaunchCause {
-    /// A scheduled time has come. Repeating the command changes nothing.
+    /// A scheduled launch is due. Repeating the command changes nothing.
     Schedule {
         /// The scheduled time.
         time: Timestamp,
@@ -59,7 +59,7 @@ pub struct PeriodicLaunch {
     pub time: Timestamp,
     /// The index of the entry that handled it.
     pub modify_index: u64,
-    /// How far the schedule had been handled when the leader's clock stepped back; kept until the clock is there again.
+    /// The time up to which the schedule had been handled when the leader's clock stepped back. Kept until the clock catches up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rewound_from: Option<Timestamp>,
 }

@@ -1,8 +1,8 @@
-//! Running timers after a step of the leader's clock.
+//! Adjusts running timers after a step of the leader's clock.
 //!
-//! A timer is stored as a wall-clock time. After a step forward it moves by the step, so that it does not expire early. After a step back it
-//! starts again, so that it never has more than its full duration left. Nobody knows which time was right, so records of the past and the
-//! expiry of tokens stay as they are.
+//! A timer is stored as a wall-clock time. After a step forward it moves by the step, so that it does not expire early. After a step back
+//! it restarts, so that it never has more than its full duration left. There is no way to tell which time was right, so historical
+//! timestamps and token expiry are left unchanged.
 
 use crate::{State, children::PeriodicLaunch, locks::Lock};
 use floe_model::{

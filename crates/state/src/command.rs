@@ -1,4 +1,4 @@
-//! What can be asked of the state. A command is a wish with everything decided that a pure function cannot decide.
+//! Commands and their outcomes. A command carries every nondeterministic decision, so that applying it is a pure function.
 
 use crate::{
     acl::{ACL, AclChange, AclRefusal},
@@ -22,44 +22,44 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The version of commands and snapshots that this build writes. Raised when an older build could not apply what we write.
+/// The newest command and snapshot version that this build supports. Raised whenever an older build could not apply what this one writes.
 ///
-/// | version | brings |
+/// | version | introduces |
 /// |---|---|
-/// | 1 | the first one |
-/// | 2, 3 | what [`Command::since`] says |
-/// | 4 | [`crate::restore::ENDED_AFTER_A_PLAN`] |
-/// | 5 | variables; [`crate::fit::DEVICES_ARE_HELD`]; [`TASKS_IN_ORDER`] |
-/// | 6 | drains of nodes |
-/// | 7 | [`crate::succession::FETCHED_FIRST`] |
+/// | 1 | the initial commands |
+/// | 2, 3 | see [`Command::since`] |
+/// | 4 | [`crate::restore::RESTORED_ALLOC_EVALS`] |
+/// | 5 | variables; [`crate::fit::EXCLUSIVE_DEVICES`]; [`TASK_ORDERING`] |
+/// | 6 | node drains |
+/// | 7 | [`crate::succession::PREFETCH`] |
 /// | 8 | [`HOST_VOLUMES`] |
-/// | 9 | [`crate::succession::ARTIFACTS_FIRST`] |
-/// | 10 | [`crate::fit::CORES_ARE_HELD`] |
+/// | 9 | [`crate::succession::ARTIFACT_PREFETCH`] |
+/// | 10 | [`crate::fit::EXCLUSIVE_CORES`] |
 /// | 11 | [`ACL`]; [`SCALING`] |
 /// | 12 | stops without shutdown delays |
 /// | 13 | [`DISCONNECTS`]; [`crate::plan::SYSTEM_DEPLOYMENTS`]; host networks |
 /// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks |
 pub const CLUSTER_VERSION: u32 = 14;
 
-/// From this version of commands on, jobs may hold tasks that wait `after` others, which older servers would drop from the job, and the services of a
-/// group are listed while its main tasks do their work.
+/// The cluster version from which tasks may have `after` blocks, which older servers would drop, and group services are registered only
+/// while the group's main tasks are active.
 pub const TASKS_IN_ORDER: u32 = 5;
 
-/// What the leader puts into an entry because a pure function has neither clock nor chance.
+/// The time and randomness that the leader adds to an entry, so that applying it is deterministic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     /// The leader's time when it proposed the entry.
     pub now: Timestamp,
-    /// 128 random bits, from which apply draws ids.
+    /// 128 random bits, from which apply generates IDs.
     pub seed: (u64, u64),
 }
 
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Time and chance.
+    /// The leader's time and random seed.
     pub stamp: Stamp,
-    /// The wish.
+    /// The command to apply.
     pub command: Command,
 }
 
@@ -69,37 +69,37 @@ impl std::fmt::Display for Entry {
     }
 }
 
-/// A change of the state.
+/// A state change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// The first entry of a cluster, and each upgrade: which version of commands may be written from here on.
+    /// Sets the cluster version, which determines the commands that may be written. Written at bootstrap and after each upgrade.
     SetClusterVersion {
-        /// The version; never lower than the present one.
+        /// The new version; never lower than the current one.
         version: u32,
     },
-    /// Creates or replaces a job and asks the scheduler to look at it.
+    /// Creates or replaces a job, and creates an evaluation for it.
     RegisterJob(RegisterJob),
-    /// Stops a job, and forgets it when `purge` is set.
+    /// Stops a job, and removes it if `purge` is set.
     DeregisterJob {
         /// The job.
         key: JobKey,
-        /// Forget it, rather than keep it as dead.
+        /// Remove the job instead of keeping it as dead.
         purge: bool,
-        /// Let its tasks end without their shutdown delays.
+        /// Skip the shutdown delays of its tasks.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         no_shutdown_delay: bool,
     },
-    /// Asks the scheduler to look at a job again.
+    /// Creates a new evaluation for a job.
     EvaluateJob {
         /// The job.
         key: JobKey,
     },
-    /// A node registers, or registers again with other attributes.
+    /// Registers a node, or updates its attributes.
     RegisterNode {
-        /// The node as its client sees it; what the servers decide (eligibility, events) is kept.
+        /// The node as its client reports it. Server-managed fields (eligibility, events) are preserved.
         node: Box<Node>,
     },
-    /// Nodes were heard of again, or not heard of for too long.
+    /// Updates the status of nodes whose heartbeats resumed or timed out.
     UpdateNodeStatus {
         /// The nodes with their new status.
         updates: Vec<NodeStatusUpdate>,
@@ -109,32 +109,32 @@ pub enum Command {
         /// The size of a step forward; zero for a step back.
         forward: floe_model::Nanos,
     },
-    /// Forgets nodes that are down.
+    /// Purges nodes that are down.
     DeleteNodes {
         /// The nodes.
         ids: Vec<NodeId>,
     },
-    /// Clients report on their allocations: one command per server tick for all nodes.
+    /// Applies client allocation updates, batched for all nodes into one command per server tick.
     UpdateAllocs {
-        /// The reports.
+        /// The updates.
         updates: Vec<AllocUpdate>,
     },
-    /// A user stops an allocation; the scheduler replaces it.
+    /// Stops an allocation at a user's request. The scheduler replaces it.
     StopAlloc {
         /// The allocation.
         id: AllocId,
-        /// Let its tasks end without their shutdown delays.
+        /// Skip the shutdown delays of its tasks.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         no_shutdown_delay: bool,
     },
-    /// The scheduler's proposal; the part that still fits is done.
+    /// Applies the part of a scheduler's plan that still fits.
     Plan(Box<Plan>),
-    /// The scheduler says what became of evaluations, or makes new ones.
+    /// Creates or updates evaluations on behalf of a scheduler.
     UpdateEvals {
         /// The evaluations.
         evals: Vec<Evaluation>,
     },
-    /// Forgets what is over: evaluations with their allocations, jobs, deployments.
+    /// Garbage-collects terminal evaluations, allocations, jobs and deployments.
     Collect {
         /// Terminal evaluations.
         evals: Vec<EvalId>,
@@ -142,113 +142,113 @@ pub enum Command {
         allocs: Vec<AllocId>,
         /// Dead jobs.
         jobs: Vec<JobKey>,
-        /// Deployments that are over.
+        /// Finished deployments.
         deployments: Vec<DeploymentId>,
     },
-    /// A deployment ends or pauses.
+    /// Ends or pauses a deployment.
     UpdateDeployment {
         /// The deployment.
         id: DeploymentId,
         /// Its new status.
         status: DeploymentStatus,
-        /// Why.
+        /// The status description.
         description: String,
     },
-    /// Lets one machine join the cluster.
+    /// Creates a token with which one machine can join the cluster.
     CreateJoinToken {
-        /// The hash of the token's secret, as hexadecimal digits.
+        /// The hash of the token's secret, in hex.
         hash: String,
-        /// What the machine joins as.
+        /// The role that the token grants.
         role: JoinRole,
-        /// When the token ends.
+        /// The expiry time.
         expires: Timestamp,
     },
-    /// An agent is not to come back under its id: its server was removed for good.
+    /// Revokes the ID of a permanently removed server, so that its agent cannot rejoin.
     RefuseAgent {
-        /// Its id, from its key.
+        /// The agent ID, derived from its key.
         id: String,
     },
-    /// A client is not to come back under its id: its certificate counts no more. Its node is down from now on.
+    /// Revokes a client's ID and certificate, and marks its node as down.
     RefuseClient {
-        /// Its id, from its key.
+        /// The client ID, derived from its key.
         id: String,
     },
-    /// A server that was removed for good may come back under its id after all.
+    /// Lifts the revocation of a removed server, so that it can rejoin with its ID.
     AcceptServer {
-        /// Its id, from its key.
+        /// The server ID, derived from its key.
         id: String,
     },
-    /// A machine joins.
+    /// Redeems a join token for a joining machine.
     UseJoinToken {
-        /// The hash of the token's secret, as hexadecimal digits.
+        /// The hash of the token's secret, in hex.
         hash: String,
-        /// What the machine joins as.
+        /// The requested role.
         role: JoinRole,
-        /// Its id, from its key.
+        /// The agent ID, derived from its key.
         id: String,
     },
-    /// A server says what its state amounts to, so that all can compare. Changes nothing.
+    /// Publishes a server's state digest for the others to compare. Does not change the state.
     ReportDigest(Box<DigestReport>),
-    /// A cluster that several servers begin together: who they are.
+    /// Records the initial servers of a cluster that several servers bootstrap together.
     BeginFounding {
-        /// Their ids, from their keys.
+        /// The IDs of the initial servers, derived from their keys.
         founders: BTreeSet<String>,
     },
-    /// One of those servers is to join, by a token that is its own.
+    /// Creates a join token that only one of the initial servers can use.
     AdmitFounder {
-        /// The hash of the token's secret, as hexadecimal digits.
+        /// The hash of the token's secret, in hex.
         hash: String,
-        /// Its id, from its key.
+        /// The server ID, derived from its key.
         id: String,
     },
-    /// A piece of a backup that is to be restored; kept until the last one.
+    /// Stages one chunk of a backup for a restore.
     StageRestore(StageRestore),
-    /// All pieces came: the backup's content takes the place of the present one.
+    /// Assembles the staged chunks and replaces the cluster's content with the backup's.
     Restore(Restore),
-    /// A write that is done at most once under its id, however often it comes.
+    /// Applies a command at most once per request ID, however often it is retried.
     Once {
-        /// Which write it is.
+        /// The idempotency key.
         request: RequestId,
-        /// What to do; never another [`Command::Once`].
+        /// The command to apply; never another [`Command::Once`].
         command: Box<Command>,
     },
-    /// Another authority is to take the place of the present one.
+    /// Starts a CA rotation.
     BeginRotation {
-        /// The certificate of the present authority, in DER.
+        /// The current CA's certificate, in DER.
         present: Vec<u8>,
-        /// That of the next one.
+        /// The next CA's certificate, in DER.
         next: Vec<u8>,
     },
-    /// An agent has done what the present step of the rotation asks.
+    /// Records that an agent has completed the current CA rotation step.
     NoteRotation {
-        /// Of which step it speaks: see [`crate::authorities::Authorities::round`].
+        /// Identifies the step: see [`crate::ca::Authorities::round`].
         round: u64,
-        /// Its id, from its key.
+        /// The agent ID, derived from its key.
         id: String,
     },
-    /// The rotation goes on with its next step, or is over.
+    /// Advances the CA rotation to its next step, or completes it.
     AdvanceRotation {
-        /// Which step is over.
+        /// The round of the completed step.
         round: u64,
     },
-    /// The rotation is given up.
+    /// Cancels the CA rotation.
     CancelRotation {
-        /// In which step.
+        /// The round of the current step.
         round: u64,
     },
-    /// Root keys, and what is sealed with them.
+    /// Changes root keys or encrypted CA keys.
     Keyring(Box<KeyringChange>),
-    /// A variable, whose items are sealed.
+    /// Changes a variable. Its items are already encrypted.
     Variable(Box<VariableChange>),
-    /// Whether a node takes new work, and whether it keeps what it has.
+    /// Changes a node's eligibility or drain.
     Drain(Box<DrainChange>),
-    /// A host volume that is made through the API, or a claim of one.
+    /// Changes a dynamic host volume or a claim on one.
     HostVolume(Box<HostVolumeChange>),
-    /// A CSI volume, or a claim of one.
+    /// Changes a CSI volume or a claim on one.
     Csi(Box<crate::csi::CsiChange>),
-    /// Policies and tokens of access control.
+    /// Changes an ACL policy or token.
     Acl(Box<AclChange>),
-    /// How many allocations a group of a job is to have.
+    /// Sets a task group's count.
     ScaleJob(Box<ScaleJob>),
     /// Changes a machine of an autoscaled node pool.
     Machine(Box<crate::machines::MachineChange>),
@@ -277,11 +277,11 @@ pub enum Command {
 /// See [`Command::ReportDigest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DigestReport {
-    /// The server's id.
+    /// The server's ID.
     pub server: String,
-    /// The entry after which its state had this digest.
+    /// The index at which the digest was computed.
     pub index: u64,
-    /// What the digest was made of: [`crate::digest::FORM`].
+    /// The digest version: [`crate::digest::DIGEST_VERSION`].
     pub form: String,
     /// The digest of the state.
     pub digest: Digest,
@@ -351,7 +351,7 @@ impl Command {
         }
     }
 
-    /// The name of the kind of command, for logs and metrics.
+    /// The command name for logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {
             Command::SetClusterVersion { .. } => "set-cluster-version",
@@ -407,9 +407,9 @@ impl Command {
 pub struct RegisterJob {
     /// The job: canonical, validated and supported.
     pub job: Box<Job>,
-    /// The text that it was made from.
+    /// The job's source.
     pub submission: Option<JobSubmission>,
-    /// Refuse unless the job's modify index is this (zero: unless it does not exist).
+    /// Refuse unless the job has this modify index. Zero means that the job must not exist.
     pub enforce_index: Option<u64>,
     /// The priority of the evaluation, when it differs from the job's.
     pub eval_priority: Option<i64>,
@@ -422,20 +422,20 @@ pub struct NodeStatusUpdate {
     pub id: NodeId,
     /// Its new status.
     pub status: NodeStatus,
-    /// What happened, for the node's events.
+    /// The message of the node event.
     pub message: String,
 }
 
-/// What a command came to.
+/// The result of a command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Done; nothing to say.
+    /// Success, with no return value.
     Done,
-    /// A job was registered, stopped or is to be evaluated.
+    /// A job was registered, stopped or queued for evaluation.
     Job {
-        /// The evaluation that was made; empty when none was needed.
+        /// The new evaluation; empty if none was needed.
         eval_id: EvalId,
-        /// The job's modify index now.
+        /// The job's current modify index.
         job_modify_index: u64,
     },
     /// A child job was launched, or found by its idempotency token.
@@ -454,36 +454,36 @@ pub enum Outcome {
         /// The job version that `auto_revert` returned to.
         reverted_to: Option<u64>,
     },
-    /// Evaluations were made, or deleted.
+    /// Evaluations were created, updated or deleted.
     Evals(Vec<EvalId>),
     /// A plan was applied.
     Plan {
-        /// Nodes where placements did not fit any more; nothing was placed there.
+        /// Nodes on which the placements no longer fit. Nothing was placed on them.
         rejected: Vec<NodeId>,
     },
     /// A variable was written; its modify index is that of the entry.
     Variable {
-        /// When it was made.
+        /// The index at which the variable was created.
         create_index: u64,
-        /// The same as a time, in nanoseconds since 1970.
+        /// The creation time, in nanoseconds since the Unix epoch.
         create_time: i64,
-        /// When it was written, in nanoseconds since 1970.
+        /// The modification time, in nanoseconds since the Unix epoch.
         modify_time: i64,
     },
-    /// A host volume is to be made, or made again.
+    /// Creation or update of this host volume has started.
     HostVolume(VolumeId),
     /// The role or binding rule with this ID was written.
     Id(String),
     /// A backup was restored.
     Restored(Restored),
-    /// It was done before, under the same id. Not done again.
+    /// A request with the same ID was already applied, and was not applied again.
     Repeated {
-        /// The index of its entry.
+        /// The index of the original entry.
         index: u64,
-        /// What it came to then.
+        /// The original outcome.
         outcome: Box<Outcome>,
     },
-    /// Nothing was changed, because the wish cannot be met.
+    /// The command was refused, and nothing changed.
     Refused(Refusal),
 }
 
@@ -493,7 +493,7 @@ pub enum Refusal {
     /// The job does not exist.
     #[error("job {0:?} not found")]
     JobNotFound(JobKey),
-    /// The id belongs to another write.
+    /// The request ID was used for a different request.
     #[error("the idempotency token {0:?} was used for another request: generate a new one for each request")]
     RequestIdReused(String),
     /// The node does not exist.
@@ -502,101 +502,101 @@ pub enum Refusal {
     /// The allocation does not exist.
     #[error("allocation {0:?} not found")]
     AllocNotFound(AllocId),
-    /// The deployment does not exist or is over.
+    /// The deployment does not exist or has finished.
     #[error("deployment {0:?} not found or already finished")]
     DeploymentNotFound(DeploymentId),
-    /// Somebody else changed the job in between. (The prefix is what clients match.)
+    /// The job was modified concurrently. Clients match on the message's prefix.
     #[error("Enforcing job modify index {wanted}: {}", if *.found == 0 { "job does not exist".to_owned() } else { format!("job exists with conflicting job modify index: {found}") })]
     IndexConflict {
-        /// The index that the caller saw.
+        /// The index that the caller expected.
         wanted: u64,
-        /// The index that the job has (zero: it does not exist).
+        /// The job's actual index; zero if it does not exist.
         found: u64,
     },
-    /// A command of a newer version than the cluster runs.
+    /// The cluster version cannot be lowered.
     #[error("cluster version {wanted} is lower than the current version {present}")]
     VersionGoesBack {
-        /// The version asked for.
+        /// The requested version.
         wanted: u32,
-        /// The present version.
+        /// The current version.
         present: u32,
     },
-    /// Deregistering a node that still runs.
+    /// The node to purge is still reachable.
     #[error("node {0:?} is not down; only down nodes can be purged")]
     NodeNotDown(NodeId),
-    /// More join tokens than anybody needs.
+    /// The table is at [`MAX_JOIN_TOKENS`].
     #[error("{MAX_JOIN_TOKENS} join tokens are already outstanding: wait for some to expire")]
     TooManyJoinTokens,
-    /// A token that this cluster did not make, or that expired long ago.
+    /// The token was not issued by this cluster, or has expired and been removed.
     #[error("unknown join token: create a new one on a server (floe server token)")]
     JoinTokenUnknown,
-    /// A token past its time.
+    /// The token has expired.
     #[error("the join token has expired: create a new one on a server (floe server token)")]
     JoinTokenExpired,
-    /// A token that let another machine in.
+    /// Another machine has used the token.
     #[error("the join token was already used by {0}: create a new one on a server (floe server token)")]
     JoinTokenUsed(String),
-    /// A machine that was removed for good.
+    /// The machine was permanently removed, and its ID is revoked.
     #[error(
         "{0} was removed from the cluster for good: to rejoin, stop its agent and run `floe operator reset -data-dir DIR` there; a server \
          can also be added back with its current state (floe operator raft add-peer)"
     )]
     AgentRefused(String),
-    /// More removed machines than anybody has.
+    /// The revocation list is full.
     #[error("the revocation list is full ({MAX_REFUSED_AGENTS} machines)")]
     TooManyRefusedAgents,
-    /// A server that did not begin the cluster.
+    /// The server is not one of the cluster's initial servers.
     #[error("{0} is not one of this cluster's initial servers: join it with a token (floe server token -server, set as join_token_file)")]
     NotFounder(String),
-    /// A server that came too late.
+    /// The bootstrap window has closed.
     #[error(
         "the bootstrap secret expired {FOUNDING_TIME} after the cluster was bootstrapped: join this server with a token (floe server token \
          -server, set as join_token_file)"
     )]
     FoundingOver,
-    /// More servers than can begin a cluster.
+    /// Too many initial servers.
     #[error("{0} servers cannot bootstrap a cluster together: the limit is {MAX_FOUNDERS}")]
     TooManyFounders(usize),
-    /// A backup that is not restored.
+    /// A restore was refused.
     #[error(transparent)]
     Restore(#[from] RestoreRefusal),
-    /// One at a time.
+    /// Another CA rotation is in progress.
     #[error("a CA rotation is already in progress: floe operator ca status shows its progress")]
     RotationUnderWay,
-    /// The server that asks has an authority that was replaced.
+    /// The proposing server's CA has been replaced.
     #[error("this server's CA is not the cluster's current CA: wait until it has caught up, and try again")]
     OtherAuthority,
-    /// There is none, or it has gone on.
+    /// No CA rotation is in progress, or it has advanced to another step.
     #[error("this CA rotation step is not in progress: floe operator ca status shows the current step")]
     NoSuchRotation,
-    /// Agents have certificates of the next authority.
+    /// The next CA is already signing certificates.
     #[error("the new CA is already signing, so the rotation cannot be cancelled: let it finish, then rotate again")]
     RotationTooFar,
-    /// What is not done to the root keys.
+    /// A keyring change was refused.
     #[error(transparent)]
     Keyring(#[from] KeyringRefusal),
-    /// What is not done to a variable.
+    /// A variable change was refused.
     #[error(transparent)]
     Variable(#[from] VariableRefusal),
-    /// What is not done to a node.
+    /// A drain or eligibility change was refused.
     #[error(transparent)]
     Drain(#[from] DrainRefusal),
     /// Why a CSI volume was not changed.
     #[error(transparent)]
     Csi(#[from] crate::csi::CsiRefusal),
-    /// What is not done to a host volume.
+    /// A host volume change was refused.
     #[error(transparent)]
     HostVolume(#[from] HostVolumeRefusal),
-    /// What is not done to policies and tokens.
+    /// A change to an ACL policy or token was refused.
     #[error(transparent)]
     Acl(#[from] AclRefusal),
     /// A deployment, a job version or a dependency prevents the change.
     #[error(transparent)]
     Rollout(#[from] crate::rollout::RolloutRefusal),
-    /// Why a count stays.
+    /// A scaling request was refused.
     #[error(transparent)]
     Scaling(#[from] ScalingRefusal),
-    /// A machine of an autoscaled node pool stays as it is.
+    /// A change to an autoscaled machine was refused.
     #[error(transparent)]
     Machine(#[from] crate::machines::MachineRefusal),
     /// A child job was not launched.
@@ -608,12 +608,12 @@ pub enum Refusal {
     /// Why a role, an auth method, a binding rule or a one-time token was not changed.
     #[error(transparent)]
     Auth(#[from] crate::auth::AuthRefusal),
-    /// A token for the other role.
+    /// The token grants a different role.
     #[error("the join token is for a {given}, but this machine joins as a {wanted}: create one with -{wanted}")]
     JoinTokenRole {
-        /// What the machine joins as.
+        /// The requested role.
         wanted: JoinRole,
-        /// What the token is for.
+        /// The token's role.
         given: JoinRole,
     },
 }

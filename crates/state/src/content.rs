@@ -1,7 +1,8 @@
-//! What of the state a backup holds: the rows that people and the scheduler made.
+//! The state's content: the rows created by users and the scheduler, which a restore replaces.
 //!
-//! The rest belongs to the cluster itself and not to what it runs: how far it has applied its log, which version of commands it writes, which join
-//! tokens were used, its authorities, and its root keys. Some of that a backup holds, too, for a cluster that begins with it. Two states with the same content have the same digest, in whatever cluster they are and however they came to it.
+//! The rest describes the cluster itself rather than its workload: the applied index, the cluster version, join tokens, CAs and root keys.
+//! A backup includes some of that too, for bootstrapping a new cluster from it. States with the same content have the same content digest,
+//! regardless of their cluster or history.
 
 use crate::{
     Digest, State,
@@ -10,30 +11,30 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// How many rows a table has, and how large they are.
+/// A table's row count and size.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableSize {
-    /// The table.
+    /// The table name.
     pub name: &'static str,
-    /// Its rows.
+    /// The number of rows.
     pub rows: u64,
-    /// What they take as MessagePack, in bytes, each written out on its own: jobs that allocations share are counted with each.
+    /// The size in bytes with each row encoded separately as MessagePack, so a shared job counts once per allocation.
     pub bytes: u64,
 }
 
 impl State {
-    /// The content alone. What belongs to the cluster itself is as in a state that nothing was applied to.
+    /// A copy with only the content. All cluster-specific fields have their default values.
     #[must_use]
     pub fn content(&self) -> State {
         State { derived: self.derived.clone(), ..State::default() }.with_tables_of(self, &[Backup::Content])
     }
 
-    /// What goes into a backup: everything but join tokens, who began the cluster, and the pieces of another backup.
+    /// The state to back up: everything except the tables declared as [`Backup::Excluded`], such as join tokens, and staged restore chunks.
     pub(crate) fn for_backup(&self) -> State {
         State { staging: None, ..self.clone() }.with_tables_of(&State::default(), &[Backup::Excluded])
     }
 
-    /// The highest index that any row was changed at.
+    /// The highest modify index of any row.
     pub(crate) fn newest_row(&self) -> u64 {
         let jobs = self.jobs.values().chain(self.job_versions.values()).map(|j| j.modify_index);
         let nodes = self.nodes.values().map(|n| n.modify_index);
@@ -48,27 +49,26 @@ impl State {
         of_jobs.chain(nodes).chain(variables).chain(keys).chain(declared).max().unwrap_or(0)
     }
 
-    /// The digest of the content: of all tables that have rows, by their names, so that a table that a later version adds changes nothing as
-    /// long as it is empty.
+    /// The content digest. It covers the non-empty tables by name, so a table added in a later version has no effect while it is empty.
     pub fn content_digest(&self) -> Digest {
         let tables: Vec<_> =
             self.content_tables().filter(|(_, rows)| rows.count() > 0).map(|(name, rows)| (name, rows.checksum())).collect();
         Digest::of(&tables)
     }
 
-    /// Whether nothing would be lost if the content were replaced: no jobs, no allocations, no deployments, no variables, no volumes. Nodes come
-    /// back by themselves.
+    /// Whether replacing the content would lose nothing: there are no jobs, allocations, deployments, variables or volumes. Nodes do not
+    /// count, because they register again.
     pub fn is_empty(&self) -> bool {
         [self.jobs.len(), self.allocs.len(), self.deployments.len(), self.variables.len(), self.host_volumes.len(), self.csi_volumes.len()]
             == [0; 6]
     }
 
-    /// The rows of each table by its name.
+    /// The row count of each content table, by name.
     pub fn counts(&self) -> BTreeMap<String, u64> {
         self.content_tables().map(|(name, rows)| (name.to_owned(), rows.count() as u64)).collect()
     }
 
-    /// The rows of each table with their sizes.
+    /// The row count and size of each content table.
     pub fn sizes(&self) -> Vec<TableSize> {
         self.content_tables().map(|(name, rows)| TableSize { name, rows: rows.count() as u64, bytes: rows.bytes() }).collect()
     }

@@ -1,7 +1,7 @@
-//! CSI volumes: commands, and which allocation may have which volume.
+//! CSI volumes: commands and placement rules.
 //!
-//! An attachment is recorded before the storage provider hears of it, and removed after the provider has detached it. A claim is granted
-//! only if it conflicts with no recorded attachment, which is what keeps a single-node volume on one node.
+//! An attachment is recorded before the storage provider is called, and removed after the provider has detached the volume. A claim is
+//! granted only if it conflicts with no recorded attachment, which keeps a single-node volume on one node.
 
 use crate::{State, host_volumes::Seeker};
 use floe_model::{
@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 /// The first cluster version with CSI.
 pub const CSI_VOLUMES: u32 = 13;
-/// The most CSI volumes in a cluster.
+/// The maximum number of CSI volumes in a cluster.
 pub const MAX_CSI_VOLUMES: usize = 16_384;
 
 /// See [`crate::Command::Csi`].
@@ -162,7 +162,7 @@ impl State {
         })
     }
 
-    /// Whether `here`, the volumes on a node, include more of the plugin of `wanted` than the node can attach.
+    /// Whether `node_volumes` includes more volumes of `wanted`'s plugin than the node can attach.
     pub(crate) fn exceeds_csi_limit(&self, node: &Node, wanted: &CsiKey, here: &BTreeSet<&CsiKey>) -> bool {
         let Some(plugin) = self.csi_volume(wanted).map(|volume| &volume.plugin_id) else { return false };
         let max = node.healthy_csi_plugin(plugin).and_then(|info| usize::try_from(info.max_volumes).ok()).unwrap_or(0);

@@ -1,34 +1,34 @@
-//! What a state amounts to, as 128 bits: two servers that hold the same rows have the same digest, however they came to them.
+//! 128-bit state digests. Two servers with the same rows have the same digest, regardless of their history.
 //!
-//! Each table keeps the sum of the hashes of its rows ([`crate::table::Rows`]), so a digest costs what changed since the last one, not what
-//! is held. A sum does not depend on the order in which rows came. It finds faults, of memory, of disks and of this program; it does not
-//! withstand somebody who looks for rows with the same sum.
+//! Each table keeps the sum of its row hashes ([`crate::table::Rows`]), so the cost is proportional to the changes rather than the size of
+//! the state, and insertion order does not matter. The digest detects memory faults, disk faults and bugs. It does not resist deliberately
+//! constructed collisions.
 
 use crate::{pack::pack, state::State};
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
-/// The form in which rows are hashed: two states can be compared when theirs is the same. Another release may write a row in another way, with
-/// a field more, so its digests are others without anything being wrong.
+/// Identifies how rows are hashed. Digests are comparable only if their versions match: another release may encode a row differently, for
+/// example with an additional field.
 pub const FORM: &str = concat!(env!("CARGO_PKG_VERSION"), "/5");
 
-/// Most rows take less, and malloc has such pieces at hand.
+/// The initial buffer size. Most rows are smaller, and malloc serves this size quickly.
 const ROW_BYTES: usize = 1024;
 
-/// 128 bits that stand for what a table or a state holds. Written as 32 hexadecimal digits.
+/// A 128-bit hash of a table or a state. Displayed as 32 hex digits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "(u64, u64)", into = "(u64, u64)")]
 pub struct Digest(u128);
 
 impl Digest {
-    /// The digest of a value in the form that snapshots have: MessagePack with field names.
+    /// Hashes a value in its snapshot encoding: MessagePack with field names.
     pub fn of(value: &impl Serialize) -> Self {
         let mut bytes = Vec::with_capacity(ROW_BYTES);
         pack(value, &mut bytes);
         Self(XxHash3_128::oneshot(&bytes))
     }
 
-    /// The digest of bytes.
+    /// Hashes raw bytes.
     pub fn of_bytes(bytes: &[u8]) -> Self {
         Self(XxHash3_128::oneshot(bytes))
     }
@@ -62,8 +62,8 @@ impl From<Digest> for (u64, u64) {
 }
 
 impl State {
-    /// The digest of everything that the servers agree on, the index and the tables' indexes included. Two servers at the same index have the
-    /// same one. Costs the same however much the state holds.
+    /// The digest of the whole replicated state, including the index and the table indexes. Servers at the same index have the same digest.
+    /// The cost does not depend on the size of the state.
     pub fn digest(&self) -> Digest {
         let staging = self.staging.as_ref().map(|s| (&s.id, s.total, s.staged(), s.touched));
         let indexes = (self.log_index, self.offset, self.stored_table_indexes());

@@ -13,7 +13,7 @@ use crate::State;
 use floe_model::{AllocClientStatus, Allocation, Job, Nanos, Node, NodeId, NodeStatus, Timestamp, disconnect::Policy};
 use std::sync::Arc;
 
-/// The cluster version that brings the rules above, and the restart grace.
+/// The cluster version that introduces the rules above, and the restart grace period.
 pub const DISCONNECTS: u32 = 13;
 
 /// Whether a job has `disconnect` settings that servers before [`DISCONNECTS`] would ignore.
@@ -22,13 +22,13 @@ pub(crate) fn is_asked_for(job: &Job) -> bool {
     blocks.any(|d| d.lost_after.is_some() || d.replace == Some(false) || !matches!(d.reconcile.as_str(), "" | "best_score"))
 }
 
-/// For how long an unreachable node has had its status. The node records whole seconds, so this may be a second less, never more.
+/// How long an unreachable node has had its status. The node records whole seconds, so this may be up to a second less, never more.
 pub fn absence(node: &Node, now: Timestamp) -> Nanos {
     now.since(Timestamp(node.status_updated_at.saturating_add(1).saturating_mul(1_000_000_000))).max(Nanos::ZERO)
 }
 
 impl State {
-    /// The status of a node that has been unreachable for `absence`.
+    /// The status of a node that has been unreachable for `downtime`.
     pub fn status_after(&self, node: &NodeId, absence: Nanos) -> NodeStatus {
         let waits = |a: &Arc<Allocation>| !a.is_terminal() && absence < Policy::of(a).lost_after;
         if self.cluster_version() >= DISCONNECTS && self.allocs_of_node(node).any(waits) {
@@ -38,7 +38,7 @@ impl State {
         }
     }
 
-    /// The `unknown` allocations of a node that are lost after `absence`.
+    /// The `unknown` allocations of a node that are lost after `downtime`.
     pub fn expired_allocs(&self, node: &NodeId, absence: Nanos) -> Vec<Arc<Allocation>> {
         let unknown = self.allocs_of_node(node).filter(|a| a.client_status == AllocClientStatus::Unknown && !a.is_server_terminal());
         unknown.filter(|a| !Policy::of(a).keeps(absence)).cloned().collect()
@@ -49,7 +49,8 @@ impl State {
         self.node(node).is_none_or(|n| n.status.is_unreachable())
     }
 
-    /// Whether a lost allocation would run on if its node returned now: its job still has its group, and no other has taken its name.
+    /// Whether a lost allocation would keep running if its node returned now: its job still has its group, and no other allocation has
+    /// taken its name.
     pub fn would_adopt(&self, alloc: &Allocation) -> bool {
         if !alloc.is_adoptable() {
             return false;

@@ -1,48 +1,49 @@
-//! Work that a node is to have no more: what is asked of it, and when it is not done.
+//! Node drains and scheduling eligibility: commands, refusals and queries.
 
 use crate::State;
 use floe_model::{AllocId, Allocation, EvalStatus, Nanos, NodeId, StringMap, Timestamp, node::DrainStrategy};
 use serde::{Deserialize, Serialize};
 
-/// From this version of commands on, nodes are drained.
+/// The cluster version that introduces node drains.
 pub const DRAINS: u32 = 6;
 
 /// See [`crate::Command::Drain`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DrainChange {
-    /// Whether new work may be placed on a node.
+    /// Sets whether new allocations may be placed on a node.
     SetEligible {
         /// The node.
         node: NodeId,
-        /// Whether it may.
+        /// Whether the node is eligible.
         eligible: bool,
     },
-    /// The node's work is to go elsewhere. One that drains already goes on under the new terms.
+    /// Starts draining a node, or updates the settings of a drain in progress.
     Begin {
         /// The node.
         node: NodeId,
-        /// How long its work may take to find another place before it is stopped; zero: as long as it likes; below: no time at all.
+        /// How long allocations may take to migrate before they are stopped. Zero means no deadline; a negative value stops them
+        /// immediately.
         deadline: Nanos,
-        /// Leave system jobs alone.
+        /// Leave system jobs running.
         ignore_system_jobs: bool,
-        /// What the user says about it.
+        /// User-supplied metadata.
         meta: StringMap,
     },
-    /// The node keeps what it still has.
+    /// Cancels a drain. The remaining allocations stay on the node.
     Cancel {
         /// The node.
         node: NodeId,
-        /// Whether new work may be placed there again.
+        /// Whether to make the node eligible again.
         eligible: bool,
-        /// What the user says about it.
+        /// User-supplied metadata.
         meta: StringMap,
     },
-    /// The leader: it is these allocations' turn to go elsewhere.
+    /// Marks the next allocations for migration. Proposed by the leader.
     Move {
         /// The allocations.
         allocs: Vec<AllocId>,
     },
-    /// The leader: nothing is left on these nodes.
+    /// Completes the drains of nodes that have nothing left to migrate. Proposed by the leader.
     Complete {
         /// The nodes.
         nodes: Vec<NodeId>,
@@ -50,7 +51,7 @@ pub enum DrainChange {
 }
 
 impl DrainChange {
-    /// The name of the change, for logs and metrics.
+    /// The command name for logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {
             DrainChange::SetEligible { .. } => "set-eligibility",
@@ -62,25 +63,27 @@ impl DrainChange {
     }
 }
 
-/// What is not done.
+/// Why a [`DrainChange`] was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum DrainRefusal {
-    /// New work would undo what the drain does.
+    /// A draining node cannot be made eligible.
     #[error("node {0:?} is draining and cannot be made eligible: stop the drain first (floe node drain -disable)")]
     Draining(NodeId),
 }
 
-/// Whether the time is up that a drain gives the node's work.
+/// Whether the drain's deadline has passed.
 pub fn is_due(drain: &DrainStrategy, now: Timestamp) -> bool {
     !drain.force_deadline.is_never() && drain.force_deadline <= now
 }
 
-/// Whether an allocation that is to go elsewhere stays until there is a place for it: its node drains, and its time is not up.
+/// Whether a migrating allocation may keep running until its replacement can be placed: its node is draining and the deadline has not
+/// passed.
 pub fn may_wait(view: &State, alloc: &Allocation, now: Timestamp) -> bool {
     view.node(&alloc.node_id).and_then(|node| node.drain_strategy.as_ref()).is_some_and(|drain| !is_due(drain, now))
 }
 
-/// Whether an evaluation is open that moves an allocation marked before it. One that waits for room is of no use when the time is up.
+/// Whether an open evaluation will migrate an allocation that was marked before it. A blocked evaluation does not count once the deadline
+/// has passed.
 pub fn is_asked(view: &State, alloc: &Allocation, now: Timestamp) -> bool {
     let waits = may_wait(view, alloc, now) && !view.has_healthy_replacement(alloc);
     view.evals_of_job(&alloc.job_key()).any(|eval| match eval.status {

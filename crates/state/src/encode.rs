@@ -1,8 +1,8 @@
-//! Snapshots as bytes: a header, then MessagePack with field names, so that a newer build can read an older one's.
+//! Snapshot encoding: a header followed by MessagePack with field names, so that a newer build can read an older build's snapshots.
 //!
-//! Equal states have equal bytes: every map is ordered. Jobs that allocations share are written once, and allocations and evaluations without what
-//! is nothing in them, as [`crate::pack`] says. Rows are read in parts, side by side where the caller has processors for that. The store adds a
-//! checksum; here only the form is checked.
+//! Equal states encode to equal bytes, because every map is ordered. Jobs shared by allocations are written once, and allocations and
+//! evaluations omit their empty fields (see [`crate::pack`]). Rows are decoded in batches, which the caller can run in parallel. The store
+//! adds a checksum; this module validates only the structure.
 
 use crate::{
     command::CLUSTER_VERSION,
@@ -21,35 +21,35 @@ pub use crate::unpack::{Spread, Work};
 
 /// The first bytes of every snapshot.
 const MAGIC: &[u8; 8] = b"floesnap";
-/// The version of the form below.
+/// The snapshot format version.
 const FORMAT: u32 = 1;
 /// How many tables there were before cluster version 5.
 const FIRST_TABLES: usize = 6;
 
-/// A snapshot that cannot be read.
+/// A failure to decode a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// The first bytes are not a snapshot's.
+    /// The input does not start with the snapshot magic.
     #[error("decode snapshot: not a floe snapshot")]
     NotASnapshot,
     /// Written by a newer build.
     #[error("decode snapshot: written in format {0}, but this build reads up to {FORMAT}; upgrade floe on this server")]
     FutureFormat(u32),
-    /// Commands of a newer build are in it.
+    /// The snapshot's cluster version is newer than this build supports.
     #[error("decode snapshot: of cluster version {0}, but this build knows up to {CLUSTER_VERSION}; upgrade floe on this server")]
     FutureVersion(u32),
     /// The body is damaged.
     #[error("decode snapshot: the body is damaged")]
     Body(#[from] floe_model::msgpack::Error),
-    /// An allocation refers to a job that is not there.
+    /// An allocation refers to a job that is not in the snapshot.
     #[error("decode snapshot: allocation {0} refers to a job that is not in the snapshot")]
     MissingJob(String),
 }
 
-/// Gathers jobs by identity, so that each is written once.
+/// Deduplicates jobs, so that each is written once.
 #[derive(Default)]
 struct JobPool<'a> {
-    /// By where they are: most are asked for again and again, and comparing whole jobs takes long.
+    /// Caches pool indexes by address: most jobs are looked up repeatedly, and comparing whole jobs is slow.
     seen: BTreeMap<*const Job, u32>,
     places: BTreeMap<(JobKey, u64, u64), Vec<u32>>,
     jobs: Vec<&'a Job>,
@@ -73,14 +73,14 @@ impl<'a> JobPool<'a> {
     }
 }
 
-/// The fields of a snapshot's body, one after the other.
+/// Writes the fields of a snapshot body in sequence.
 struct Body {
     bytes: Vec<u8>,
     fields: Vec<&'static str>,
 }
 
 impl Body {
-    /// Where the number of fields stands, behind the marker of a map.
+    /// The position of the field count, after the map marker.
     const COUNT_AT: std::ops::Range<usize> = 13..15;
 
     fn new() -> Self {
@@ -97,7 +97,7 @@ impl Body {
         pack(value, &mut self.bytes);
     }
 
-    /// Each row as `write` writes it.
+    /// Writes an array field, encoding each row with `write`.
     fn rows<T>(&mut self, name: &'static str, rows: impl ExactSizeIterator<Item = T>, mut write: impl FnMut(T, &mut Vec<u8>)) {
         self.name(name);
         pack_list(rows.len(), &mut self.bytes);
@@ -117,7 +117,7 @@ impl Body {
 }
 
 impl State {
-    /// The state as bytes.
+    /// Encodes the state as a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut pool = JobPool::default();
         let mut body = Body::new();
@@ -153,15 +153,15 @@ impl State {
         body.finish()
     }
 
-    /// Reads what [`State::encode`] wrote.
+    /// Decodes a snapshot written by [`State::encode`].
     ///
     /// # Errors
-    /// When the bytes are no snapshot, a newer build's, or damaged. Nothing is half read.
+    /// If the input is not a snapshot, is from a newer build, or is damaged. No partial state is returned.
     pub fn decode(bytes: &[u8]) -> Result<State, DecodeError> {
         Self::decode_by(bytes, in_turn)
     }
 
-    /// As [`State::decode`], with `spread` to do what can be done side by side.
+    /// Like [`State::decode`], but runs parallelizable work on `executor`.
     ///
     /// # Errors
     /// As [`State::decode`].
@@ -181,7 +181,7 @@ impl State {
     }
 }
 
-/// The indexes of all tables. A table that an older build did not know has not changed yet.
+/// Joins the stored table indexes. Tables that an older build did not know get index zero.
 fn table_index(first: &[u64], later: &[u64]) -> [u64; TABLES] {
     let mut all = [0; TABLES];
     for (to, from) in all.iter_mut().zip(first.iter().chain(later)) {
@@ -207,7 +207,7 @@ fn build(body: &Fields<'_>, spread: Spread) -> Result<State, DecodeError> {
     Ok(state)
 }
 
-/// Jobs, and what follows from them: nearly all that a state holds.
+/// Loads jobs and the tables that follow from them, which make up nearly all of the state.
 fn fill_workload(state: &mut State, body: &Fields<'_>, spread: Spread) -> Result<(), DecodeError> {
     let jobs = body.rows("jobs", spread, |job: Job| Ok(Arc::new(job)))?;
     let job_at = |place: u32, who: &str| jobs.get(place as usize).cloned().ok_or_else(|| DecodeError::MissingJob(who.to_owned()));

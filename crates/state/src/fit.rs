@@ -1,4 +1,4 @@
-//! Whether allocations fit on a node. The scheduler asks while it plans; apply asks again before it commits.
+//! Checks whether allocations fit on a node. The scheduler checks while planning, and apply checks again before committing.
 
 mod devices;
 mod usage;
@@ -7,47 +7,47 @@ pub(crate) use devices::are_there;
 pub use devices::held_of;
 pub use usage::Usage;
 
-/// The cluster version from which on jobs get devices: older servers would apply a plan without asking who holds them.
+/// The cluster version from which jobs can request devices. Older servers would apply a plan without checking who holds them.
 pub const DEVICES_ARE_HELD: u32 = 5;
 
-/// The same for processors that a task has for itself.
+/// The cluster version from which tasks can reserve CPU cores, for the same reason.
 pub const CORES_ARE_HELD: u32 = 10;
 
 /// Why a set of allocations does not fit on a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Misfit {
-    /// A resource is used up: `cpu`, `memory` or `disk`.
+    /// A resource is exhausted: `cpu`, `memory` or `disk`.
     #[error("{0} exhausted")]
     Resource(&'static str),
-    /// A host port is wanted twice.
+    /// A host port collides.
     #[error("port {port} on {host_ip} is already taken by {holder}")]
     Port {
         /// The port.
         port: u16,
-        /// The address on which it is wanted.
+        /// The requested address.
         host_ip: String,
-        /// Who has it: `allocation ID`, or `the node's reserved ports`.
+        /// The current holder: `allocation ID`, or `the node's reserved ports`.
         holder: String,
     },
-    /// Two hold the same device.
+    /// Two allocations hold the same device.
     #[error("device {device} {id:?} is already held by allocation {holder}")]
     Device {
         /// `vendor/type`.
         device: String,
-        /// Which one of those.
+        /// The device instance ID.
         id: String,
-        /// The first of its holders.
+        /// The first holder.
         holder: String,
     },
-    /// Two have reserved the same processor.
+    /// Two allocations reserve the same CPU core.
     #[error("core {core} is already reserved by allocation {holder}")]
     Core {
-        /// Its number.
+        /// The core number.
         core: u16,
-        /// The first of its holders.
+        /// The first holder.
         holder: String,
     },
-    /// The node takes no more allocations.
+    /// The node's allocation limit is exceeded.
     #[error("node holds {0} allocations already, its maximum")]
     MaxAllocs(usize),
 }

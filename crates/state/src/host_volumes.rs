@@ -1,7 +1,7 @@
-//! Host volumes that are made through the API: what is done to them, when it is not, and which allocation may have which.
+//! Dynamic host volumes, which are created through the API: commands, refusals and placement rules.
 //!
-//! The state of a row says whether the volume may be given out: it is pending while its node makes or removes it, and ready between. Whether the node has
-//! it now is the node's word, in the node's own row: nothing is written when a node comes or goes.
+//! A row's state controls whether the volume can be scheduled: it is pending while its node creates or deletes it, and ready in between.
+//! Whether the node currently has the volume is reported in the node's own row, so no volume is written when a node goes up or down.
 
 use crate::State;
 use floe_model::{
@@ -14,48 +14,48 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// From this version of commands on, there are volumes that are made through the API, and jobs may say how they want one.
+/// The cluster version that introduces dynamic host volumes, and sticky volumes and access modes in jobs.
 pub const HOST_VOLUMES: u32 = 8;
-/// How many volumes there are at most: each change of one looks at all.
+/// The maximum number of volumes. Each change to one scans them all.
 pub const MAX_HOST_VOLUMES: usize = 16_384;
-/// How many of them one node has at most: it tells of all with each registration.
+/// The maximum number of volumes per node. A node reports all of them in each registration.
 pub const MAX_NODE_VOLUMES: usize = 1_024;
-/// How many allocations a refusal names.
+/// The maximum number of allocations listed in a refusal.
 const NAMED: usize = 5;
 
 /// See [`crate::Command::HostVolume`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum HostVolumeChange {
-    /// A volume is to be made: a new one, or one that is there already, with other wishes.
+    /// Starts creating a volume, or updating an existing one.
     Begin(Box<HostVolume>),
-    /// Its node has made it: it may be given out.
+    /// Marks a volume as ready after its node has created it.
     Finish {
-        /// Which one.
+        /// The volume.
         id: VolumeId,
-        /// Where it is on its node.
+        /// The path on the node.
         host_path: String,
-        /// How large it is; zero where nobody knows.
+        /// The capacity; zero if unknown.
         capacity_bytes: i64,
     },
-    /// It is given out no more: it is to be removed.
+    /// Stops scheduling a volume, in preparation for its deletion.
     Close {
-        /// Which one.
+        /// The volume.
         id: VolumeId,
     },
-    /// Forgets a closed volume, and the claims of it.
+    /// Deletes a closed volume and its claims.
     Delete {
-        /// Which one.
+        /// The volume.
         id: VolumeId,
     },
-    /// Forgets which volume an allocation keeps coming back to.
+    /// Releases a claim, so that its allocation is no longer tied to the volume.
     DeleteClaim {
-        /// The claim's id.
+        /// The claim ID.
         id: String,
     },
 }
 
 impl HostVolumeChange {
-    /// The name of the kind of change, for logs and metrics.
+    /// The command name for logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {
             HostVolumeChange::Begin(_) => "begin-host-volume",
@@ -67,7 +67,7 @@ impl HostVolumeChange {
     }
 }
 
-/// Why nothing was done to a volume.
+/// Why a [`HostVolumeChange`] was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum HostVolumeRefusal {
     /// No such volume.
@@ -76,34 +76,34 @@ pub enum HostVolumeRefusal {
     /// No such claim.
     #[error("volume claim {0:?} not found")]
     ClaimNotFound(String),
-    /// Jobs would not know which one they get.
+    /// The node already has a volume with this name.
     #[error("node {node} has a host volume {name:?} already{}: choose another name or node", by_id(.id))]
     NameTaken {
         /// The node.
         node: NodeId,
         /// The name.
         name: String,
-        /// The volume that has it; none for one of the node's configuration.
+        /// The existing volume; empty for a static volume in the node's configuration.
         id: VolumeId,
     },
-    /// A volume is where it is.
+    /// The update would change the volume's name, node or plugin.
     #[error("the name, node and plugin of volume {0:?} cannot be changed: create a new volume")]
     Fixed(VolumeId),
-    /// Somebody has it.
+    /// Allocations are using the volume.
     #[error("volume {id:?} is used by {users}: stop those allocations first")]
     InUse {
         /// The volume.
         id: VolumeId,
-        /// The allocations, in words.
+        /// A description of the allocations.
         users: String,
     },
-    /// It may still be given out.
+    /// The volume is not closed, so it could still be scheduled.
     #[error("volume {0:?} was recreated concurrently: delete it again")]
     NotClosed(VolumeId),
-    /// More than servers look at.
+    /// The cluster is at [`MAX_HOST_VOLUMES`].
     #[error("there are {MAX_HOST_VOLUMES} host volumes already: delete some first")]
     TooMany,
-    /// More than a node tells of.
+    /// The node is at [`MAX_NODE_VOLUMES`].
     #[error("node {0} has {MAX_NODE_VOLUMES} host volumes already: delete some first, or choose another node")]
     TooManyOnNode(NodeId),
 }
@@ -112,7 +112,7 @@ fn by_id(id: &VolumeId) -> String {
     if id.is_empty() { " (in its configuration)".to_owned() } else { format!(" ({id})") }
 }
 
-/// What a claim is found by: the job, the allocation's name, and the volume's.
+/// A claim's key: the job, the allocation name and the volume name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct ClaimKey(JobKey, String, String);
 
@@ -132,18 +132,19 @@ impl ClaimKey {
     }
 }
 
-/// Whether a job says more of a host volume than servers before [`HOST_VOLUMES`] act on.
+/// Whether a job has host volume settings that servers before [`HOST_VOLUMES`] would ignore.
 pub(crate) fn is_asked_for(job: &Job) -> bool {
     let mut requests = job.task_groups.iter().flat_map(|group| group.volumes.values());
     requests.any(|v| v.sticky || !v.access_mode.is_empty() || !v.attachment_mode.is_empty())
 }
 
-/// Whether allocations of this group keep coming back to their volumes. Those of system jobs are on every node, and so by their volumes anyway.
+/// Whether replacements must return to the requested volume. System jobs are exempt, since their allocations are tied to their nodes
+/// anyway.
 pub(crate) fn keeps(job: &Job, request: &VolumeRequest) -> bool {
     request.sticky && request.volume_type == HOST_VOLUME && !job.job_type.is_system()
 }
 
-/// An allocation that looks for a node.
+/// An allocation that is yet to be placed.
 #[derive(Clone, Copy, Debug)]
 pub struct Seeker<'a> {
     /// Its job.
@@ -160,17 +161,17 @@ impl State {
         self.host_volumes.get(id)
     }
 
-    /// All volumes that were made or registered, in order of id.
+    /// All dynamic volumes, created or registered, in order of ID.
     pub fn host_volumes(&self) -> impl Iterator<Item = &Arc<HostVolume>> {
         self.host_volumes.values()
     }
 
-    /// Which volumes allocations keep coming back to, by job and allocation. Released claims are included.
+    /// All volume claims, by job and allocation name. Released claims are included.
     pub fn volume_claims(&self) -> impl Iterator<Item = &Arc<VolumeClaim>> {
         self.volume_claims.values()
     }
 
-    /// The volume as it stands now: one that may be given out and that its node does not have is unavailable.
+    /// The volume's effective state: a ready volume is unavailable unless its node is ready and offers it.
     pub fn standing(&self, volume: &HostVolume) -> HostVolumeState {
         let has_it = |node: &Arc<Node>| {
             node.status == NodeStatus::Ready && node.host_volumes.get(&volume.name).is_some_and(|info| info.id == volume.id.as_str())
@@ -181,7 +182,7 @@ impl State {
         }
     }
 
-    /// The allocations that have a volume, or may still have it.
+    /// The allocations that use a volume, or may still be using it.
     pub fn users_of_volume(&self, volume: &HostVolume) -> impl Iterator<Item = &Arc<Allocation>> {
         let has_it = |a: &&Arc<Allocation>| {
             let used = a.job.as_deref().map(|job| used_by(job, a)).unwrap_or_default();
@@ -190,7 +191,7 @@ impl State {
         self.allocs_of_node(&volume.node_id).filter(has_it)
     }
 
-    /// The allocations that are in the way of removing a volume, in words; `None` when nobody has it.
+    /// Describes the allocations that prevent a volume's deletion; `None` if it is unused.
     pub(crate) fn users_in_words(&self, volume: &HostVolume) -> Option<String> {
         let users: Vec<String> =
             self.users_of_volume(volume).map(|a| format!("allocation {} ({})", short(a.id.as_str()), a.name)).collect();
@@ -203,7 +204,8 @@ impl State {
         }
     }
 
-    /// Why an allocation cannot have its volumes on a node that offers them by name. `others` gives the volumes that the node's other allocations have.
+    /// Why an allocation cannot use its volumes on a node that offers volumes with those names. `others` returns the volumes used by the
+    /// node's other allocations.
     pub fn volume_obstacle(&self, who: Seeker<'_>, node: &Node, others: impl Fn() -> Vec<(String, AccessMode)>) -> Option<String> {
         let requests = who.group.volumes.values().filter(|v| v.volume_type == HOST_VOLUME);
         requests.into_iter().find_map(|request| {
@@ -221,12 +223,12 @@ impl State {
         node: &Node,
         others: &impl Fn() -> Vec<(String, AccessMode)>,
     ) -> Option<String> {
-        // What is not offered at all is told by others, who need not know the allocation.
+        // A volume that the node does not offer at all is reported by another check, which does not depend on the allocation.
         let offered = node.host_volumes.get(name)?;
         let mode = AccessMode::of(request);
         let keeps = keeps(who.job, request);
         if offered.id.is_empty() {
-            // Of a volume in a node's configuration nobody keeps account.
+            // The use of static volumes is not tracked.
             let needs_account = keeps || mode == AccessMode::SingleWriter;
             return needs_account.then(|| " that was made or registered through the API".to_owned());
         }

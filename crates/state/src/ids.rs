@@ -1,6 +1,6 @@
-//! Ids drawn from a seed, so that every server draws the same.
+//! Deterministic ID generation from a seed, so that every server generates the same IDs.
 
-/// A source of ids. The leader seeds it with 128 random bits per command; two commands never share a seed.
+/// An ID generator. The leader seeds it with 128 random bits per command; two commands never share a seed.
 #[derive(Clone, Debug)]
 pub struct IdSource {
     high: u64,
@@ -8,12 +8,12 @@ pub struct IdSource {
 }
 
 impl IdSource {
-    /// A source that yields the same ids for the same seed.
+    /// Creates a generator. Equal seeds yield equal IDs.
     pub fn new(seed: (u64, u64)) -> Self {
         Self { high: seed.0, low: seed.1 }
     }
 
-    /// The next id: a UUID (version 4 in form).
+    /// The next ID, formatted as a version 4 UUID.
     pub fn next_uuid(&mut self) -> String {
         let (a, b) = (split_mix(&mut self.high), split_mix(&mut self.low));
         format!(

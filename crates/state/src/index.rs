@@ -1,8 +1,7 @@
-//! What is derived from the tables: which rows belong to a node or a job, and the sums over them.
+//! Secondary indexes and aggregates: the rows that belong to each node and job, and totals over them.
 //!
-//! Every change of a row goes through here with the row before and after it, so that no question about a node or a job walks over its
-//! allocations. Nothing of this is encoded: a snapshot's rows are put in one by one, which builds it anew. It depends on the rows alone,
-//! not on the order in which they came.
+//! Every row change passes through here with the old and the new row, so that queries about a node or a job need not scan its allocations.
+//! The index is never encoded; loading a snapshot rebuilds it row by row. It depends only on the rows, not on their insertion order.
 
 mod children;
 mod job;
@@ -17,7 +16,7 @@ pub(crate) use node::OfNode;
 use sealed::Sealing;
 use std::sync::Arc;
 
-/// Everything that is derived from the tables.
+/// All data that is derived from the tables.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Index {
     nodes: OrdMap<NodeId, Arc<OfNode>>,
@@ -27,33 +26,33 @@ pub(crate) struct Index {
     children: OrdMap<JobKey, Arc<children::Children>>,
 }
 
-/// What is derived for one node or job. An empty one is not kept.
+/// The index entry of one node or job. Empty entries are removed.
 trait Derived: Clone + Default {
     fn is_empty(&self) -> bool;
 }
 
 impl Index {
-    /// What is known of a node; `None` when there is nothing to know.
+    /// A node's entry; `None` if it would be empty.
     pub(crate) fn node(&self, id: &NodeId) -> Option<&OfNode> {
         self.nodes.get(id).map(|n| &**n)
     }
 
-    /// What is known of a job; `None` when there is nothing to know.
+    /// A job's entry; `None` if it would be empty.
     pub(crate) fn job(&self, key: &JobKey) -> Option<&OfJob> {
         self.jobs.get(key).map(|j| &**j)
     }
 
-    /// The registrations of an allocation.
+    /// The keys of an allocation's service registrations.
     pub(crate) fn services(&self, id: &AllocId) -> Option<&OrdSet<ServiceKey>> {
         self.services_by_alloc.get(id)
     }
 
-    /// A node's row becomes `new`; `None` when it goes.
+    /// Records a node change. `new` is `None` for a removal.
     pub(crate) fn change_node(&mut self, id: &NodeId, new: Option<&Node>) {
         edit(&mut self.nodes, id.clone(), |of| of.reserve(new));
     }
 
-    /// An allocation's row becomes `new`. One that was there may have moved to another node.
+    /// Records an allocation change. An existing allocation may have moved to another node.
     pub(crate) fn change_alloc(&mut self, old: Option<&Allocation>, new: Option<&Allocation>) {
         shift(&mut self.jobs, Allocation::job_key, old, new, OfJob::change_alloc);
         if !old.zip(new).is_some_and(|(old, new)| node::holds_the_same(old, new)) {
@@ -61,7 +60,7 @@ impl Index {
         }
     }
 
-    /// The work of adding allocations that are new, each once.
+    /// Returns the work items that index a batch of new, distinct allocations.
     pub(crate) fn add_allocs<'a>(&'a mut self, allocs: &'a [(Arc<Allocation>, Digest)]) -> Vec<Work<'a>> {
         let Index { nodes, jobs, .. } = self;
         let add_to_jobs = || allocs.iter().for_each(|(a, _)| edit(jobs, a.job_key(), |of| of.change_alloc(None, Some(a))));
@@ -69,37 +68,37 @@ impl Index {
         vec![Box::new(add_to_jobs), Box::new(add_to_nodes)]
     }
 
-    /// An evaluation's row becomes `new`.
+    /// Records an evaluation change.
     pub(crate) fn change_eval(&mut self, old: Option<&Evaluation>, new: Option<&Evaluation>) {
         shift(&mut self.jobs, Evaluation::job_key, old, new, OfJob::change_eval);
     }
 
-    /// A deployment's row becomes `new`.
+    /// Records a deployment change.
     pub(crate) fn change_deployment(&mut self, old: Option<&Deployment>, new: Option<&Deployment>) {
         shift(&mut self.jobs, Deployment::job_key, old, new, OfJob::change_deployment);
     }
 
-    /// How many variables are sealed with a root key.
+    /// The number of variables encrypted with a root key.
     pub(crate) fn variables_of(&self, key: &KeyId) -> usize {
         self.variables.count(key)
     }
 
-    /// How many bytes the sealed items of all variables take.
+    /// The total size of the encrypted items of all variables, in bytes.
     pub(crate) fn sealed_bytes(&self) -> u64 {
         self.variables.bytes()
     }
 
-    /// A variable's row becomes `new`.
+    /// Records a variable change.
     pub(crate) fn change_variable(&mut self, old: Option<&Variable>, new: Option<&Variable>) {
         self.variables.change(old, new);
     }
 
-    /// A service registration comes.
+    /// Indexes a service registration.
     pub(crate) fn add_service(&mut self, key: ServiceKey, service: &ServiceRegistration) {
         self.services_by_alloc.entry(service.alloc_id.clone()).or_default().insert(key);
     }
 
-    /// A service registration goes.
+    /// Removes a service registration from the index.
     pub(crate) fn remove_service(&mut self, key: &ServiceKey, service: &ServiceRegistration) {
         if let Some(keys) = self.services_by_alloc.get_mut(&service.alloc_id) {
             keys.remove(key);
@@ -110,7 +109,7 @@ impl Index {
     }
 }
 
-/// Tells the entry that a row belonged to, and the one that it belongs to now, of the row's change: once when they are the same.
+/// Applies a row change to the entry that the row belonged to and to the one that it belongs to now; only once if they are the same.
 fn shift<K: Ord + Clone, V: Derived, R>(
     map: &mut OrdMap<K, Arc<V>>,
     key: impl Fn(&R) -> K,
@@ -148,7 +147,7 @@ fn edit<K: Ord + Clone, V: Derived>(map: &mut OrdMap<K, Arc<V>>, key: K, change:
     }
 }
 
-/// Adds or removes the id of a row that comes or goes.
+/// Adds the ID of an inserted row, or removes the ID of a deleted one.
 fn track<I: Ord + Clone>(ids: &mut OrdSet<I>, old: Option<&I>, new: Option<&I>) {
     match (old, new) {
         (None, Some(id)) => _ = ids.insert(id.clone()),

@@ -1,15 +1,15 @@
-//! Root keys, by which the cluster seals what nobody may read in its log, and what is sealed with them.
+//! Root keys, which encrypt secrets before they enter the Raft log, and the CA keys encrypted with them.
 //!
-//! A root key itself is here only as it was wrapped by keys that are kept elsewhere (key-encryption keys, KEKs), once for each of them.
+//! A root key is stored only in wrapped form, once for each key-encryption key (KEK). KEKs are kept outside the state.
 //!
-//! | state | what it is for | becomes | when |
+//! | state | purpose | becomes | when |
 //! |---|---|---|---|
-//! | [`KeyState::Prepublished`] | servers can open it before it is used | active | its time has come |
-//! | [`KeyState::Active`] | what is sealed from now on | inactive, or rekeying with a full rotation | another one becomes active |
-//! | [`KeyState::Inactive`] | what was sealed with it | rekeying | a full rotation, if something is sealed with it |
-//! | [`KeyState::Rekeying`] | what was sealed with it, until all of that is sealed anew | inactive | nothing is sealed with it any more |
+//! | [`KeyState::Prepublished`] | lets servers unwrap the key before it is used | active | its publish time is reached |
+//! | [`KeyState::Active`] | encrypts new data | inactive, or rekeying in a full rotation | another key becomes active |
+//! | [`KeyState::Inactive`] | decrypts existing data | rekeying | a full rotation starts while it has data |
+//! | [`KeyState::Rekeying`] | decrypts existing data until all is re-encrypted | inactive | no data uses it |
 //!
-//! As soon as there is a key, exactly one is active. No key goes with which something is sealed, unless an operator says so.
+//! Once any key exists, exactly one is active. A key that still encrypts data is deleted only if an operator forces it.
 
 use crate::{State, restore::RestoreRefusal, table::Rows};
 use floe_model::{
@@ -20,36 +20,36 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
-/// How many root keys there are at most: some years of rotations.
+/// The maximum number of root keys, enough for some years of rotations.
 pub const MAX_ROOT_KEYS: usize = 64;
-/// How many wraps a root key has at most.
+/// The maximum number of wrapped copies of a root key.
 pub const MAX_WRAPS: usize = 16;
-/// The most bytes of a wrap, and of the name of the key that made it.
+/// The maximum size of a wrapped copy, and of its KEK's name.
 pub const MAX_WRAP_BYTES: usize = 4096;
-/// How many authorities are kept sealed: as many as agents trust.
+/// The maximum number of encrypted CA keys, equal to the number of CAs that an agent trusts.
 pub const MAX_SEALED_AUTHORITIES: usize = 4;
-/// The most bytes of a sealed authority's key, and of its certificate.
+/// The maximum size of an encrypted CA key, and of its certificate.
 pub const MAX_AUTHORITY_BYTES: usize = 4096;
 
-/// What a root key is for.
+/// The lifecycle state of a root key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum KeyState {
-    /// It will be active.
+    /// Scheduled to become active.
     Prepublished {
-        /// From when on.
+        /// The activation time.
         publish: Timestamp,
     },
-    /// It seals.
+    /// Encrypts new data.
     Active,
-    /// It opens what it sealed.
+    /// Only decrypts existing data.
     Inactive,
-    /// As [`KeyState::Inactive`], and what it sealed is being sealed anew.
+    /// Like [`KeyState::Inactive`], while its data is being re-encrypted.
     Rekeying,
 }
 
 impl KeyState {
-    /// The state's name, as clients know it.
+    /// The state's name in the API.
     pub fn name(self) -> &'static str {
         match self {
             KeyState::Prepublished { .. } => "prepublished",
@@ -60,22 +60,22 @@ impl KeyState {
     }
 }
 
-/// A root key as the servers agree on it.
+/// A root key as stored in the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrappedKey {
-    /// Which one.
+    /// The key ID.
     pub id: KeyId,
-    /// What it is for.
+    /// The lifecycle state.
     pub state: KeyState,
-    /// Since when it is that.
+    /// When the key entered this state.
     pub since: Timestamp,
-    /// When it was made.
+    /// The creation time.
     pub create_time: Timestamp,
-    /// The index at which it was made.
+    /// The index at which the key was created.
     pub create_index: u64,
-    /// The index at which it last changed.
+    /// The index of the last change.
     pub modify_index: u64,
-    /// The key, as each of several others wrapped it.
+    /// The key material, wrapped once by each KEK.
     pub wraps: Vec<Wrapped>,
     /// Signs workload identities while this key is active, and verifies them until it is removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -83,27 +83,27 @@ pub struct WrappedKey {
 }
 
 impl WrappedKey {
-    /// Whether the key-encryption key with this id can open it.
+    /// Whether the KEK with this ID can unwrap the key.
     pub fn is_wrapped_by(&self, kek: &str) -> bool {
         self.wraps.iter().any(|wrap| wrap.kek == kek)
     }
 }
 
-/// An authority of the cluster with its secret key, sealed.
+/// A cluster CA with its encrypted private key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedAuthority {
-    /// Its certificate, in DER.
+    /// The CA certificate, in DER.
     pub certificate: Vec<u8>,
-    /// Its key (PKCS#8, DER), sealed in the [`authority_context`] of the certificate.
+    /// The private key (PKCS#8, DER), encrypted with the certificate's [`ca_key_context`].
     pub key: Sealed,
 }
 
-/// What the seal of an authority's key is bound to, so that it cannot be passed off as something else.
+/// The associated data for encrypting a CA key, so that the ciphertext cannot be substituted for another.
 pub fn authority_context(certificate: &[u8]) -> Vec<u8> {
     format!("floe authority key {}", fingerprint(certificate)).into_bytes()
 }
 
-/// SHA-256 of a certificate (DER), as hexadecimal digits: by it a sealed authority is found.
+/// The SHA-256 of a DER certificate, in hex. Encrypted CAs are keyed by it.
 pub(crate) fn fingerprint(certificate: &[u8]) -> String {
     Sha256::digest(certificate).iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -111,30 +111,30 @@ pub(crate) fn fingerprint(certificate: &[u8]) -> String {
 /// See [`crate::Command::Keyring`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyringChange {
-    /// A new root key.
+    /// Adds a root key.
     Put(NewKey),
-    /// The time of a prepublished key has come: it becomes the active one.
+    /// Activates a prepublished key whose publish time has been reached.
     Publish {
-        /// Which one.
+        /// The key ID.
         id: KeyId,
     },
-    /// Further wraps of a key; none is ever taken away.
+    /// Adds wrapped copies of a key. Existing copies are never removed.
     Rewrap {
-        /// Which one.
+        /// The key ID.
         id: KeyId,
-        /// Its modify index, as the proposer saw it.
+        /// The modify index that the proposer saw.
         modify_index: u64,
-        /// The wraps to add.
+        /// The wrapped copies to add.
         wraps: Vec<Wrapped>,
     },
-    /// A key is forgotten.
+    /// Deletes a key.
     Delete {
-        /// Which one.
+        /// The key ID.
         id: KeyId,
-        /// Also when something is sealed with it, which nobody can open then.
+        /// Delete the key even if it still encrypts data, which then becomes unreadable.
         force: bool,
     },
-    /// The key of one of the cluster's authorities, sealed with the active root key. Takes the place of an earlier one.
+    /// Stores a CA's private key, encrypted with the active root key. Replaces any earlier copy.
     SealAuthority(SealedAuthority),
     /// Gives the root key that encrypts it a signing key, unless it has one.
     AddSigningKey(SigningKey),
@@ -143,29 +143,29 @@ pub enum KeyringChange {
 /// See [`KeyringChange::Put`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewKey {
-    /// Its id.
+    /// The key ID.
     pub id: KeyId,
-    /// Its wraps; at least one.
+    /// The wrapped copies; at least one.
     pub wraps: Vec<Wrapped>,
-    /// Which key was active when it was made: of two servers that make one at a time one is refused.
+    /// The key that was active when this one was generated. Of two concurrent rotations, one is therefore refused.
     pub after: Option<KeyId>,
-    /// When it becomes active.
+    /// When the key becomes active.
     pub activation: Activation,
 }
 
 /// When a new key becomes active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Activation {
-    /// At once.
+    /// Immediately.
     Now,
-    /// At once, and all that was sealed with others is sealed anew with it.
+    /// Immediately, and all existing data is re-encrypted with it.
     Full,
-    /// Then; but at once, if it is the first one.
+    /// At the given time, or immediately if it is the first key.
     At(Timestamp),
 }
 
 impl KeyringChange {
-    /// The name of the kind of change, for logs and metrics.
+    /// The command name for logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {
             KeyringChange::Put(_) => "put-root-key",
@@ -184,92 +184,92 @@ pub enum KeyringRefusal {
     /// No such key.
     #[error("root key {0} not found: floe operator root keyring list shows all keys")]
     NotFound(KeyId),
-    /// Another one was first.
+    /// Another key was activated concurrently.
     #[error("another root key was activated concurrently: check floe operator root keyring list, and rotate again if needed")]
     OtherActive,
-    /// More than anybody needs.
+    /// The keyring is at [`MAX_ROOT_KEYS`].
     #[error("there are {MAX_ROOT_KEYS} root keys already: remove some that are inactive (floe operator root keyring remove)")]
     TooMany,
-    /// It could never be opened again.
+    /// The key has no wrapped copy, so it could never be decrypted.
     #[error("the root key is not wrapped by any key-encryption key, so it could never be decrypted")]
     NoWrap,
-    /// More key-encryption keys than a key takes, or larger ones.
+    /// The wrapped copies are too many or too large.
     #[error("a root key is limited to {MAX_WRAPS} wrapped copies of at most {MAX_WRAP_BYTES} bytes each: configure fewer keyring blocks")]
     WrapsTooLarge,
-    /// It changed meanwhile.
+    /// The key was modified concurrently.
     #[error("root key {0} was modified concurrently; retrying")]
     Changed(KeyId),
-    /// It seals.
+    /// The active key cannot be deleted.
     #[error("root key {0} is active: rotate first (floe operator root keyring rotate), then remove it")]
     Active(KeyId),
-    /// It is no prepublished key.
+    /// The key is not prepublished.
     #[error("root key {0} is not prepublished")]
     NotPrepublished(KeyId),
-    /// It would be missed.
+    /// The key still encrypts data.
     #[error(
         "{uses} items are encrypted with root key {id} and would become unreadable: re-encrypt them first (floe operator root keyring \
          rotate -full), or remove it anyway with -force"
     )]
     InUse {
-        /// Which key.
+        /// The key ID.
         id: KeyId,
-        /// How many.
+        /// The number of items encrypted with it.
         uses: usize,
     },
-    /// Sealed with a key that does not seal any more.
+    /// The data was encrypted with a key that is not active.
     #[error("data encrypted with root key {0} was not stored: another key is active; it will be re-encrypted")]
     NotActive(KeyId),
-    /// None of the cluster's authorities, or too large for one.
+    /// The CA is not one of the cluster's, or exceeds the size or count limit.
     #[error("the CA is not one of the cluster's current CAs; nothing was stored")]
     OtherAuthority,
 }
 
 impl State {
-    /// The root keys in order of their ids.
+    /// All root keys, in order of ID.
     pub fn root_keys(&self) -> impl Iterator<Item = &Arc<WrappedKey>> {
         self.root_keys.values()
     }
 
-    /// The root key, if it is there.
+    /// The root key with this ID.
     pub fn root_key(&self, id: &KeyId) -> Option<&Arc<WrappedKey>> {
         self.root_keys.get(id)
     }
 
-    /// The root key that seals; `None` only as long as there is no key at all.
+    /// The active root key; `None` only while the keyring is empty.
     pub fn active_root_key(&self) -> Option<&Arc<WrappedKey>> {
         self.root_keys().find(|key| key.state == KeyState::Active)
     }
 
-    /// The cluster's authorities whose keys are sealed.
+    /// The CAs whose private keys are stored encrypted.
     pub fn sealed_authorities(&self) -> impl Iterator<Item = &Arc<SealedAuthority>> {
         self.sealed_authorities.values()
     }
 
-    /// The sealed key of the authority with this certificate (DER).
+    /// The encrypted CA with this DER certificate.
     pub fn sealed_authority(&self, certificate: &[u8]) -> Option<&Arc<SealedAuthority>> {
         self.sealed_authorities.get(fingerprint(certificate).as_str())
     }
 
-    /// How many things are sealed with a root key.
+    /// The number of CA keys and variables encrypted with a root key.
     pub fn sealed_with(&self, id: &KeyId) -> usize {
         self.sealed_authorities().filter(|authority| authority.key.key == *id).count() + self.variables_sealed_with(id)
     }
 }
 
-/// Whether wraps are within bounds.
+/// Whether the wrapped copies are within the count and size limits.
 pub(crate) fn fit(wraps: &[Wrapped]) -> bool {
     wraps.len() <= MAX_WRAPS && wraps.iter().all(|wrap| wrap.bytes.len() <= MAX_WRAP_BYTES && wrap.kek.len() <= MAX_WRAP_BYTES)
 }
 
-/// The keys after a restore: the present ones as they are, so that all stays readable that is sealed with them, and those of the backup with
-/// them, so that what comes with it can be read. The present active key stays active; a cluster without keys takes that of the backup.
+/// Merges the keyrings for a restore. The cluster's keys are kept and the backup's are added, so that data from both stays readable. The
+/// current active key stays active; a cluster without keys adopts the backup's.
 ///
 /// # Errors
-/// When they are too many, or larger than keys can be.
+/// If there would be too many keys, or a key exceeds the size limits.
 pub(crate) fn union(state: &State, backup: &State) -> Result<Rows<KeyId, Arc<WrappedKey>>, RestoreRefusal> {
     let mut keys = state.root_keys.clone();
     let mut is_active = state.active_root_key().is_some();
-    // Newest first: should a backup have several active ones, one is taken.
+    // Active keys first, then newest first. If a backup has several active keys, only one stays active.
     let mut come: Vec<&Arc<WrappedKey>> = backup.root_keys().filter(|key| state.root_key(&key.id).is_none()).collect();
     come.sort_by_key(|key| std::cmp::Reverse((key.state == KeyState::Active, key.create_index)));
     for key in come {

@@ -1,45 +1,45 @@
-//! The replicated state machine: everything that the servers agree on.
+//! The Raft-replicated state machine.
 //!
 //! ```text
 //! Entry { stamp, command }  --apply-->  State', Outcome (for the proposer), Effects (for the watchers)
 //! ```
 //!
-//! Every server applies the same entries in the same order and must come to the same state, so nothing here reads a clock, draws a
-//! random number or iterates a hash map: the leader puts the time and a seed into the entry's [`Stamp`], and ids are drawn from
-//! that seed. [`State`] is made of persistent maps: a clone is a snapshot and costs a few pointers.
+//! Every server applies the same entries in the same order and must reach the same state, so this crate never reads a clock, generates a
+//! random number or iterates a hash map. The leader puts the time and a seed into the entry's [`Stamp`], and IDs are derived from that
+//! seed. [`State`] consists of persistent maps: a clone is a snapshot and costs a few pointers.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | [`command`] | what can be asked of the state: [`Command`], and what comes back: [`Outcome`] |
-//! | `tables`, `declare` | the declaration of each table, and the macro behind it |
-//! | [`state`] | reads of the [`State`] |
-//! | [`apply`] | the one way to change it |
-//! | [`plan`] | what a scheduler proposes |
-//! | `index` | which rows belong to a node or a job, and the sums over them; kept in step with every row |
-//! | [`fit`] | what is used of a node and whether more fits; the scheduler and apply ask the same question |
-//! | [`encode`] | snapshots as bytes |
-//! | `pack`, `unpack` | MessagePack, for what there is a lot of |
-//! | [`content`] | what of the state a backup holds, its digest and its sizes |
-//! | [`archive`] | a backup as a file |
-//! | [`restore`] | what a restore keeps, and which backups are refused |
-//! | `table`, [`digest`] | rows with the sum of their hashes; what a state amounts to, to compare servers by |
-//! | `topic` | [`Topic`]: what watchers wait for |
-//! | [`ids`] | ids from a seed |
-//! | [`keyring`] | root keys, and what is sealed with them |
-//! | [`variables`] | variables: small secrets under paths |
-//! | [`host_volumes`] | folders of nodes that are made through the API, and which allocation may have which |
+//! | [`command`] | the state machine's input, [`Command`], and its result, [`Outcome`] |
+//! | `tables`, `declare` | table declarations, and the macro behind them |
+//! | [`state`] | queries on the [`State`] |
+//! | [`apply`] | applies log entries; the only way to change the state |
+//! | [`plan`] | scheduler plans |
+//! | `index` | secondary indexes and aggregates per node and job, updated with every row |
+//! | [`fit`] | node resource usage and fit checks, shared by the scheduler and apply |
+//! | [`encode`] | snapshot encoding |
+//! | `pack`, `unpack` | fast MessagePack encoding and decoding for bulk data |
+//! | [`content`] | the part of the state that a backup holds, its digest and its sizes |
+//! | [`archive`] | the backup file format |
+//! | [`restore`] | backup validation, staging and restore |
+//! | `table`, [`digest`] | tables with a running hash sum; state digests for comparing servers |
+//! | `topic` | [`Topic`]: the parts of the state that can be watched |
+//! | [`ids`] | deterministic ID generation |
+//! | [`keyring`] | root keys and encrypted CA keys |
+//! | [`variables`] | variables: small secrets stored by path |
+//! | [`host_volumes`] | dynamic host volumes and their placement rules |
 //! | [`csi`] | CSI volumes, their claims and attachments |
-//! | [`drain`] | nodes that take no new work, and whose work goes elsewhere |
+//! | [`drain`] | node eligibility and drains |
 //! | [`disconnect`] | allocations of nodes that miss their heartbeats |
-//! | [`succession`] | what goes on until its successor has what it runs |
+//! | [`succession`] | keeps an allocation running while its replacement fetches images and artifacts |
 //! | [`tokens`] | join tokens |
-//! | [`acl`] | policies and tokens of access control |
+//! | [`acl`] | ACL policies and tokens |
 //! | [`auth`] | roles, auth methods, binding rules and one-time tokens |
 //! | [`locks`] | locks on variables |
-//! | [`scaling`] | the counts of groups, changed by whoever scales them |
+//! | [`scaling`] | task group scaling |
 //! | [`machines`] | machines that the autoscaler created for node pools |
-//! | [`authorities`] | which authorities are trusted, and how far a change of them has come |
-//! | [`requests`] | what became of writes that carry an id |
+//! | [`ca`] | trusted CAs and CA rotation progress |
+//! | [`requests`] | outcomes of writes that carry an idempotency token |
 #![forbid(unsafe_code)]
 
 pub mod acl;

@@ -31,7 +31,7 @@ pub enum MachineAction {
     Note,
     /// Counts a machine and creates its join token, before the target is called.
     Reserve {
-        /// The most machines that the pool may have afterwards.
+        /// The maximum number of machines in the pool afterwards.
         limit: usize,
         /// The hash of the join token.
         token_hash: String,
@@ -50,7 +50,7 @@ pub enum MachineAction {
     },
     /// Drains its node.
     Drain {
-        /// The fewest booting and ready machines that must remain.
+        /// The minimum number of booting and ready machines that must remain.
         keep: usize,
         /// The drain's deadline.
         deadline: Nanos,
@@ -91,7 +91,7 @@ impl State {
         self.pool_scaling.get(pool)
     }
 
-    /// Those of all pools.
+    /// The machines and scaling events of all pools.
     pub fn scaled_pools(&self) -> impl Iterator<Item = &Arc<PoolScaling>> {
         self.pool_scaling.values()
     }

@@ -1,7 +1,8 @@
-//! Values as MessagePack with field names: the very bytes that rmp-serde writes, in half the time, for every row is hashed in this form.
+//! A MessagePack serializer with field names. It produces the same bytes as rmp-serde in half the time, which matters because every row is
+//! hashed in this form.
 //!
-//! Rows of snapshots are lean: they leave out the fields that hold what is there by default, which is most of them. Every build reads such a row,
-//! for the model's types have a default for each field.
+//! Snapshot rows use a compact mode that omits empty fields, which most fields are. Every build can read such rows, because the model's
+//! types have a default for each field.
 
 use serde::ser::{
     Serialize, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple, SerializeTupleStruct,
@@ -9,18 +10,18 @@ use serde::ser::{
 };
 use std::fmt::Error;
 
-/// Appends the whole value.
+/// Appends the value with all its fields.
 pub(crate) fn pack(value: &(impl Serialize + ?Sized), into: &mut Vec<u8>) {
     write(value, Packer { into, is_lean: false, without: "" });
 }
 
-/// Appends the value without the fields that hold nothing, and without those of one name. Only for types of the model's `wire!`: all that they are made of
-/// has the value by default that is left out here.
+/// Appends the value, omitting empty fields and fields named `skip_field`. Only for the model's `wire!` types, in which every omitted value
+/// is the field's default.
 pub(crate) fn pack_lean(value: &(impl Serialize + ?Sized), without: &'static str, into: &mut Vec<u8>) {
     write(value, Packer { into, is_lean: true, without });
 }
 
-/// Appends what a list of so many values begins with.
+/// Appends the header of an array with `count` elements.
 pub(crate) fn pack_list(count: usize, into: &mut Vec<u8>) {
     put_count(into, ARRAY, count);
 }
@@ -35,10 +36,10 @@ struct Packer<'a> {
     without: &'static str,
 }
 
-/// Whether the value is nothing, zero or empty, so that a lean row need not have it.
+/// Whether the value is nil, zero or empty, so that a compact row can omit it.
 type IsNothing = bool;
 
-/// The markers of a kind of container: with its count in them, below 16, and followed by it.
+/// The markers of a container type: the fix form (count below 16), and the forms with a 16-bit and a 32-bit count.
 type Container = (u8, u8, u8);
 const MAP: Container = (0x80, 0xde, 0xdf);
 const ARRAY: Container = (0x90, 0xdc, 0xdd);
@@ -101,10 +102,10 @@ fn put_bytes(into: &mut Vec<u8>, bytes: &[u8]) {
     into.extend_from_slice(bytes);
 }
 
-/// What is inside of a list, a map or a struct.
+/// Serializes the elements of an array, map or struct.
 struct Inside<'a, 'b> {
     packer: &'a mut Packer<'b>,
-    /// Where its count goes when that is known at the end only.
+    /// Where to insert the header, if the count is only known at the end.
     counted_at: Option<(usize, Container)>,
     count: usize,
 }
@@ -141,7 +142,7 @@ impl Inside<'_, '_> {
     }
 }
 
-/// What is inside of a variant with several values: all of it is written.
+/// Serializes the fields of a tuple or struct variant. None are omitted.
 struct Variant<'a, 'b>(Inside<'a, 'b>);
 
 macro_rules! inside {
@@ -196,7 +197,7 @@ impl Variant<'_, '_> {
 }
 
 impl<'a, 'b> Packer<'b> {
-    /// A list or map of so many values, if that is known.
+    /// Starts an array or map. `count` is its length, if known.
     fn open(&'a mut self, container: Container, count: Option<usize>) -> Inside<'a, 'b> {
         let counted_at = count.is_none().then_some((self.into.len(), container));
         if let Some(count) = count {
@@ -205,7 +206,7 @@ impl<'a, 'b> Packer<'b> {
         Inside { packer: self, counted_at, count: 0 }
     }
 
-    /// What an enum's variant is written as: a map of one.
+    /// Starts an enum variant, which is encoded as a map with one entry.
     fn variant(&mut self, variant: &str) {
         put_count(self.into, MAP, 1);
         put_text(self.into, variant);
@@ -273,7 +274,7 @@ impl<'a, 'b> Serializer for &'a mut Packer<'b> {
     fn serialize_none(self) -> Result<IsNothing, Error> {
         self.serialize_unit()
     }
-    /// Something, whatever it is: `Some(0)` is not `None`.
+    /// Never empty: `Some(0)` differs from `None`.
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<IsNothing, Error> {
         value.serialize(self).map(|_| false)
     }
@@ -285,7 +286,7 @@ impl<'a, 'b> Serializer for &'a mut Packer<'b> {
         put_count(self.into, ARRAY, 0);
         Ok(false)
     }
-    /// A unit variant is its name, and which one is the default is not known here.
+    /// A unit variant is encoded as its name. It is never omitted, because the default variant is not known here.
     fn serialize_unit_variant(self, _name: &'static str, _index: u32, variant: &'static str) -> Result<IsNothing, Error> {
         put_text(self.into, variant);
         Ok(false)
@@ -349,7 +350,7 @@ mod tests {
     use serde::{Deserialize, Serialize};
     use std::collections::BTreeMap;
 
-    /// Everything that serde tells apart.
+    /// Covers the types of serde's data model.
     #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
     #[serde(default)]
     struct All {

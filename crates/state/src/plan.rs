@@ -1,10 +1,10 @@
-//! What a scheduler proposes. Apply checks each touched node again and does the part that still fits.
+//! Scheduler plans. Apply rechecks each affected node and commits the part that still fits.
 
 use floe_model::{AllocClientStatus, AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Job, deployment::DeploymentStatus};
 use serde::{Deserialize, Serialize};
 
-/// The cluster version from which on a plan for an evaluation that has ended changes nothing. Such a plan was on its way when the evaluation was
-/// canceled or answered otherwise; another one of the job may be at work already, and both would place.
+/// The cluster version from which a plan for a terminal evaluation is rejected. Such a plan was in flight when its evaluation was canceled
+/// or otherwise finished. Another evaluation of the job may already be running, and both would place allocations.
 pub const ENDED_CHANGES_NOTHING: u32 = 3;
 
 /// From this cluster version on, system jobs have deployments, and a plan may change the desired totals of an active one.
@@ -14,9 +14,9 @@ pub const SYSTEM_DEPLOYMENTS: u32 = 13;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Plan {
-    /// The evaluation that it answers.
+    /// The evaluation that produced the plan.
     pub eval_id: EvalId,
-    /// The state that it was made from.
+    /// The index of the state snapshot that the plan is based on.
     pub based_on: u64,
     /// All placements or none.
     pub all_at_once: bool,
@@ -26,19 +26,19 @@ pub struct Plan {
     pub stops: Vec<Stop>,
     /// New allocations, and existing ones (same id) to be updated in place. Their `job` field is set only for an earlier version.
     pub placements: Vec<Allocation>,
-    /// A deployment to begin, or an existing one with new desired totals.
+    /// A deployment to create, or an existing one with new desired totals.
     pub deployment: Option<Deployment>,
     /// Deployments to end.
     pub deployment_updates: Vec<DeploymentUpdate>,
-    /// Evaluations that the stops refer to (follow-ups): written whatever becomes of the placements.
+    /// Follow-up evaluations that the stops refer to. Written even if some placements are rejected.
     pub evals: Vec<Evaluation>,
-    /// Evaluations to write once everything was placed: the answered one as complete, a blocked one for what found no node. Written in the
-    /// same entry as the placements, so that an evaluation costs one write to disk.
+    /// Evaluations to write only if every placement is accepted: the plan's own as complete, and a blocked one for unplaced allocations.
+    /// They share the plan's log entry, so that an evaluation costs one disk write.
     pub on_commit: Vec<Evaluation>,
 }
 
 impl Plan {
-    /// True when it changes no allocation and no deployment.
+    /// Whether the plan changes no allocation and no deployment.
     pub fn is_empty(&self) -> bool {
         self.stops.is_empty() && self.placements.is_empty() && self.deployment.is_none() && self.deployment_updates.is_empty()
     }
@@ -50,9 +50,9 @@ impl Plan {
 pub struct Stop {
     /// The allocation.
     pub id: AllocId,
-    /// Why, for people.
+    /// A human-readable reason.
     pub description: String,
-    /// Set when the servers speak for a client that is gone: `lost`.
+    /// Set to `lost` when the client is unreachable and cannot report a status itself.
     pub client_status: Option<AllocClientStatus>,
     /// The evaluation that will replace it later.
     pub followup_eval_id: EvalId,
@@ -61,7 +61,7 @@ pub struct Stop {
     pub successor: AllocId,
 }
 
-/// A deployment's end.
+/// A final status for a deployment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeploymentUpdate {
@@ -69,6 +69,6 @@ pub struct DeploymentUpdate {
     pub id: DeploymentId,
     /// Its new status.
     pub status: DeploymentStatus,
-    /// Why.
+    /// The status description.
     pub description: String,
 }

@@ -1,44 +1,44 @@
-//! What became of writes that carry an id: a write that is sent again under its id is not done again, and is told what the first one came to.
+//! Idempotent writes. A write that is retried with the same ID is not applied again, and returns the original outcome.
 //!
-//! Only writes that carry an id are remembered, the newest [`MAX_REQUESTS`] of the last [`REQUEST_KEPT`]; time is that of the stamps, so every server
-//! remembers the same ones.
+//! Only writes with an ID are recorded: the newest [`MAX_REQUESTS`] within [`REQUEST_TTL`]. Time comes from the entries' stamps, so every
+//! server keeps the same set.
 
 use crate::{command::Outcome, digest::Digest, state::State};
 use floe_model::{Nanos, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// How many writes are remembered.
+/// The maximum number of recorded writes.
 pub const MAX_REQUESTS: usize = 10_000;
-/// How long a write is remembered.
+/// How long a write stays recorded.
 pub const REQUEST_KEPT: Nanos = Nanos::from_mins(60);
-/// The most bytes of an id.
+/// The maximum size of a request ID.
 pub const MAX_REQUEST_ID_BYTES: usize = 128;
 
-/// Which write it is.
+/// The idempotency key of a write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestId {
-    /// The id that the caller gave it, at most [`MAX_REQUEST_ID_BYTES`].
+    /// The caller-supplied ID, at most [`MAX_REQUEST_ID_BYTES`].
     pub id: String,
-    /// What the caller asked for, so that another write under the same id is refused.
+    /// The digest of the request, so that a different write with the same ID is refused.
     pub digest: Digest,
 }
 
-/// A write that was done, or refused.
+/// A recorded write, applied or refused.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Request {
-    /// Which.
+    /// The idempotency key.
     pub request: RequestId,
     /// The index of its entry.
     pub index: u64,
-    /// When it was written.
+    /// The time of its entry.
     pub at: Timestamp,
-    /// What it came to.
+    /// The outcome.
     pub outcome: Outcome,
 }
 
 impl State {
-    /// The write that was remembered under this id.
+    /// The recorded write with this ID.
     pub fn request(&self, id: &str) -> Option<&Arc<Request>> {
         self.requests.get(id)
     }
@@ -51,7 +51,7 @@ impl State {
         }
     }
 
-    /// Forgets what is too old, and the oldest so that there is room for one more.
+    /// Removes expired requests, then the oldest ones until there is capacity for one more.
     pub(crate) fn forget_requests(&mut self, now: Timestamp) {
         while let Some((index, id)) = self.request_order.get_min().cloned() {
             let is_over = self.requests.get(&id).is_none_or(|r| r.at.plus(REQUEST_KEPT) <= now);

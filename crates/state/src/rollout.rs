@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 pub const ROLLOUTS: u32 = 13;
 /// The cluster version from which submitting a service job again retries its failed deployment, and an update that cannot be placed has a deadline.
 pub const DEPLOYMENT_RETRIES: u32 = 14;
-/// The cluster version from which `depends_on` uses the target's present health, and interrupted or timed-out batch work does not count as done.
+/// The cluster version from which `depends_on` uses the target's current health, and interrupted or timed-out batch work does not count as
+/// done.
 pub const PRESENT_OUTCOMES: u32 = 14;
-/// The most tagged versions of one job.
+/// The maximum number of tagged versions per job.
 pub const MAX_VERSION_TAGS: usize = 1_000;
 
 /// See [`crate::Command::Rollout`].
@@ -27,7 +28,7 @@ pub enum RolloutChange {
     Untag(JobKey, String),
     /// Replaces a job's failed allocations now, regardless of its reschedule policy.
     ForceReschedule(JobKey),
-    /// Deletes those of the evaluations that have no allocations.
+    /// Deletes the listed evaluations that have no allocations.
     DeleteEvals(Vec<EvalId>),
     /// As [`crate::Command::DeregisterJob`], with a priority for the evaluation.
     DeregisterJob {

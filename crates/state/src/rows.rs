@@ -1,4 +1,4 @@
-//! Rows come, change and go here, and nowhere else: each takes the derived index along.
+//! Row setters for the tables that have a derived index. Each keeps the index in sync.
 
 use crate::{
     digest::Digest,
@@ -31,7 +31,7 @@ impl State {
         self.nodes.insert(node.id.clone(), node);
     }
 
-    /// Says whether there was one.
+    /// Returns whether the node existed.
     pub(crate) fn unset_node(&mut self, id: &NodeId) -> bool {
         let was_there = self.nodes.remove(id).is_some();
         if was_there {
@@ -40,17 +40,17 @@ impl State {
         was_there
     }
 
-    /// Returns the row that was there before.
+    /// Returns the previous row.
     pub(crate) fn set_alloc(&mut self, alloc: Arc<Allocation>) -> Option<Arc<Allocation>> {
         let old = self.allocs.insert(alloc.id.clone(), alloc.clone());
         self.derived.change_alloc(old.as_deref(), Some(&alloc));
         old
     }
 
-    /// Takes in all allocations of a snapshot, with their digests. There are none yet.
+    /// Bulk-loads a snapshot's allocations, with their digests, into an empty table.
     pub(crate) fn set_allocs(&mut self, allocs: Vec<(Arc<Allocation>, Digest)>, spread: Spread) {
         if !allocs.is_sorted_by(|(a, _), (b, _)| a.id < b.id) {
-            // None is there twice in what we wrote, but one of them would have to go from what is derived.
+            // Snapshots that we wrote have no duplicates. Other input might, and a replaced row must be removed from the derived index.
             allocs.into_iter().for_each(|(alloc, _)| drop(self.set_alloc(alloc)));
             return;
         }
@@ -62,7 +62,7 @@ impl State {
         self.allocs = rows;
     }
 
-    /// Says whether there was one.
+    /// Returns whether the allocation existed.
     pub(crate) fn unset_alloc(&mut self, id: &AllocId) -> bool {
         let old = self.allocs.remove(id);
         self.derived.change_alloc(old.as_deref(), None);
@@ -74,7 +74,7 @@ impl State {
         self.derived.change_eval(old.as_deref(), Some(&eval));
     }
 
-    /// Says whether there was one.
+    /// Returns whether the evaluation existed.
     pub(crate) fn unset_eval(&mut self, id: &EvalId) -> bool {
         let old = self.evals.remove(id);
         self.derived.change_eval(old.as_deref(), None);
@@ -86,7 +86,7 @@ impl State {
         self.derived.change_deployment(old.as_deref(), Some(&deployment));
     }
 
-    /// Says whether there was one.
+    /// Returns whether the deployment existed.
     pub(crate) fn unset_deployment(&mut self, id: &DeploymentId) -> bool {
         let old = self.deployments.remove(id);
         self.derived.change_deployment(old.as_deref(), None);
@@ -104,14 +104,14 @@ impl State {
         self.derived.change_variable(old.as_deref(), Some(&variable));
     }
 
-    /// Says whether there was one.
+    /// Returns whether the variable existed.
     pub(crate) fn unset_variable(&mut self, key: &VariableKey) -> bool {
         let old = self.variables.remove(key);
         self.derived.change_variable(old.as_deref(), None);
         old.is_some()
     }
 
-    /// Returns the row that was there.
+    /// Returns the removed row.
     pub(crate) fn unset_service(&mut self, key: &ServiceKey) -> Option<Arc<ServiceRegistration>> {
         let old = self.services.remove(key)?;
         self.derived.remove_service(key, &old);

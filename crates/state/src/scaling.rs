@@ -1,14 +1,14 @@
-//! The counts of groups: how they are changed without registering their job anew, and what became of them.
+//! Task group scaling: count changes without resubmitting the job, and the resulting scaling events.
 //!
-//! A count that is scaled belongs to whoever scales it. So it makes no new version of the job, and a job that is registered again keeps it,
-//! until it was stopped.
+//! A scaled count is owned by the caller that scales it. Scaling therefore creates no new job version, and a resubmitted job keeps the
+//! scaled count unless it was stopped.
 
 use crate::State;
 use floe_model::{JobKey, Timestamp, Value, scaling::JobScalingEvents};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// From this version of commands on, counts are scaled.
+/// The cluster version that introduces scaling.
 pub const SCALING: u32 = 11;
 
 /// See [`crate::Command::ScaleJob`].
@@ -16,21 +16,21 @@ pub const SCALING: u32 = 11;
 pub struct ScaleJob {
     /// The job.
     pub key: JobKey,
-    /// Its group.
+    /// The task group.
     pub group: String,
-    /// How many there are to be; nothing notes only what is said.
+    /// The new count; `None` only records an event.
     pub count: Option<i64>,
-    /// Why.
+    /// The event's message.
     pub message: String,
-    /// What is said is what went wrong.
+    /// Whether the message describes an error.
     pub error: bool,
-    /// Whatever else is to be remembered.
+    /// Arbitrary metadata for the event.
     pub meta: BTreeMap<String, Value>,
-    /// Refuse unless the job's modify index is this.
+    /// Refuse unless the job has this modify index.
     pub enforce_index: Option<u64>,
 }
 
-/// Why a count stays.
+/// Why a scaling request was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ScalingRefusal {
     /// No such group.
@@ -41,40 +41,40 @@ pub enum ScalingRefusal {
         /// The group.
         group: String,
     },
-    /// Nothing of it runs.
+    /// The job is stopped.
     #[error("job {0:?} is stopped: run it first")]
     Stopped(String),
-    /// Each node runs one.
+    /// A system job runs once per node and has no count.
     #[error("job {0:?} runs once on each node: it has no count")]
     System(String),
-    /// Less than the group's policy allows.
+    /// The count is below the scaling policy's minimum.
     #[error("group count was less than scaling policy minimum: {count} < {min}")]
     BelowMinimum {
-        /// What was wanted.
+        /// The requested count.
         count: i64,
-        /// The least.
+        /// The minimum.
         min: i64,
     },
-    /// More than the group's policy allows.
+    /// The count is above the scaling policy's maximum.
     #[error("group count was greater than scaling policy maximum: {count} > {max}")]
     AboveMaximum {
-        /// What was wanted.
+        /// The requested count.
         count: i64,
-        /// The most.
+        /// The maximum.
         max: i64,
     },
-    /// The deployment counts what it has to bring.
+    /// A deployment is active, and tracks the current count.
     #[error("job scaling blocked due to active deployment: wait until it finishes (floe job status {0})")]
     Deployment(String),
 }
 
 impl State {
-    /// What became of the counts of a job's groups, if anybody scaled one.
+    /// A job's scaling events, if it has any.
     pub fn scaling_events(&self, key: &JobKey) -> Option<&Arc<JobScalingEvents>> {
         self.scaling_events.get(key)
     }
 
-    /// When the count of this group was last changed by somebody who scaled it.
+    /// When this group's count was last changed by a scaling request.
     pub fn last_scaled(&self, key: &JobKey, group: &str) -> Option<Timestamp> {
         self.scaling_events(key)?.last_scaled.get(group).copied()
     }

@@ -1,4 +1,4 @@
-//! What a node must be sent to keep its copy of the service catalog current.
+//! Computes the updates that keep a node's copy of the service catalog current.
 
 use crate::{State, state::ServiceKey, table::Rows};
 use floe_model::{
@@ -10,7 +10,8 @@ use std::sync::Arc;
 /// A frame ends after this many bytes, as [`size`] estimates them.
 pub const FRAME_BYTES: usize = 256 << 10;
 
-/// One node's position in the feed. It shares its rows with the state, so an update costs what changed, not what exists.
+/// One node's position in the feed. It shares its rows with the state, so the cost of an update is proportional to the changes, not to the
+/// catalog size.
 #[derive(Debug)]
 pub struct ServiceFeed {
     node: NodeId,
@@ -52,7 +53,7 @@ impl ServiceFeed {
 }
 
 impl State {
-    /// Identifies the present registrations.
+    /// Identifies the current set of registrations.
     pub fn catalog_version(&self) -> CatalogVersion {
         self.services.digest().into()
     }
@@ -112,7 +113,7 @@ mod tests {
             (1..100).map(change).min()
         };
         let (few, many) = (fastest(10), fastest(10_000));
-        // A walk would take hundreds of times as long.
+        // A full scan would take hundreds of times as long.
         assert!(many < few.map(|time| time * 30), "{few:?} and {many:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Reads of the state.
+//! Queries on the state.
 
 use crate::{
     authorities::Authorities,
@@ -17,19 +17,19 @@ pub use crate::tables::{State, Table};
 /// How many table indexes cluster version 12 has. Later ones are stored only once their tables have been written.
 pub(crate) const BASE_TABLES: usize = 12;
 
-/// How many versions of a job are kept, beside the tagged ones.
+/// The number of versions kept per job, in addition to the tagged ones.
 pub const TRACKED_JOB_VERSIONS: usize = 6;
 
-/// A service registration is found by namespace, name and id.
+/// A service registration's key: namespace, name and ID.
 pub(crate) type ServiceKey = (Namespace, String, String);
 
 impl State {
-    /// The index of the last entry that was applied, as rows, answers and everybody outside of the log count: it never goes back, and is above the
-    /// indexes of all rows, also of restored ones.
+    /// The public index of the last applied entry, as used in rows and API responses. It never decreases, and is at least the index of
+    /// every row, including restored ones.
     pub fn index(&self) -> u64 {
         self.log_index.saturating_add(self.offset)
     }
-    /// The place in the log of the last entry that was applied, as the servers' agreement counts. Nothing else may: see [`State::index`].
+    /// The Raft log index of the last applied entry. Only for use with Raft; everything else must use [`State::index`].
     pub fn log_index(&self) -> u64 {
         self.log_index
     }
@@ -42,7 +42,7 @@ impl State {
         let unused = self.table_index.iter().skip(BASE_TABLES).rev().take_while(|index| **index == 0).count();
         self.table_index.split_at(TABLES - unused).0
     }
-    /// The version of commands that may be written; zero before the first entry.
+    /// The cluster version, which determines the commands that may be written; zero before the first entry.
     pub fn cluster_version(&self) -> u32 {
         self.cluster_version
     }
@@ -51,64 +51,64 @@ impl State {
     pub fn job(&self, key: &JobKey) -> Option<&Arc<Job>> {
         self.jobs.get(key)
     }
-    /// All jobs in order of namespace and id.
+    /// All jobs, in order of namespace and ID.
     pub fn jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
         self.jobs.values()
     }
-    /// One version of a job, the present one included.
+    /// One version of a job, which may be the current one.
     pub fn job_version(&self, key: &JobKey, version: u64) -> Option<&Arc<Job>> {
         self.job_versions.get(&(key.clone(), version))
     }
-    /// The kept versions of a job, newest first.
+    /// The retained versions of a job, newest first.
     pub fn job_versions(&self, key: &JobKey) -> Vec<Arc<Job>> {
         let mut all: Vec<_> = self.job_versions.range((key.clone(), 0)..=(key.clone(), u64::MAX)).map(|(_, j)| j.clone()).collect();
         all.reverse();
         all
     }
-    /// The text that a version of a job was made from.
+    /// The source of a job version.
     pub fn submission(&self, key: &JobKey, version: u64) -> Option<&Arc<JobSubmission>> {
         self.submissions.get(&(key.clone(), version))
     }
 
-    /// The node, if it is known.
+    /// The node, if it exists.
     pub fn node(&self, id: &NodeId) -> Option<&Arc<Node>> {
         self.nodes.get(id)
     }
-    /// All nodes in order of id.
+    /// All nodes, in order of ID.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.values()
     }
 
-    /// The allocation, if it is known.
+    /// The allocation, if it exists.
     pub fn alloc(&self, id: &AllocId) -> Option<&Arc<Allocation>> {
         self.allocs.get(id)
     }
-    /// All allocations in order of id.
+    /// All allocations, in order of ID.
     pub fn allocs(&self) -> impl Iterator<Item = &Arc<Allocation>> {
         self.allocs.values()
     }
-    /// The allocations on a node, ended ones included.
+    /// A node's allocations, including terminal ones.
     pub fn allocs_of_node(&self, id: &NodeId) -> impl Iterator<Item = &Arc<Allocation>> {
         self.derived.node(id).into_iter().flat_map(|n| &n.allocs).filter_map(|a| self.allocs.get(a))
     }
-    /// What is used of a node by its allocations that are not over, and by itself; `None` when nothing is.
+    /// A node's usage: its non-terminal allocations and reserved ports. `None` if it has no allocations or reserved ports.
     pub fn usage_of_node(&self, id: &NodeId) -> Option<&Usage> {
         self.derived.node(id).map(|n| &n.usage)
     }
-    /// The allocations of a job, ended ones included.
+    /// A job's allocations, including terminal ones.
     pub fn allocs_of_job(&self, key: &JobKey) -> impl Iterator<Item = &Arc<Allocation>> {
         self.derived.job(key).into_iter().flat_map(|j| &j.allocs).filter_map(|a| self.allocs.get(a))
     }
 
-    /// The evaluation, if it is known.
+    /// The evaluation, if it exists.
     pub fn eval(&self, id: &EvalId) -> Option<&Arc<Evaluation>> {
         self.evals.get(id)
     }
-    /// All evaluations in order of id.
+    /// All evaluations, in order of ID.
     pub fn evals(&self) -> impl Iterator<Item = &Arc<Evaluation>> {
         self.evals.values()
     }
-    /// The evaluations of a job that are not over.
+    /// A job's non-terminal evaluations.
     pub(crate) fn open_evals_of_job(&self, key: &JobKey) -> impl Iterator<Item = &Arc<Evaluation>> {
         self.derived.job(key).into_iter().flat_map(|j| &j.open_evals).filter_map(|e| self.evals.get(e))
     }
@@ -117,11 +117,11 @@ impl State {
         self.derived.job(key).into_iter().flat_map(|j| &j.evals).filter_map(|e| self.evals.get(e))
     }
 
-    /// The deployment, if it is known.
+    /// The deployment, if it exists.
     pub fn deployment(&self, id: &DeploymentId) -> Option<&Arc<Deployment>> {
         self.deployments.get(id)
     }
-    /// All deployments in order of id.
+    /// All deployments, in order of ID.
     pub fn deployments(&self) -> impl Iterator<Item = &Arc<Deployment>> {
         self.deployments.values()
     }
@@ -134,7 +134,7 @@ impl State {
         self.deployments_of_job(key).max_by_key(|d| d.create_index)
     }
 
-    /// All service registrations in order of namespace, name and id.
+    /// All service registrations, in order of namespace, name and ID.
     pub fn services(&self) -> impl Iterator<Item = &Arc<ServiceRegistration>> {
         self.services.values()
     }
@@ -143,12 +143,12 @@ impl State {
         let first = (namespace.clone(), name.to_owned(), String::new());
         self.services.range(first..).map(|(_, s)| s).take_while(move |s| s.service_name == name && s.namespace == *namespace)
     }
-    /// The registrations that an allocation holds.
+    /// An allocation's service registrations.
     pub fn services_of_alloc(&self, id: &AllocId) -> impl Iterator<Item = &Arc<ServiceRegistration>> {
         self.derived.services(id).into_iter().flatten().filter_map(|k| self.services.get(k))
     }
 
-    /// The join tokens that have not been forgotten, in order of their hashes.
+    /// All stored join tokens, in order of hash.
     pub fn join_tokens(&self) -> impl Iterator<Item = &Arc<JoinToken>> {
         self.join_tokens.values()
     }
@@ -158,22 +158,22 @@ impl State {
         self.join_tokens.get(hash)
     }
 
-    /// Whether the agent with this id, server or client, was removed for good.
+    /// Whether the server or client with this ID was permanently removed.
     pub fn is_agent_refused(&self, id: &str) -> bool {
         self.refused_agents.contains_key(id) || self.refused_clients.contains_key(id)
     }
 
-    /// Whether the server with this id was removed for good.
+    /// Whether the server with this ID was permanently removed.
     pub fn is_server_refused(&self, id: &str) -> bool {
         self.refused_agents.contains_key(id)
     }
 
-    /// The servers that began the cluster together; `None` when one server did.
+    /// The servers that bootstrapped the cluster together; `None` if a single server did.
     pub fn founding(&self) -> Option<&Arc<Founding>> {
         self.founding.as_ref()
     }
 
-    /// The cluster's authorities; `None` until the first one is to be replaced.
+    /// The cluster's CA state; `None` until the first rotation starts.
     pub fn authorities(&self) -> Option<&Arc<Authorities>> {
         self.authorities.as_ref()
     }

@@ -1,9 +1,10 @@
-//! What goes on until its successor has what it runs.
+//! Keeps an allocation running while its replacement prefetches.
 //!
-//! A plan stops an allocation and places another one in its stead. Where that one's node has to fetch images, packages or artifacts first, the old one runs
-//! on, and serves, until they are there: a slow registry or a mistyped tag interrupts nothing. The room that it takes counts as free from the plan on.
+//! A plan stops an allocation and places a replacement. If the replacement's node must first fetch images, packages or artifacts, the old
+//! allocation keeps running and serving until the fetch completes, so a slow registry or a mistyped tag causes no outage. Its resources
+//! count as free as soon as the plan is applied.
 //!
-//! Nothing here looks at the time: the successor's node gives up fetching by itself, which ends the successor, and with it the wait.
+//! There is no timeout here: the replacement's node gives up on its own, which fails the replacement and ends the wait.
 
 use crate::{State, drain::is_due};
 use floe_model::{
@@ -11,17 +12,17 @@ use floe_model::{
     node::{FETCHES_FIRST, WITH_ARTIFACTS},
 };
 
-/// From this version of commands on, an allocation whose successor is still fetching what it runs goes on and keeps its services.
+/// The cluster version from which an allocation keeps running, and keeps its services, while its successor is prefetching.
 pub const FETCHED_FIRST: u32 = 7;
 
-/// From this version on, artifacts count as what it runs.
+/// The cluster version from which prefetching includes artifacts.
 pub const ARTIFACTS_FIRST: u32 = 9;
 
-/// How many successors are looked at: each was replaced itself before it ran.
+/// The maximum length of a followed chain of successors, each of which was replaced before it ran.
 pub(crate) const MAX_SUCCESSORS: usize = 32;
 
 impl State {
-    /// Whether an allocation that is to stop runs on for now, because what replaces it is still fetching what it runs.
+    /// Whether a stopped allocation should keep running because its replacement is still prefetching.
     pub fn awaits_successor(&self, alloc: &Allocation) -> bool {
         let is_replaced = alloc.desired_status == AllocDesiredStatus::Stop && alloc.preempted_by_allocation.is_empty();
         if self.cluster_version() < FETCHED_FIRST || !is_replaced || alloc.client_status != AllocClientStatus::Running {
@@ -37,24 +38,25 @@ impl State {
         newest.id != alloc.id && self.is_fetching(newest)
     }
 
-    /// The same, for whoever tells the node: a drain's deadline ends the wait.
+    /// Like [`State::awaits_successor`], but a drain deadline ends the wait. Used when sending allocations to the node.
     pub fn may_run_on(&self, alloc: &Allocation, now: Timestamp) -> bool {
         let drain = || self.node(&alloc.node_id)?.drain_strategy.as_ref();
         self.awaits_successor(alloc) && !drain().is_some_and(|drain| is_due(drain, now))
     }
 
-    /// Who has the data that an allocation takes over: the one before it, unless that ended before its turn came, and so on.
+    /// The allocation whose data this one inherits: the nearest predecessor that did not end before it was prepared.
     pub fn data_giver(&self, alloc: &Allocation) -> Option<&Allocation> {
         let line = std::iter::successors(self.alloc(&alloc.previous_allocation), |later| self.alloc(&later.previous_allocation));
         line.take(MAX_SUCCESSORS).find(|earlier| earlier.was_prepared() || !earlier.client_status.is_terminal()).map(|found| &**found)
     }
 
-    /// Whether a sticky disk waits here, or is found through here: no successor has got as far as to take the data, and the job goes on.
+    /// Whether the allocation holds a sticky disk, or links to one, that is still needed: no successor has taken over the data, and the job
+    /// is not stopped.
     pub fn is_data_awaited(&self, alloc: &Allocation) -> bool {
         let job = self.job(&alloc.job_key()).filter(|job| !job.stop && !job.job_type.is_batch());
         let is_sticky = job.and_then(|job| job.group(&alloc.task_group)?.ephemeral_disk.as_ref()?.sticky) == Some(true);
         let later = std::iter::successors(self.alloc(&alloc.next_allocation), |earlier| self.alloc(&earlier.next_allocation));
-        // The last of them is still wanted, or what has failed is to be replaced.
+        // The last allocation in the chain is still desired to run, or has failed and will be replaced.
         let mut unprepared = later.take(MAX_SUCCESSORS).take_while(|a| !a.was_prepared());
         let is_last = |a: &Allocation| a.next_allocation.is_empty() && a.desired_status == AllocDesiredStatus::Run;
         is_sticky && (is_last(alloc) || unprepared.any(|a| is_last(a)))

@@ -1,4 +1,4 @@
-//! A table's rows, with the sum of their hashes. A row comes and goes only through [`Rows`], so none is forgotten in the sum.
+//! A table with a running sum of its row hashes. All inserts and removals go through [`Rows`], so the sum is always current.
 
 use crate::{digest::Digest, requests::Request};
 use floe_model::{Allocation, Deployment, Evaluation, Job, Node, ServiceRegistration, Variable, job::JobSubmission};
@@ -6,13 +6,13 @@ use imbl::{OrdMap, ordmap::DiffItem};
 use serde::Serialize;
 use std::{borrow::Borrow, ops::RangeBounds, sync::Arc};
 
-/// What stands for a row in its table's digest.
+/// A value that contributes to its table's digest.
 pub(crate) trait Row {
-    /// The digest of the row under its key.
+    /// Hashes the row together with its key.
     fn digest(&self, key: &impl Serialize) -> Digest;
 }
 
-/// Rows that are hashed as they are written in snapshots.
+/// Implements [`Row`] by hashing the row's snapshot encoding.
 macro_rules! rows_as_written {
     ($($row:ty),*) => {$(
         impl $crate::table::Row for $row {
@@ -32,11 +32,11 @@ impl<T: Row> Row for Arc<T> {
     }
 }
 
-/// An allocation's job is large and shared by many: what names that job at that index stands for it. Should two servers hold different jobs
-/// under one key, version and index, the tables of jobs show it.
+/// An allocation's job is large and shared, so only its key, version and indexes are hashed. If two servers hold different jobs under the
+/// same identity, the digests of the job tables differ.
 impl Row for Allocation {
     fn digest(&self, key: &impl Serialize) -> Digest {
-        // All fields are named, so that one that is added is not forgotten here.
+        // Destructure exhaustively, so that a new field cannot be missed.
         let Allocation {
             id,
             namespace,
@@ -84,14 +84,14 @@ impl Row for Allocation {
     }
 }
 
-/// The rows of one table, in order of their keys. A clone costs a few pointers.
+/// The rows of one table, ordered by key. A clone costs a few pointers.
 #[derive(Clone, Debug)]
 pub(crate) struct Rows<K: Ord, V> {
     rows: OrdMap<K, Hashed<V>>,
     sum: Digest,
 }
 
-/// A row with its hash, so that it is made once: when the row goes, it is known what goes from the sum.
+/// A row with its cached hash, which is subtracted from the sum when the row is removed.
 #[derive(Clone, Debug)]
 struct Hashed<V> {
     row: V,
@@ -112,13 +112,13 @@ impl<K: Ord, V> Default for Rows<K, V> {
 }
 
 impl<K: Ord + Clone + Serialize, V: Row + Clone> Rows<K, V> {
-    /// Returns the row that was there.
+    /// Returns the previous row.
     pub(crate) fn insert(&mut self, key: K, row: V) -> Option<V> {
         let digest = row.digest(&key);
         self.insert_hashed(key, row, digest)
     }
 
-    /// As [`Rows::insert`], for a row whose digest was made already.
+    /// Like [`Rows::insert`], with a precomputed digest.
     pub(crate) fn insert_hashed(&mut self, key: K, row: V, digest: Digest) -> Option<V> {
         self.sum = self.sum.plus(digest);
         let old = self.rows.insert(key, Hashed { row, digest: digest.into() })?;
@@ -126,7 +126,7 @@ impl<K: Ord + Clone + Serialize, V: Row + Clone> Rows<K, V> {
         Some(old.row)
     }
 
-    /// Returns the row that was there.
+    /// Returns the removed row.
     pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,

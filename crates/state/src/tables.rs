@@ -42,7 +42,7 @@ use imbl::OrdMap;
 use std::sync::Arc;
 
 tables! {
-    /// Everything that the servers agree on. A clone is a snapshot: O(1), and never changes.
+    /// The replicated state. A clone is an O(1) snapshot that later writes do not affect.
     #[derive(Clone, Debug, Default)]
     pub struct State {
         /// The log index of the last applied entry.
@@ -128,7 +128,7 @@ tables! {
         #[rows(JoinToken, key = |row| row.hash.clone())]
         join_tokens: Rows<String, Arc<JoinToken>>,
 
-        /// Servers, each with the client that may run in it.
+        /// Revoked servers. The revocation also covers a client that runs in the same agent.
         #[table(since = 12, backup = Merged, redact = keep)]
         refused_agents: Rows<String, ()>,
 

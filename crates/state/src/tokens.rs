@@ -1,42 +1,42 @@
-//! Join tokens: what lets a machine into the cluster, once.
+//! Single-use tokens that admit a machine to the cluster.
 //!
-//! The cluster keeps only the hash of a token's secret. A token that was used is kept until it expires, with who used it: a machine whose
-//! answer got lost asks again and is let in again, and nobody else is.
+//! The cluster stores only the hash of a token's secret. A used token is kept until it expires, along with the ID of the machine that used
+//! it, so that this machine can retry after a lost response and no other can join.
 //!
-//! Servers that begin a cluster together need no operator: the first of them says who they are, and each gets a token that is its own from the
-//! beginning, for a day.
+//! Servers that bootstrap a cluster together need no operator: the first one records all their IDs, and for one day each can obtain a token
+//! that is bound to it.
 
 use crate::{State, command::Refusal};
 use floe_model::{Nanos, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// How many join tokens may wait at once.
+/// The maximum number of stored join tokens.
 pub const MAX_JOIN_TOKENS: usize = 1_000;
 
-/// How many machines that were removed for good are remembered.
+/// The maximum size of the revocation list.
 pub const MAX_REFUSED_AGENTS: usize = 10_000;
 
-/// How many servers begin a cluster together at most.
+/// The maximum number of servers that can bootstrap a cluster together.
 pub const MAX_FOUNDERS: usize = 7;
 
-/// How long after the beginning of a cluster those that began it together are let in without an operator's token.
+/// How long after bootstrap the initial servers can join without an operator's token.
 pub const FOUNDING_TIME: Nanos = Nanos::from_hours(24);
 
-/// The servers that began the cluster together. They are let in by the secret that they share, each under the id that it had then.
+/// The servers that bootstrapped the cluster together. They are admitted with their shared secret, each under its original ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Founding {
-    /// Their ids, from their keys.
+    /// The server IDs, derived from their keys.
     pub founders: BTreeSet<String>,
-    /// When it ends: who has not joined by then needs a token.
+    /// The end of the bootstrap window. A server that has not joined by then needs a token.
     pub until: Timestamp,
 }
 
 impl State {
-    /// Until when this server may join because it is one of those that began the cluster.
+    /// The time until which this server may join as one of the initial servers.
     ///
     /// # Errors
-    /// When it is none of them, its time is over, or it was removed for good.
+    /// If it is not an initial server, the bootstrap window has closed, or it was revoked.
     pub fn founder_until(&self, id: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
         if self.is_agent_refused(id) {
             return Err(Refusal::AgentRefused(id.to_owned()));
@@ -47,7 +47,7 @@ impl State {
     }
 }
 
-/// What a machine joins as.
+/// The role in which a machine joins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum JoinRole {
@@ -66,15 +66,15 @@ impl std::fmt::Display for JoinRole {
     }
 }
 
-/// A join token as the cluster knows it.
+/// A stored join token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
-    /// The hash of its secret, as hexadecimal digits.
+    /// The hash of the secret, in hex.
     pub hash: String,
-    /// What it lets a machine join as.
+    /// The role that the token grants.
     pub role: JoinRole,
-    /// It is of no use from then on.
+    /// The expiry time.
     pub expires: Timestamp,
-    /// The id of the machine that used it; empty before.
+    /// The ID of the machine that used the token; empty while unused.
     pub used_by: String,
 }

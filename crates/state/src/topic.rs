@@ -1,4 +1,4 @@
-//! What a watcher can wait for, and which topics a change belongs to.
+//! Watch topics, and the mapping from changes to topics.
 
 use crate::{Change, State, Table};
 use floe_model::NodeId;

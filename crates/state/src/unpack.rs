@@ -1,23 +1,24 @@
-//! MessagePack taken apart without reading what is in it: the fields of a snapshot, and a table's rows in parts that can be read side by side.
+//! Splits MessagePack without decoding it: a snapshot into its fields, and a table into batches of rows that can be decoded in parallel.
 
 use crate::encode::DecodeError;
 use serde::de::{DeserializeOwned, Error};
 use std::collections::BTreeMap;
 
-/// A piece of work that waits for no other.
+/// An independent unit of work.
 pub type Work<'a> = Box<dyn FnOnce() + Send + 'a>;
-/// Does all the work, in any order or at once, and returns when it is done.
+/// An executor: runs all work items, in any order or in parallel, and returns when they have finished.
 pub type Spread = fn(Vec<Work<'_>>);
 
-/// One after the other.
+/// A [`Spread`] executor that runs the items sequentially.
 pub(crate) fn in_turn(work: Vec<Work<'_>>) {
     work.into_iter().for_each(|each| each());
 }
 
-/// How many rows one piece of work reads. A state with no more than that is not worth another thread.
+/// The number of rows that one work item decodes. A state with no more rows than this is not worth another thread.
 pub(crate) const ROWS_AT_ONCE: usize = 8192;
 
-/// The fields of a struct that was written with their names. One that is missing has its default, one that nobody asks for is of another build.
+/// The raw fields of a struct that was encoded with field names. A missing field has its default value; unknown fields from other builds
+/// are ignored.
 pub(crate) struct Fields<'a>(BTreeMap<&'a str, &'a [u8]>);
 
 impl<'a> Fields<'a> {
@@ -37,7 +38,7 @@ impl<'a> Fields<'a> {
         self.0.get(name).map_or_else(|| Ok(T::default()), |bytes| Ok(floe_model::msgpack::from_slice(bytes)?))
     }
 
-    /// What `make` makes of each row of a table, in their order.
+    /// Decodes the rows of a table and maps each through `convert`, preserving their order.
     pub(crate) fn rows<R: DeserializeOwned, T: Send>(
         &self,
         name: &str,
@@ -54,7 +55,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Some rows of a table, one after the other.
+/// Consecutive encoded rows of a table.
 struct Part<'a> {
     count: usize,
     bytes: &'a [u8],
@@ -89,7 +90,7 @@ enum Kind {
     List,
 }
 
-/// How many values a list or map has, and what follows that.
+/// Reads an array or map header. Returns the length and the remaining bytes.
 fn counted(bytes: &[u8], kind: Kind) -> Result<(usize, &[u8]), DecodeError> {
     let wrong = || DecodeError::Body(Error::custom("a list or map is something else"));
     let (marker, rest) = bytes.split_first().ok_or_else(cut)?;
@@ -104,7 +105,7 @@ fn counted(bytes: &[u8], kind: Kind) -> Result<(usize, &[u8]), DecodeError> {
     Ok((count, rest.get(head.bytes..).ok_or_else(cut)?))
 }
 
-/// The first value, and what follows it.
+/// Splits off the first value.
 fn split(bytes: &[u8]) -> Result<(&[u8], &[u8]), DecodeError> {
     let mut rest = bytes;
     let mut left: u64 = 1;
@@ -121,11 +122,11 @@ fn cut() -> DecodeError {
     DecodeError::Body(Error::custom("it ends within a value"))
 }
 
-/// What follows a marker.
+/// The extent of a value after its marker byte.
 struct Head {
-    /// That belong to the value itself.
+    /// The bytes that belong to the value itself.
     bytes: usize,
-    /// That are inside of it.
+    /// The number of nested values that follow.
     values: u64,
 }
 

@@ -1,55 +1,55 @@
-//! Variables: what is done to them, and when it is not.
+//! Variables: commands, refusals and queries.
 //!
-//! Whoever proposes a change has sealed the items with a root key, so that the log, snapshots and this state never hold them in the clear.
+//! The proposer encrypts the items with a root key, so the log, snapshots and state never hold them in plaintext.
 
 use crate::State;
 use floe_model::{KeyId, Sealed, Variable, VariableKey};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// How many variables there are at most.
+/// The maximum number of variables.
 pub const MAX_VARIABLES: usize = 65_536;
-/// The most bytes of the sealed items of one variable: what [`floe_model::variable::MAX_ITEMS_BYTES`] can take as JSON.
+/// The maximum encrypted size of one variable. It covers the worst-case JSON encoding of [`floe_model::variable::MAX_ITEMS_BYTES`].
 pub const MAX_SEALED_BYTES: usize = 512 << 10;
-/// The most bytes of the sealed items of all variables together: 256 MiB. They are held in memory by every server.
+/// The maximum encrypted size of all variables together: 256 MiB. Every server holds them in memory.
 pub const MAX_ALL_SEALED_BYTES: u64 = 256 << 20;
 
 /// See [`crate::Command::Variable`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VariableChange {
-    /// Writes a variable, new or not.
+    /// Creates or replaces a variable.
     Put {
-        /// Which one.
+        /// The variable.
         key: VariableKey,
-        /// What it holds, sealed for [`VariableKey::context`].
+        /// The items, encrypted with [`VariableKey::context`] as associated data.
         items: Sealed,
-        /// Refuse unless its modify index is this (zero: unless it does not exist).
+        /// Refuse unless the variable has this modify index. Zero means that it must not exist.
         check_index: Option<u64>,
     },
-    /// Forgets a variable. It is no fault if there is none.
+    /// Deletes a variable. Succeeds if it does not exist.
     Delete {
-        /// Which one.
+        /// The variable.
         key: VariableKey,
         /// As in [`VariableChange::Put`].
         check_index: Option<u64>,
     },
-    /// The same items, sealed anew with another root key. What changed meanwhile is left alone.
+    /// Stores items that were re-encrypted with another root key. Variables that changed in the meantime are skipped.
     Reseal(Vec<Resealed>),
 }
 
-/// See [`VariableChange::Reseal`].
+/// A re-encrypted variable. See [`VariableChange::Reseal`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resealed {
-    /// Which variable.
+    /// The variable.
     pub key: VariableKey,
-    /// Its modify index, as the proposer saw it.
+    /// The modify index that the proposer saw.
     pub modify_index: u64,
-    /// The same items.
+    /// The re-encrypted items.
     pub items: Sealed,
 }
 
 impl VariableChange {
-    /// The name of the kind of change, for logs and metrics.
+    /// The command name for logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {
             VariableChange::Put { .. } => "put-variable",
@@ -62,21 +62,21 @@ impl VariableChange {
 /// Why a variable was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum VariableRefusal {
-    /// Somebody else changed it in between.
+    /// The variable was modified concurrently.
     #[error("{}", conflict(*.wanted, *.found))]
     Conflict {
-        /// The index that the caller saw.
+        /// The index that the caller expected.
         wanted: u64,
-        /// The index that the variable has (zero: it does not exist).
+        /// The variable's actual index; zero if it does not exist.
         found: u64,
     },
-    /// Nobody could open it.
+    /// The root key that encrypted the items does not exist.
     #[error("root key {0}, which encrypted the variable, no longer exists: try again")]
     NoSuchKey(KeyId),
-    /// Larger than a variable can be.
+    /// The variable exceeds [`MAX_ENCRYPTED_BYTES`].
     #[error("the encrypted variable has {0} bytes, and at most {MAX_SEALED_BYTES} are allowed")]
     Large(usize),
-    /// More than servers hold.
+    /// Variable storage is at its count or size limit.
     #[error(
         "variable storage is full: the limits are {MAX_VARIABLES} variables and {MAX_ALL_SEALED_BYTES} bytes in total; purge some (floe \
          var purge)"
@@ -104,7 +104,7 @@ impl State {
         self.variables.get(key)
     }
 
-    /// How many variables are sealed with a root key.
+    /// The number of variables encrypted with a root key.
     pub fn variables_sealed_with(&self, id: &KeyId) -> usize {
         self.derived.variables_of(id)
     }

@@ -1,7 +1,7 @@
-//! Volume claims: where the data of an allocation's name is, and whether a replacement must go there.
+//! Volume claims: where the data for an allocation name is, and whether a replacement must be placed there.
 //!
-//! A claim outlives allocations, nodes and the garbage collection of its job. A released claim stays as a preference, so that data is left
-//! behind only when its node cannot take the allocation, and the user can be told.
+//! A claim outlives allocations, nodes and the garbage collection of its job. A released claim remains as a preference, so that data is
+//! left behind only when its node cannot take the allocation, and the user can be warned.
 
 use crate::{
     State,
@@ -40,7 +40,7 @@ impl State {
         self.volume_claims.range(first..).map(|(_, claim)| claim).take_while(move |c| c.job_id == job.id && c.namespace == job.namespace)
     }
 
-    /// The claimed volumes among those that `who` writes.
+    /// The claimed volumes among those that `pending` writes.
     pub fn data_locations(&self, who: Seeker<'_>) -> Vec<DataLocation<'_>> {
         if self.cluster_version() < DATA_CLAIMS {
             return Vec::new();

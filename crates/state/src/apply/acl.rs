@@ -1,4 +1,4 @@
-//! Policies and tokens come, change and go.
+//! Applies changes to ACL policies and tokens.
 
 use super::writer::Writer;
 use crate::{

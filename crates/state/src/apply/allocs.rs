@@ -1,4 +1,4 @@
-//! Allocations: what clients report and what users stop.
+//! Applies client allocation updates and user-requested stops.
 
 use super::writer::Writer;
 use crate::{
@@ -12,7 +12,7 @@ use std::{
 };
 
 impl Writer<'_> {
-    /// Takes over what clients say. Reports of unknown allocations, of other nodes' allocations and of ended ones change nothing.
+    /// Applies client status updates. Updates for nonexistent or client-terminal allocations, or from the wrong node, are ignored.
     pub(super) fn update_allocs(&mut self, updates: &[AllocUpdate]) -> Result<Outcome, Refusal> {
         let mut ended_badly = BTreeSet::new();
         let mut touched = BTreeSet::new();
@@ -56,8 +56,8 @@ impl Writer<'_> {
         Ok(Outcome::Evals(evals))
     }
 
-    /// Whether a service's allocation is over that a restore brought back as wanted: it was stopped after the backup was made. Its node may say so
-    /// only after a plan has gone on with it.
+    /// Whether a service allocation that a restore brought back turns out to be terminal, because it was stopped after the backup was
+    /// taken. Its node may report that only after a later plan has updated the allocation in place.
     fn ended_unseen(&self, old: &Allocation, new: &Allocation) -> bool {
         let is_service = new.job.as_ref().is_some_and(|j| !j.job_type.is_batch());
         let since = if self.state.cluster_version() >= ENDED_AFTER_A_PLAN { old.create_index } else { old.modify_index };
@@ -99,7 +99,7 @@ impl Writer<'_> {
         alloc
     }
 
-    /// A user stops an allocation: it is migrated away, that is stopped and replaced.
+    /// Stops an allocation at a user's request by marking it for migration, so that the scheduler stops and replaces it.
     pub(super) fn stop_alloc(&mut self, id: &AllocId, no_shutdown_delay: bool) -> Result<Outcome, Refusal> {
         let old = self.state.alloc(id).cloned().ok_or_else(|| Refusal::AllocNotFound(id.clone()))?;
         let key = old.job_key();
@@ -115,10 +115,10 @@ impl Writer<'_> {
         Ok(Outcome::Job { eval_id, job_modify_index: job.job_modify_index })
     }
 
-    /// The allocation's tasks are to end without their shutdown delays.
+    /// Marks the allocation so that its tasks skip their shutdown delays.
     pub(super) fn skip_shutdown_delay(&mut self, mut alloc: Allocation) {
         alloc.desired_transition.no_shutdown_delay = Some(true);
-        // Where it is stopping already, its node must hear of this, too.
+        // The client must also be notified if the allocation is already stopping.
         if alloc.is_server_terminal() {
             alloc.alloc_modify_index = self.index;
         }

@@ -1,4 +1,4 @@
-//! The change from one authority to the next, step by step.
+//! Applies the steps of a CA rotation.
 
 use super::writer::Writer;
 use crate::{
@@ -22,7 +22,7 @@ impl Writer<'_> {
         Ok(Outcome::Done)
     }
 
-    /// An agent has done what the present step asks. What is said of an earlier step does not count.
+    /// Records that an agent has completed the current step. Reports for an earlier step are refused.
     pub(super) fn note_rotation(&mut self, round: u64, id: &str) -> Result<Outcome, Refusal> {
         let mut known = self.rotation_of(round)?;
         let is_new = known.rotation.as_mut().is_some_and(|rotation| rotation.done.insert(id.to_owned()));
@@ -45,7 +45,7 @@ impl Writer<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Ends a rotation that has not come farther than its first step: nobody has a certificate of the next authority yet.
+    /// Cancels a rotation that is still in its first step, when the next CA has not issued any certificates.
     pub(super) fn cancel_rotation(&mut self, round: u64) -> Result<Outcome, Refusal> {
         let Authorities { present, rotation, .. } = self.rotation_of(round)?;
         if rotation.is_some_and(|rotation| rotation.step == RotationStep::Renew) {
@@ -55,7 +55,7 @@ impl Writer<'_> {
         Ok(Outcome::Done)
     }
 
-    /// What is known, if a rotation is under way and has not changed since `round`.
+    /// The CA state, if a rotation is in progress and still at `round`.
     fn rotation_of(&self, round: u64) -> Result<Authorities, Refusal> {
         let known = self.state.authorities.as_ref().filter(|known| known.rotation.is_some() && known.round == round);
         known.map(|known| Authorities::clone(known)).ok_or(Refusal::NoSuchRotation)

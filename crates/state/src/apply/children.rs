@@ -38,7 +38,7 @@ impl Writer<'_> {
         }
         let mark = self.state.rewound_from(&parent.key()).filter(|mark| time <= *mark);
         if let Some(mark) = mark.filter(|mark| self.now >= *mark) {
-            // The clock is back where it was, and this time was handled then.
+            // The clock has caught up again, and this launch time was handled before it stepped back.
             self.put(PeriodicLaunch { job: parent.key(), time: mark, modify_index: self.index, rewound_from: None });
             return Outcome::Done;
         }
@@ -47,7 +47,7 @@ impl Writer<'_> {
         let overlaps =
             parent.periodic.as_ref().is_some_and(|periodic| periodic.prohibit_overlap) && children.pending + children.running > 0;
         let child = periodic_child(parent, time);
-        // Children from before a step back must not silence the schedule.
+        // Children launched before the clock stepped back must not suppress new launches.
         let exists = mark.is_none() && self.state.job(&child.key()).is_some();
         if overlaps || exists { Outcome::Done } else { self.add_child(child, EvalTrigger::PeriodicJob) }
     }

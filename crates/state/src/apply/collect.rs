@@ -1,4 +1,4 @@
-//! Garbage: forgetting what is over. What is not over any more (or again) is kept, whatever the command says.
+//! Garbage collection. Objects that are not terminal when the entry is applied are kept, even if the command lists them.
 
 use super::writer::Writer;
 use crate::command::{Outcome, Refusal};

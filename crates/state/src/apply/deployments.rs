@@ -1,4 +1,4 @@
-//! Deployments: counting health, ending.
+//! Tracks deployment health and completion.
 
 use super::writer::Writer;
 use crate::{
@@ -8,10 +8,10 @@ use crate::{
 use floe_model::{Allocation, Deployment, DeploymentId, EvalTrigger, JobKey, deployment::DeploymentStatus};
 
 impl Writer<'_> {
-    /// Brings the counts of an allocation's deployment in line with the allocation's change. A new verdict on its health wakes the
-    /// scheduler for the next batch; the last group to have all that it wants ends the deployment well.
+    /// Updates a deployment's health counts after one of its allocations changed. A new health result triggers an evaluation for the next
+    /// batch. The deployment succeeds once every group has its desired number of healthy allocations.
     pub(super) fn count_health(&mut self, old: Option<&Allocation>, new: &Allocation) {
-        // The deployment that it left is over: an update of its job or the end of its own ended it.
+        // The allocation's previous deployment needs no update: it has finished or was superseded by a job update.
         let old = old.filter(|o| o.deployment_id == new.deployment_id);
         let skips_unknown = self.state.cluster_version() >= crate::disconnect::DISCONNECTS;
         let count =
@@ -36,7 +36,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Begins a plan's deployment. An existing one takes only the desired totals: its health counts may be newer than the plan.
+    /// Creates a plan's deployment. An existing one takes only the desired totals: its health counts may be newer than the plan.
     pub(super) fn plan_deployment(&mut self, planned: &Deployment) {
         let Some(present) = self.state.deployment(&planned.id).filter(|_| self.state.cluster_version() >= SYSTEM_DEPLOYMENTS) else {
             return self.put_deployment(Deployment { create_index: 0, ..planned.clone() });
@@ -110,7 +110,7 @@ fn verdict(alloc: &Allocation) -> Option<bool> {
     alloc.deployment_status.as_ref().and_then(|s| s.healthy)
 }
 
-/// One while it is healthy and neither stopped nor ended: its successor is healthy in its place, not beside it.
+/// 1 if the allocation is healthy and not terminal, else 0, so that it is not counted in addition to its replacement.
 fn healthy_now(alloc: &Allocation) -> i64 {
     i64::from(alloc.is_healthy() && !alloc.is_terminal())
 }

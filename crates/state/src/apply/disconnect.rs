@@ -24,8 +24,8 @@ impl Writer<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Marks the allocations `unknown` that are kept on a node which became unreachable, and returns the evaluations for those that were
-    /// `unknown` and no longer are. The scheduler handles the others.
+    /// Marks the allocations that are kept on an unreachable node as `unknown`, and marks `unknown` ones that are no longer kept as lost.
+    /// Returns the evaluations for the latter. The scheduler handles all other allocations.
     pub(super) fn disconnect_allocs(&mut self, id: &NodeId, status: NodeStatus) -> Vec<EvalId> {
         if self.state.cluster_version() < DISCONNECTS {
             return Vec::new();
@@ -133,7 +133,7 @@ impl Writer<'_> {
         alloc
     }
 
-    /// An evaluation of a job, if it still exists, for a change on a node.
+    /// Creates an evaluation for a node change, if the job still exists.
     pub(super) fn eval_for_node(&mut self, key: &JobKey, node: &NodeId, trigger: EvalTrigger) -> Option<EvalId> {
         let job = self.state.job(key)?.clone();
         let id = self.new_eval(&job, trigger, |e| e.node_id = node.clone());

@@ -1,4 +1,4 @@
-//! Nodes that take no new work, and those whose work goes elsewhere.
+//! Applies node eligibility changes and drains.
 
 use super::writer::Writer;
 use crate::{
@@ -77,7 +77,7 @@ impl Writer<'_> {
         if eligible { self.set_eligible(id, true) } else { Ok(Outcome::Evals(Vec::new())) }
     }
 
-    /// What was to go elsewhere and found no place yet stays.
+    /// Clears the migration mark of the node's allocations that are still running.
     fn keep_allocs(&mut self, id: &NodeId) {
         let wanted = self.state.allocs_of_node(id).filter(|a| !a.is_terminal() && a.desired_transition.migrate == Some(true));
         for alloc in wanted.cloned().collect::<Vec<_>>() {
@@ -105,7 +105,8 @@ impl Writer<'_> {
         node.last_drain = Some(DrainMetadata { started_at, updated_at: self.now, status, meta, ..before });
     }
 
-    /// Marks them, and asks the scheduler once for each job. An evaluation that is under way may have looked before the mark, so a new one needs another.
+    /// Marks allocations for migration and creates one evaluation per job. An open evaluation may have read the state before the mark, so a
+    /// newly marked allocation always needs a new one.
     fn move_allocs(&mut self, ids: &[AllocId]) -> Vec<EvalId> {
         let mut jobs: BTreeMap<JobKey, Arc<Job>> = BTreeMap::new();
         for id in ids {

@@ -1,4 +1,4 @@
-//! Evaluations: what schedulers say became of them.
+//! Applies evaluation updates from the schedulers.
 
 use super::writer::Writer;
 use crate::command::{Outcome, Refusal};
@@ -6,8 +6,8 @@ use floe_model::{EvalStatus, Evaluation, JobKey};
 use std::collections::BTreeSet;
 
 impl Writer<'_> {
-    /// Writes evaluations. One that becomes blocked cancels older blocked ones of its job: one is enough to wake it. One that is answered and
-    /// found room for everything cancels them all: nothing waits any more.
+    /// Writes evaluations. A blocked evaluation cancels the job's older blocked ones, because one is enough to retry the job. An evaluation
+    /// that completes without placement failures cancels all of them.
     pub(super) fn update_evals(&mut self, evals: &[Evaluation]) -> Result<Outcome, Refusal> {
         let mut jobs = BTreeSet::new();
         let mut written = Vec::new();
@@ -35,7 +35,7 @@ impl Writer<'_> {
         Ok(Outcome::Evals(written))
     }
 
-    /// Cancels the blocked evaluations of a job that `which` names.
+    /// Cancels the job's blocked evaluations that match `predicate`.
     pub(super) fn cancel_blocked(&mut self, key: &JobKey, why: &str, which: impl Fn(&Evaluation) -> bool) {
         let blocked: Vec<Evaluation> =
             self.state.open_evals_of_job(key).filter(|e| e.status == EvalStatus::Blocked && which(e)).map(|e| (**e).clone()).collect();

@@ -1,4 +1,4 @@
-//! Host volumes come, are given out, and go; allocations claim them.
+//! Applies changes to dynamic host volumes and their claims.
 
 use super::writer::Writer;
 use crate::{
@@ -69,7 +69,8 @@ impl Writer<'_> {
         if !is_new && !stays {
             return Err(HostVolumeRefusal::Fixed(volume.id).into());
         }
-        // What only servers and nodes know stays: one that is in use is given out while it is made again. Of a registered one its owner knows more.
+        // Fields set by servers and nodes are kept, so a volume in use stays available during an update. For a registered volume (no
+        // plugin), the request supplies the capacity and path.
         if wish.plugin_id.is_empty() {
             (volume.capacity_bytes, volume.host_path) = (wish.capacity_bytes, wish.host_path.clone());
         }
@@ -96,11 +97,11 @@ impl Writer<'_> {
         if is_full { Err(HostVolumeRefusal::TooManyOnNode(node.clone())) } else { Ok(()) }
     }
 
-    /// A name stands for one volume of a node.
+    /// Checks that the volume's name is unique on its node.
     fn check_name(&self, wish: &HostVolume, node: &Node) -> Result<(), HostVolumeRefusal> {
         let has_name = |v: &&Arc<HostVolume>| v.name == wish.name && v.node_id == node.id && v.id != wish.id;
         let taken = self.state.host_volumes().find(has_name).map(|v| v.id.clone());
-        // A row of the node that names an id which nobody knows is of a volume that was forgotten.
+        // An entry with an ID that is not in the table belongs to a deleted volume, and does not reserve the name.
         let configured = || node.host_volumes.get(&wish.name).filter(|info| info.id.is_empty()).map(|_| VolumeId::default());
         match taken.or_else(configured) {
             Some(id) => Err(HostVolumeRefusal::NameTaken { node: node.id.clone(), name: wish.name.clone(), id }),
@@ -108,7 +109,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Notes which volumes a new allocation has, for whatever takes its place.
+    /// Claims a new allocation's volumes, so that its replacements get the same ones.
     pub(super) fn claim_volumes(&mut self, alloc: &Allocation) {
         if self.has_data_claims() {
             return self.claim_data(alloc);

@@ -1,4 +1,4 @@
-//! Jobs: register, stop, evaluate, and the status that follows from allocations and evaluations.
+//! Registers, deregisters and evaluates jobs, and derives job status from allocations and evaluations.
 
 use super::writer::Writer;
 use crate::{
@@ -29,7 +29,7 @@ impl Writer<'_> {
         }
         let unchanged = |old: &&Arc<Job>| !change::spec_changed(old, &job) && old.stop == job.stop && !self.awaits_retry(old);
         let job = match present.as_ref().filter(unchanged) {
-            // The same job again is another look at it and nothing else: its index stays, so that what was read before is still current.
+            // Registering an unchanged job only re-evaluates it. Its modify index stays, so that earlier reads remain current.
             Some(old) => old.clone(),
             None => {
                 self.stamp_job(&mut job, present.as_deref());
@@ -39,7 +39,7 @@ impl Writer<'_> {
         if let Some(submission) = &request.submission {
             self.state.submissions.insert((key.clone(), job.version), Arc::new(submission.clone()));
         }
-        // The new evaluation looks at everything that a blocked one waits for.
+        // The new evaluation covers everything that a blocked one was waiting for.
         self.cancel_blocked(&key, "superseded by a newer version of the job", |_| true);
         // A job that becomes periodic or parameterized has to stop its own allocations.
         let stops_allocs =
@@ -53,13 +53,13 @@ impl Writer<'_> {
         Ok(Outcome::Job { eval_id, job_modify_index: job.job_modify_index })
     }
 
-    /// Whether it is a service job whose deployment failed. The same job again is then a new version, with its own canaries, deadline and
-    /// dependencies. Nothing else retries: an evaluation must not resume a broken update.
+    /// Whether this is a service job whose deployment failed. Resubmitting it unchanged then creates a new version, with its own canaries,
+    /// deadline and dependencies. Nothing else retries: an evaluation must not resume a broken update.
     fn awaits_retry(&self, job: &Job) -> bool {
         self.state.cluster_version() >= DEPLOYMENT_RETRIES && job.job_type == JobType::Service && self.state.has_failed_deployment(job)
     }
 
-    /// Fills in what the servers know of a job that is registered, or registered again with changes.
+    /// Sets the server-managed fields of a new or changed job.
     fn stamp_job(&self, job: &mut Job, present: Option<&Job>) {
         job.job_modify_index = self.index;
         job.submit_time = self.now.0;
@@ -112,7 +112,7 @@ impl Writer<'_> {
         Ok(Outcome::Job { eval_id, job_modify_index: job.job_modify_index })
     }
 
-    /// Brings a job's status in line with its allocations and evaluations.
+    /// Recomputes a job's status from its allocations and evaluations.
     pub(super) fn refresh_job_status(&mut self, key: &JobKey) {
         let Some(job) = self.state.job(key) else { return };
         let status = self.job_status(job);
@@ -123,7 +123,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Running while anything runs or a template is enabled; dead when it is stopped or a batch is over; pending otherwise.
+    /// Running while any allocation runs or a periodic or parameterized job is enabled; dead when the job is stopped or its batch work has
+    /// finished; otherwise pending.
     fn job_status(&self, job: &Job) -> JobStatus {
         let key = job.key();
         if job.is_template() {

@@ -1,4 +1,4 @@
-//! Root keys come, change their states, and go; and what is sealed with them.
+//! Applies changes to root keys and encrypted CA keys.
 
 use super::writer::Writer;
 use crate::{
@@ -27,7 +27,7 @@ impl Writer<'_> {
 
     fn put_root_key(&mut self, new: &NewKey) -> Result<(), KeyringRefusal> {
         if self.state.root_key(&new.id).is_some() {
-            // Its answer was lost.
+            // A retry after a lost response.
             return Ok(());
         }
         if self.state.active_root_key().map(|key| &key.id) != new.after.as_ref() {
@@ -75,7 +75,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// The active key is active no more; with a full rotation all that is sealed, with whatever key, is to be sealed anew.
+    /// Deactivates the active key. In a full rotation, every key that still encrypts data is marked for rekeying.
     fn retire_others(&mut self, full: bool) {
         let old: Vec<(KeyId, KeyState)> = self.state.root_keys().map(|key| (key.id.clone(), key.state)).collect();
         for (id, state) in old {
@@ -87,7 +87,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Where all is sealed anew, rekeying is over.
+    /// Marks rekeying keys as inactive once they no longer encrypt any data.
     pub(super) fn end_rekeying(&mut self) {
         let rekeying = self.state.root_keys().filter(|key| key.state == KeyState::Rekeying).map(|key| key.id.clone());
         for id in rekeying.collect::<Vec<_>>() {
@@ -140,7 +140,7 @@ impl Writer<'_> {
             return Err(KeyringRefusal::InUse { id: id.clone(), uses });
         }
         self.state.root_keys.remove(id);
-        // What nobody can open is not kept: the leader seals it again with the active key.
+        // Drop CA keys that can no longer be decrypted. The leader encrypts them again with the active key.
         self.keep_authorities(|sealed| sealed.key.key != *id);
         Ok(())
     }
@@ -161,7 +161,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Authorities that are given up need their keys no more, and nobody else does.
+    /// Removes the encrypted keys of CAs that are no longer trusted.
     pub(super) fn forget_sealed_authorities(&mut self, present: &Authorities) {
         let trusted: Vec<Vec<u8>> = present.trusted().into_iter().map(<[u8]>::to_vec).collect();
         self.keep_authorities(|sealed| trusted.contains(&sealed.certificate));

@@ -52,7 +52,7 @@ impl Writer<'_> {
         self.state.variable_locks.insert(lock.key.clone(), Arc::new(Lock { expires: self.now.plus(lock.ttl), ..lock }));
     }
 
-    /// Raises the modify index of a variable, if it exists, which wakes those who wait for its lock.
+    /// Raises the modify index of a variable, if it exists, which wakes blocking queries that wait for its lock.
     fn touch_variable(&mut self, key: &VariableKey) -> Option<Outcome> {
         let row = Variable { modify_index: self.index, modify_time: self.now.0, ..(**self.state.variable(key)?).clone() };
         let outcome = Outcome::Variable { create_index: row.create_index, create_time: row.create_time, modify_time: row.modify_time };

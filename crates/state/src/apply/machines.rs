@@ -13,7 +13,7 @@ use floe_model::{
     scaling::{MAX_POOL_EVENTS, Machine, MachineState, PoolEvent, PoolScaling},
 };
 
-/// How many deleted machines a pool remembers.
+/// The maximum number of deleted machines that a pool records.
 const MAX_DELETED: usize = 100;
 /// A revocation is dropped once the node's certificate, valid for 30 days, has expired. Otherwise a busy pool would fill the revocation list.
 const REVOKED_FOR: Nanos = Nanos::from_hours(31 * 24);

@@ -1,6 +1,7 @@
-//! The one way to change the state: a function of the state, the index and the entry.
+//! Applies log entries. This is the only way to change the state, and a pure function of the state, the index and the entry.
 //!
-//! Each kind of command has a file; all write through [`Writer`], which keeps the derived indexes true and notes what changed.
+//! Each kind of command has its own module. All of them write through [`Writer`], which maintains the derived indexes and records the
+//! changes.
 
 mod acl;
 mod allocs;
@@ -45,16 +46,16 @@ use writer::Writer;
 
 pub use crate::tables::Change;
 
-/// What an entry did.
+/// The result of applying an entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Applied {
-    /// For the proposer.
+    /// Returned to the proposer.
     pub outcome: Outcome,
-    /// For the watchers.
+    /// Published to watchers.
     pub effects: Effects,
 }
 
-/// What changed, in the order in which it changed; a thing that changed twice stands twice.
+/// The changes that an entry made, in order. A row that changed twice is listed twice.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
     /// The changes.
@@ -62,8 +63,8 @@ pub struct Effects {
 }
 
 impl State {
-    /// Applies the entry at this place in the log. Never fails: what cannot be done is refused in the outcome, and then nothing
-    /// changed (but that the pieces of a backup are gone that was to be restored and is refused).
+    /// Applies the entry at log index `index`. Never fails: an invalid command yields [`Outcome::Refused`] and changes nothing, except that
+    /// a refused restore discards its staged chunks.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Applied {
         self.log_index = index;
         let index = self.index();
@@ -73,7 +74,7 @@ impl State {
         Applied { outcome, effects: w.effects }
     }
 
-    /// Notes that an entry without a command (a blank or a membership change) stands at this place in the log.
+    /// Advances the log index past an entry without a command (a blank entry or a membership change).
     pub fn skip(&mut self, index: u64) {
         self.log_index = index;
     }
@@ -103,7 +104,7 @@ impl Writer<'_> {
             Command::AcceptServer { id } => self.accept_server(id),
             Command::UseJoinToken { hash, role, id } => self.use_join_token(hash, *role, id),
             Command::Once { request, command } => self.once(request, command),
-            // The servers compare what is reported; the state has no part in it.
+            // Servers compare reported digests outside the state machine.
             Command::ReportDigest(_) => Ok(Outcome::Done),
             Command::BeginFounding { founders } => self.begin_founding(founders),
             Command::AdmitFounder { hash, id } => self.admit_founder(hash, id),
@@ -130,7 +131,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Does a write unless it was done under its id, and remembers what it came to, refusals too.
+    /// Runs a command unless its request ID has been seen, and records the outcome, including refusals.
     fn once(&mut self, request: &RequestId, command: &Command) -> Result<Outcome, Refusal> {
         self.state.forget_requests(self.now);
         if let Some(known) = self.state.request(&request.id) {
@@ -140,7 +141,7 @@ impl Writer<'_> {
             };
         }
         let outcome = match command {
-            // One within another would go as deep as somebody likes.
+            // Nesting would allow unbounded recursion.
             Command::Once { request, .. } => Outcome::Refused(Refusal::RequestIdReused(request.id.clone())),
             command => self.run(command).unwrap_or_else(Outcome::Refused),
         };

@@ -1,4 +1,4 @@
-//! Nodes: registration, status, and the evaluations that follow.
+//! Applies node registrations and status changes, and creates the resulting evaluations.
 
 use super::writer::Writer;
 use crate::{
@@ -9,20 +9,20 @@ use crate::{
 use floe_model::{AllocClientStatus, Allocation, EvalId, EvalTrigger, Job, JobKey, JobType, Node, NodeId, NodeStatus, node::NodeEvent};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Nanoseconds in a second, for the one field that counts seconds.
+/// For `status_updated_at`, which is in seconds.
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 
 impl Writer<'_> {
-    /// A client registers. The servers' own words about the node (eligibility, drain, events) stay.
+    /// Registers a node. Server-managed fields (eligibility, drain, events) are preserved.
     pub(super) fn register_node(&mut self, node: &Node) -> Result<Outcome, Refusal> {
         if self.state.is_agent_refused(node.id.as_str()) {
-            // It was let through by a server that had not heard of it yet.
+            // The request passed through a server that had not applied the revocation yet.
             return Err(Refusal::AgentRefused(node.id.to_string()));
         }
         let mut node = node.clone();
         let old = self.state.node(&node.id).cloned();
         let returns = old.as_ref().is_none_or(|o| o.status != NodeStatus::Ready);
-        // All else that a running agent says of its node is what it found when it started.
+        // Apart from the fields compared here, a running agent reports the fingerprint that it took at startup.
         let other_devices = self.state.cluster_version() >= DEVICES_ARE_HELD
             && old.as_ref().is_some_and(|o| o.node_resources.devices != node.node_resources.devices);
         let other_networks = self.state.cluster_version() >= super::services::DYNAMIC_SERVICES
@@ -111,7 +111,8 @@ impl Writer<'_> {
         Ok(Outcome::Evals(evals))
     }
 
-    /// Nobody will say how the allocations ended that the node was told to stop, and no evaluation looks at them again.
+    /// Marks allocations that the node was told to stop as lost. The client will not report their final status, and no evaluation revisits
+    /// them.
     fn lose_stopped(&mut self, id: &NodeId) {
         let left = |a: &&Arc<Allocation>| a.is_server_terminal() && !a.client_status.is_terminal();
         let stopped: Vec<Arc<Allocation>> = self.state.allocs_of_node(id).filter(left).cloned().collect();
@@ -121,17 +122,17 @@ impl Writer<'_> {
         }
     }
 
-    /// An evaluation for each job that has something on the node, and for each system job, which may want something there.
+    /// Creates an evaluation for each job with allocations on the node, and for each system job, which may need to place one there.
     pub(super) fn eval_node(&mut self, id: &NodeId) -> Vec<EvalId> {
         self.eval_node_as(id, EvalTrigger::NodeUpdate)
     }
 
-    /// `trigger` is for the jobs that have something on the node.
+    /// Like `eval_node`, with `trigger` for the jobs that have allocations on the node.
     fn eval_node_as(&mut self, id: &NodeId, trigger: EvalTrigger) -> Vec<EvalId> {
         let mut jobs: BTreeMap<JobKey, (Arc<Job>, EvalTrigger)> = BTreeMap::new();
         for alloc in self.state.allocs_of_node(id).filter(|a| !a.is_terminal()) {
             let key = alloc.job_key();
-            // A purged job has no row any more; its allocation still knows it.
+            // A purged job has no row, but its allocation still holds a copy.
             if let Some(job) = self.state.job(&key).cloned().or_else(|| alloc.job.clone()) {
                 jobs.insert(key, (job, trigger));
             }

@@ -1,4 +1,4 @@
-//! Plans: each touched node is checked again against the present state, and the part that still fits is done.
+//! Applies plans. Each affected node is rechecked against the current state, and only the placements that still fit are committed.
 
 use super::writer::Writer;
 use crate::{
@@ -16,19 +16,19 @@ use std::{
     sync::Arc,
 };
 
-/// What a plan does on one node.
+/// The part of a plan that affects one node.
 #[derive(Default)]
 struct OnNode<'a> {
-    /// What is placed, or placed again with changes.
+    /// New allocations and in-place updates.
     placements: Vec<&'a Allocation>,
-    /// What is stopped, and what the placements take the place of.
+    /// Allocations that are stopped, preempted or replaced by an in-place update.
     gone: BTreeSet<&'a AllocId>,
 }
 
 impl Writer<'_> {
     pub(super) fn apply_plan(&mut self, plan: &Plan) -> Result<Outcome, Refusal> {
         if plan.based_on < self.state.restored().index {
-            // It was made from what a restore has replaced.
+            // The plan is based on state from before the last restore.
             return Ok(Outcome::Plan { rejected: plan.placements.iter().map(|p| p.node_id.clone()).collect() });
         }
         if self.state.cluster_version() >= ENDED_CHANGES_NOTHING && self.state.eval(&plan.eval_id).is_some_and(|eval| eval.is_terminal()) {
@@ -66,7 +66,7 @@ impl Writer<'_> {
         Ok(Outcome::Plan { rejected })
     }
 
-    /// The nodes on which the plan's placements do not fit together with what runs there now.
+    /// The nodes on which the plan's placements do not fit alongside the current allocations.
     fn rejected_nodes(&self, plan: &Plan) -> Vec<NodeId> {
         let mut by_node: BTreeMap<&NodeId, OnNode<'_>> = BTreeMap::new();
         for placement in &plan.placements {
@@ -103,8 +103,8 @@ impl Writer<'_> {
         usage.check(node).is_ok()
     }
 
-    /// Whether the volumes of new allocations are there, and theirs to have beside what stays on the node. Only what was made through the API is known
-    /// so well.
+    /// Whether the host volumes of new allocations exist and can be shared with the allocations that stay on the node. Only dynamic host
+    /// volumes are tracked in this detail.
     fn has_volumes(&self, node: &Node, on_node: &OnNode<'_>, job: &Job) -> bool {
         if job.task_groups.iter().all(|group| group.volumes.is_empty()) && on_node.placements.iter().all(|p| p.job.is_none()) {
             return true;
@@ -142,7 +142,7 @@ impl Writer<'_> {
         placement.job.as_deref().filter(|_| self.has_rollouts() && self.state.alloc(&placement.id).is_none())
     }
 
-    /// The row of the job's version when it is equal, so that allocations share one copy.
+    /// The stored version of the job if it matches, so that allocations share one copy; otherwise a new copy.
     fn shared_job(&self, job: &Job) -> Arc<Job> {
         match self.state.job_version(&job.key(), job.version) {
             Some(row) if row.job_modify_index == job.job_modify_index => row.clone(),
@@ -159,7 +159,7 @@ impl Writer<'_> {
         if let Some(status) = stop.client_status {
             alloc.client_status = status;
         } else if !alloc.client_status.is_terminal() && self.state.is_unreachable(&alloc.node_id) {
-            // The plan is older than the node's silence.
+            // The plan was made before the node became unreachable.
             alloc.client_status = AllocClientStatus::Lost;
         }
         if !stop.successor.is_empty() {
@@ -173,7 +173,7 @@ impl Writer<'_> {
         Some(key)
     }
 
-    /// Writes a new allocation, or a new version of one that runs; what the client said of it stays.
+    /// Writes a new allocation or an in-place update. Client-reported fields are preserved.
     fn apply_placement(&mut self, placement: &Allocation, job: Option<&Arc<Job>>) -> JobKey {
         let mut alloc = self.at_current_address(placement);
         alloc.job = self.own_version(placement).map(|own| self.shared_job(own)).or_else(|| job.cloned());
@@ -192,7 +192,7 @@ impl Writer<'_> {
             if alloc.job.is_none() {
                 alloc.job.clone_from(&old.job);
             }
-            // The plan may be older than the verdict.
+            // The plan may predate the latest health report.
             if !fresh_in_deployment {
                 alloc.deployment_status.clone_from(&old.deployment_status);
             }
@@ -211,7 +211,7 @@ impl Writer<'_> {
         key
     }
 
-    /// Tells the predecessor who replaces it.
+    /// Sets `next_allocation` on the allocation that this one replaces.
     fn link_previous(&mut self, alloc: &Allocation) {
         if alloc.previous_allocation.is_empty() {
             return;

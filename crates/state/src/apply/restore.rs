@@ -1,4 +1,4 @@
-//! Restoring a backup: pieces are kept, and the last command puts them together.
+//! Applies a restore: chunks are staged, and a final command assembles them.
 
 use super::{Change, writer::Writer};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 use std::sync::Arc;
 
 impl Writer<'_> {
-    /// Forgets pieces that nobody goes on with. Looked at with every entry, so that they go without anybody's doing.
+    /// Drops the chunks of an abandoned restore. Runs for every entry, so no cleanup command is needed.
     pub(super) fn drop_abandoned_staging(&mut self) {
         if self.state.staging.as_ref().is_some_and(|s| s.is_abandoned(self.now)) {
             self.state.staging = None;
@@ -37,7 +37,7 @@ impl Writer<'_> {
 
     pub(super) fn restore(&mut self, wish: &Restore) -> Result<Outcome, Refusal> {
         if self.state.restored.id == wish.id && self.state.restored.index > 0 {
-            // Its answer was lost.
+            // A retry after a lost response.
             return Ok(Outcome::Restored(self.state.restored.clone()));
         }
         let staging = self.state.staging.take_if(|s| s.id == wish.id).ok_or(RestoreRefusal::Superseded)?;

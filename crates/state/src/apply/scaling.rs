@@ -1,4 +1,4 @@
-//! The counts of groups change.
+//! Applies task group scaling requests.
 
 use super::writer::Writer;
 use crate::{
@@ -26,7 +26,7 @@ impl Writer<'_> {
             job.task_groups.iter_mut().filter(|g| g.name == wish.group).for_each(|g| g.count = Some(count));
             (job.job_modify_index, job_modify_index) = (self.index, self.index);
             let job = self.put_job(job);
-            // The new evaluation looks at everything that a blocked one waits for.
+            // The new evaluation covers everything that a blocked one was waiting for.
             self.cancel_blocked(&wish.key, "superseded by another count", |_| true);
             eval_id = self.new_eval(&job, EvalTrigger::Scaling, |_| {});
             self.refresh_job_status(&wish.key);
@@ -81,8 +81,8 @@ impl Writer<'_> {
         self.put(events);
     }
 
-    /// Gives the groups of a job that is registered again the counts that they were scaled to, as far as their policies allow those. A group that is scaled no
-    /// more, or was stopped meanwhile, begins anew with the count of its file.
+    /// Preserves the scaled counts of a resubmitted job, clamped to each group's scaling policy. A group that no longer has an enabled
+    /// policy, or whose job was stopped in between, uses the count from the job specification.
     pub(super) fn keep_counts(&mut self, job: &mut Job, present: &Job) {
         let Some(known) = self.state.scaling_events(&job.key()).filter(|known| !known.last_scaled.is_empty()).cloned() else { return };
         let mut events = (*known).clone();

@@ -1,7 +1,7 @@
-//! Service registrations follow from allocations: an allocation that runs and is wanted announces its services, any other none.
+//! Derives service registrations from allocations. Only an allocation that is running and desired to run registers its services.
 //!
-//! So no client has to register anything, and a registration never outlives its allocation: the entry that stops an allocation
-//! removes its services, before the client has even heard of it.
+//! Clients therefore register nothing themselves, and a registration never outlives its allocation: the entry that stops an allocation also
+//! removes its services, before the client learns of the stop.
 
 mod hostnames;
 
@@ -54,7 +54,7 @@ impl Writer<'_> {
         node.and_then(|node| readdressed(placement, node)).unwrap_or_else(|| placement.clone())
     }
 
-    /// Brings the registrations of an allocation in line with what it is now.
+    /// Reconciles an allocation's service registrations with its current state.
     pub(super) fn sync_services(&mut self, alloc: &Allocation) {
         let version = self.state.cluster_version();
         let is_wanted = alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc);
@@ -77,7 +77,7 @@ impl Writer<'_> {
                 if service == **old {
                     continue;
                 }
-                // A renamed service keeps its id; the old name must not stay behind.
+                // A renamed service keeps its ID, so the row under the old name must be removed.
                 if service.service_name != old.service_name {
                     self.remove_service(&service_key(old));
                 }
@@ -86,7 +86,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Brings those of the allocations in line that it replaces and that may have waited for it.
+    /// Reconciles the services of the stopped predecessors that may have kept running while waiting for this allocation.
     pub(super) fn relieve(&mut self, alloc: &Allocation) {
         let mut previous = alloc.previous_allocation.clone();
         for _ in 0..MAX_SUCCESSORS {
@@ -122,7 +122,7 @@ struct Wanted {
     lacks_values: bool,
 }
 
-/// The registrations that an allocation that is wanted should have.
+/// The desired registrations of an allocation that should be running.
 fn wanted(alloc: &Allocation, node: &Node, version: u32, present: &[Arc<ServiceRegistration>]) -> Wanted {
     let mut wanted = Wanted::default();
     let runs = alloc.client_status == AllocClientStatus::Running;
@@ -178,8 +178,8 @@ fn wanted(alloc: &Allocation, node: &Node, version: u32, present: &[Arc<ServiceR
     wanted
 }
 
-/// True while a main task does the group's work (or is about to be started again), and nothing ended that ends the group: not while prestart tasks
-/// run, nor while siblings of one that failed, sidecars and poststop tasks come to their end.
+/// Whether the group's services should be registered: a main task is running or restarting, and no task has failed or ended the group as
+/// its leader. False while prestart tasks run, and while the siblings of a failed task, sidecars and poststop tasks finish.
 fn serves(alloc: &Allocation, group: &TaskGroup) -> bool {
     let states = || group.tasks.iter().filter_map(|t| Some((t, alloc.task_states.get(&t.name)?)));
     let ends = states().any(|(t, s)| s.state == TaskPhase::Dead && (s.failed || t.leader));

@@ -1,4 +1,4 @@
-//! Join tokens: made, used once, forgotten when they expire; the servers that began the cluster; and who is not let in any more.
+//! Applies changes to join tokens, the cluster's initial servers and the revocation list.
 
 use super::writer::Writer;
 use crate::{
@@ -29,14 +29,14 @@ impl Writer<'_> {
         if founders.len() > MAX_FOUNDERS {
             return Err(Refusal::TooManyFounders(founders.len()));
         }
-        // Once a cluster: who asks again had lost the answer.
+        // A cluster is bootstrapped only once. A repeated command is a retry after a lost response.
         if self.state.founding.is_none() {
             self.state.founding = Some(Arc::new(Founding { founders: founders.clone(), until: self.now.plus(FOUNDING_TIME) }));
         }
         Ok(Outcome::Done)
     }
 
-    /// The token counts as used by the one whose it is, so it lets nobody else in.
+    /// Creates a token that is already marked as used by this initial server, so no other machine can join with it.
     pub(super) fn admit_founder(&mut self, hash: &str, id: &str) -> Result<Outcome, Refusal> {
         let expires = self.state.founder_until(id, self.now)?;
         self.keep_token(JoinToken { hash: hash.to_owned(), role: JoinRole::Server, expires, used_by: id.to_owned() })
@@ -55,7 +55,7 @@ impl Writer<'_> {
         if is_full { Err(Refusal::TooManyRefusedAgents) } else { Ok(()) }
     }
 
-    /// What ran on the client's node is placed elsewhere at once: nobody hears of the node any more.
+    /// Revokes a client and marks its node as down, so that its allocations are rescheduled immediately: it can no longer send heartbeats.
     pub(super) fn refuse_client(&mut self, id: &str) -> Result<Outcome, Refusal> {
         self.check_room_for_refused(id)?;
         self.state.refused_clients.insert(id.to_owned(), ());

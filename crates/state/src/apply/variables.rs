@@ -1,4 +1,4 @@
-//! Variables come, change and go.
+//! Applies changes to variables.
 
 use super::writer::Writer;
 use crate::{
@@ -43,7 +43,7 @@ impl Writer<'_> {
         let (create_index, create_time) = old.map_or((self.index, now), |old| (old.create_index, old.create_time));
         let (key, items) = (key.clone(), items.clone());
         self.put_variable(Variable { key, items, create_index, modify_index: self.index, create_time, modify_time: now });
-        // A server that had not heard of the rotation yet sealed it: the leader does it again.
+        // A server that had not applied the rotation yet used the old key. The leader will re-encrypt the variable.
         if sealed_by.state == KeyState::Inactive {
             self.turn(&sealed_by.id, KeyState::Rekeying);
         }
@@ -76,7 +76,7 @@ impl Writer<'_> {
             return;
         };
         let sealed = Variable { items: new.items.clone(), ..(**old).clone() };
-        // Nothing that anybody can see has changed.
+        // Nothing visible has changed, so watchers are not notified.
         self.state.set_variable(Arc::new(sealed));
     }
 }

@@ -27,7 +27,8 @@ impl Writer<'_> {
         self.refresh_claims(id);
     }
 
-    /// After a revocation, when the machine may have rejoined already, and when the cluster begins to claim data.
+    /// Runs volume adoption for all affected nodes. Called after a revocation, since the machine may have rejoined already, and when the
+    /// cluster version enables data claims.
     pub(super) fn reassign_volumes(&mut self) {
         let nodes = self.state.nodes().filter(|node| self.has_data_claims() || !node.host_volumes.is_empty());
         let nodes: Vec<NodeId> = nodes.map(|node| node.id.clone()).collect();

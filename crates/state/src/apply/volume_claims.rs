@@ -104,7 +104,7 @@ impl Writer<'_> {
         volumes.into_iter().flatten().any(|volume| volume.is_sticky && volume.matches(claim))
     }
 
-    /// Whether `alloc` is the one of its name that runs, or else the last that ran.
+    /// Whether `alloc` is the running allocation with its name, or else the last one that ran.
     fn has_latest_data(&self, alloc: &Allocation) -> bool {
         let job = alloc.job_key();
         let namesakes = self.state.allocs_of_job(&job).filter(|other| other.name == alloc.name && !never_ran(other));

@@ -1,4 +1,4 @@
-//! Writes rows, keeps the table indexes true, and notes what changed.
+//! Writes rows, maintains the table indexes and records changes for watchers.
 
 use super::{Change, Effects};
 use crate::{
@@ -45,7 +45,7 @@ impl Writer<'_> {
         Some(old)
     }
 
-    /// Writes a job as the present version, and keeps the newest [`TRACKED_JOB_VERSIONS`] and all tagged ones.
+    /// Writes a job as its current version, and keeps the newest [`TRACKED_JOB_VERSIONS`] and all tagged ones.
     pub(super) fn put_job(&mut self, mut job: Job) -> Arc<Job> {
         job.modify_index = self.index;
         let (key, job) = (job.key(), Arc::new(job));
@@ -101,7 +101,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes an allocation. Its services and the counts of its deployment follow.
+    /// Writes an allocation, and updates its services, volume claims and deployment counts.
     pub(super) fn put_alloc(&mut self, mut alloc: Allocation) {
         alloc.modify_index = self.index;
         alloc.modify_time = self.now.0;
@@ -202,7 +202,7 @@ impl Writer<'_> {
         self.put(claim);
     }
 
-    /// A new evaluation of `job`, written.
+    /// Creates and stores an evaluation for `job`.
     pub(super) fn new_eval(&mut self, job: &Job, trigger: EvalTrigger, edit: impl FnOnce(&mut Evaluation)) -> EvalId {
         let mut eval = Evaluation {
             id: self.ids.next_uuid().into(),

@@ -1,24 +1,24 @@
-//! What can be wrong with an archive.
+//! Archive errors.
 
 use super::{FORMAT, MAX_ARCHIVE_BYTES, MAX_BODY_BYTES};
 use crate::encode::DecodeError;
 
-/// An archive that cannot be made or read. One that cannot be read is refused as a whole.
+/// A failure to write or read an archive. An unreadable archive is rejected as a whole.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The first bytes are not an archive's.
+    /// The file does not start with the archive magic.
     #[error("read snapshot: this is not a floe snapshot{}", hint(.0))]
     Foreign(Vec<u8>),
     /// Written by a newer build.
     #[error("read snapshot: it was written in format {0}, but this build reads up to {FORMAT}; use a newer floe")]
     FutureFormat(u32),
-    /// Some bytes are missing, added or not those that were written.
+    /// The file is truncated or corrupt.
     #[error("read snapshot: it is cut off or damaged: {0}; use another copy")]
     Damaged(&'static str),
-    /// The file is larger than any that is written.
+    /// The file exceeds the archive size limit.
     #[error("read snapshot: it has {bytes} bytes, more than the limit of {limit}")]
     TooLarge {
-        /// How many it has.
+        /// The file size.
         bytes: u64,
         /// [`MAX_ARCHIVE_BYTES`]
         limit: u64,
@@ -26,22 +26,22 @@ pub enum ArchiveError {
     /// The state does not fit into an archive.
     #[error("write snapshot: the state takes {bytes} bytes, more than the limit of {limit}")]
     StateTooLarge {
-        /// How many it takes.
+        /// The encoded size.
         bytes: u64,
-        /// [`MAX_BODY_BYTES`] before it is compressed, [`MAX_ARCHIVE_BYTES`] after.
+        /// [`MAX_BODY_BYTES`] before compression, [`MAX_ARCHIVE_BYTES`] after.
         limit: u64,
     },
-    /// The state in it cannot be read.
+    /// The archived state cannot be decoded.
     #[error("read snapshot")]
     State(#[from] DecodeError),
-    /// It is whole, but what it says of itself is not true.
+    /// The file is intact, but its metadata does not match its content.
     #[error("read snapshot: it says that its {what} is {said}, but that is {found}; use another copy")]
     Untrue {
-        /// What it is about.
+        /// The mismatched property.
         what: &'static str,
-        /// What the archive says.
+        /// The value in the metadata.
         said: String,
-        /// What was found.
+        /// The actual value.
         found: String,
     },
 }
@@ -56,7 +56,7 @@ impl ArchiveError {
     }
 }
 
-/// What the file may be instead.
+/// Guesses the file type from its first bytes, for the error message.
 fn hint(first: &[u8]) -> &'static str {
     match first {
         [] => " (it is empty)",

@@ -1,4 +1,4 @@
-//! What an archive says of itself.
+//! Archive metadata.
 
 use super::{ArchiveError, MAX_INDEX};
 use crate::{Digest, State, digest::FORM};
@@ -6,50 +6,50 @@ use floe_model::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Where an archive comes from: what the state itself does not know.
+/// The metadata of an archive that cannot be derived from the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
-    /// The cluster whose state it is.
+    /// The ID of the source cluster.
     pub cluster_id: String,
-    /// The term in which it was made.
+    /// The Raft term at creation.
     pub term: u64,
-    /// When it was made.
+    /// The creation time.
     pub created: Timestamp,
-    /// The version of the build that made it.
+    /// The version of the build that wrote the archive.
     pub floe_version: String,
-    /// The ids of the cluster's servers: a cluster that begins again without them refuses them.
+    /// The IDs of the cluster's servers. A cluster that is recovered without them revokes them.
     pub servers: Vec<String>,
-    /// What may be secret was taken out.
+    /// Whether potential secrets were removed.
     pub redacted: bool,
 }
 
-/// What an archive says of itself.
+/// The metadata stored in an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Metadata {
-    /// The cluster whose state it is.
+    /// The ID of the source cluster.
     pub cluster_id: String,
-    /// The index of the last change in it.
+    /// The index of the last applied entry.
     pub index: u64,
-    /// The term in which it was made.
+    /// The Raft term at creation.
     pub term: u64,
-    /// When it was made.
+    /// The creation time.
     pub created: Timestamp,
-    /// The version of the build that made it.
+    /// The version of the build that wrote the archive.
     pub floe_version: String,
-    /// The ids of the cluster's servers.
+    /// The IDs of the cluster's servers.
     pub servers: Vec<String>,
-    /// The version of commands that the cluster wrote.
+    /// The source cluster's version.
     pub cluster_version: u32,
-    /// The rows of each table.
+    /// The row count of each table.
     pub counts: BTreeMap<String, u64>,
-    /// The digest of the content: the same before and after a restore.
+    /// The content digest, which a restore preserves.
     pub digest: Digest,
-    /// How the digest is made: [`FORM`] of the build that made it.
+    /// The digest version: [`DIGEST_VERSION`] of the build that wrote the archive.
     pub digest_form: String,
-    /// How long the body is before it is compressed.
+    /// The uncompressed body size.
     pub body_bytes: u64,
-    /// What may be secret was taken out: it is for looking at, not for restoring.
+    /// Whether potential secrets were removed. A redacted archive is meant for inspection, not for restoring.
     pub redacted: bool,
 }
 
@@ -71,7 +71,7 @@ impl Metadata {
         }
     }
 
-    /// Where a copy of the archive comes from.
+    /// The origin to use when re-encoding this archive.
     pub fn origin(&self) -> Origin {
         Origin {
             cluster_id: self.cluster_id.clone(),
@@ -87,7 +87,7 @@ impl Metadata {
         rmp_serde::to_vec_named(self).expect("invariant: numbers and texts encode, and writing to memory does not fail")
     }
 
-    /// Refuses what is not true of the state.
+    /// Checks that the metadata matches the state.
     pub(super) fn check(&self, state: &State) -> Result<(), ArchiveError> {
         if state.index() > MAX_INDEX || state.newest_row() > state.index() {
             return Err(ArchiveError::Damaged("its indexes make no sense"));
@@ -96,7 +96,7 @@ impl Metadata {
         same("cluster version", self.cluster_version, state.cluster_version())?;
         let found = state.counts();
         for table in self.counts.keys().chain(found.keys()) {
-            // A table that the writer did not know has no rows.
+            // A table that the writer did not know counts as empty.
             let rows = |counts: &BTreeMap<String, u64>| format!("{} {table}", counts.get(table).copied().unwrap_or(0));
             same("number of rows", rows(&self.counts), rows(&found))?;
         }

@@ -1,4 +1,4 @@
-//! A backup as a file.
+//! The backup file format.
 //!
 //! ```text
 //! magic      8 bytes   "floebkup"
@@ -9,8 +9,8 @@
 //! digest    32 bytes   SHA-256 of everything before it
 //! ```
 //!
-//! Numbers are big endian. Whatever was cut off, added or changed, the digest at the end does not fit, and nothing is read. The digest says that
-//! the file is as it was written; it does not say who wrote it.
+//! Numbers are big endian. Any truncation, insertion or modification invalidates the trailing digest, and the whole file is rejected. The
+//! digest proves integrity only; it does not authenticate the writer.
 
 mod error;
 mod metadata;
@@ -27,53 +27,54 @@ use std::io::{Read, Write};
 
 /// The first bytes of every archive.
 const MAGIC: &[u8; 8] = b"floebkup";
-/// The version of the form above.
+/// The archive format version.
 pub const FORMAT: u32 = 1;
-/// Magic, format and the length of the metadata.
+/// The size of the magic, the format version and the metadata length.
 const HEAD_BYTES: usize = 16;
-/// The digest at the end.
+/// The size of the trailing digest.
 const DIGEST_BYTES: usize = 32;
-/// The most bytes of metadata: it has a fixed number of short fields.
+/// The maximum metadata size. Metadata has a fixed number of short fields.
 const MAX_METADATA_BYTES: usize = 64 << 10;
-/// The most bytes of an archive. It travels through the log in pieces and is in memory as a whole while it is restored.
+/// The maximum archive size. An archive is replicated through the log in chunks and held in memory during a restore.
 pub const MAX_ARCHIVE_BYTES: usize = 512 << 20;
-/// The most bytes of a state before it is compressed: as many as one server sends another.
+/// The maximum uncompressed state size, equal to the limit for snapshots sent between servers.
 pub const MAX_BODY_BYTES: u64 = 4 << 30;
-/// The highest index that a state in an archive may have: JSON numbers are exact up to it, and no log comes so far.
+/// The maximum index of an archived state. JSON numbers are exact up to this value, and no real log reaches it.
 pub const MAX_INDEX: u64 = 1 << 53;
 
-/// An archive that was read, and is whole.
+/// A decoded archive that passed its integrity checks.
 #[derive(Clone, Debug)]
 pub struct Archive {
-    /// What it says of itself.
+    /// The archive's metadata.
     pub metadata: Metadata,
-    /// What is in it.
+    /// The archived state.
     pub state: State,
-    /// The digest of the file, as hexadecimal digits.
+    /// The file's digest, in hex.
     pub file_digest: String,
 }
 
 impl Archive {
-    /// Whether this build finds the same digest of the content as the one that wrote it.
+    /// Whether this build computes the content digest that the writer recorded.
     pub fn has_same_digest(&self) -> bool {
         self.metadata.digest == self.state.content_digest()
     }
 
-    /// Refuses an archive whose content has another digest than it says, if this build makes digests as the one that wrote it. Not a part of
-    /// [`decode`], which must come to the same on servers of all builds.
+    /// Verifies the recorded content digest, if this build uses the same digest version as the writer. Not part of [`decode`], which must
+    /// give the same result on servers of all builds.
     ///
     /// # Errors
-    /// When the digests differ and are of one form.
+    /// If the digests have the same version and differ.
     pub fn check_digest(&self) -> Result<(), ArchiveError> {
         let is_comparable = self.metadata.digest_form == crate::digest::FORM;
         if is_comparable { metadata::same("content's digest", self.metadata.digest, self.state.content_digest()) } else { Ok(()) }
     }
 }
 
-/// Writes the state as an archive. Join tokens stay behind: they let nobody into another cluster, and must not come back in their own.
+/// Encodes the state as an archive. Join tokens are excluded: they must not admit machines to another cluster, or become usable again in
+/// their own.
 ///
 /// # Errors
-/// When it is larger than an archive may be.
+/// If the state exceeds the archive size limits.
 pub fn encode(state: &State, origin: Origin) -> Result<Vec<u8>, ArchiveError> {
     encode_within(state, origin, MAX_BODY_BYTES, MAX_ARCHIVE_BYTES)
 }
@@ -102,10 +103,10 @@ fn compress(bytes: Vec<u8>, body: &[u8]) -> Vec<u8> {
     encoder.write_all(body).and_then(|()| encoder.finish()).expect("invariant: writing to memory does not fail")
 }
 
-/// Reads an archive, and checks what it says of itself, but for the digest of its content: see [`Archive::check_digest`].
+/// Decodes an archive and verifies its metadata, except for the content digest: see [`Archive::check_digest`].
 ///
 /// # Errors
-/// When it is no archive, a newer build's, damaged in any way, or says of itself what is not true. Nothing is half read.
+/// If the input is not an archive, is from a newer build, is damaged, or does not match its metadata. No partial state is returned.
 pub fn decode(bytes: &[u8]) -> Result<Archive, ArchiveError> {
     if bytes.len() > MAX_ARCHIVE_BYTES {
         return Err(ArchiveError::too_large(bytes.len()));
@@ -118,12 +119,12 @@ pub fn decode(bytes: &[u8]) -> Result<Archive, ArchiveError> {
     Ok(Archive { metadata, state, file_digest: digest.iter().map(|byte| format!("{byte:02x}")).collect() })
 }
 
-/// The SHA-256 of a whole file, as it travels.
+/// The SHA-256 of a whole file, for verifying transfers.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     Sha256::digest(bytes).into()
 }
 
-/// Everything but the digest, and the digest, which fits.
+/// Verifies the header and the trailing digest. Returns the bytes before the digest, and the digest.
 fn check_whole(bytes: &[u8]) -> Result<(&[u8], &[u8]), ArchiveError> {
     let Some(rest) = bytes.strip_prefix(MAGIC.as_slice()) else {
         let is_begun = !bytes.is_empty() && MAGIC.starts_with(bytes);
@@ -143,7 +144,7 @@ fn check_whole(bytes: &[u8]) -> Result<(&[u8], &[u8]), ArchiveError> {
     Ok((head, digest))
 }
 
-/// The metadata, and the compressed body.
+/// Splits the payload into the metadata and the compressed body.
 fn parts(head: &[u8]) -> Result<(Metadata, &[u8]), ArchiveError> {
     const CUT: ArchiveError = ArchiveError::Damaged("its metadata does not end");
     let rest = head.get(HEAD_BYTES - 4..).ok_or(CUT)?;
@@ -157,7 +158,7 @@ fn parts(head: &[u8]) -> Result<(Metadata, &[u8]), ArchiveError> {
     Ok((metadata, body))
 }
 
-/// The body as it was before it was compressed: as long as the metadata says, and no more is unpacked than that.
+/// Decompresses the body, which must be exactly `length` bytes. Decompression stops once that length is exceeded.
 fn inflate(compressed: &[u8], length: u64) -> Result<Vec<u8>, ArchiveError> {
     if length > MAX_BODY_BYTES {
         return Err(ArchiveError::Damaged("its body is too long"));

@@ -1,9 +1,9 @@
-//! A state without what may be secret: to show to somebody, not to restore.
+//! Removes potential secrets from a state, so that it can be shared for inspection. The result is not meant to be restored.
 //!
-//! What users write into jobs as free text is replaced, wherever it stands: environments, templates, metadata, drivers' configurations (but for
-//! the command and the image), parameters of volumes, arguments, sources and headers of downloads, bodies and headers of checks, tags of services, payloads, and the
-//! text that a job was made from. Of variables, which are sealed, nothing is left but their names. What is there
-//! stays there: keys, counts, names, resources, networks, statuses, times and indexes. Tokens open nothing any more. Nodes are as they were: every client can read them.
+//! Free text in jobs is replaced wherever it appears: environments, templates, metadata, driver configuration (except the command and the
+//! image), volume parameters, arguments, artifact sources and headers, check bodies and headers, service tags, payloads and the job's
+//! source. Variables lose their encrypted items and keep their names. The structure is preserved: keys, counts, names, resources, networks,
+//! statuses, times and indexes. Tokens become unusable. Nodes are unchanged, since every client can read them.
 
 use crate::{
     State,
@@ -13,10 +13,10 @@ use crate::{
 use floe_model::{Job, JobKey, StringMap, Value, acl::Token, job::JobSubmission, scaling::JobScalingEvents, wire};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// What stands where something was.
+/// The placeholder for a redacted value.
 pub const REDACTED: &str = "<redacted>";
 
-/// Keys under which every text is replaced, in jobs as they are written in JSON.
+/// Keys in a job's JSON form under which every string is replaced.
 const SECRET: &[&str] = &[
     "Args",
     "Body",
@@ -32,7 +32,7 @@ const SECRET: &[&str] = &[
     "Meta",
     "Tags",
 ];
-/// Keys of drivers' configurations that say what runs.
+/// Driver configuration keys that identify the workload, and are kept.
 const SHOWN: &[&str] = &["class", "command", "image", "image_path", "jar_path"];
 
 /// A job that cannot be redacted.
@@ -44,10 +44,10 @@ pub struct RedactError {
 }
 
 impl State {
-    /// The state without what may be secret.
+    /// A copy of the state without potential secrets.
     ///
     /// # Errors
-    /// When a job cannot be written and read back; nothing of it is shown then.
+    /// If a job cannot be round-tripped through JSON. No partial result is returned.
     pub fn redacted(&self) -> Result<State, RedactError> {
         let mut state = self.for_backup();
         DECLARATIONS.iter().for_each(|table| (table.redact)(&mut state));
@@ -112,7 +112,7 @@ pub(crate) fn scaling_events(events: &mut JobScalingEvents) {
     }
 }
 
-/// Jobs that were redacted already: allocations share them.
+/// Caches redacted jobs by address, because allocations share them.
 #[derive(Default)]
 struct Jobs(BTreeMap<*const Job, Arc<Job>>);
 
@@ -144,7 +144,7 @@ fn redact_value(value: &mut Value) {
     }
 }
 
-/// Replaces every text at any depth.
+/// Replaces every string at any depth, except under [`PUBLIC_KEYS`].
 fn hide_texts(value: &mut Value) {
     match value {
         Value::String(text) => hide(text),
@@ -154,7 +154,7 @@ fn hide_texts(value: &mut Value) {
     }
 }
 
-/// That there was nothing is no secret.
+/// Replaces a string with the placeholder. An empty string reveals nothing and is kept.
 pub(crate) fn hide(text: &mut String) {
     if !text.is_empty() {
         REDACTED.clone_into(text);

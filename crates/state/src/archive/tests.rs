@@ -1,4 +1,4 @@
-//! Tests of the archive that need its inside.
+//! Archive tests that need access to private items.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 use super::*;
@@ -27,7 +27,7 @@ fn an_archive_is_refused_when_it_is_one_byte_too_large() {
     assert!(matches!(encode_within(&state(), origin(), body, whole - 1), Err(ArchiveError::StateTooLarge { .. })));
 }
 
-/// An archive around metadata and body as they are given, with a digest that fits.
+/// Builds an archive from arbitrary metadata and body, with a valid digest.
 fn forged(metadata: &[u8], compressed: &[u8]) -> Vec<u8> {
     let mut bytes = [MAGIC.as_slice(), &FORMAT.to_be_bytes(), &u32::try_from(metadata.len()).unwrap().to_be_bytes()].concat();
     bytes.extend(metadata);

@@ -1,4 +1,4 @@
-//! Which allocations hold which devices and processors of a node.
+//! Tracks which allocations hold a node's devices and CPU cores.
 
 use super::Misfit;
 use floe_model::{
@@ -9,12 +9,12 @@ use floe_model::{
 use imbl::OrdMap;
 use std::sync::Arc;
 
-/// What one allocation at a time may hold, on whatever node.
+/// A resource that only one allocation at a time may hold on a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Instance {
-    /// A processor, by its number.
+    /// A CPU core, by number.
     Core(u16),
-    /// What its model is called does not matter: a new driver may call it otherwise while it is held.
+    /// A device. The model name is not part of the key, because a driver update may change it while the device is held.
     Device { vendor: Box<str>, device_type: Box<str>, id: Box<str> },
 }
 
@@ -24,7 +24,7 @@ impl Instance {
     }
 }
 
-/// Who holds what, in order, so that equal holdings are equal. A clone costs a few pointers.
+/// The holders of each instance, sorted so that equal sets compare equal. A clone costs a few pointers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Holders {
     by_instance: OrdMap<Instance, Arc<[AllocId]>>,
@@ -65,7 +65,7 @@ impl Holders {
         self.by_instance.contains_key(&Instance::Core(core))
     }
 
-    /// An instance that two hold.
+    /// Finds an instance with more than one holder.
     pub(super) fn conflict(&self) -> Option<Misfit> {
         if self.shared == 0 {
             return None;
@@ -88,7 +88,7 @@ fn instances(alloc: &Allocation) -> impl Iterator<Item = Instance> {
     })
 }
 
-/// An allocation's word for a group of devices, without any of them.
+/// An empty assignment from a device group, without any device IDs.
 pub fn held_of(group: &NodeDeviceResource) -> AllocatedDeviceResource {
     AllocatedDeviceResource {
         vendor: group.vendor.clone(),
@@ -98,8 +98,8 @@ pub fn held_of(group: &NodeDeviceResource) -> AllocatedDeviceResource {
     }
 }
 
-/// Whether the node has all devices and processors that the allocation holds, and they are well. Asked of new allocations only: one that runs keeps
-/// what it has, whatever became of that, until it ends.
+/// Whether all devices and cores assigned to the allocation exist on the node and are healthy. Checked only for new allocations: a running
+/// one keeps its assignment until it ends, whatever happens to the hardware.
 pub(crate) fn are_there(alloc: &Allocation, node: &Node) -> bool {
     let well = |held: &AllocatedDeviceResource, id: &String| {
         let same = |g: &&NodeDeviceResource| (&g.vendor, &g.device_type, &g.name) == (&held.vendor, &held.device_type, &held.name);

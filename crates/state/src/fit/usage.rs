@@ -1,4 +1,4 @@
-//! What is used of a node. Sums that can be taken back exactly, so that the usage of every node is kept instead of counted.
+//! Node resource usage. Additions are exactly reversible, so each node's usage is maintained incrementally instead of being recomputed.
 
 use super::{Misfit, devices::Holders};
 use floe_model::{
@@ -10,26 +10,26 @@ use floe_model::{
 use imbl::OrdMap;
 use std::sync::Arc;
 
-/// Who holds the ports that a node keeps for itself.
+/// The holder reported for a node's reserved ports.
 const RESERVED: &str = "the node's reserved ports";
 
-/// What is used of a node: amounts, host ports, devices and processors, with who uses them. A clone costs a few pointers.
+/// The resources, host ports, devices and CPU cores in use on a node, with their holders. A clone costs a few pointers.
 ///
-/// It depends only on what was added and not removed again, not on the order.
+/// The value depends only on the set of allocations, not on the order in which they were added and removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     sum: Sum,
     count: usize,
-    /// Host ports that allocations hold; the users of one port are in order.
+    /// Host ports held by allocations. The users of each port are sorted.
     ports: OrdMap<u16, Arc<[PortUse]>>,
-    /// The ports that the node keeps for itself: first and last of each run, in order.
+    /// The node's reserved ports, as sorted inclusive ranges.
     reserved: Arc<[(u16, u16)]>,
-    /// How many pairs of users want the same port on the same address; the node's own reservation counts as a user.
+    /// The number of pairs of users that hold the same port on the same address. The node's reservation counts as a user.
     clashes: usize,
     devices: Holders,
 }
 
-/// Sums that neither overflow nor stop at a largest number: 2^64 allocations at the least would be needed.
+/// Resource totals that neither overflow nor saturate: that would take at least 2^64 allocations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Sum {
     cpu_mhz: i128,
@@ -65,38 +65,38 @@ impl PortUse {
 }
 
 impl Usage {
-    /// The usage of a node that runs nothing: the ports that it keeps for itself.
+    /// The usage of an idle node: only its reserved ports.
     pub fn of_node(node: &Node) -> Usage {
         let mut usage = Usage::default();
         usage.reserve(node);
         usage
     }
 
-    /// Sums over all allocations.
+    /// The resource totals of all allocations.
     pub fn amounts(&self) -> Amounts {
-        // Far beyond what any node has, so the end of the range says the same as the number.
+        // Clamping is harmless: the limit is far beyond any node's capacity.
         let clamp = |n: i128| i64::try_from(n).unwrap_or(if n < 0 { i64::MIN } else { i64::MAX });
         Amounts { cpu_mhz: clamp(self.sum.cpu_mhz), memory_mb: clamp(self.sum.memory_mb), disk_mb: clamp(self.sum.disk_mb) }
     }
 
-    /// How many allocations.
+    /// The number of allocations.
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// True when nothing is used or kept back.
+    /// Whether nothing is used or reserved.
     pub(crate) fn is_empty(&self) -> bool {
         self.count == 0 && self.reserved.is_empty()
     }
 
-    /// Takes over the ports that the node keeps for itself now.
+    /// Updates the reserved ports from the node.
     pub(crate) fn reserve(&mut self, node: &Node) {
         self.clashes -= self.reserved_clashes();
         self.reserved = runs(parse_port_list(&node.reserved_resources.networks.reserved_host_ports).unwrap_or_default());
         self.clashes += self.reserved_clashes();
     }
 
-    /// The node is gone, and with it what it kept for itself.
+    /// Clears the reserved ports of a removed node.
     pub(crate) fn unreserve(&mut self) {
         self.clashes -= self.reserved_clashes();
         self.reserved = Arc::default();
@@ -125,7 +125,7 @@ impl Usage {
         self.devices.add(alloc);
     }
 
-    /// Takes an allocation back that was added before as it is now.
+    /// Removes an allocation, which must have the same resources as when it was added.
     pub fn remove(&mut self, alloc: &Allocation) {
         let held = &alloc.allocated_resources;
         self.sum = self.sum.plus(held.amounts(), -1);
@@ -165,7 +165,7 @@ impl Usage {
         }
     }
 
-    /// Who has `port` on `host_ip`; an empty address stands for all addresses.
+    /// The holder of `port` on `host_ip`. An empty address means all addresses.
     pub fn holder_of(&self, port: u16, host_ip: &str) -> Option<&str> {
         if self.is_reserved(port) {
             return Some(RESERVED);
@@ -173,17 +173,18 @@ impl Usage {
         self.ports.get(&port)?.iter().find(|u| u.clashes_with(host_ip)).map(|u| u.holder.as_str())
     }
 
-    /// True when an allocation holds this instance of the group.
+    /// Whether an allocation holds this instance of the device group.
     pub fn holds_device(&self, group: &NodeDeviceResource, id: &str) -> bool {
         self.devices.is_held(group, id)
     }
 
-    /// True when an allocation has this processor for itself.
+    /// Whether an allocation has reserved this CPU core.
     pub fn reserves_core(&self, core: u16) -> bool {
         self.devices.is_reserved(core)
     }
 
-    /// A port, device or processor that two of the users hold: the node changed its addresses or what it keeps for itself. Nothing more fits until one is gone.
+    /// Finds a port, device or core with two holders, as happens when the node's addresses or reserved ports change. Nothing more fits
+    /// until one holder is gone.
     pub fn conflict(&self) -> Option<Misfit> {
         if self.clashes == 0 {
             return self.devices.conflict();
@@ -199,10 +200,10 @@ impl Usage {
         })
     }
 
-    /// Whether what is used is within what the node has.
+    /// Checks that the usage is within the node's capacity.
     ///
     /// # Errors
-    /// A port, device or processor that is held twice, or the first dimension that is exceeded.
+    /// A port, device or core that is held twice, or the first dimension that is exceeded.
     pub fn check(&self, node: &Node) -> Result<(), Misfit> {
         if let Some(conflict) = self.conflict() {
             return Err(conflict);
@@ -217,7 +218,7 @@ impl Usage {
     }
 }
 
-/// Ports as runs: first and last of each.
+/// Merges ports into sorted inclusive ranges.
 fn runs(mut ports: Vec<u16>) -> Arc<[(u16, u16)]> {
     ports.sort_unstable();
     let mut runs: Vec<(u16, u16)> = Vec::new();
@@ -301,10 +302,10 @@ mod tests {
             usage.reserve(&node(reserved));
             all.iter().filter(|(_, stays)| !stays).for_each(|(a, _)| usage.remove(a));
             let mut wanted = Usage::of_node(&node(reserved));
-            // In the other order: it must not matter.
+            // Add in reverse, since the order must not matter.
             all.iter().rev().filter(|(_, stays)| *stays).for_each(|(a, _)| wanted.add(a));
             prop_assert_eq!(&usage, &wanted);
-            // A clash is a port that one of two cannot have.
+            // There is a conflict exactly when a port is held twice or is reserved.
             let held: Vec<(i64, &str)> = all.iter().filter(|(_, stays)| *stays)
                 .flat_map(|(a, _)| a.allocated_resources.shared.ports.iter().map(|p| (p.value, p.host_ip.as_str()))).collect();
             let same = |(p, ip): &(i64, &str), (q, jp): &(i64, &str)| p == q && (ip.is_empty() || jp.is_empty() || ip == jp);

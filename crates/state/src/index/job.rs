@@ -1,28 +1,28 @@
-//! What is derived for one job: its allocations, evaluations and deployments, and the counts that its status and summary follow from.
+//! The per-job index: a job's allocations, evaluations and deployments, and the counts behind its status and summary.
 
 use super::{Derived, track};
 use floe_model::{AllocClientStatus, AllocId, Allocation, Deployment, DeploymentId, EvalId, EvalStatus, Evaluation, job::TaskGroupSummary};
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
-/// What is derived for one job, whether or not it has a row.
+/// The index entry of one job, whether or not the job has a row.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct OfJob {
-    /// Its allocations, ended ones included.
+    /// All allocations, including terminal ones.
     pub(crate) allocs: OrdSet<AllocId>,
-    /// Its evaluations, ended ones included.
+    /// All evaluations, including terminal ones.
     pub(crate) evals: OrdSet<EvalId>,
-    /// Its deployments, those that are over included.
+    /// All deployments, including finished ones.
     pub(crate) deployments: OrdSet<DeploymentId>,
-    /// The evaluations that are not over.
+    /// The non-terminal evaluations.
     pub(crate) open_evals: OrdSet<EvalId>,
-    /// The evaluations that the scheduler has answered, each with its modify index.
+    /// The evaluations that a scheduler has processed, by modify index.
     answered: OrdSet<(u64, EvalId)>,
-    /// How many allocations have not ended, as far as their clients said.
+    /// The number of allocations whose client status is not terminal.
     pub(crate) running: usize,
-    /// Allocations by group and client status; groups without any are left out.
+    /// Allocation counts by group and client status. Groups without allocations are omitted.
     pub(crate) groups: OrdMap<Arc<str>, TaskGroupSummary>,
-    /// How many allocations were changed last at each index.
+    /// The number of allocations with each modify index.
     changed: OrdMap<u64, usize>,
 }
 
@@ -33,12 +33,12 @@ impl Derived for OfJob {
 }
 
 impl OfJob {
-    /// The index of the last change of any of its allocations; zero when there are none.
+    /// The highest modify index among the job's allocations; zero if there are none.
     pub(crate) fn last_change(&self) -> u64 {
         self.changed.get_max().map_or(0, |(index, _)| *index)
     }
 
-    /// The newest evaluation that the scheduler has answered: it says what is still queued. One that waits for its turn says nothing yet.
+    /// The most recently processed evaluation, which has the current queued counts. A pending evaluation has none yet.
     pub(crate) fn newest_answer(&self) -> Option<&EvalId> {
         self.answered.get_max().map(|(_, id)| id)
     }
@@ -101,7 +101,7 @@ fn is_answered(eval: &Evaluation) -> bool {
     matches!(eval.status, EvalStatus::Complete | EvalStatus::Blocked)
 }
 
-/// Where an allocation of that status is counted.
+/// The counter for allocations with this status.
 fn place(counts: &mut TaskGroupSummary, status: AllocClientStatus) -> &mut i64 {
     match status {
         AllocClientStatus::Pending => &mut counts.starting,

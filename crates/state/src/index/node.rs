@@ -1,16 +1,16 @@
-//! What is derived for one node: its allocations, and what they use of it.
+//! The per-node index: a node's allocations and their resource usage.
 
 use super::{Derived, track};
 use crate::fit::Usage;
 use floe_model::{AllocId, Allocation, Node};
 use imbl::OrdSet;
 
-/// What is derived for one node.
+/// The index entry of one node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct OfNode {
-    /// Its allocations, ended ones included.
+    /// All allocations, including terminal ones.
     pub(crate) allocs: OrdSet<AllocId>,
-    /// What those use that are not over, and what the node keeps for itself.
+    /// The usage of non-terminal allocations, and the node's reserved ports.
     pub(crate) usage: Usage,
 }
 
@@ -21,7 +21,7 @@ impl Derived for OfNode {
 }
 
 impl OfNode {
-    /// Takes over what the node keeps for itself; `None` when it is gone.
+    /// Updates the reserved ports. `node` is `None` if the node was removed.
     pub(super) fn reserve(&mut self, node: Option<&Node>) {
         match node {
             Some(node) => self.usage.reserve(node),
@@ -40,7 +40,7 @@ impl OfNode {
     }
 }
 
-/// True when a change makes no difference to the node: most are reports that an allocation still runs.
+/// Whether a change leaves the node's usage unchanged. Most changes only report that an allocation is still running.
 pub(super) fn holds_the_same(old: &Allocation, new: &Allocation) -> bool {
     let over = old.is_terminal();
     old.node_id == new.node_id && over == new.is_terminal() && (over || old.allocated_resources == new.allocated_resources)

@@ -1,9 +1,9 @@
-//! What is derived from variables: by which root keys they are sealed, and how much they take.
+//! Variable totals: the count per root key, and the encrypted size.
 
 use floe_model::{KeyId, Variable};
 use imbl::OrdMap;
 
-/// Sums over all variables.
+/// Totals over all variables.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Sealing {
     by_key: OrdMap<KeyId, usize>,

@@ -1,4 +1,4 @@
-//! Policies and tokens: written, bounded, found by their hashes, and part of a backup.
+//! ACL policies and tokens: writes, limits, lookup by hash, and snapshots.
 
 use crate::support::Machine;
 use floe_model::{

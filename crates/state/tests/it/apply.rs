@@ -1,4 +1,4 @@
-//! What each command does, seen from outside.
+//! Black-box tests of the core commands.
 
 use crate::support::{Machine, NODE, alloc, job, key, node};
 use floe_model::{
@@ -110,7 +110,7 @@ fn a_job_runs_while_an_allocation_does_and_a_batch_dies_when_it_is_over() {
     assert_eq!(m.state.job(&key("a")).unwrap().status, JobStatus::Dead);
 }
 
-/// Found by the simulation: the evaluation was canceled while the plan for it was on its way, and the next one of the job placed, too.
+/// The evaluation is canceled while its plan is in flight. The job's next evaluation would place the same allocations.
 #[test]
 fn a_plan_for_an_evaluation_that_has_ended_changes_nothing() {
     for (version, is_placed) in [(ENDED_CHANGES_NOTHING - 1, true), (ENDED_CHANGES_NOTHING, false)] {
@@ -144,10 +144,10 @@ fn a_plan_is_checked_again_on_each_node() {
     let j = job("a", JobType::Service);
     m.register(j.clone());
     assert_eq!(m.place(vec![alloc("x", &j, 0), alloc("y", &j, 1)], &j), Outcome::Plan { rejected: vec![] });
-    // 800 of 1000 MHz are used: a third does not fit, and nothing of it remains.
+    // 800 of 1000 MHz are in use, so a third allocation is rejected and not stored.
     assert_eq!(m.place(vec![alloc("z", &j, 2)], &j), Outcome::Plan { rejected: vec![NODE.into()] });
     assert!(m.state.alloc(&"z".into()).is_none());
-    // The same with the first one stopped in the same plan fits.
+    // It fits if the same plan stops the first allocation.
     let stop = Stop { id: "x".into(), description: "test".to_owned(), ..Stop::default() };
     let plan = Plan { stops: vec![stop], placements: vec![alloc("z", &j, 2)], job: Some(Box::new(j.clone())), ..Plan::default() };
     assert_eq!(m.run(Command::Plan(Box::new(plan))).outcome, Outcome::Plan { rejected: vec![] });
@@ -243,7 +243,7 @@ fn a_node_that_goes_down_takes_its_services_and_wakes_the_scheduler() {
     assert_eq!(m.state.eval(&evals[0]).unwrap().triggered_by, EvalTrigger::NodeUpdate);
     assert_eq!(m.state.services().count(), 0);
     assert_eq!(m.state.node(&NODE.into()).unwrap().events.last().unwrap().message, "heartbeat missed");
-    // Said twice, it happens once.
+    // Repeating the update has no effect.
     assert_eq!(m.run(Command::UpdateNodeStatus { updates: vec![update] }).outcome, Outcome::Evals(vec![]));
 }
 
@@ -264,7 +264,7 @@ fn what_a_node_was_told_to_stop_is_lost_when_the_node_is() {
     let down = NodeStatusUpdate { id: NODE.into(), status: NodeStatus::Down, message: String::new() };
     m.run(Command::UpdateNodeStatus { updates: vec![down] });
     assert_eq!(status(&m, "early"), AllocClientStatus::Lost);
-    // A plan that was made before the node was silent.
+    // A plan that was made before the node went down.
     m.run(stop("late"));
     assert_eq!(status(&m, "late"), AllocClientStatus::Lost);
 }
@@ -324,7 +324,7 @@ fn one_blocked_evaluation_per_job_is_enough() {
     assert_eq!(m.state.eval(&"two".into()).unwrap().status, EvalStatus::Canceled, "a stopped job waits for nothing");
 }
 
-/// An evaluation of job `a` that found no node for `n` of its group.
+/// An evaluation of job `a` that failed to place `n` allocations of its group.
 fn unplaced(id: &str, status: EvalStatus, n: u64) -> Evaluation {
     let failed = if n > 0 { [("web".to_owned(), AllocationMetric::default())].into() } else { BTreeMap::new() };
     Evaluation {
@@ -368,13 +368,13 @@ fn nothing_waits_once_there_was_room_for_everything() {
     m.run(Command::UpdateEvals { evals: vec![unplaced("four", EvalStatus::Complete, 0)] });
     let row = m.state.eval(&"two".into()).unwrap();
     assert_eq!((row.status, row.status_description.as_str()), (EvalStatus::Canceled, "evaluation four found room for everything"));
-    // The one that waited may be the one that finds room.
+    // The blocked evaluation itself may complete.
     m.run(Command::UpdateEvals { evals: vec![unplaced("five", EvalStatus::Blocked, 1)] });
     m.run(Command::UpdateEvals { evals: vec![unplaced("five", EvalStatus::Complete, 0)] });
     assert_eq!(m.state.eval(&"five".into()).unwrap().status, EvalStatus::Complete);
 }
 
-/// A job whose deployment `d` wants `wanted` of its group; nothing is placed yet.
+/// A job whose deployment `d` has `desired` allocations as its total. Nothing is placed yet.
 fn deploying(wanted: i64) -> (Machine, Job) {
     let mut m = Machine::with_node();
     let j = job("a", JobType::Service);
@@ -448,7 +448,7 @@ fn a_successor_is_healthy_in_the_place_of_its_predecessor_and_not_beside_it() {
     deploy(&mut m, &j, "x2", 0);
     judge(&mut m, "x2", Running, true);
     assert_eq!(progress(&m), (3, 1, 0, DeploymentStatus::Running), "y is not healthy yet");
-    // So it is with one that the servers stop.
+    // The same holds for an allocation that the servers stop.
     let stop = Stop { id: "x2".into(), ..Stop::default() };
     m.run(Command::Plan(Box::new(Plan { stops: vec![stop], ..Plan::default() })));
     judge(&mut m, "y", Running, true);
@@ -484,7 +484,7 @@ fn a_plan_that_is_older_than_a_verdict_does_not_take_it_back() {
     deploy(&mut m, &j, "x", 0);
     let before = (**m.state.alloc(&"x".into()).unwrap()).clone();
     judge(&mut m, "x", Running, true);
-    // An update in place, made from the state before.
+    // An in-place update based on the earlier state.
     m.place(vec![before], &j);
     assert_eq!(progress(&m), (1, 1, 0, DeploymentStatus::Running));
     judge(&mut m, "x", Running, true);

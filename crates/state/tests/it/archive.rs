@@ -1,4 +1,4 @@
-//! Backups: what is written is read, what is damaged in any way is refused.
+//! Backup archives: round trips, corruption detection and redaction.
 
 use crate::support::{Machine, alloc, job};
 use floe_model::{AllocClientStatus, JobType, Timestamp};
@@ -20,7 +20,7 @@ fn origin() -> Origin {
     }
 }
 
-/// A cluster with a little of everything.
+/// A state with a node, running jobs, a join token and a revoked agent.
 fn busy(jobs: usize) -> State {
     let mut m = Machine::busy(jobs);
     m.run(Command::CreateJoinToken { hash: "secret".to_owned(), role: JoinRole::Client, expires: Timestamp(i64::MAX) });
@@ -110,7 +110,7 @@ proptest! {
     }
 }
 
-/// A job with a secret in every place that is for free text.
+/// A job with a secret in every free-text field.
 fn secretive() -> floe_model::Job {
     let mut value = serde_json::to_value(job("secretive", JobType::Service)).unwrap();
     value["Meta"] = serde_json::json!({ "a": "SECRET" });

@@ -1,4 +1,4 @@
-//! Roles, auth methods, one-time tokens and locks. The machine's clock advances by a second with each command.
+//! Roles, auth methods, one-time tokens and locks. The test clock advances by one second per command.
 
 use crate::support::Machine;
 use floe_model::{

@@ -1,4 +1,4 @@
-//! The change of the cluster's authority, as the servers agree on it.
+//! CA rotation in the replicated state.
 
 use crate::support::Machine;
 use floe_state::{Command, Outcome, State, authorities::RotationStep, command::Refusal};

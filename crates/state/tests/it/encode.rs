@@ -1,11 +1,11 @@
-//! Snapshots: equal states are equal bytes, what is written is read, what is damaged is refused.
+//! Snapshot encoding: determinism, round trips and damaged input.
 
 use crate::support::{Machine, NODE, alloc, job, key, node};
 use floe_model::{AllocClientStatus, JobType, NodeStatus};
 use floe_state::{Command, Entry, State, command::NodeStatusUpdate, encode::DecodeError};
 use proptest::prelude::*;
 
-/// Runs a little history chosen by numbers.
+/// Applies a short command history derived from `steps`.
 fn history(steps: &[u8]) -> Machine {
     let mut m = Machine::default();
     m.run(Command::SetClusterVersion { version: 1 });
@@ -28,7 +28,7 @@ fn history(steps: &[u8]) -> Machine {
     m
 }
 
-/// Everything that can be read, indexes included.
+/// Dumps the queryable state, including derived indexes.
 fn view(s: &State) -> String {
     let jobs: Vec<_> = s
         .jobs()
@@ -63,7 +63,7 @@ proptest! {
         let read = State::decode(&bytes).unwrap();
         prop_assert_eq!(view(&read), view(&m.state));
         prop_assert_eq!(read.encode(), bytes);
-        // Reading adds the rows up anew, so what was kept up to date row by row is checked as well.
+        // Decoding recomputes the sums, so this also checks the incrementally maintained ones.
         prop_assert_eq!(read.table_digests(), m.state.table_digests());
         prop_assert_eq!(read.digest(), m.state.digest());
     }
@@ -71,7 +71,7 @@ proptest! {
     #[test]
     fn two_servers_that_apply_the_same_entries_agree(steps in proptest::collection::vec(any::<u8>(), 0..40), cut in 0usize..40) {
         let m = history(&steps);
-        // One server applies all from the start; one goes through a snapshot on the way; entries travel as bytes.
+        // One server applies every entry directly. The other gets serialized entries, and goes through a snapshot midway.
         let (mut a, mut b) = (State::default(), State::default());
         for (n, (index, entry)) in m.log.iter().enumerate() {
             let wire: Entry = rmp_serde::from_slice(&rmp_serde::to_vec_named(entry).unwrap()).unwrap();
@@ -144,16 +144,16 @@ fn jobs_are_written_once() {
     m.place((0..2).map(|i| alloc(&format!("a{i}"), &j, i)).collect(), &j);
     let text = m.state.encode();
     let copies = text.windows(100).filter(|w| w.iter().all(|b| *b == b'x')).count();
-    // The row and its version differ in status (pending, running): two copies of ten thousand, not four.
+    // The row and its version differ in status (pending, running), so the 10,000 bytes may appear twice, but not four times.
     assert!(copies < 2 * 10_000, "{copies}");
 }
 
-/// `fixtures/version-5.snapshot` is of a build that wrote every field of every row.
+/// `fixtures/version-5.snapshot` was written by a build that encoded every field of every row.
 #[test]
 fn a_snapshot_of_an_earlier_build_is_read_and_comes_to_the_same() {
     let old = include_bytes!("../fixtures/version-5.snapshot");
     let state = State::decode(old).unwrap();
-    // Of the tables that have rows: those that came later change nothing.
+    // The digest covers only non-empty tables, so tables added later do not affect it.
     assert_eq!(state.content_digest().to_string(), "efdbe3f40ab55152c66a53bfccbecb05", "as that build said of it");
     assert!(state.allocs().count() > 0 && state.evals().count() > 0);
     let anew = state.encode();

@@ -1,4 +1,4 @@
-//! Host volumes that are made through the API: one name a node, none removed that somebody has, and a claim for whatever comes back.
+//! Dynamic host volumes: unique names per node, deletion of volumes in use, and sticky claims.
 
 use crate::support::{Machine, NODE, alloc, job, key, node};
 use floe_model::{
@@ -37,7 +37,7 @@ fn begin(m: &mut Machine, wish: HostVolume) -> VolumeId {
     }
 }
 
-/// The node registers with what it has.
+/// Registers the node with these volumes, given as name and ID.
 fn offer(m: &mut Machine, volumes: &[(&str, &str)]) {
     let info = |id: &str| HostVolumeInfo { id: id.to_owned(), ..HostVolumeInfo::default() };
     let host_volumes = volumes.iter().map(|(name, id)| ((*name).to_owned(), info(id))).collect();
@@ -49,7 +49,7 @@ fn finish(m: &mut Machine, id: &VolumeId) {
     assert_eq!(change(m, done), Outcome::Done);
 }
 
-/// A volume that its node has made and offers.
+/// Creates a ready volume that its node offers.
 fn made(m: &mut Machine, name: &str) -> VolumeId {
     let id = begin(m, wish(name));
     finish(m, &id);
@@ -91,7 +91,7 @@ fn a_volume_is_pending_until_it_is_made_and_ready_while_its_node_has_it() {
     assert_eq!(standing(&m), HostVolumeState::Unavailable);
     offer(&mut m, &[("data", "another")]);
     assert_eq!(standing(&m), HostVolumeState::Unavailable, "a folder of the same name");
-    // Made again, it keeps what it is, and is given out meanwhile.
+    // An update keeps the node-reported fields, and the volume stays ready.
     begin(&mut m, HostVolume { id: id.clone(), max_bytes: 9, ..wish("data") });
     let row = m.state.host_volume(&id).unwrap();
     assert_eq!((row.max_bytes, row.capacity_bytes, row.host_path.as_str(), row.state), (9, 7, "/v", HostVolumeState::Ready));
@@ -167,7 +167,7 @@ fn an_allocation_and_its_successors_claim_one_volume_until_the_job_is_purged() {
     let made_claim = claim(&m).unwrap();
     assert_eq!((made_claim.alloc_id.as_str(), made_claim.alloc_name.as_str(), &made_claim.volume_id), ("a", "web.web[0]", &first));
     m.report("a", AllocClientStatus::Failed);
-    // The volume is replaced by another one of its name.
+    // Create another volume with the same name on a second node.
     let second = {
         offer(&mut m, &[]);
         change(&mut m, HostVolumeChange::Close { id: first.clone() });

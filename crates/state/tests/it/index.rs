@@ -1,4 +1,4 @@
-//! What the state derives from its rows is what one finds by counting the rows anew, after any history.
+//! After any history, the derived indexes equal a full recount of the rows.
 
 use crate::support::{Machine, alloc, job, key, node};
 use floe_model::{
@@ -24,7 +24,7 @@ const STATUSES: [AllocClientStatus; 5] = [
     AllocClientStatus::Unknown,
 ];
 
-/// What may happen; small numbers name nodes, jobs, ports and allocations that there are.
+/// A generated event. Small numbers select nodes, jobs, ports and existing allocations.
 #[derive(Clone, Debug)]
 enum Event {
     Node { n: u8, reserved: &'static str },
@@ -84,7 +84,7 @@ fn happen(m: &mut Machine, event: &Event) {
         Event::Place { j, n, port, two, deploy } => return place(m, *j, *n, *port, *two, *deploy),
         Event::Replace { nth: i, n, cpu } => {
             let Some(mut row) = nth(m, *i) else { return };
-            // The node may be another one: no scheduler says so, but no row may be left behind on the node before.
+            // The node may change. No scheduler does that, but the old node's index must still drop the row.
             row.node_id = format!("n{n}").into();
             row.allocated_resources.tasks.get_mut("server").unwrap().cpu.cpu_shares = *cpu;
             Command::Plan(Box::new(Plan { placements: vec![row], ..Plan::default() }))
@@ -114,7 +114,8 @@ fn happen(m: &mut Machine, event: &Event) {
     m.run(command);
 }
 
-/// Places one or two allocations, for the job's deployment if wanted; it never ends, as it wants more than there will be.
+/// Places one or two allocations, optionally in the job's deployment. The deployment never completes, because its desired total is
+/// unreachable.
 fn place(m: &mut Machine, j: u8, n: u8, port: u8, two: bool, deploy: bool) {
     let (job, at) = (some_job(j, 1), m.state.index());
     let id = format!("d{j}");
@@ -135,14 +136,14 @@ fn place(m: &mut Machine, j: u8, n: u8, port: u8, two: bool, deploy: bool) {
     m.run(Command::Plan(Box::new(Plan { job, placements, deployment, ..Plan::default() })));
 }
 
-/// The usage of a node, counted from its allocations.
+/// Recomputes a node's usage from its allocations.
 fn used(state: &State, id: &NodeId) -> Usage {
     let mut usage = state.node(id).map_or_else(Usage::default, |n| Usage::of_node(n));
     state.allocs().filter(|a| a.node_id == *id && !a.is_terminal()).for_each(|a| usage.add(a));
     usage
 }
 
-/// A job's summary without what is queued, counted from its allocations.
+/// Recomputes a job's summary from its allocations, without queued counts.
 fn summed(state: &State, job: &Job) -> JobSummary {
     let mut groups: BTreeMap<String, TaskGroupSummary> = job.task_groups.iter().map(|g| (g.name.clone(), Default::default())).collect();
     let mut modify_index = job.modify_index;

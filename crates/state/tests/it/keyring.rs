@@ -1,4 +1,4 @@
-//! The root keys: one is active, none is missed, and a restore takes none away.
+//! Root keys: exactly one is active, keys in use are kept, and a restore removes none.
 
 use crate::support::Machine;
 use floe_model::{
@@ -140,7 +140,7 @@ fn what_is_too_much_is_refused() {
     }
     assert_eq!(seal(&mut m, b"one more", MAX_ROOT_KEYS - 1), Err(KeyringRefusal::OtherAuthority));
     seal(&mut m, &[0], MAX_ROOT_KEYS - 1).expect("one that is there again");
-    // A restore does not get past the bound either, and then changes nothing.
+    // A restore that would exceed the limit is refused, and changes nothing.
     let mut other = Machine::default();
     put(&mut other, 1000, Activation::Now).unwrap();
     let (before, refused) = (m.state.root_keys().count(), restore(&mut m, &backup(&other)));
@@ -211,7 +211,7 @@ fn a_redacted_backup_holds_no_keys() {
     assert_eq!((shown.root_keys().count(), shown.sealed_authorities().count()), (0, 0));
 }
 
-/// What holds after every entry.
+/// Checks the invariants that hold after every entry.
 fn check(state: &State) {
     let actives = state.root_keys().filter(|key| key.state == KeyState::Active).count();
     assert_eq!(actives, usize::from(state.root_keys().count() > 0), "one is active as soon as there is one");

@@ -7,7 +7,7 @@ use std::io::Read;
 
 /// A log index, its entry, and the outcome and state digest that the released build computed.
 type Step = (u64, Entry, Outcome, Digest);
-/// A name, the digest form, the steps from an empty state, and the snapshot after the last one.
+/// A name, the digest version, the steps from an empty state, and the snapshot after the last one.
 type Log<'a> = (&'a str, &'a str, Vec<Step>, &'a [u8]);
 
 #[test]
@@ -29,7 +29,7 @@ fn replay(recorded: &[u8]) {
         let mut state = State::default();
         for (index, entry, outcome, digest) in steps {
             assert_eq!(state.apply(index, &entry).outcome, outcome, "{name}, entry {index} ({entry})");
-            // Servers only compare digests of the same form.
+            // Servers only compare digests of the same version.
             if form == FORM {
                 assert_eq!(state.digest(), digest, "{name}, entry {index} ({entry}): apply changed, or a row's encoding did without FORM");
             }

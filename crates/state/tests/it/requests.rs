@@ -1,4 +1,4 @@
-//! Writes that carry an id: once each, remembered for a while and up to a number, the same on every server.
+//! Idempotent writes: applied once, retained up to a time and count limit, and identical on every server.
 
 use crate::support::{Machine, job, key};
 use floe_model::{JobType, Timestamp};
@@ -37,7 +37,7 @@ fn a_write_that_comes_again_is_done_once_and_told_the_same() {
     assert_eq!(m.state.evals().count(), evals + 1);
     assert!(matches!(m.run(evaluate("y")).outcome, Outcome::Job { .. }), "another id is another write");
     assert_eq!(m.state.evals().count(), evals + 2);
-    // What is remembered goes with a snapshot, and counts in the digest.
+    // Recorded requests survive a snapshot, and are part of the digest.
     let mut read = State::decode(&m.state.encode()).unwrap();
     assert_eq!(read.digest(), m.state.digest());
     let (index, entry) = (m.state.index() + 1, Entry { stamp: m.log.last().unwrap().1.stamp, command: evaluate("x") });

@@ -1,4 +1,4 @@
-//! Restoring: all content or nothing, in step on every server, and indexes that only grow.
+//! Restores are atomic, identical on every server, and never decrease the index.
 
 use crate::support::{Machine, NODE, alloc, job, key};
 use floe_model::{AllocClientStatus, JobType, Nanos, Timestamp};
@@ -28,7 +28,7 @@ fn restore(id: &str, force: bool) -> Command {
     Command::Restore(Restore { id: id.to_owned(), cluster_id: HERE.to_owned(), cluster_version: 1, digest: Digest::default(), force })
 }
 
-/// Everything that it takes to restore, in pieces of `size`.
+/// The commands for a full restore, with chunks of `size` bytes.
 fn commands(bytes: &[u8], size: usize, force: bool) -> Vec<Command> {
     let pieces = bytes.chunks(size).enumerate().map(|(n, part)| piece("r", bytes.len(), n * size, part));
     pieces.chain([restore("r", force)]).collect()
@@ -43,7 +43,7 @@ fn refusal(outcome: Outcome) -> RestoreRefusal {
     why
 }
 
-/// A cluster that has only just begun.
+/// A newly bootstrapped cluster.
 fn fresh() -> Machine {
     let mut m = Machine::default();
     m.run(Command::SetClusterVersion { version: 1 });
@@ -65,7 +65,7 @@ fn a_wiped_cluster_gets_its_content_back() {
     for table in [Table::Jobs, Table::Nodes, Table::Allocs, Table::Evals, Table::Deployments, Table::Services, Table::Variables] {
         assert_eq!(s.table_index(table), s.index(), "who waits for {table:?} hears of it");
     }
-    // What comes afterwards is newer than anything.
+    // Later writes get indexes above all restored ones.
     let before = new.state.index();
     new.register(job("later", JobType::Batch));
     assert_eq!(new.state.job(&key("later")).unwrap().create_index, before + 1);
@@ -89,7 +89,7 @@ fn a_running_cluster_goes_back_and_its_indexes_do_not() {
     assert_eq!(applied.effects.changes, [Change::Everything]);
     assert_eq!((m.state.content_digest(), m.state.jobs().count()), (digest, 1));
     assert_eq!(m.state.index(), before + 2 + INDEX_GAP);
-    // And once more, from the same file.
+    // Restore the same file again.
     let again =
         Command::StageRestore(StageRestore { id: "s".to_owned(), total: bytes.len() as u64, at: 0, bytes: Piece::from(&bytes[..]) });
     run_all(&mut m, vec![again, restore("s", false)]);
@@ -150,7 +150,7 @@ fn sizes_are_bounded() {
     assert_eq!(past, RestoreRefusal::TooLarge { bytes: PIECE_BYTES as u64 + 1, limit: PIECE_BYTES as u64 });
 }
 
-/// Applies a command at a moment.
+/// Applies a command at time `now`.
 fn at(state: &mut State, now: Timestamp, command: Command) -> Outcome {
     state.apply(state.log_index() + 1, &Entry { stamp: Stamp { now, seed: (1, 1) }, command }).outcome
 }
@@ -171,7 +171,7 @@ fn pieces_that_nobody_goes_on_with_are_dropped() {
     at(&mut s, touched.plus(STAGING_KEPT), other());
     assert_eq!(s.staged_bytes(), 0);
     assert_eq!(refusal(at(&mut s, touched.plus(STAGING_KEPT), restore("r", false))), RestoreRefusal::Superseded);
-    // The next restore drops what is there.
+    // A new restore discards the staged chunks.
     at(&mut s, begin, piece("one", bytes.len(), 0, &bytes[..10]));
     at(&mut s, begin, piece("two", bytes.len(), 0, &bytes[..5]));
     assert_eq!(s.staged_bytes(), 5);
@@ -241,14 +241,14 @@ fn an_allocation_that_ended_after_the_backup_is_replaced() {
     let before = evals(&m, "j0");
     m.report("a0", AllocClientStatus::Complete);
     assert_eq!(evals(&m, "j0"), before + 1, "somebody looks at the job");
-    // Its node says that the other one still runs; should it end later, that is as ever.
+    // The other allocation is reported as running first, so its later completion is handled normally.
     let before = evals(&m, "j1");
     m.report("a1", AllocClientStatus::Running);
     m.report("a1", AllocClientStatus::Complete);
     assert_eq!(evals(&m, "j1"), before);
 }
 
-/// Found by the simulation: a plan of after the restore changed the allocation in place before its node said that it was stopped long ago.
+/// A plan made after the restore updates the allocation in place, before its node reports that it stopped long ago.
 #[test]
 fn an_allocation_that_ended_after_the_backup_is_replaced_though_a_plan_went_on_with_it() {
     for (version, is_seen) in [(ENDED_AFTER_A_PLAN - 1, false), (ENDED_AFTER_A_PLAN, true)] {
@@ -288,7 +288,7 @@ fn a_plan_made_before_a_restore_is_rejected() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Wherever a server is replaced by a snapshot of another on the way, and however the pieces are cut, all come to the same.
+    /// Servers reach the same state for any chunk size, wherever one of them goes through a snapshot.
     #[test]
     fn servers_agree_through_a_restore(size in 50usize..4_000, cut in 0usize..40, forget in any::<bool>()) {
         let bytes = backup(&Machine::busy(3).state, |_| {});

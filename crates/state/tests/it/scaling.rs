@@ -1,4 +1,4 @@
-//! Counts are scaled, remembered, and kept when their job is registered again.
+//! Scaling: count changes, event history, and counts that survive a resubmission.
 
 use crate::support::{Machine, alloc, job, key};
 use floe_model::{
@@ -70,7 +70,7 @@ fn a_count_changes_within_its_bounds_without_a_new_version() {
     assert!(matches!(scale(&mut m, old), Err(Refusal::IndexConflict { .. })));
     assert_eq!(m.state.scaling_events(&key("a")).unwrap().groups["web"].len(), 1, "what is refused is no event");
 
-    // The counts of a job that is registered again are kept as far as its policy allows them.
+    // A resubmitted job keeps its scaled count, clamped to its policy.
     m.register(scaled(1, (1, 3)));
     assert_eq!((count(&m.state), m.state.job(&key("a")).unwrap().version), (3, before.version));
     m.register(scaled(1, (1, 2)));

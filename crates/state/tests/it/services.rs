@@ -1,4 +1,4 @@
-//! Services of groups whose tasks have an order, and the version of commands that knows it.
+//! Service registration with ordered tasks and host names, across cluster versions.
 
 use crate::support::{Machine, NODE, alloc, job, key};
 use floe_model::{
@@ -25,7 +25,7 @@ fn services_of_a_group_are_those_of_its_main_tasks() {
     let never = TaskState::default();
     let (up, again, well, failed) =
         (phase(TaskPhase::Running, false), phase(TaskPhase::Pending, false), phase(TaskPhase::Dead, false), phase(TaskPhase::Dead, true));
-    // The prestart task, the main task, its sidecar, the poststop task; and whether the group's service is listed.
+    // The states of the prestart, main, sidecar and poststop tasks, and whether the group's service is registered.
     let moments = [
         ([&up, &never, &never, &never], false),
         ([&well, &never, &up, &never], false),

@@ -1,4 +1,4 @@
-//! What goes on until its successor has what it runs.
+//! An allocation keeps running while its successor prefetches.
 
 use crate::support::{Machine, NODE, alloc, job, node};
 use floe_model::{
@@ -17,7 +17,7 @@ use floe_state::{
 
 const OTHER: &str = "22222222-2222-4222-8222-222222222222";
 
-/// A service that runs an image as allocation `old`, on a node that says when it has fetched one.
+/// A service job running as allocation `old`, on nodes that support prefetching.
 fn serving(version: u32, driver: &str) -> (Machine, Job) {
     let mut machine = Machine::default();
     machine.run(Command::SetClusterVersion { version });
@@ -42,7 +42,7 @@ fn replace(machine: &mut Machine, job: &Job, old: &str, new: Allocation) {
     machine.run(Command::Plan(Box::new(Plan { job, stops, placements, ..Plan::default() })));
 }
 
-/// The same with a task that has an artifact, on nodes that tell `1` or `2`.
+/// Replaces `old` with a version that has an artifact, on a node whose prefetch attribute is `support` (`1` or `2`).
 fn serving_an_artifact(version: u32, tells: &str) -> Machine {
     let (mut machine, mut job) = serving(version, "exec");
     let mut host = node(NODE);
@@ -54,7 +54,7 @@ fn serving_an_artifact(version: u32, tells: &str) -> Machine {
     machine
 }
 
-/// Whether `old` goes on and is found by its service; both or neither.
+/// Whether `old` keeps running. Asserts that its service is registered exactly in that case.
 fn serves(machine: &Machine) -> bool {
     let state = &machine.state;
     let goes_on = state.awaits_successor(state.alloc(&"old".into()).unwrap());
@@ -114,12 +114,12 @@ fn nobody_waits_in_vain() {
         assert!(!serves(&machine), "version {version}, driver {driver}");
     }
     let (machine, job) = serving(FETCHED_FIRST, "docker");
-    // A client of an older build does not say what it has.
+    // An older client does not report prefetching.
     let mut silent = machine.clone();
     silent.run(Command::RegisterNode { node: Box::new(node(NODE)) });
     replace(&mut silent, &job, "old", new(&job));
     assert!(!serves(&silent));
-    // What failed does not run.
+    // A rescheduled allocation has no running predecessor to keep.
     let mut failed = machine.clone();
     let event = RescheduleEvent { prev_alloc_id: "old".into(), ..RescheduleEvent::default() };
     let tracker = RescheduleTracker { events: vec![event], ..RescheduleTracker::default() };

@@ -1,4 +1,4 @@
-//! Join tokens: one machine each, for a while.
+//! Join tokens, initial servers and revocation.
 
 use crate::support::{Machine, NODE, node};
 use floe_model::{NodeStatus, Timestamp};
@@ -8,7 +8,7 @@ use floe_state::{
     tokens::{FOUNDING_TIME, JoinRole, MAX_FOUNDERS, MAX_JOIN_TOKENS, MAX_REFUSED_AGENTS},
 };
 
-/// The machine's clock is here before its first command, and goes on by a second with each.
+/// The test clock's time before the first command. It advances by one second per command.
 const START: i64 = 1_700_000_000_000_000_000;
 const SECOND: i64 = 1_000_000_000;
 

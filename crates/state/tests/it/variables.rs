@@ -1,4 +1,4 @@
-//! Variables: written when they are as the writer saw them, counted by root key, bounded, and part of a backup.
+//! Variables: check-and-set, counts per root key, limits and backups.
 
 use crate::support::Machine;
 use floe_model::{
@@ -109,7 +109,7 @@ fn sealing_anew_changes_nothing_that_anybody_sees_and_nothing_newer() {
     assert!(applied.effects.changes.is_empty());
     assert_eq!(row(&m, "a"), Variable { items: sealed(2, "anew"), ..a });
     assert_eq!(m.state.table_index(Table::Variables), index);
-    // Somebody writes the other one meanwhile.
+    // The other variable is written concurrently.
     put(&mut m, "b", sealed(2, "newer"), None).unwrap();
     change(&mut m, VariableChange::Reseal(vec![reseal(&b)])).unwrap();
     assert_eq!(row(&m, "b").items, sealed(2, "newer"));
@@ -134,10 +134,10 @@ fn variables_are_bounded() {
     let of = |bytes: usize| Sealed { key: key_id(1), nonce: vec![], bytes: vec![0; bytes] };
     put(&mut m, "a", of(MAX_SEALED_BYTES), None).unwrap();
     assert_eq!(put(&mut m, "a", of(MAX_SEALED_BYTES + 1), None), Err(VariableRefusal::Large(MAX_SEALED_BYTES + 1)));
-    // The largest that a user may write fits, however it is written as JSON.
+    // The largest allowed variable fits, even with worst-case JSON escaping.
     let worst = [("k".to_owned(), "\0".repeat(MAX_ITEMS_BYTES - 1))].into();
     assert!(pack(&worst).len() + 64 <= MAX_SEALED_BYTES);
-    // 511 more fill what all may take together.
+    // 511 more reach the total size limit.
     for n in 1..512 {
         put(&mut m, &format!("a{n}"), of(MAX_SEALED_BYTES), None).unwrap();
     }
@@ -190,8 +190,8 @@ fn acts() -> impl Strategy<Value = Vec<Act>> {
 }
 
 proptest! {
-    /// Whatever comes: the counts by root key are those of the rows, a key is rekeying exactly as long as it has something to do after a full
-    /// rotation, and what stands there is what was written last.
+    /// For any history, the counts per root key match the rows, a key is rekeying only while it still encrypts data, and each variable
+    /// holds its last written value.
     #[test]
     fn counts_are_those_of_the_rows(acts in acts()) {
         let mut m = Machine::default();

@@ -1,4 +1,4 @@
-//! Who may claim a host name. Checked in `apply` because submissions can race.
+//! Enforces host name ownership. Checked in `apply` because submissions can race.
 //!
 //! A host name belongs to one namespace, and each of its paths to one service, which several jobs may provide.
 
@@ -66,7 +66,7 @@ impl<'a> Wanted<'a> {
         self.hosts.contains(host) || self.wildcards.contains(host) || wildcard_of(host).is_some_and(|all| self.hosts.contains(all.as_str()))
     }
 
-    /// Compares them with one service of another job.
+    /// Checks these routes against one service of another job.
     fn check(&self, job: &Job, (owner, service, hold): (&Job, &Service, Hold)) -> Result<(), RolloutRefusal> {
         let held = |name: &str, why: &str| {
             let (id, namespace, version) = (&owner.id, &owner.namespace, owner.version);

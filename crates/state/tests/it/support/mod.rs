@@ -15,7 +15,7 @@ use floe_state::{
 
 pub const NODE: &str = "11111111-1111-4111-8111-111111111111";
 
-/// A state with its own clock and seeds: one step a command.
+/// A state machine with a deterministic clock and seeds. The clock advances by one second per command.
 #[derive(Clone, Default)]
 pub struct Machine {
     pub state: State,
@@ -34,7 +34,7 @@ impl Machine {
         self.run(Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None }))
             .outcome
     }
-    /// A node, and jobs with a running allocation each.
+    /// A cluster with one node, and `jobs` jobs that each have a running allocation.
     pub fn busy(jobs: usize) -> Self {
         let mut m = Machine::with_node();
         m.run(Command::SetClusterVersion { version: 1 });
