@@ -1,4 +1,4 @@
-//! The allocation: a group of a job placed on a node, and what became of it.
+//! Allocations: a task group placed on a node, and its status.
 
 mod outcome;
 mod reason;
@@ -15,25 +15,25 @@ use crate::{
 use std::{collections::BTreeMap, sync::Arc};
 
 words! {
-    /// What the servers want of an allocation.
+    /// The status that the servers want an allocation to have.
     pub enum AllocDesiredStatus { Run = "run", Stop = "stop", Evict = "evict" }
-    /// What the client says of an allocation (`lost` and `unknown` are said by the servers).
+    /// The status that the client reports for an allocation. `lost` and `unknown` are set by the servers.
     pub enum AllocClientStatus {
         Pending = "pending", Running = "running", Complete = "complete", Failed = "failed", Lost = "lost", Unknown = "unknown",
     }
-    /// Where a task stands.
+    /// The lifecycle state of a task.
     pub enum TaskPhase { Pending = "pending", Running = "running", Dead = "dead" }
 }
 
 impl AllocClientStatus {
-    /// True when nothing will run any more.
+    /// Whether the allocation has finished running.
     pub fn is_terminal(self) -> bool {
         matches!(self, AllocClientStatus::Complete | AllocClientStatus::Failed | AllocClientStatus::Lost)
     }
 }
 
 wire! {
-    /// An allocation as the API speaks of it. Times are nanoseconds since 1970.
+    /// An allocation in its API form. Times are nanoseconds since the Unix epoch.
     pub struct Allocation {
         "ID" id: AllocId,
         "Namespace" namespace: Namespace,
@@ -71,13 +71,13 @@ wire! {
         "PreemptedByAllocation" preempted_by_allocation: AllocId,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
-        /// The index at which the servers last changed what they want; a client's report does not move it.
+        /// The index of the last change by the servers. Client updates do not advance it.
         "AllocModifyIndex" alloc_modify_index: u64,
         "CreateTime" create_time: i64,
         "ModifyTime" modify_time: i64,
     }
 
-    /// Why a node was chosen, or why none was.
+    /// Placement metrics: why a node was chosen, or why none was.
     pub struct AllocationMetric {
         "NodesEvaluated" nodes_evaluated: u64,
         "NodesFiltered" nodes_filtered: u64,
@@ -104,14 +104,14 @@ wire! {
         "NormScore" norm_score: f64,
     }
 
-    /// Wishes about an allocation that are not a status yet.
+    /// Transitions requested for an allocation that the scheduler has yet to act on.
     pub struct DesiredTransition {
         "Migrate" migrate: Option<bool>,
         "Reschedule" reschedule: Option<bool>,
         "ForceReschedule" force_reschedule: Option<bool>,
         "NoShutdownDelay" no_shutdown_delay: Option<bool>,
         "MigrateDisablePlacement" migrate_disable_placement: Option<bool>,
-        /// floe's own: it was lost with its node, and runs on if the node returns before it is replaced.
+        /// floe extension: the allocation was lost with its node, and keeps running if the node returns before it is replaced.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "Adopt" adopt: bool,
     }
@@ -124,7 +124,7 @@ wire! {
         "ModifyIndex" modify_index: u64,
     }
 
-    /// The network that a client gave an allocation.
+    /// The network that the client set up for an allocation.
     pub struct AllocNetworkStatus {
         "InterfaceName" interface_name: String,
         "Address" address: String,
@@ -134,7 +134,7 @@ wire! {
         "DNS" dns: Option<DnsConfig>,
     }
 
-    /// What happened to an allocation's predecessors.
+    /// The reschedule history of an allocation's predecessors.
     pub struct RescheduleTracker {
         "Events" events: Vec<RescheduleEvent>,
         "LastReschedule" last_reschedule: String,
@@ -148,7 +148,7 @@ wire! {
         "Delay" delay: Nanos,
     }
 
-    /// What became of a task.
+    /// The state and recent events of a task.
     pub struct TaskState {
         "State" state: TaskPhase,
         "Failed" failed: bool,
@@ -159,7 +159,7 @@ wire! {
         "Events" events: Vec<TaskEvent>,
     }
 
-    /// Something that happened to a task.
+    /// An event in a task's lifecycle.
     pub struct TaskEvent {
         "Type" event_type: String,
         "Time" time: i64,
@@ -190,10 +190,10 @@ wire! {
     }
 }
 
-/// How many events a task keeps.
+/// Maximum number of events kept per task.
 pub const MAX_TASK_EVENTS: usize = 10;
 
-/// Types of task events, as clients match them.
+/// Task event types. API clients match these strings.
 pub mod event {
     #![allow(missing_docs, reason = "each constant is the word that it holds")]
     pub const RECEIVED: &str = "Received";
@@ -224,7 +224,7 @@ pub mod event {
     pub const DISK_EXCEEDED: &str = "Disk Resources Exceeded";
     pub const WAITING_FOR_SHUTDOWN_DELAY: &str = "Waiting for shutdown delay";
     pub const SKIPPING_SHUTDOWN_DELAY: &str = "Skipping shutdown delay";
-    /// floe's own: the images, packages and artifacts of an allocation are on its node.
+    /// floe extension: the allocation's images, packages and artifacts have been fetched to its node.
     pub const FETCHED: &str = "Fetched";
 }
 
@@ -238,7 +238,7 @@ impl TaskState {
     pub fn pending_restart(&self) -> Option<&TaskEvent> {
         self.events.iter().rev().take_while(|e| e.event_type != event::STARTED).find(|e| e.event_type == event::RESTART_SIGNALED)
     }
-    /// Notes that something happened, forgetting the oldest beyond [`MAX_TASK_EVENTS`].
+    /// Appends an event, dropping the oldest beyond [`MAX_TASK_EVENTS`].
     pub fn push_event(&mut self, event: TaskEvent) {
         self.events.push(event);
         if self.events.len() > MAX_TASK_EVENTS {
@@ -248,44 +248,46 @@ impl TaskState {
 }
 
 impl Allocation {
-    /// The job that it belongs to.
+    /// The key of the allocation's job.
     pub fn job_key(&self) -> JobKey {
         JobKey { namespace: self.namespace.clone(), id: self.job_id.clone() }
     }
-    /// True when neither the servers want it nor the client runs it.
+    /// Whether the servers want the allocation stopped, or its client status is terminal.
     pub fn is_terminal(&self) -> bool {
         self.is_server_terminal() || self.client_status.is_terminal()
     }
-    /// True when the servers want it stopped.
+    /// Whether the servers want the allocation stopped.
     pub fn is_server_terminal(&self) -> bool {
         self.desired_status != AllocDesiredStatus::Run
     }
-    /// True while it holds its node's resources: until the client said that it ended.
+    /// Whether the allocation still holds its node's resources, which it does until its client status is terminal.
     pub fn holds_resources(&self) -> bool {
         !self.client_status.is_terminal()
     }
-    /// The version of the job that it runs.
+    /// The job version that the allocation runs.
     pub fn job_version(&self) -> u64 {
         self.job.as_ref().map_or(0, |j| j.version)
     }
-    /// Its index within the group, from its name.
+    /// The allocation's index within its group, parsed from its name.
     pub fn index(&self) -> Option<u32> {
         crate::ids::alloc_index(&self.name)
     }
-    /// True when it ended without a failed task, even if it was stopped. [`Allocation::batch_outcome`] tells whether the work was done.
+    /// Whether the allocation ended without a failed task, even if it was stopped. [`Allocation::batch_outcome`] tells whether the work was
+    /// done.
     pub fn ran_successfully(&self) -> bool {
         self.client_status == AllocClientStatus::Complete
     }
-    /// True when it is known to be healthy in its deployment.
+    /// Whether the allocation is marked healthy in its deployment.
     pub fn is_healthy(&self) -> bool {
         self.deployment_status.as_ref().and_then(|s| s.healthy) == Some(true)
     }
-    /// True when it is known to be unhealthy in its deployment.
+    /// Whether the allocation is marked unhealthy in its deployment.
     pub fn is_unhealthy(&self) -> bool {
         self.deployment_status.as_ref().and_then(|s| s.healthy) == Some(false)
     }
-    /// Whether its node fetches what it runs before the allocation that it replaces stops: images, packages and, where it does so with them, artifacts.
-    /// Not where that one failed: then nobody waits.
+    /// Whether the node prefetches this allocation's images, packages and (if `with_artifacts`) artifacts before the previous allocation
+    /// stops.
+    /// False if the previous allocation failed, since there is nothing to keep running.
     pub fn fetches_first(&self, with_artifacts: bool) -> bool {
         let previous = &self.previous_allocation;
         let failed = self.reschedule_tracker.as_ref().and_then(|t| t.events.last()).is_some_and(|e| e.prev_alloc_id == *previous);
@@ -293,16 +295,16 @@ impl Allocation {
         let is_fetched = |task: &Task| task.is_fetched() || (with_artifacts && !task.artifacts.is_empty());
         !previous.is_empty() && !failed && group().is_some_and(|g| g.tasks.iter().any(is_fetched))
     }
-    /// True once its node has said that it has folders, and with them what the allocation before it kept.
+    /// Whether the node has reported that the allocation's directories are set up, including any data kept from the previous allocation.
     pub fn was_prepared(&self) -> bool {
         let is_told = |s: &TaskState| s.events.iter().any(|e| e.event_type == event::TASK_SETUP);
         self.task_states.values().any(|s| !s.started_at.is_never() || s.restarts > 0 || is_told(s))
     }
-    /// True once its node has said that everything that it runs is there.
+    /// Whether the node has reported that prefetching is complete.
     pub fn has_fetched(&self) -> bool {
         self.task_states.values().flat_map(|s| &s.events).any(|e| e.event_type == event::FETCHED)
     }
-    /// The moment when its last task ended, `None` while any runs or none ever ended.
+    /// When the last task ended. `None` if the allocation is not terminal or no task ever ended.
     pub fn finished_at(&self) -> Option<Timestamp> {
         if !self.client_status.is_terminal() {
             return None;
@@ -311,23 +313,23 @@ impl Allocation {
     }
 }
 
-/// What a client says of one of its allocations: on the wire, in the log and in its own database.
+/// A client's status update for one allocation. Used in RPCs, the Raft log and the client's database.
 #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 pub struct AllocUpdate {
-    /// The allocation.
+    /// The allocation ID.
     pub id: AllocId,
-    /// The node that says so; a word about another node's allocation is ignored.
+    /// The reporting node. An update for another node's allocation is ignored.
     pub node_id: NodeId,
-    /// Where it stands.
+    /// The client status.
     pub client_status: AllocClientStatus,
-    /// The same in words.
+    /// Human-readable description of the status.
     pub client_description: String,
-    /// Where its tasks stand.
+    /// The task states, by task name.
     pub task_states: BTreeMap<String, TaskState>,
-    /// Its health within its deployment, once known.
+    /// Deployment health, once known.
     pub deployment_status: Option<AllocDeploymentStatus>,
-    /// Its network, once made.
+    /// The network status, once the network is set up.
     pub network_status: Option<AllocNetworkStatus>,
     /// The interpolated fields of its services.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -337,7 +339,7 @@ pub struct AllocUpdate {
     pub checks: crate::service::CheckStates,
 }
 
-/// The delay before the replacement number `attempts` (from zero) under a policy's function.
+/// The delay before reschedule attempt number `attempts` (zero-based) under the given delay function.
 pub fn reschedule_delay(function: DelayFunction, base: Nanos, max: Nanos, attempts: u32) -> Nanos {
     let capped = |n: i64| if max.0 > 0 { n.min(max.0) } else { n };
     match function {
@@ -356,7 +358,7 @@ pub fn reschedule_delay(function: DelayFunction, base: Nanos, max: Nanos, attemp
 }
 
 mod shared_job {
-    //! Serialises a shared job as the job itself.
+    //! Serializes an `Arc<Job>` as a plain job.
     use super::{Arc, Job};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

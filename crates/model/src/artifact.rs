@@ -1,51 +1,51 @@
-//! Where an artifact comes from: the `source` and `options` of a job, in the words that Nomad's users know from go-getter.
+//! Parses an artifact's `source` and `options`, in the go-getter syntax that Nomad uses.
 //!
-//! Servers read them when a job is registered, as far as they hold no `${...}`; the node reads them again when it knows what that stands for.
+//! Servers parse them at job registration if they contain no `${...}`; the node parses them again after interpolation.
 
 use crate::{StringMap, report::quoted};
 use percent_encoding::percent_decode_str;
 
-/// The longest source, in bytes, once it is interpolated.
+/// Maximum length of a source after interpolation, in bytes.
 pub const MAX_SOURCE_BYTES: usize = 8 << 10;
 
-/// What fetches an artifact.
+/// The protocol used to fetch an artifact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Getter {
-    /// A file by HTTP or HTTPS.
+    /// An HTTP or HTTPS download.
     Http,
-    /// An object of a store that speaks S3.
+    /// An object in an S3-compatible store.
     S3,
-    /// A repository.
+    /// A Git repository.
     Git,
-    /// A file of the node.
+    /// A local file on the node.
     File,
 }
 
-/// A source that was read.
+/// A parsed artifact source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
-    /// What fetches it.
+    /// The protocol to fetch it with.
     pub getter: Getter,
-    /// An address with a scheme, or the path of a file. Options that floe acts on are not in it any more.
+    /// A URL or file path, without the options that floe handles itself.
     pub address: String,
-    /// The folder of the repository or archive that is wanted; empty for all of it.
+    /// The subdirectory to take from the repository or archive; empty for all of it.
     pub folder: String,
-    /// Options that floe acts on, by name.
+    /// The options that floe handles itself, by name.
     pub options: StringMap,
 }
 
-/// A source that cannot be used.
+/// An unusable artifact source.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadSource {
-    /// Nomad knows it, floe not yet.
+    /// Valid in Nomad, but not supported by floe yet.
     #[error("not supported yet: {what}: {remedy}")]
     NotYet {
-        /// What.
+        /// The unsupported feature.
         what: String,
         /// What to do instead.
         remedy: &'static str,
     },
-    /// It is wrong.
+    /// The source is invalid.
     #[error("{0}")]
     Wrong(String),
 }
@@ -58,15 +58,15 @@ fn wrong(why: impl Into<String>) -> BadSource {
     BadSource::Wrong(why.into())
 }
 
-/// Hosts whose repositories are known by their bare names.
+/// Git hosts whose repositories may be written without a scheme.
 const FORGES: [&str; 3] = ["github.com/", "gitlab.com/", "bitbucket.org/"];
 
-/// How sources name buckets of Google Cloud Storage, and where their objects are, for everybody or with a token.
+/// The URL prefix of `gcs::` sources, and the prefix that objects are downloaded from, anonymously or with a token.
 const GCS_API: &str = "https://www.googleapis.com/storage/v1/";
 const GCS_OBJECTS: &str = "https://storage.googleapis.com/";
 
 impl Getter {
-    /// The options that are acted on here. All others stay in the address.
+    /// The options that floe handles for this getter. Any others stay in the URL.
     fn options(self) -> &'static [&'static str] {
         match self {
             Getter::Http | Getter::File => &["archive", "checksum", "filename"],
@@ -76,10 +76,10 @@ impl Getter {
     }
 }
 
-/// Reads a source; what `options` say counts more than what stands in the address.
+/// Parses a source. `options` take precedence over query parameters in the URL.
 ///
 /// # Errors
-/// When it is none, or none that floe fetches yet.
+/// If the source is invalid or not supported yet.
 pub fn parse(source: &str, options: &StringMap) -> Result<Source, BadSource> {
     if source.len() > MAX_SOURCE_BYTES {
         return Err(wrong(format!("the source has {} bytes, and at most {MAX_SOURCE_BYTES} are allowed", source.len())));
@@ -99,7 +99,7 @@ pub fn parse(source: &str, options: &StringMap) -> Result<Source, BadSource> {
             continue;
         }
         match getter.options().contains(&name) {
-            // Keys in base64 hold plus signs, which some write as they are.
+            // Base64 keys contain plus signs, which users may leave unescaped.
             true if name == "sshkey" => _ = acted_on.insert(name.to_owned(), percent_decode_str(value).decode_utf8_lossy().into_owned()),
             true => _ = acted_on.insert(name.to_owned(), decoded(value)),
             false => kept.push(pair.to_owned()),
@@ -135,7 +135,7 @@ fn unknown(getter: Getter, name: &str) -> BadSource {
     not_yet(format!("option {}", quoted(name)), remedy)
 }
 
-/// A text without the names and passwords in its addresses.
+/// Removes user names and passwords from the URLs in `text`.
 pub fn without_users(text: &str) -> String {
     let mut parts = text.split("://");
     let mut shown = parts.next().unwrap_or_default().to_owned();
@@ -148,7 +148,7 @@ pub fn without_users(text: &str) -> String {
     shown
 }
 
-/// Who fetches it, and the address that is meant.
+/// Detects the getter of a source, and normalizes its address.
 fn getter(source: &str) -> Result<(Getter, String), BadSource> {
     let forced = source.split_once("::").filter(|(name, _)| !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric()));
     let (name, rest) = forced.map_or((None, source), |(name, rest)| (Some(name), rest));
@@ -178,14 +178,14 @@ fn getter(source: &str) -> Result<(Getter, String), BadSource> {
     }
 }
 
-/// `github.com/owner/name//folder` as an address.
+/// Expands the shorthand `github.com/owner/name//subdir` to a URL.
 fn repository(bare: &str) -> String {
     let (place, query) = bare.split_once('?').map_or((bare, String::new()), |(place, query)| (place, format!("?{query}")));
     let (repository, folder) = place.split_once("//").map_or((place, String::new()), |(place, folder)| (place, format!("//{folder}")));
     format!("https://{}.git{folder}{query}", repository.trim_end_matches('/').trim_end_matches(".git"))
 }
 
-/// What stands behind the `//` that is not the scheme's.
+/// Splits off the subdirectory: the part after the first `//` that does not belong to the scheme.
 fn folder(place: &str) -> (&str, &str) {
     let start = place.find("://").map_or(0, |at| at + 3);
     match place.get(start..).and_then(|rest| rest.find("//")) {
@@ -195,7 +195,7 @@ fn folder(place: &str) -> (&str, &str) {
 }
 
 impl Source {
-    /// Looks at everything that can be wrong before anything is fetched.
+    /// Validates everything that can be checked before fetching.
     fn check(&self) -> Result<(), BadSource> {
         self.packing()?;
         self.checksum()?;
@@ -211,7 +211,7 @@ impl Source {
         }
     }
 
-    /// What the file is called: by its option, or by the end of its address. Empty when neither says it.
+    /// The file name: the `filename` option, or else the last segment of the address. Empty if neither gives one.
     pub fn file_name(&self) -> String {
         if let Some(name) = self.options.get("filename") {
             return name.clone();
@@ -222,10 +222,10 @@ impl Source {
         if is_file_name(&name) { name } else { String::new() }
     }
 
-    /// What it is packed in.
+    /// The archive format, from the `archive` option or the file extension.
     ///
     /// # Errors
-    /// When the option `archive` names no packing.
+    /// If the `archive` option names an unknown format.
     pub fn packing(&self) -> Result<Packing, BadSource> {
         let place = self.address.split(['?', '#']).next().unwrap_or_default();
         match self.options.get("archive").map(String::as_str) {
@@ -239,10 +239,10 @@ impl Source {
         }
     }
 
-    /// What its digest must be.
+    /// The expected checksum, if any.
     ///
     /// # Errors
-    /// When it is none.
+    /// If the `checksum` option is malformed.
     pub fn checksum(&self) -> Result<Option<Checksum>, BadSource> {
         self.options.get("checksum").map(|text| Checksum::parse(text)).transpose()
     }
@@ -252,10 +252,10 @@ fn is_file_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && !name.contains(['/', '\0']) && name.len() <= 255
 }
 
-/// How bytes are compressed.
+/// A compression format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// Uncompressed.
     None,
     /// gzip.
     Gzip,
@@ -267,21 +267,21 @@ pub enum Compression {
     Zstd,
 }
 
-/// What a file is packed in.
+/// The archive format of a downloaded file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Packing {
-    /// It is what is wanted.
+    /// A plain file, used as is.
     File,
-    /// One file, compressed.
+    /// A single compressed file.
     Single(Compression),
-    /// Many files.
+    /// A tar archive.
     Tar(Compression),
-    /// Many files.
+    /// A zip archive.
     Zip,
 }
 
 impl Packing {
-    /// By the end of a name.
+    /// Detects the format from a file extension.
     fn of(name: &str) -> Packing {
         let ends = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
         if ends(&[".tar"]) {
@@ -309,19 +309,19 @@ impl Packing {
         }
     }
 
-    /// The name of a compressed file without what says so.
+    /// Strips the compression extension from the name of a single compressed file.
     pub fn unpacked_name(self, name: &str) -> &str {
         let endings: &[&str] = if matches!(self, Packing::Single(_)) { &[".gz", ".bz2", ".xz", ".zst"] } else { &[] };
         endings.iter().find_map(|ending| name.strip_suffix(ending)).filter(|name| !name.is_empty()).unwrap_or(name)
     }
 }
 
-/// An algorithm of digests.
+/// A checksum algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
-    /// MD5: says whether a file is damaged, not whether somebody changed it.
+    /// MD5. Detects corruption, but not tampering.
     Md5,
-    /// SHA-1: the same.
+    /// SHA-1. Detects corruption, but not tampering.
     Sha1,
     /// SHA-256.
     Sha256,
@@ -333,26 +333,26 @@ impl Algorithm {
     const ALL: [(&'static str, usize, Algorithm); 4] =
         [("md5", 32, Algorithm::Md5), ("sha1", 40, Algorithm::Sha1), ("sha256", 64, Algorithm::Sha256), ("sha512", 128, Algorithm::Sha512)];
 
-    /// Its name.
+    /// The algorithm's name, as written in a `checksum` option.
     pub fn name(self) -> &'static str {
         Self::ALL.iter().find(|(_, _, algorithm)| *algorithm == self).map_or("", |(name, ..)| name)
     }
 }
 
-/// What the digest of a file must be.
+/// The expected checksum of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Checksum {
-    /// This.
+    /// A literal digest, in hex.
     Digest(Algorithm, String),
-    /// What a file of digests says at this address.
+    /// The URL of a checksum file that lists the digest.
     Listed(String),
 }
 
 impl Checksum {
-    /// Reads `sha256:...`, a bare digest, or `file:` and the address of a list.
+    /// Parses `sha256:...`, a bare digest, or `file:` followed by the URL of a checksum file.
     ///
     /// # Errors
-    /// When it is none of these.
+    /// If the text has none of these forms.
     pub fn parse(text: &str) -> Result<Checksum, BadSource> {
         if let Some(address) = text.strip_prefix("file:") {
             let is_http = address.starts_with("http://") || address.starts_with("https://");
@@ -372,7 +372,7 @@ impl Checksum {
         }
     }
 
-    /// The digest of a file in a list as `sha256sum` writes it, or as BSD does. A list of one digest without a name is for any file.
+    /// Finds a file's digest in a checksum file in `sha256sum` or BSD format. A lone digest without a name applies to any file.
     pub fn find(list: &str, file: &str) -> Option<Checksum> {
         let digest = |text: &str| Checksum::parse(text).ok().filter(|c| matches!(c, Checksum::Digest(..)));
         let named = list.lines().find_map(|line| {

@@ -2,7 +2,7 @@
 
 use crate::report::quoted;
 
-/// Options that ask for what every mount is, or that apply only to SELinux labels or to Docker Desktop.
+/// Options that are accepted and ignored: they restate floe's behaviour, or apply only to SELinux labels or Docker Desktop.
 const WITHOUT_EFFECT: [&str; 13] =
     ["rw", "private", "rprivate", "bind", "rbind", "exec", "nosuid", "nodev", "z", "Z", "cached", "delegated", "consistent"];
 

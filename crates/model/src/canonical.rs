@@ -1,13 +1,13 @@
-//! Fills in every default of a job, so that all that follows reads one form.
+//! Fills in a job's defaults, so that later stages see one canonical form.
 //!
-//! [`canonicalize`] is idempotent and never removes what a user wrote: a block that a job type does not allow stays, so that
-//! `validate` can name it. It never fails; what is wrong is for `validate` to say.
+//! [`canonicalize`] is idempotent and never removes what a user wrote: a block that a job type does not allow stays, so that `validate` can
+//! report it. It never fails; errors are left to `validate`.
 //!
-//! Decided here, because the references leave it open:
-//! * A service's provider is `nomad`, the cluster's own registry.
-//! * A rescheduling policy that sets `unlimited` without `attempts` has no attempts, and one that sets `attempts` without
-//!   `unlimited` is limited. Merging the type's defaults into either would give a contradiction.
-//! * A template's `uid` or `gid` of -1 means "not set" and is written as such.
+//! Choices made here where the reference documentation is silent:
+//! * A service's default provider is `nomad`, the built-in registry.
+//! * A reschedule policy that sets `unlimited` without `attempts` has no attempts, and one that sets `attempts` without
+//!   `unlimited` is limited. Merging the job type's defaults into either would be contradictory.
+//! * A template's `uid` or `gid` of -1 means "not set" and is stored as such.
 
 mod block;
 mod connect;
@@ -26,12 +26,12 @@ use crate::{
 };
 use service::Names;
 
-/// The datacenters of a job that names none: all.
+/// The default of a job's `datacenters`: all of them.
 pub const ANY_DATACENTER: &str = "*";
-/// What stands for a task's name in the services of a group.
+/// The value of `${TASK}` in the names of group services.
 pub const GROUP_SERVICE_TASK: &str = "group";
 
-/// What a group takes over from its job.
+/// The job settings that a group inherits.
 struct FromJob<'a> {
     name: &'a str,
     job_type: JobType,
@@ -40,7 +40,7 @@ struct FromJob<'a> {
     migrate: Option<&'a MigrateStrategy>,
 }
 
-/// Fills in all defaults of `job`. Doing it twice changes nothing.
+/// Fills in all defaults of `job`. Idempotent.
 pub fn canonicalize(job: &mut Job) {
     fill_text(&mut job.region, DEFAULT_REGION);
     if job.namespace.is_empty() {
@@ -118,7 +118,8 @@ fn group_defaults(group: &mut TaskGroup, from: &FromJob<'_>) {
     group.restart_policy = Some(restart);
 }
 
-/// Whether a group that names no mode counts on the bridge that other engines put containers behind: all its tasks are of images, and one publishes ports.
+/// Whether a group without a network mode expects a bridge, as under other container engines: all its tasks run images, and one publishes
+/// ports.
 fn wants_bridge(group: &TaskGroup) -> bool {
     let may = |t: &Task| runs_images(&t.driver) && t.config.get("network_mode").and_then(Value::as_str).is_none_or(|mode| mode == "bridge");
     let publishes = |t: &Task| t.config.get("ports").and_then(Value::as_array).is_some_and(|ports| !ports.is_empty());
@@ -127,7 +128,7 @@ fn wants_bridge(group: &TaskGroup) -> bool {
 
 fn ephemeral_disk(disk: &mut EphemeralDisk) {
     let EphemeralDisk { sticky, migrate, size_mb, size_is_default } = disk;
-    // What is to follow to other nodes stays on the same one all the more.
+    // `migrate` implies `sticky`.
     *sticky.get_or_insert(false) |= *migrate.get_or_insert(false);
     // The size may have been edited in a job that was read from the API.
     *size_is_default &= *size_mb.get_or_insert(DEFAULT_EPHEMERAL_DISK_MB) == DEFAULT_EPHEMERAL_DISK_MB;
@@ -140,7 +141,7 @@ pub fn mark_default_disks(job: &mut Job) {
     }
 }
 
-/// The metadata that a task sees: the job's, over it the group's, over it the task's own.
+/// A task's effective metadata: the job's, overridden by the group's, overridden by the task's own.
 pub fn combined_meta(job: &Job, group: &TaskGroup, task: &Task) -> StringMap {
     let mut meta = job.meta.clone();
     for over in [&group.meta, &task.meta] {

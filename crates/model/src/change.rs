@@ -1,8 +1,8 @@
-//! Which changes of a job need a new allocation, and which are changes at all.
+//! Detects job changes, and decides which of them need a new allocation.
 //!
-//! What a running task was started with (its command, environment, files, network, resources) cannot be changed under it:
-//! its allocation is replaced. Everything else (services, policies, counts, constraints that still hold) is taken over in place.
-//! Whether the allocation's node still fits (datacenters, node pool, constraints, capacity) is for the scheduler.
+//! Changing what a running task was started with (command, environment, files, network, resources) is destructive: the allocation is
+//! replaced. Everything else (services, policies, counts, constraints that still hold) is updated in place.
+//! The scheduler decides whether the allocation's node is still feasible (datacenters, node pool, constraints, capacity).
 
 use crate::{
     Job, Task, TaskGroup,
@@ -18,8 +18,8 @@ use crate::{
     task::LogConfig,
 };
 
-/// Resets what the server writes into a job, so that what the user asked for can be compared and a submission starts clean.
-/// `stop` stays: registering a stopped job again must start it.
+/// Resets the fields that the server sets, so that user specifications can be compared and a submission starts clean.
+/// `stop` is kept: registering a stopped job again must start it.
 pub fn clear_server_fields(job: &mut Job) {
     let blank = Job::default();
     job.nomad_token_id = blank.nomad_token_id;
@@ -38,7 +38,7 @@ pub fn clear_server_fields(job: &mut Job) {
     }
 }
 
-/// True when `new` asks for something else than `old`; both canonical. An unchanged submission makes no new version.
+/// Whether the specification of `new` differs from that of `old`; both must be canonical. An unchanged submission creates no new version.
 pub fn spec_changed(old: &Job, new: &Job) -> bool {
     let [mut old, mut new] = [old.clone(), new.clone()];
     clear_server_fields(&mut old);
@@ -55,13 +55,13 @@ pub fn needs_replacement(old: &Job, new: &Job, group: &str) -> Option<String> {
     }
 }
 
-/// Why a change of `task` replaces the allocations of `group`; `None` when it can be taken over in place, or is not in both versions.
+/// Why a change to `task` replaces the allocations of `group`; `None` if it can be updated in place, or the task is not in both versions.
 pub fn task_needs_replacement(old: &Job, new: &Job, group: &str, task: &str) -> Option<String> {
     let (old_group, new_group) = (old.group(group)?, new.group(group)?);
     task_pair_change(old, new, (old_group, old_group.task(task)?), (new_group, new_group.task(task)?))
 }
 
-/// The first field that differs; fields that are taken over in place are `_`.
+/// The first field with a destructive change. Fields that are updated in place are bound to `_`.
 fn group_change(old: &TaskGroup, new: &TaskGroup) -> Option<String> {
     let TaskGroup {
         volumes,
@@ -72,7 +72,7 @@ fn group_change(old: &TaskGroup, new: &TaskGroup) -> Option<String> {
         restart_policy: _,
         tasks: _,
         meta: _,
-        // In place.
+        // Updated in place.
         name: _,
         count: _,
         constraints: _,
@@ -100,7 +100,7 @@ fn group_change(old: &TaskGroup, new: &TaskGroup) -> Option<String> {
     ])
 }
 
-/// Whether the size is a limit changes in place.
+/// The disk settings without `size_is_default`: whether the size is enforced can change in place.
 fn disk_layout(disk: &EphemeralDisk) -> EphemeralDisk {
     EphemeralDisk { size_is_default: false, ..disk.clone() }
 }
@@ -143,7 +143,7 @@ fn task_change(old: &Task, new: &Task, same_meta: bool) -> Option<String> {
         lifecycle,
         after,
         meta: _,
-        // In place.
+        // Updated in place.
         name: _,
         constraints: _,
         affinities: _,
@@ -175,7 +175,7 @@ fn task_change(old: &Task, new: &Task, same_meta: bool) -> Option<String> {
         ("volume_mount", *volume_mounts == new.volume_mounts),
         ("csi_plugin", *csi_plugin_config == new.csi_plugin_config),
         ("connect", same_connect(services, &new.services)),
-        // What has run in one order cannot have run in another.
+        // The start order cannot change for tasks that have already started.
         ("lifecycle", *lifecycle == new.lifecycle),
         ("after", *after == new.after),
     ])
@@ -187,14 +187,14 @@ fn first_changed(fields: &[(&str, bool)]) -> Option<String> {
 
 fn same_resources(old: Option<&Resources>, new: Option<&Resources>) -> bool {
     let (Some(old), Some(new)) = (old, new) else { return old == new };
-    // What is deprecated and refused (disk, iops) starts nothing.
+    // `disk` and `iops` are deprecated and rejected, so they never affect a running task.
     let Resources { cpu, cores, memory_mb, memory_max_mb, networks, devices, numa, secrets_mb, disk_mb: _, iops: _ } = old;
     (cpu, cores, memory_mb, memory_max_mb, secrets_mb) == (&new.cpu, &new.cores, &new.memory_mb, &new.memory_max_mb, &new.secrets_mb)
         && (networks, devices, numa) == (&new.networks, &new.devices, &new.numa)
 }
 
 fn same_network(old: &NetworkResource, new: &NetworkResource) -> bool {
-    // The others are a node's, or without effect (mbits).
+    // The ignored fields describe a node's network, or have no effect (`mbits`).
     let NetworkResource { mode, dns, reserved_ports, dynamic_ports, hostname, cni, device: _, cidr: _, ip: _, mbits: _ } = old;
     *mode == new.mode
         && *dns == new.dns
@@ -204,12 +204,12 @@ fn same_network(old: &NetworkResource, new: &NetworkResource) -> bool {
         && same_ports(dynamic_ports, &new.dynamic_ports)
 }
 
-/// Ports in any order: two files that list them differently mean the same.
+/// Compares ports regardless of their order.
 fn same_ports(old: &[Port], new: &[Port]) -> bool {
     old.len() == new.len() && old.iter().all(|p| new.contains(p)) && new.iter().all(|p| old.contains(p))
 }
 
-/// Services come and go in place, but a mesh block starts sidecars.
+/// Services are added and removed in place, but a `connect` block starts sidecars.
 fn same_connect(old: &[Service], new: &[Service]) -> bool {
     fn meshed(services: &[Service]) -> impl Iterator<Item = &Service> {
         services.iter().filter(|s| s.connect.is_some())
@@ -218,7 +218,7 @@ fn same_connect(old: &[Service], new: &[Service]) -> bool {
     meshed(old).count() == meshed(new).count() && meshed(old).zip(meshed(new)).all(|(a, b)| same(a, b))
 }
 
-/// A block with nothing in it is the same as none.
+/// An empty block equals no block.
 fn same_consul(old: Option<&Consul>, new: Option<&Consul>) -> bool {
     let asked = |c: Option<&Consul>| c.filter(|c| asks_consul(Some(c))).cloned();
     asked(old) == asked(new)

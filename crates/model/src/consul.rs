@@ -1,4 +1,4 @@
-//! Consul's part of the job model. floe keeps it without loss; what it does not act on is refused in `support`.
+//! The Consul blocks of the job model. They are stored losslessly; `support` rejects those that floe does not implement.
 
 use crate::{
     StringMap, Value,
@@ -25,7 +25,7 @@ wire! {
         "SidecarTask" sidecar_task: Option<SidecarTask>,
     }
 
-    /// The sidecar that speaks for a service.
+    /// The sidecar proxy service of a Connect service.
     pub struct ConsulSidecarService {
         "Tags" tags: Vec<String>,
         "Port" port: String,
@@ -108,7 +108,7 @@ wire! {
         "ListenerPort" listener_port: String,
     }
 
-    /// A gateway of the mesh.
+    /// A Connect gateway.
     pub struct ConsulGateway {
         "Proxy" proxy: Option<ConsulGatewayProxy>,
         "Ingress" ingress: Option<ConsulIngressConfigEntry>,
@@ -116,7 +116,7 @@ wire! {
         "Mesh" mesh: Option<ConsulMeshConfigEntry>,
     }
 
-    /// A gateway inside the mesh; it has no settings.
+    /// A mesh gateway; it has no settings.
     pub struct ConsulMeshConfigEntry {}
 
     /// Where a gateway listens.
@@ -136,7 +136,7 @@ wire! {
         "Config" config: BTreeMap<String, Value>,
     }
 
-    /// Certificates fetched by a gateway.
+    /// Secret Discovery Service (SDS) settings for a gateway's certificates.
     pub struct ConsulGatewayTlsSdsConfig {
         "ClusterName" cluster_name: String,
         "CertResource" cert_resource: String,

@@ -1,4 +1,4 @@
-//! The network of containers whose group sets no network mode: their own, as under Docker.
+//! Default networking for containers whose group sets no network mode: they get their own network, as under Docker.
 //!
 //! The default is written into the job at registration, so stored jobs never change their meaning.
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// The volume type.
 pub const CSI: &str = "csi";
-/// The most bytes of a volume specification as JSON.
+/// Maximum size of a volume specification as JSON, in bytes.
 pub const MAX_SPECIFICATION_BYTES: usize = 64 << 10;
 
 /// A volume's namespace and ID.
@@ -35,16 +35,16 @@ wire! {
     pub struct CsiVolume {
         "Namespace" namespace: Namespace,
         "ID" id: String,
-        /// Its name at the provider.
+        /// The volume's name at the provider.
         "Name" name: String,
         /// The provider's ID. Empty until the volume is created.
         "ExternalID" external_id: String,
         "PluginID" plugin_id: String,
         "RequestedTopologies" requested_topologies: Option<TopologyRequest>,
-        /// Where it is accessible. Empty means everywhere.
+        /// The topologies from which the volume is accessible. Empty means everywhere.
         "Topologies" topologies: Vec<Topology>,
         "MountOptions" mount_options: Option<CsiMountOptions>,
-        /// Empty in the state, which stores them encrypted.
+        /// Empty in the state store, which keeps the secrets encrypted.
         "Secrets" secrets: StringMap,
         "Parameters" parameters: StringMap,
         "Context" context: StringMap,
@@ -54,13 +54,13 @@ wire! {
         "RequestedCapabilities" capabilities: Vec<CsiCapability>,
         "CloneID" clone_id: String,
         "SnapshotID" snapshot_id: String,
-        /// A controller attaches it to nodes.
+        /// Whether a controller plugin attaches the volume to nodes.
         "ControllerRequired" controller_required: bool,
-        /// floe's own: the nodes that have it.
+        /// floe extension: the volume's attachments, by node.
         "Attachments" attachments: BTreeMap<NodeId, CsiAttachment>,
-        /// floe's own: its deletion has begun.
+        /// floe extension: deletion is in progress.
         "Deleting" deleting: bool,
-        /// floe's own: it has grown, so nodes expand its file system when they mount it.
+        /// floe extension: the volume has grown, so nodes expand its file system when they mount it.
         "ExpandOnNode" expand_on_node: bool,
         "CreateIndex" create_index: u64,
         "CreateTime" create_time: i64,
@@ -68,14 +68,14 @@ wire! {
         "ModifyTime" modify_time: i64,
     }
 
-    /// A way to use a volume.
+    /// An access mode and attachment mode with which a volume can be used.
     #[derive(Copy)]
     pub struct CsiCapability {
         "AccessMode" access_mode: CsiAccessMode,
         "AttachmentMode" attachment_mode: AttachmentMode,
     }
 
-    /// A place in the provider's terms, such as a zone.
+    /// A provider-defined location, such as a zone.
     pub struct Topology {
         "Segments" segments: StringMap,
     }
@@ -86,16 +86,16 @@ wire! {
         "Preferred" preferred: Vec<Topology>,
     }
 
-    /// A volume on one node.
+    /// The attachment of a volume to one node.
     pub struct CsiAttachment {
         "State" state: AttachmentState,
-        /// The allocations that claim it, and whether each writes.
+        /// The allocations that claim the volume, and whether each writes.
         "Claims" claims: BTreeMap<AllocId, bool>,
         "Capability" capability: CsiCapability,
         "MountOptions" mount_options: Option<CsiMountOptions>,
         /// The provider's ID of the node, kept because the node may be gone at detach time.
         "ExternalNodeID" external_node_id: String,
-        /// A controller attaches it, and so can take it from a node that does not respond.
+        /// Whether a controller attached the volume, and so can detach it from an unresponsive node.
         "ByController" by_controller: bool,
         "PublishContext" publish_context: StringMap,
         /// Why the last attempt to attach or detach failed.
@@ -144,7 +144,7 @@ wire! {
         "ID" id: String,
         "ExternalSourceVolumeID" external_source_volume_id: String,
         "SizeBytes" size_bytes: i64,
-        /// Seconds since 1970.
+        /// Seconds since the Unix epoch.
         "CreateTime" create_time: i64,
         "IsReady" is_ready: bool,
         "SourceVolumeID" source_volume_id: String,
@@ -161,7 +161,7 @@ impl CsiAccessMode {
         matches!(self, Self::SingleNodeWriter | Self::SingleNodeReader)
     }
 
-    /// Whether nobody may write.
+    /// Whether the mode forbids writes.
     pub fn is_read_only(self) -> bool {
         matches!(self, Self::SingleNodeReader | Self::MultiNodeReader)
     }
@@ -185,7 +185,7 @@ pub struct CsiUse {
 }
 
 impl CsiUse {
-    /// The use that a request stands for, if it is for a CSI volume.
+    /// The use that a volume request describes; `None` unless it is for a CSI volume.
     pub fn of(request: &VolumeRequest, namespace: &Namespace, alloc_name: &str) -> Option<Self> {
         (request.volume_type == CSI).then(|| {
             let access_mode: CsiAccessMode = request.access_mode.parse().unwrap_or_default();
@@ -213,12 +213,12 @@ impl CsiUse {
 }
 
 impl CsiVolume {
-    /// Its key.
+    /// The volume's namespace and ID.
     pub fn key(&self) -> CsiKey {
         (self.namespace.clone(), self.id.clone())
     }
 
-    /// Whether allocations may claim it.
+    /// Whether allocations may claim the volume.
     pub fn is_ready(&self) -> bool {
         !self.external_id.is_empty() && !self.deleting
     }
@@ -258,7 +258,7 @@ impl CsiVolume {
     /// Validates a specification.
     ///
     /// # Errors
-    /// The first mistake.
+    /// Returns the first problem found.
     pub fn check(&self) -> Result<(), String> {
         for (field, value) in [("id", &self.id), ("name", &self.name), ("plugin_id", &self.plugin_id)] {
             if value.is_empty() || value.len() > MAX_NAME_BYTES || value.chars().any(char::is_control) {

@@ -1,6 +1,6 @@
-//! The volumes in which a group keeps data on its node, and when the group may leave them.
+//! Volumes in which a group keeps node-local data, and when its allocations may move away from them.
 //!
-//! The state machine calls these functions, so a change of their results needs a cluster version.
+//! The state machine calls these functions, so changing their results requires a new cluster version.
 
 use crate::{
     Job, Nanos, Node, Task, TaskGroup, Value,
@@ -13,13 +13,13 @@ use crate::{
 };
 use std::{collections::BTreeMap, fmt};
 
-/// Prefix of the node attributes that say whether a host volume holds data that only this node has. The volume's name follows.
+/// Prefix of the node attributes that report whether a host volume holds node-local data. The volume name follows.
 pub const LOCAL_ATTRIBUTE: &str = "unique.volumes.local.";
 
 /// A host volume or named volume that an allocation writes, or requests with `sticky`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataVolume {
-    /// Its name on the node. A named volume's is not interpolated.
+    /// The volume's name on the node. The name of a named volume is not interpolated.
     pub name: String,
     /// Whether it is a container's named volume.
     pub is_named: bool,
@@ -32,14 +32,14 @@ pub struct DataVolume {
 pub enum Mobility {
     /// Only after its claim is released.
     Pinned,
-    /// While its node is unreachable: the `disconnect` block asks for a failover.
+    /// While its node is unreachable: the `disconnect` block requests a failover.
     OnNodeLoss,
     /// Whenever it cannot stay: `lost_after = "0s"` marks the data as shared or disposable.
     Free,
 }
 
 impl DataVolume {
-    /// Those of the allocation with this name. A system job has none, because its allocations never change node.
+    /// The data volumes of the named allocation. A system job has none, because its allocations never change node.
     pub fn all(job: &Job, group: &TaskGroup, alloc_name: &str) -> Vec<Self> {
         if job.job_type.is_system() {
             return Vec::new();
@@ -59,7 +59,7 @@ impl DataVolume {
         (self.is_named, &self.name) == (claim.named_volume, &claim.volume_name)
     }
 
-    /// When an allocation of `group` may leave it.
+    /// When an allocation of `group` may move away from this volume.
     pub fn mobility(&self, group: &TaskGroup) -> Mobility {
         let failover = group.disconnect.as_ref().filter(|block| block.replace != Some(false) && !self.is_sticky);
         match failover.map(|block| block.lost_after) {

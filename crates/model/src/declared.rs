@@ -1,52 +1,52 @@
-//! Jobs that are declared: a folder says which jobs an owner has, and the cluster is brought in line with it.
+//! Declared jobs: a directory of job files defines an owner's jobs, and the cluster is reconciled with it.
 //!
 //! ```text
-//! (owner, declared jobs, present jobs)  --steps-->  what to do, one step for each job that is concerned
+//! (owner, declared jobs, existing jobs)  -->  one step per affected job
 //! ```
 //!
-//! Whose a job is stands in its metadata, under [`OWNER_KEY`]. What an owner did not declare itself it neither changes nor stops. Each step names the
-//! index that it was decided at, so that it is refused when somebody changed the job in between.
+//! A job's owner is recorded in its metadata under [`OWNER_KEY`]. An owner never changes or stops a job that it did not declare. Each step
+//! carries the modify index that it was planned at, so it is rejected if the job has changed since.
 
 use crate::{Job, JobId, StringMap};
 use std::collections::BTreeMap;
 
-/// The key of a job's metadata that says whose it is.
+/// The job metadata key that records the owner.
 pub const OWNER_KEY: &str = "floe.declared-by";
-/// The longest name of an owner, in bytes.
+/// Maximum length of an owner name, in bytes.
 pub const MAX_OWNER_BYTES: usize = 64;
 
-/// An owner's name that none can have.
+/// An invalid owner name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("owner {0:?}: write 1 to {MAX_OWNER_BYTES} letters, digits, '.', '_' or '-'")]
 pub struct BadOwner(String);
 
-/// A declared job that says itself whose it is.
+/// A declared job sets the reserved [`OWNER_KEY`] itself.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it sets meta {OWNER_KEY:?}: remove that key, floe uses it to record the job's owner")]
 pub struct Marked;
 
-/// Who declares jobs.
+/// The named owner of a set of declared jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner(String);
 
 impl Owner {
-    /// The owner of that name.
+    /// Validates an owner name.
     ///
     /// # Errors
-    /// When it is empty, longer than [`MAX_OWNER_BYTES`], or has other characters than letters, digits, `.`, `_` and `-`.
+    /// If the name is empty, longer than [`MAX_OWNER_BYTES`], or has characters other than letters, digits, `.`, `_` and `-`.
     pub fn new(name: &str) -> Result<Self, BadOwner> {
         let fits = !name.is_empty() && name.len() <= MAX_OWNER_BYTES;
         let plain = name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
         if fits && plain { Ok(Owner(name.to_owned())) } else { Err(BadOwner(name.chars().take(MAX_OWNER_BYTES).collect())) }
     }
-    /// The name.
+    /// The owner's name.
     pub fn name(&self) -> &str {
         &self.0
     }
-    /// Writes into a job that is declared whose it is.
+    /// Records this owner in a declared job's metadata.
     ///
     /// # Errors
-    /// When the job says so itself.
+    /// If the job already sets [`OWNER_KEY`].
     pub fn mark(&self, job: &mut Job) -> Result<(), Marked> {
         if job.meta.contains_key(OWNER_KEY) {
             return Err(Marked);
@@ -56,58 +56,58 @@ impl Owner {
     }
 }
 
-/// Whose a job is, by its metadata; `None` when nobody declared it.
+/// A job's owner, from its metadata; `None` if the job was not declared.
 pub fn owner_of(meta: &StringMap) -> Option<&str> {
     meta.get(OWNER_KEY).map(String::as_str)
 }
 
-/// A job that is in the cluster.
+/// A job that is registered in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Present {
-    /// Its id.
+    /// The job ID.
     pub id: JobId,
-    /// Its modify index.
+    /// The job's modify index.
     pub index: u64,
-    /// Whose it is.
+    /// The job's owner, if it was declared.
     pub owner: Option<String>,
-    /// Whether it is stopped.
+    /// Whether the job is stopped.
     pub stop: bool,
 }
 
-/// What becomes of jobs that the owner has and does not declare any more.
+/// What to do with an owner's jobs that are no longer declared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leftovers {
-    /// They are stopped.
+    /// Stop them.
     Prune,
-    /// They run on.
+    /// Leave them running.
     Keep,
 }
 
-/// What to do about one job.
+/// A reconciliation step for one job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// See what differs and, if anything does, register it by this index (zero: it must be new).
+    /// Diff the job and, if it changed, register it with a check-and-set on this index (zero: the job must not exist).
     Submit {
         /// The job.
         id: JobId,
-        /// The index that it has now.
+        /// The job's current modify index.
         index: u64,
     },
-    /// Leave it alone: it is not the owner's.
+    /// Leave the job untouched: the owner does not own it, or declares it more than once.
     Refuse {
         /// The job.
         id: JobId,
-        /// Why, and what to do.
+        /// The reason, and how to fix it.
         why: String,
     },
-    /// Stop it: it is declared no longer.
+    /// Stop a job that is no longer declared.
     Prune {
         /// The job.
         id: JobId,
-        /// The index that it has now.
+        /// The job's current modify index.
         index: u64,
     },
-    /// It is declared no longer, and runs on.
+    /// Keep running a job that is no longer declared.
     Keep {
         /// The job.
         id: JobId,
@@ -115,7 +115,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// The job that it is about.
+    /// The ID of the step's job.
     pub fn id(&self) -> &JobId {
         match self {
             Step::Submit { id, .. } | Step::Refuse { id, .. } | Step::Prune { id, .. } | Step::Keep { id } => id,
@@ -123,8 +123,8 @@ impl Step {
     }
 }
 
-/// What brings the cluster in line with what `owner` declares: a step for each declared job, in that order, then one for each job that it has beyond
-/// those. `declared` may name a job twice, which is refused.
+/// Plans the steps that reconcile the cluster with `owner`'s declarations: one per declared job, in order, then one per running job of the
+/// owner that is no longer declared. A job that appears twice in `declared` is refused.
 pub fn steps(owner: &Owner, declared: &[JobId], present: &[Present], leftovers: Leftovers) -> Vec<Step> {
     let mut times: BTreeMap<&JobId, usize> = BTreeMap::new();
     declared.iter().for_each(|id| *times.entry(id).or_default() += 1);

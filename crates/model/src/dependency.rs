@@ -3,11 +3,11 @@
 use crate::{Job, report::quoted};
 use std::{collections::BTreeSet, fmt};
 
-/// How many steps of a cycle an error names.
+/// Maximum number of steps of a cycle that an error message lists.
 const NAMED_STEPS: usize = 12;
 
 words! {
-    /// What all allocations of a dependency must reach.
+    /// The state that all allocations of a dependency must reach.
     pub enum Condition { Healthy = "healthy", Started = "started", Complete = "complete" }
 }
 
@@ -26,9 +26,9 @@ wire! {
         "TaskGroup" task_group: String,
         "DependsOn" depends_on: Dependency,
         "Met" met: bool,
-        /// Whether it holds the group back. It does not once the group has started its current version.
+        /// Whether the dependency blocks the group. It no longer does once the group has started its current version.
         "Blocking" blocking: bool,
-        /// Why it is not met.
+        /// Why the dependency is not met.
         "Description" description: String,
     }
 }

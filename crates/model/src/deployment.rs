@@ -1,4 +1,4 @@
-//! The deployment: a new version of a service job on its way.
+//! Deployments: the rollout of a new version of a service job.
 
 use crate::{
     AllocId, DeploymentId, JobId, JobKey, Namespace,
@@ -7,7 +7,7 @@ use crate::{
 use std::collections::BTreeMap;
 
 words! {
-    /// Where a deployment stands.
+    /// The status of a deployment.
     pub enum DeploymentStatus {
         Running = "running",
         Paused = "paused",
@@ -22,7 +22,7 @@ words! {
 }
 
 wire! {
-    /// A deployment as the API speaks of it.
+    /// A deployment in its API form.
     pub struct Deployment {
         "ID" id: DeploymentId,
         "Namespace" namespace: Namespace,
@@ -42,7 +42,7 @@ wire! {
         "ModifyTime" modify_time: i64,
     }
 
-    /// One group of a deployment.
+    /// The deployment state of one task group.
     pub struct DeploymentState {
         "PlacedCanaries" placed_canaries: Vec<AllocId>,
         "AutoRevert" auto_revert: bool,
@@ -59,15 +59,15 @@ wire! {
 }
 
 impl Deployment {
-    /// The job that it is about.
+    /// The key of the deployment's job.
     pub fn job_key(&self) -> JobKey {
         JobKey { namespace: self.namespace.clone(), id: self.job_id.clone() }
     }
-    /// True while it still has something to do.
+    /// Whether the deployment has not reached a terminal status.
     pub fn is_active(&self) -> bool {
         !matches!(self.status, DeploymentStatus::Failed | DeploymentStatus::Successful | DeploymentStatus::Cancelled)
     }
-    /// True when every group has all its allocations healthy.
+    /// Whether every group has all its allocations healthy and its canaries, if any, promoted.
     pub fn is_complete(&self) -> bool {
         self.task_groups.values().all(|g| g.healthy_allocs >= g.desired_total && (g.desired_canaries == 0 || g.promoted))
     }

@@ -1,23 +1,23 @@
-//! How a job names devices, and which of a node's groups a name means.
+//! Device names in jobs, and how they match a node's device groups.
 
 use crate::node::NodeDeviceResource;
 
-/// What many vendors' names of the Container Device Interface end with; it is left out, as jobs write `nvidia/gpu`.
+/// A common suffix of Container Device Interface vendor names. It is stripped, because jobs write `nvidia/gpu`.
 const COMMON_SUFFIX: &str = ".com";
 
-/// The name of a device in a job: `type`, `vendor/type` or `vendor/type/name`. What is not said matches everything.
+/// A device name in a job: `type`, `vendor/type` or `vendor/type/name`. An omitted part matches everything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeviceName<'a> {
     /// Without [`COMMON_SUFFIX`]: `nvidia.com/gpu` and `nvidia/gpu` are the same.
     pub vendor: Option<&'a str>,
-    /// What kind of device.
+    /// The device type, such as `gpu`.
     pub device_type: &'a str,
-    /// The model. It may hold slashes.
+    /// The model. May contain slashes.
     pub name: Option<&'a str>,
 }
 
 impl<'a> DeviceName<'a> {
-    /// Reads a name; `None` when one of its parts is empty.
+    /// Parses a name; `None` if one of its parts is empty.
     pub fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.splitn(3, '/');
         let (first, second, third) = (parts.next()?, parts.next(), parts.next());
@@ -29,20 +29,20 @@ impl<'a> DeviceName<'a> {
         parts.into_iter().flatten().all(|part| !part.is_empty()).then_some(name)
     }
 
-    /// Whether it means this group of devices.
+    /// Whether the name matches this device group.
     pub fn matches(&self, group: &NodeDeviceResource) -> bool {
         self.vendor.is_none_or(|v| v == group.vendor)
             && self.device_type == group.device_type
             && self.name.is_none_or(|name| name == group.name)
     }
 
-    /// How many of its parts are said: the more, the fewer groups it means.
+    /// The number of parts that are given. A name with more parts is more specific.
     pub fn parts(&self) -> usize {
         1 + usize::from(self.vendor.is_some()) + usize::from(self.name.is_some())
     }
 }
 
-/// A vendor's name as nodes show it and jobs ask for it.
+/// Normalizes a vendor name to the form that nodes report and jobs request.
 pub fn short_vendor(vendor: &str) -> &str {
     vendor.strip_suffix(COMMON_SUFFIX).filter(|short| !short.is_empty()).unwrap_or(vendor)
 }

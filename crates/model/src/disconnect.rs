@@ -1,6 +1,7 @@
-//! What a group's `disconnect` block means for an allocation whose node misses its heartbeats, and which copy stays when the node returns.
+//! The semantics of a group's `disconnect` block: what happens to an allocation whose node misses its heartbeats, and which copy is kept
+//! when the node reconnects.
 //!
-//! The state machine calls these functions, so a change of their results needs a cluster version.
+//! The state machine calls these functions, so changing their results requires a new cluster version.
 
 use crate::{
     AllocClientStatus, Allocation, Nanos, NodeStatus, TaskGroup, Timestamp,
@@ -28,7 +29,7 @@ pub enum Replace {
 pub struct Policy {
     /// How long its node counts as disconnected rather than down.
     pub lost_after: Nanos,
-    /// When it is replaced.
+    /// When the allocation is replaced.
     pub replace: Replace,
 }
 
@@ -45,7 +46,7 @@ impl Policy {
         if lost_after.is_none() && group.stop_on_client_after().is_none() && can_move && writes_host_volume(alloc) {
             return Policy { lost_after: VOLUME_LOST_AFTER, replace: Replace::WhenLost };
         }
-        // One that has not started has nothing to keep beside a replacement.
+        // A pending allocation has nothing worth keeping alongside a replacement.
         let has_started = alloc.client_status != AllocClientStatus::Pending;
         Policy { lost_after: lost_after.filter(|_| has_started).unwrap_or_default(), replace: Replace::Immediately }
     }
@@ -64,7 +65,7 @@ impl NodeStatus {
 }
 
 impl Allocation {
-    /// True when it was lost with its node and has no replacement, so it runs on if the node returns.
+    /// Whether the allocation was lost with its node and has no replacement, so that it keeps running if the node returns.
     pub fn is_adoptable(&self) -> bool {
         self.desired_transition.adopt && self.next_allocation.is_empty()
     }
@@ -85,7 +86,7 @@ pub fn keeps_original(original: &Allocation, replacement: &Allocation) -> bool {
     let version = |a: &Allocation| a.job.as_ref().map(|job| (job.create_index, job.version));
     match strategy {
         "keep_replacement" => false,
-        // Neither a placement score nor a job version makes up for the data.
+        // The original has the volume's data, which outweighs placement score and job version.
         "" | "best_score" | "keep_original" if writes_host_volume(original) => true,
         _ if version(replacement) > version(original) => false,
         "keep_original" => true,

@@ -1,4 +1,4 @@
-//! Where services are reached.
+//! Resolves the address and port of a service.
 
 use crate::{
     Allocation, Node, TaskGroup,
@@ -7,7 +7,8 @@ use crate::{
     service::Service,
 };
 
-/// Where a service is reached: by its port's label (host side, or the allocation's own address), by a literal port, or by none.
+/// The address and port of a service. The port comes from its label (the host side, or the allocation's own address), or is a literal, or
+/// is zero.
 /// The address is empty if the mode is `alloc_ipv6` and the allocation has no such address.
 pub fn endpoint(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Service) -> (String, i64) {
     let ports = &alloc.allocated_resources.shared.ports;
@@ -17,7 +18,7 @@ pub fn endpoint(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Se
     let in_alloc = match service.address_mode.as_str() {
         "alloc_ipv6" => return (network.address_ipv6, mapping.map_or(literal, PortMapping::inside)),
         "alloc" => group.network().is_some_and(|n| !matches!(n.network_mode(), NetworkMode::Host)),
-        // A container has an address of its own also where its group is in the node's network.
+        // A container can have its own address even if its group uses the host network.
         "driver" => !network.address.is_empty(),
         _ => false,
     };

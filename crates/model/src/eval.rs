@@ -1,4 +1,4 @@
-//! The evaluation: a job (or node) changed, so the scheduler must look again.
+//! Evaluations: requests for the scheduler to reconcile a job after the job or a node changed.
 
 use crate::{
     DeploymentId, EvalId, JobId, JobKey, JobType, Namespace, NodeId,
@@ -8,11 +8,11 @@ use crate::{
 use std::collections::BTreeMap;
 
 words! {
-    /// Where an evaluation stands.
+    /// The status of an evaluation.
     pub enum EvalStatus {
         Pending = "pending", Blocked = "blocked", Complete = "complete", Failed = "failed", Canceled = "canceled",
     }
-    /// Why an evaluation was made.
+    /// What triggered an evaluation.
     pub enum EvalTrigger {
         JobRegister = "job-register",
         JobDeregister = "job-deregister",
@@ -36,7 +36,7 @@ words! {
 }
 
 wire! {
-    /// An evaluation as the API speaks of it.
+    /// An evaluation in its API form.
     pub struct Evaluation {
         "ID" id: EvalId,
         "Priority" priority: i64,
@@ -51,7 +51,7 @@ wire! {
         "Status" status: EvalStatus,
         "StatusDescription" status_description: String,
         "Wait" wait: Nanos,
-        /// Not to be looked at before this moment.
+        /// The evaluation is not processed before this time.
         "WaitUntil" wait_until: Timestamp,
         "NextEval" next_eval: EvalId,
         "PreviousEval" previous_eval: EvalId,
@@ -63,7 +63,7 @@ wire! {
         "EscapedComputedClass" escaped_computed_class: bool,
         "QuotaLimitReached" quota_limit_reached: String,
         "AnnotatePlan" annotate_plan: bool,
-        /// Allocations still wanted, by group.
+        /// The number of allocations still to be placed, by group.
         "QueuedAllocations" queued_allocations: BTreeMap<String, u64>,
         "SnapshotIndex" snapshot_index: u64,
         "CreateIndex" create_index: u64,
@@ -96,11 +96,11 @@ wire! {
 }
 
 impl Evaluation {
-    /// The job that it is about.
+    /// The key of the evaluation's job.
     pub fn job_key(&self) -> JobKey {
         JobKey { namespace: self.namespace.clone(), id: self.job_id.clone() }
     }
-    /// True when nobody will look at it any more.
+    /// Whether the evaluation will not be processed again.
     pub fn is_terminal(&self) -> bool {
         matches!(self.status, EvalStatus::Complete | EvalStatus::Failed | EvalStatus::Canceled)
     }

@@ -1,4 +1,4 @@
-//! The group: tasks that run together on one node, and the policies that govern them.
+//! Task groups: tasks that run together on one node, and their policies.
 
 use crate::{
     StringMap, Task, consul::Consul, job::ScalingPolicy, network::NetworkResource, service::Service, task::LifecycleHook, time::Nanos,
@@ -60,7 +60,7 @@ wire! {
         "Weight" weight: Option<i8>,
     }
 
-    /// A wish to spread over the values of an attribute.
+    /// A preference for spreading allocations over the values of an attribute.
     pub struct Spread {
         "Attribute" attribute: String,
         "Weight" weight: Option<i8>,
@@ -73,7 +73,7 @@ wire! {
         "Percent" percent: u8,
     }
 
-    /// How often a task is started again on the same node.
+    /// How a task is restarted on the same node.
     pub struct RestartPolicy {
         "Interval" interval: Option<Nanos>,
         "Attempts" attempts: Option<i64>,
@@ -82,7 +82,7 @@ wire! {
         "RenderTemplates" render_templates: Option<bool>,
     }
 
-    /// What happens when the node loses its servers.
+    /// What happens when the node is disconnected from the servers.
     pub struct DisconnectStrategy {
         "LostAfter" lost_after: Option<Nanos>,
         "StopOnClientAfter" stop_on_client_after: Option<Nanos>,
@@ -129,27 +129,27 @@ wire! {
         "Migrate" migrate: Option<bool>,
         /// Mebibytes.
         "SizeMB" size_mb: Option<i64>,
-        /// floe's own, set at submission: the job states no size, so `SizeMB` is reserved but is not a limit.
+        /// floe extension, set at submission: the job specifies no size, so `SizeMB` is reserved but not enforced.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "SizeIsDefault" size_is_default: bool,
     }
 }
 
-/// The disk that a group asks for where it says nothing, in mebibytes.
+/// Default ephemeral disk size, in MiB.
 pub const DEFAULT_EPHEMERAL_DISK_MB: i64 = 300;
 /// The cluster version from which jobs record that a disk size is the default.
 pub const DEFAULT_DISK_SINCE: u32 = 14;
 
 impl TaskGroup {
-    /// How many allocations are wanted; one where nothing is said.
+    /// The desired number of allocations; one by default.
     pub fn count(&self) -> u32 {
         u32::try_from(self.count.unwrap_or(1)).unwrap_or(0)
     }
-    /// Whether the count belongs to whoever scales the group, and is only a beginning where the job says one.
+    /// Whether scaling is enabled, in which case the job's `count` is only the initial value.
     pub fn is_scaled(&self) -> bool {
         self.scaling.as_ref().is_some_and(|s| s.enabled != Some(false))
     }
-    /// The least and the most that the count may be scaled to.
+    /// The minimum and maximum count that the group may be scaled to.
     pub fn scaling_bounds(&self) -> (i64, i64) {
         self.scaling.as_ref().map_or((0, MAX_JOB_COUNT), |s| (s.min.unwrap_or(0), s.max.unwrap_or(MAX_JOB_COUNT)))
     }
@@ -157,16 +157,16 @@ impl TaskGroup {
     pub fn task(&self, name: &str) -> Option<&Task> {
         self.tasks.iter().find(|t| t.name == name)
     }
-    /// The group's network, of which there is at most one.
+    /// The group's first network.
     pub fn network(&self) -> Option<&NetworkResource> {
         self.networks.first()
     }
-    /// How long a node may be without servers before it ends the group's allocations; `None` where it never does.
+    /// How long a disconnected client waits before it stops the group's allocations; `None` if it never does.
     pub fn stop_on_client_after(&self) -> Option<Nanos> {
         self.disconnect.as_ref()?.stop_on_client_after.filter(|s| *s > Nanos::ZERO)
     }
-    /// The longest time that its tasks may take to stop: the leader first, then the other main tasks, then sidecars, each step as long as its
-    /// slowest task. Poststop tasks come on top; they end by themselves.
+    /// Upper bound on the time that the tasks take to stop: the leader first, then the other main tasks, then sidecars, each phase as long
+    /// as its slowest task. Poststop tasks are not counted; they exit on their own.
     pub fn longest_stop(&self) -> Nanos {
         let slowest = |of: fn(&Task) -> bool| {
             let spans = self.tasks.iter().filter(|t| t.hook() != Some(LifecycleHook::Poststop) && of(t));
@@ -179,7 +179,7 @@ impl TaskGroup {
     pub fn has_disk_limit(&self) -> bool {
         !self.ephemeral_disk.as_ref().is_some_and(|disk| disk.size_is_default)
     }
-    /// Mebibytes of disk asked for.
+    /// The requested disk size, in MiB.
     pub fn disk_mb(&self) -> i64 {
         self.ephemeral_disk.as_ref().and_then(|d| d.size_mb).unwrap_or(DEFAULT_EPHEMERAL_DISK_MB)
     }

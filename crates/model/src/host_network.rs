@@ -15,7 +15,7 @@ pub const HOST_NETWORKS_SINCE: u32 = 13;
 pub const BIND_WILDCARD: &str = "network.bind_wildcard";
 /// Node attribute: why bridge networking does not work, with the fix. One problem per line; absent on a healthy node.
 pub const NETWORK_PROBLEMS: &str = "unique.network.problems";
-/// Node attribute: a public address on which ports answer by default, although the node's agent uses a private network.
+/// Node attribute: a public address on which ports are reachable by default, although the node's agent uses a private network.
 pub const EXPOSED_ADDRESS: &str = "unique.network.exposed-address";
 /// A node attribute that only NixOS hosts have.
 const NIXOS_VERSION: &str = "os.nixos.version";
@@ -92,7 +92,7 @@ pub fn has_public_default(node: &Node) -> bool {
     address(node, DEFAULT_HOST_NETWORK).is_some_and(is_public)
 }
 
-/// How to keep a node's ports off its public addresses, with the keys that its configuration takes.
+/// Advice on keeping a node's ports off its public addresses, using the option names of its kind of configuration.
 pub fn how_to_keep_private(node: &Node) -> String {
     let (address_key, wildcard_key, apply) = if node.attributes.contains_key(NIXOS_VERSION) {
         ("services.floe.client.advertiseAddress", "services.floe.client.bindWildcardDefaultHostNetwork", "deploy the host")

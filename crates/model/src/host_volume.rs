@@ -1,6 +1,6 @@
-//! Host volumes that are made or registered through the API: what one is, and which wishes make no sense.
+//! Dynamic host volumes, which are created or registered through the API, and their validation.
 //!
-//! Those of a node's configuration have no row and no id: they are the node's own word.
+//! Static host volumes from a node's configuration have no state row and no ID: the node just reports them.
 
 use crate::{
     AllocId, Allocation, Job, JobId, JobKey, Namespace, NodeId, StringMap, VolumeId,
@@ -11,51 +11,51 @@ use crate::{
     volume::{HOST_VOLUME, VolumeRequest},
 };
 
-/// The plugin that every node has: it makes a folder.
+/// The built-in plugin, which creates a directory.
 pub const MKDIR: &str = "mkdir";
-/// The most constraints of a volume.
+/// Maximum number of constraints per volume.
 pub const MAX_CONSTRAINTS: usize = 64;
-/// The most bytes of a volume's parameters, names and values together: they go into a program's environment.
+/// Maximum total size of a volume's parameter names and values, in bytes. They are passed in the plugin's environment.
 pub const MAX_PARAMETER_BYTES: usize = 32 << 10;
-/// The longest path of a folder, in bytes.
+/// Maximum length of a host path, in bytes.
 const MAX_PATH_BYTES: usize = 4_096;
-/// The longest name of a plugin, in bytes.
+/// Maximum length of a plugin name, in bytes.
 const MAX_PLUGIN_BYTES: usize = 64;
 
 words! {
-    /// Where a volume stands.
+    /// The state of a host volume.
     pub enum HostVolumeState { Pending = "pending", Ready = "ready", Unavailable = "unavailable" }
-    /// Who may use a volume.
+    /// How a volume may be shared.
     pub enum AccessMode {
         Writer = "single-node-writer",
         Reader = "single-node-reader-only",
         SingleWriter = "single-node-single-writer",
         MultiWriter = "single-node-multi-writer",
     }
-    /// As what tasks see a volume.
+    /// How a volume is presented to tasks.
     pub enum AttachmentMode { FileSystem = "file-system", BlockDevice = "block-device" }
 }
 
 wire! {
-    /// A folder of a node that the cluster knows by an id.
+    /// A dynamic host volume: a directory on a node, tracked by ID.
     pub struct HostVolume {
         "Namespace" namespace: Namespace,
         "ID" id: VolumeId,
-        /// What jobs ask for; one of a kind on its node.
+        /// The name that jobs request; unique per node.
         "Name" name: String,
-        /// What made it; nothing for one that was registered.
+        /// The plugin that created the volume; empty for a registered volume.
         "PluginID" plugin_id: String,
         "NodePool" node_pool: String,
         "NodeID" node_id: NodeId,
-        /// Which nodes it may be made on.
+        /// Restricts the nodes on which the volume may be created.
         "Constraints" constraints: Vec<Constraint>,
         "RequestedCapacityMinBytes" min_bytes: i64,
         "RequestedCapacityMaxBytes" max_bytes: i64,
-        /// What its plugin says of it; zero where that does not measure.
+        /// The size that the plugin reports; zero if it reports none.
         "CapacityBytes" capacity_bytes: i64,
         "RequestedCapabilities" capabilities: Vec<Capability>,
         "Parameters" parameters: StringMap,
-        /// Where it is on its node.
+        /// The volume's path on its node.
         "HostPath" host_path: String,
         "State" state: HostVolumeState,
         "CreateIndex" create_index: u64,
@@ -64,21 +64,21 @@ wire! {
         "ModifyTime" modify_time: i64,
     }
 
-    /// A way in which a volume may be used.
+    /// An access mode and attachment mode with which a volume may be used.
     pub struct Capability {
         "AttachmentMode" attachment_mode: AttachmentMode,
         "AccessMode" access_mode: AccessMode,
     }
 
-    /// Which volume an allocation, and whatever takes its place, keeps coming back to.
+    /// Binds an allocation and its replacements to a volume.
     pub struct VolumeClaim {
         "ID" id: String,
         "Namespace" namespace: Namespace,
         "JobID" job_id: JobId,
         "TaskGroupName" task_group: String,
-        /// The newest one.
+        /// The most recent allocation with this claim.
         "AllocID" alloc_id: AllocId,
-        /// What it is called, as whatever takes its place. (This one is floe's own.)
+        /// floe extension: the allocation name, which replacements share.
         "AllocName" alloc_name: String,
         /// Empty for a static or named volume.
         "VolumeID" volume_id: VolumeId,
@@ -91,7 +91,7 @@ wire! {
         "NodeID" node_id: NodeId,
         #[serde(default, skip_serializing_if = "String::is_empty")]
         "NodeName" node_name: String,
-        /// It was deleted, or its job purged. It is not listed, and only makes replacements prefer the node.
+        /// The claim was deleted, or its job purged. It is not listed, and only makes replacements prefer the node.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         "Released" released: bool,
         "CreateIndex" create_index: u64,
@@ -99,17 +99,17 @@ wire! {
     }
 }
 
-/// What is wished for.
+/// The operation requested for a host volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// A plugin is to make the volume.
+    /// Create the volume with a plugin.
     Create,
-    /// The folder is there already.
+    /// Register an existing directory.
     Register,
 }
 
 impl HostVolume {
-    /// Fills in what is left out.
+    /// Fills in defaults.
     pub fn complete(&mut self, wish: Wish) {
         if self.namespace.is_empty() {
             self.namespace = DEFAULT_NAMESPACE.into();
@@ -121,15 +121,15 @@ impl HostVolume {
             self.capabilities.push(Capability::default());
         }
         if !self.id.is_empty() && wish == Wish::Create {
-            // Who changes a volume may send all that there is to read of it.
+            // An update may send back the whole volume as read from the API, including the fields that the plugin sets.
             (self.host_path, self.capacity_bytes) = (String::new(), 0);
         }
     }
 
-    /// Looks at a complete wish.
+    /// Validates a canonicalized request.
     ///
     /// # Errors
-    /// The first thing that is wrong with it, and what to do.
+    /// Returns the first problem found, with advice on fixing it.
     pub fn check(&self, wish: Wish) -> Result<(), String> {
         if self.name.is_empty() || self.name.len() > MAX_NAME_BYTES || self.name.chars().any(char::is_control) {
             return Err(format!("name {:?}: use a name of 1 to {MAX_NAME_BYTES} bytes, without control characters", self.name));
@@ -194,21 +194,21 @@ impl HostVolume {
         Ok(())
     }
 
-    /// Whether it may be used in this way. One that may be written may be read as well.
+    /// Whether the volume may be used in this mode. Read-only access is always allowed.
     pub fn allows(&self, mode: AccessMode) -> bool {
         mode == AccessMode::Reader || self.capabilities.iter().any(|c| c.access_mode == mode)
     }
 }
 
 impl VolumeClaim {
-    /// The job whose allocation it is of.
+    /// The key of the claiming job.
     pub fn job_key(&self) -> JobKey {
         JobKey { namespace: self.namespace.clone(), id: self.job_id.clone() }
     }
 }
 
 impl AccessMode {
-    /// How a group asks for a volume: as it says, else by whether it only reads.
+    /// The access mode of a volume request: the explicit one, or else derived from `read_only`.
     pub fn of(request: &VolumeRequest) -> Self {
         match request.access_mode.parse() {
             Ok(mode) if !request.access_mode.is_empty() => mode,
@@ -217,26 +217,26 @@ impl AccessMode {
         }
     }
 
-    /// Whether two allocations cannot have one volume in these ways at the same time.
+    /// Whether two allocations cannot use one volume in these modes at the same time.
     pub fn clashes_with(self, other: AccessMode) -> bool {
         let both_write = self != AccessMode::Reader && other != AccessMode::Reader;
         both_write && (self == AccessMode::SingleWriter || other == AccessMode::SingleWriter)
     }
 }
 
-/// The volumes of its node that an allocation of `job` has, by name, and how it has them.
+/// The host volumes that an allocation of `job` uses, by name, with their access modes.
 pub fn used_by(job: &Job, alloc: &Allocation) -> Vec<(String, AccessMode)> {
     let requests = job.group(&alloc.task_group).into_iter().flat_map(|group| group.volumes.values());
     requests.filter(|v| v.volume_type == HOST_VOLUME).map(|v| (v.source_of(alloc.index()), AccessMode::of(v))).collect()
 }
 
-/// Whether a plugin can be called so: it is a file in a folder, and part of an attribute's name.
+/// Whether `name` is a valid plugin name. It is used as a file name and in an attribute name.
 pub fn is_plugin_name(name: &str) -> bool {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     !name.is_empty() && name.len() <= MAX_PLUGIN_BYTES && !name.starts_with('.') && name.bytes().all(is_plain)
 }
 
-/// The attribute of a node that says that it has a plugin, and in which version.
+/// The node attribute that holds the version of an installed plugin.
 pub fn plugin_attribute(plugin: &str) -> String {
     format!("plugins.host_volume.{plugin}.version")
 }

@@ -10,17 +10,17 @@ use serde::{Deserialize, Serialize};
 pub const SINCE_VERSION: u32 = 13;
 /// The attribute of nodes that give tasks their tokens and secrets.
 pub const NODE_ATTRIBUTE: &str = "floe.workload_identity";
-/// The name of an `identity` block without one.
+/// The default name of an `identity` block.
 pub const DEFAULT_NAME: &str = "default";
 /// The name of the identity that logs in to Vault.
 pub const VAULT_NAME: &str = "vault_default";
 /// The audience of the default identity. The HTTP API accepts no token without it.
 pub const API_AUDIENCE: &str = "nomadproject.io";
-/// The most `identity` blocks of a task, and the most `secret` blocks.
+/// Maximum number of `identity` blocks per task; the same limit applies to `secret` blocks.
 pub const MAX_PER_TASK: usize = 32;
-/// The shortest `ttl`: a JWT counts whole seconds.
+/// Minimum `ttl`. JWT times are whole seconds.
 pub const MIN_TTL: Nanos = Nanos::from_secs(2);
-/// The longest `ttl`.
+/// Maximum `ttl`.
 pub const MAX_TTL: Nanos = Nanos::from_hours(24 * 3660);
 
 impl WorkloadIdentity {
@@ -45,7 +45,7 @@ impl WorkloadIdentity {
 }
 
 impl Vault {
-    /// Whether the block asks for nothing that needs a token of the task's own.
+    /// Whether the block requests nothing that needs a per-task Vault token.
     fn is_for_templates_only(&self) -> bool {
         self.env == Some(false) && self.disable_file == Some(true) && self.role.is_empty() && self.namespace.is_empty()
     }
@@ -73,12 +73,12 @@ impl Task {
         self.declared_identities().find(|identity| identity.name == name).cloned().or_else(implicit)
     }
 
-    /// Whether the servers sign tokens for it.
+    /// Whether the servers sign tokens for the task.
     pub fn needs_signed_tokens(&self) -> bool {
         self.exposed_identities().next().is_some() || self.vault_login().is_some()
     }
 
-    /// Whether it needs tokens or secrets before it can start.
+    /// Whether the task needs tokens or secrets before it can start.
     pub fn needs_credentials(&self) -> bool {
         self.needs_signed_tokens() || !self.secrets.is_empty()
     }

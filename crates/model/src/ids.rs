@@ -1,37 +1,37 @@
-//! Identifiers. Each kind has its own type, so that an allocation's id is never passed where a node's is meant.
+//! Identifiers. Each kind has its own type, so that an allocation ID cannot be passed as a node ID.
 
 id! {
-    /// A job's id: chosen by the user, unique within its namespace. Slashes are legal.
+    /// A job ID: chosen by the user, unique within its namespace. May contain slashes.
     pub struct JobId;
-    /// A namespace's name: the scope of job ids and of access rights.
+    /// A namespace name: the scope of job IDs and ACL permissions.
     pub struct Namespace;
-    /// A node's id: a UUID that the client made when it first started.
+    /// A node ID: a UUID that the client generates on first start.
     pub struct NodeId;
-    /// An allocation's id: a UUID stamped by the leader.
+    /// An allocation ID: a UUID assigned by the leader.
     pub struct AllocId;
-    /// An evaluation's id: a UUID stamped by the leader.
+    /// An evaluation ID: a UUID assigned by the leader.
     pub struct EvalId;
-    /// A deployment's id: a UUID stamped by the leader.
+    /// A deployment ID: a UUID assigned by the leader.
     pub struct DeploymentId;
-    /// The id of a host volume that was made or registered through the API: a UUID stamped by the leader.
+    /// A dynamic host volume ID: a UUID assigned by the leader.
     pub struct VolumeId;
 }
 
-/// The namespace that is used where none is named.
+/// The default namespace.
 pub const DEFAULT_NAMESPACE: &str = "default";
-/// The region that is used where none is named.
+/// The default region.
 pub const DEFAULT_REGION: &str = "global";
-/// The node pool of nodes and jobs that name none.
+/// The default node pool of nodes and jobs.
 pub const DEFAULT_NODE_POOL: &str = "default";
 /// The built-in pool that holds every node.
 pub const ALL_NODE_POOL: &str = "all";
 
-/// What a job is known by: its namespace and its id.
+/// The unique key of a job: its namespace and ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct JobKey {
-    /// The namespace of the job.
+    /// The job's namespace.
     pub namespace: Namespace,
-    /// The id of the job within it.
+    /// The job's ID within the namespace.
     pub id: JobId,
 }
 
@@ -49,7 +49,7 @@ impl std::fmt::Display for JobKey {
 }
 
 impl AllocId {
-    /// The first eight characters, as people write them.
+    /// The short ID: the first eight characters.
     pub fn short(&self) -> &str {
         short(self.as_str())
     }

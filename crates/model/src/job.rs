@@ -1,4 +1,4 @@
-//! The job: what a user asks for.
+//! Jobs: the workload specification that a user submits.
 
 use crate::{
     JobId, JobKey, Namespace, StringMap, TaskGroup, Value,
@@ -14,7 +14,7 @@ pub const MAX_PRIORITY: i64 = 100;
 words! {
     /// How a job's groups are run.
     pub enum JobType { Service = "service", Batch = "batch", System = "system", Sysbatch = "sysbatch" }
-    /// Where a job stands.
+    /// The status of a job.
     pub enum JobStatus { Pending = "pending", Running = "running", Dead = "dead" }
 }
 
@@ -23,14 +23,14 @@ impl JobType {
     pub fn is_system(self) -> bool {
         matches!(self, JobType::System | JobType::Sysbatch)
     }
-    /// True for the types whose tasks end by themselves.
+    /// True for the types whose tasks run to completion.
     pub fn is_batch(self) -> bool {
         matches!(self, JobType::Batch | JobType::Sysbatch)
     }
 }
 
 wire! {
-    /// A job as the API speaks of it. Fields from `Stop` on are set by the server.
+    /// A job in its API form. Fields from `Stop` on are set by the server.
     pub struct Job {
         "Region" region: String,
         "Namespace" namespace: Namespace,
@@ -59,7 +59,7 @@ wire! {
         "ParentID" parent_id: String,
         "Dispatched" dispatched: bool,
         "DispatchIdempotencyToken" dispatch_idempotency_token: String,
-        /// Base64, as Go writes bytes.
+        /// Base64, as Go encodes byte slices.
         "Payload" payload: Option<String>,
         "ConsulNamespace" consul_namespace: String,
         "VaultNamespace" vault_namespace: String,
@@ -68,7 +68,7 @@ wire! {
         "StatusDescription" status_description: String,
         "Stable" stable: bool,
         "Version" version: u64,
-        /// Nanoseconds since 1970.
+        /// Nanoseconds since the Unix epoch.
         "SubmitTime" submit_time: i64,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
@@ -76,7 +76,7 @@ wire! {
         "VersionTag" version_tag: Option<JobVersionTag>,
     }
 
-    /// A named version, kept for ever.
+    /// A tag that names a job version and keeps it from being pruned.
     pub struct JobVersionTag {
         "Name" name: String,
         "Description" description: String,
@@ -133,7 +133,7 @@ wire! {
         "Meta" meta: StringMap,
     }
 
-    /// The source that a job was made from, kept for people.
+    /// The source that a job was submitted from, kept for display.
     pub struct JobSubmission {
         "Source" source: String,
         /// `hcl2`, `json` or `nix`.
@@ -186,7 +186,7 @@ wire! {
 }
 
 impl Job {
-    /// What the job is known by.
+    /// The job's namespace and ID.
     pub fn key(&self) -> JobKey {
         JobKey { namespace: self.namespace.clone(), id: self.id.clone() }
     }
@@ -202,7 +202,7 @@ impl Job {
     pub fn is_template(&self) -> bool {
         self.periodic.is_some() || (self.parameterized_job.is_some() && !self.dispatched)
     }
-    /// The longest time that the allocations of any group may take to stop, without their poststop tasks: those end by themselves.
+    /// Upper bound on the time that the allocations of any group take to stop, excluding poststop tasks, which exit on their own.
     pub fn longest_stop(&self) -> Nanos {
         self.task_groups.iter().map(TaskGroup::longest_stop).max().unwrap_or_default()
     }

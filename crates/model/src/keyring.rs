@@ -1,18 +1,19 @@
-//! What the cluster keeps of its root keys: what is sealed with one, and the root keys themselves, wrapped. Never a key, and nothing that opens one.
+//! The stored form of the keyring: wrapped root keys, and data encrypted with them. No type here holds a plaintext key or anything that
+//! decrypts one.
 
 use serde::{Deserialize, Serialize};
 
 id! {
-    /// A root key's id: a UUID, drawn with the key. Public.
+    /// A root key ID: a random UUID generated with the key. Not secret.
     pub struct KeyId;
 }
 
-/// What one root key sealed. Only that key opens it, and only for the context that it was sealed for.
+/// Data encrypted with a root key. It decrypts only with that key, and only in the context that it was encrypted for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sealed {
-    /// The key that opens it.
+    /// The ID of the root key that decrypts the data.
     pub key: KeyId,
-    /// Drawn for this one.
+    /// A random nonce, generated for this ciphertext.
     #[serde(with = "bytes")]
     pub nonce: Vec<u8>,
     /// The ciphertext with its tag.
@@ -20,12 +21,12 @@ pub struct Sealed {
     pub bytes: Vec<u8>,
 }
 
-/// A root key as one key-encryption key wrapped it.
+/// A root key, wrapped by one key-encryption key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wrapped {
-    /// Which key-encryption key: its kind and a public name that stays, such as `key:3f9a0c51d2e47b86` or `age:age1...`.
+    /// Identifies the key-encryption key: its kind and a stable public name, such as `key:3f9a0c51d2e47b86` or `age:age1...`.
     pub kek: String,
-    /// What the key-encryption key made. The root key's id is bound into it.
+    /// The wrapped key, cryptographically bound to the root key's ID.
     #[serde(with = "bytes")]
     pub bytes: Vec<u8>,
 }
@@ -40,12 +41,12 @@ pub struct SigningKey {
     pub private: Sealed,
 }
 
-/// Bytes as bytes, where the format has them; a list of numbers is read, too.
+/// Serializes bytes as a byte string where the format has one. Also deserializes a list of numbers.
 mod bytes {
     use serde::{Deserializer, Serializer, de};
     use std::fmt;
 
-    /// What is set aside before the first byte has been read.
+    /// Caps the capacity that is preallocated from a size hint.
     const MAX_HINT: usize = 4096;
 
     pub(super) fn serialize<S: Serializer>(bytes: &[u8], s: S) -> Result<S::Ok, S::Error> {

@@ -1,29 +1,29 @@
-//! The words of the cluster: jobs, nodes, allocations, evaluations, services.
+//! The cluster's data model: jobs, nodes, allocations, evaluations, services.
 //!
-//! Every type here is the wire form of Nomad's API (same JSON names) and also what floe keeps in its state; one word per idea.
-//! This crate decides nothing about placement and never reads a clock, a file or the network.
+//! Each type is both the wire format of Nomad's API (same JSON names) and the form that floe stores in its state.
+//! This crate makes no placement decisions and never reads a clock, a file or the network.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
 //! | [`ids`] | newtypes for identifiers |
-//! | [`time`] | [`time::Nanos`] (a span) and [`time::Timestamp`] (a moment), as the wire writes them |
-//! | [`wire`] | decoding of hostile JSON: case-insensitive keys, paths in errors, unknown keys reported |
+//! | [`time`] | [`time::Nanos`] (a duration) and [`time::Timestamp`] (a point in time), in their wire formats |
+//! | [`wire`] | decoding of untrusted JSON: case-insensitive keys, paths in errors, unknown keys reported |
 //! | [`job`], [`group`], [`task`], [`network`], [`resources`], [`service`], [`consul`], [`volume`] | the job model |
-//! | [`node`], [`alloc`], [`eval`], [`deployment`] | what the cluster makes of jobs |
-//! | [`host_volume`] | folders of nodes that are made through the API, and who keeps coming back to which |
+//! | [`node`], [`alloc`], [`eval`], [`deployment`] | the runtime objects that schedule and run jobs |
+//! | [`host_volume`] | dynamic host volumes and sticky volume claims |
 //! | [`csi`] | CSI volumes, their attachments, and plugins |
-//! | [`keyring`] | what is kept of root keys, and what they seal |
-//! | [`variable`] | variables, which root keys seal |
-//! | [`acl`] | policies, tokens, and what their holders may do |
-//! | [`artifact`] | where artifacts come from |
+//! | [`keyring`] | stored root keys, and the data that they encrypt |
+//! | [`variable`] | variables, encrypted with root keys |
+//! | [`acl`] | policies, tokens and permissions |
+//! | [`artifact`] | artifact sources |
 //! | [`disconnect`] | what happens to an allocation whose node is unreachable |
 //! | [`canonical`] | fills in the defaults |
-//! | [`validate`] | the rules a job must keep |
-//! | [`support`] | what floe does not act on yet, refused by name |
+//! | [`validate`] | job validation |
+//! | [`support`] | rejects job features that floe does not support yet, by name |
 //! | [`change`] | which updates need a new allocation |
-//! | [`diff`] | what differs between two versions of a job |
-//! | [`scaling`] | policies of automatic scaling, and what became of counts |
-//! | [`declared`] | jobs that belong to a folder of files, and what brings a cluster in line with it |
+//! | [`diff`] | differences between two versions of a job |
+//! | [`scaling`] | autoscaling policies and scaling events |
+//! | [`declared`] | jobs managed by a directory of job files, and the steps that reconcile a cluster with it |
 #![forbid(unsafe_code)]
 
 #[macro_use]
@@ -95,5 +95,5 @@ pub use variable::{Variable, VariableKey};
 
 /// Free-form values, as in a driver's `config` block.
 pub type Value = serde_json::Value;
-/// A string map in stable order, so that encodings of equal values are equal bytes.
+/// A sorted string map, so that equal values encode to the same bytes.
 pub type StringMap = std::collections::BTreeMap<String, String>;

@@ -1,6 +1,7 @@
-//! Macros that keep the wire types short: a struct with its JSON names, an enum with its words, an id.
+//! Macros that define wire types concisely: structs with JSON names, string enums and IDs.
 
-/// A struct of the wire: each field names its JSON key. Absent and `null` fields take their default. The crate that uses it needs `serde`.
+/// Defines a wire struct; each field names its JSON key. Absent and `null` fields take their default. The calling crate must depend on
+/// `serde`.
 #[macro_export]
 macro_rules! wire {
     ($($(#[$($m:tt)*])* $vis:vis struct $name:ident { $($(#[$($fm:tt)*])* $json:literal $field:ident : $ty:ty),* $(,)? })*) => {$(
@@ -48,7 +49,7 @@ macro_rules! wire_deserialize {
     };
 }
 
-/// An enum written as a string on the wire. The first variant is the default and also stands for the empty string.
+/// Defines an enum that is serialized as a string. The first variant is the default, and the empty string also parses to it.
 macro_rules! words {
     ($($(#[$m:meta])* pub enum $name:ident { $first:ident = $fword:literal $(, $variant:ident = $word:literal)* $(,)? })*) => {$(
         $(#[$m])*
@@ -58,9 +59,9 @@ macro_rules! words {
         impl $name {
             /// All variants, in order.
             pub const ALL: &'static [$name] = &[$name::$first $(, $name::$variant)*];
-            /// Their words, in the same order.
+            /// The wire strings of all variants, in the same order.
             pub const WORDS: &'static [&'static str] = &[$fword $(, $word)*];
-            /// The word on the wire.
+            /// The variant's wire string.
             pub fn as_str(self) -> &'static str { match self { $name::$first => $fword $(, $name::$variant => $word)* } }
         }
         impl std::fmt::Display for $name {
@@ -87,14 +88,14 @@ macro_rules! words {
     )*};
 }
 
-/// An identifier: an immutable string that is cheap to clone, with a type of its own. Most rows have several that are empty, so those take no memory.
+/// Defines an ID newtype: an immutable string that is cheap to clone. Most rows have several empty IDs, so those do not allocate.
 macro_rules! id {
     ($($(#[$m:meta])* pub struct $name:ident;)*) => {$(
         $(#[$m])*
         #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
         pub struct $name(Option<std::sync::Arc<str>>);
         impl $name {
-            /// Wraps a string; no check is made here (see `validate`).
+            /// Wraps a string without validating it (see `validate`).
             pub fn new(s: impl AsRef<str>) -> Self { Self(Some(s.as_ref()).filter(|s| !s.is_empty()).map(Into::into)) }
             /// The text of the identifier.
             pub fn as_str(&self) -> &str { self.0.as_deref().unwrap_or_default() }
@@ -102,7 +103,7 @@ macro_rules! id {
             pub fn is_empty(&self) -> bool { self.0.is_none() }
         }
         impl std::hash::Hash for $name {
-            /// As its text, by which it is found.
+            /// Hashes as the string, so that maps can be queried by `&str`.
             fn hash<H: std::hash::Hasher>(&self, state: &mut H) { self.as_str().hash(state); }
         }
         impl std::fmt::Debug for $name {

@@ -9,7 +9,7 @@ use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, Expected, Unex
 const MAX_DEPTH: u16 = 512;
 const NIL: u8 = 0xc0;
 
-/// Input that is damaged or of another type.
+/// The input is corrupt or of the wrong type.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Error(Box<str>);

@@ -1,12 +1,12 @@
-//! Networks and ports: what a group asks for, and what a node offers.
+//! Networks and ports, as requested by groups and offered by nodes.
 
 use crate::StringMap;
 
-/// The first port that is given to a dynamic port, where a node says nothing.
+/// Default lower bound of a node's dynamic port range.
 pub const DEFAULT_MIN_DYNAMIC_PORT: u16 = 20_000;
-/// The last port that is given to a dynamic port, where a node says nothing.
+/// Default upper bound of a node's dynamic port range.
 pub const DEFAULT_MAX_DYNAMIC_PORT: u16 = 32_000;
-/// The host network of ports that name none.
+/// The default host network of a port.
 pub const DEFAULT_HOST_NETWORK: &str = "default";
 
 wire! {
@@ -25,7 +25,7 @@ wire! {
         "CNI" cni: Option<CniConfig>,
     }
 
-    /// A port that a group asks for by label.
+    /// A labelled port that a group requests.
     pub struct Port {
         "Label" label: String,
         /// The port on the host; zero for a dynamic port.
@@ -60,7 +60,7 @@ wire! {
         "Args" args: StringMap,
     }
 
-    /// A port that an allocation holds.
+    /// A port assigned to an allocation.
     pub struct PortMapping {
         "Label" label: String,
         "Value" value: i64,
@@ -78,9 +78,9 @@ pub enum NetworkMode<'a> {
     Bridge,
     /// A network namespace of its own with nothing but a loopback.
     None,
-    /// A network made by the named CNI configuration.
+    /// A network created by the named CNI configuration.
     Cni(&'a str),
-    /// Something that floe does not know.
+    /// An unrecognized mode.
     Unknown(&'a str),
 }
 
@@ -104,7 +104,7 @@ impl NetworkResource {
             },
         }
     }
-    /// All ports asked for: those with a fixed number first.
+    /// All requested ports, static ones first.
     pub fn ports(&self) -> impl Iterator<Item = &Port> {
         self.reserved_ports.iter().chain(&self.dynamic_ports)
     }

@@ -10,16 +10,16 @@ use crate::{
 use std::collections::BTreeMap;
 
 words! {
-    /// Where a node stands.
+    /// The status of a node.
     pub enum NodeStatus { Initializing = "initializing", Ready = "ready", Down = "down", Disconnected = "disconnected" }
     /// Whether new work may be placed on a node.
     pub enum SchedulingEligibility { Eligible = "eligible", Ineligible = "ineligible" }
-    /// Where a drain stands.
+    /// The status of a drain.
     pub enum DrainStatus { Draining = "draining", Complete = "complete", Canceled = "canceled" }
 }
 
 wire! {
-    /// A node as the API speaks of it.
+    /// A node in its API form.
     pub struct Node {
         "ID" id: NodeId,
         "Datacenter" datacenter: String,
@@ -40,7 +40,7 @@ wire! {
         "Status" status: NodeStatus,
         /// Why a connected node gets no placements; empty if it is healthy.
         "StatusDescription" status_description: String,
-        /// Seconds since 1970.
+        /// Seconds since the Unix epoch.
         "StatusUpdatedAt" status_updated_at: i64,
         "Events" events: Vec<NodeEvent>,
         "Drivers" drivers: BTreeMap<String, DriverInfo>,
@@ -51,7 +51,7 @@ wire! {
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
         "NodeMaxAllocs" node_max_allocs: i64,
-        /// floe's own: its agent stopped cleanly, left its tasks running, and is within its restart grace.
+        /// floe extension: the agent stopped cleanly, left its tasks running, and is within its restart grace period.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "Restarting" restarting: bool,
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -60,7 +60,7 @@ wire! {
         "CSINodePlugins" csi_node_plugins: BTreeMap<String, crate::csi::CsiInfo>,
     }
 
-    /// What a node has.
+    /// A node's total resources.
     pub struct NodeResources {
         "Cpu" cpu: NodeCpuResources,
         "Memory" memory: NodeMemoryResources,
@@ -71,9 +71,9 @@ wire! {
         "MaxDynamicPort" max_dynamic_port: i64,
     }
 
-    /// A node's processors.
+    /// A node's CPUs.
     pub struct NodeCpuResources {
-        /// Megahertz in all.
+        /// Total capacity, in MHz.
         "CpuShares" cpu_shares: i64,
         "TotalCpuCores" total_cpu_cores: u16,
         "ReservableCpuCores" reservable_cpu_cores: Vec<u16>,
@@ -89,7 +89,7 @@ wire! {
         "DiskMB" disk_mb: i64,
     }
 
-    /// What a node keeps for itself.
+    /// The resources that a node reserves for the host.
     pub struct NodeReservedResources {
         "Cpu" cpu: NodeReservedCpuResources,
         "Memory" memory: NodeReservedMemoryResources,
@@ -97,27 +97,27 @@ wire! {
         "Networks" networks: NodeReservedNetworkResources,
     }
 
-    /// Megahertz kept.
+    /// Reserved CPU, in MHz.
     pub struct NodeReservedCpuResources {
         "CpuShares" cpu_shares: u64,
     }
 
-    /// Mebibytes kept.
+    /// Reserved memory, in MiB.
     pub struct NodeReservedMemoryResources {
         "MemoryMB" memory_mb: u64,
     }
 
-    /// Mebibytes kept.
+    /// Reserved disk space, in MiB.
     pub struct NodeReservedDiskResources {
         "DiskMB" disk_mb: u64,
     }
 
-    /// Ports kept, as in `22,80,8000-8100`.
+    /// Reserved ports, as in `22,80,8000-8100`.
     pub struct NodeReservedNetworkResources {
         "ReservedHostPorts" reserved_host_ports: String,
     }
 
-    /// A kind of device on a node.
+    /// A group of identical devices on a node.
     pub struct NodeDeviceResource {
         "Vendor" vendor: String,
         "Type" device_type: String,
@@ -134,7 +134,7 @@ wire! {
         "Locality" locality: Option<NodeDeviceLocality>,
     }
 
-    /// Where a device sits.
+    /// The hardware location of a device.
     pub struct NodeDeviceLocality {
         "PciBusID" pci_bus_id: String,
     }
@@ -193,7 +193,7 @@ wire! {
         "Meta" meta: StringMap,
     }
 
-    /// Something that happened to a node.
+    /// An event in a node's history.
     pub struct NodeEvent {
         "Message" message: String,
         "Subsystem" subsystem: String,
@@ -202,40 +202,40 @@ wire! {
         "CreateIndex" create_index: u64,
     }
 
-    /// What a job asks of a device; kept here so that the words stay together.
+    /// A job's constraints and affinities for a device.
     pub struct DeviceRequest {
         "Constraints" constraints: Vec<Constraint>,
         "Affinities" affinities: Vec<Affinity>,
     }
 }
 
-/// The attribute of a node whose client says when it has fetched what an allocation runs ([`crate::Allocation::fetches_first`]).
+/// Node attribute of clients that prefetch for an allocation and report when they are done (see [`crate::Allocation::needs_prefetch`]).
 pub const FETCHES_FIRST: &str = "floe.fetches_first";
-/// Its value where that includes artifacts. Older clients, which fetch them when the task starts, say `1`.
+/// The value of [`PREFETCH_ATTRIBUTE`] if prefetching includes artifacts. Older clients, which fetch them at task start, report `1`.
 pub const WITH_ARTIFACTS: &str = "2";
 
-/// The attribute of a node whose client runs the scripts of templates; older ones pass over them.
+/// Node attribute of clients that run template change scripts; older clients ignore them.
 pub const RUNS_SCRIPTS: &str = "floe.change_script";
-/// Its value where that includes `run_on_first_render`. Older clients, which pass over that, say `1`.
+/// The value of [`CHANGE_SCRIPT_ATTRIBUTE`] if `run_on_first_render` is supported. Older clients, which ignore it, report `1`.
 pub const ON_FIRST_RENDER: &str = "2";
 
-/// The attribute of a node whose templates read a store outside of the cluster: `vault` or `consul`.
+/// The attribute of nodes whose templates can read an external store: `vault` or `consul`.
 pub fn reads_store(store: &str) -> String {
     format!("{store}.configured")
 }
 
-/// The attribute that says "true" where tasks in containers may be in namespaces of the node.
+/// Node attribute: `true` if containers may join host namespaces.
 pub const HOST_NAMESPACES: &str = "floe.host_namespaces";
 
 /// The attribute with the agent's RPC address, as `host:port`.
 pub const RPC_ADDRESS_ATTRIBUTE: &str = "unique.floe.rpc_address";
 
-/// The attribute that says "false" where containers of images by this driver may not have paths of the node.
+/// The node attribute that is `false` if this driver's containers may not mount host paths.
 pub fn allows_host_paths(driver: &str) -> String {
     format!("driver.{driver}.volumes.enabled")
 }
 
-/// The attribute that says "true" where containers of images by this driver may have the rights of the node's root.
+/// The node attribute that is `true` if this driver may run privileged containers.
 pub fn allows_privileged(driver: &str) -> String {
     format!("driver.{driver}.privileged.enabled")
 }
@@ -245,7 +245,7 @@ pub const STORAGE_PROBLEM: &str = "unique.storage.problem";
 /// The cluster version from which a node with a [`STORAGE_PROBLEM`] gets no placements.
 pub const STORAGE_PROBLEMS_SINCE: u32 = 14;
 
-/// How many events a node keeps.
+/// Maximum number of events kept per node.
 pub const MAX_NODE_EVENTS: usize = 10;
 
 impl Node {
@@ -254,7 +254,7 @@ impl Node {
         let is_healthy = self.status == NodeStatus::Ready && self.status_description.is_empty();
         is_healthy && self.scheduling_eligibility == SchedulingEligibility::Eligible && !self.drain
     }
-    /// What allocations may use: what the node has less what it keeps.
+    /// The resources available to allocations: total minus reserved.
     pub fn capacity(&self) -> Amounts {
         let (has, keeps) = (&self.node_resources, &self.reserved_resources);
         let less = |a: i64, b: u64| a.saturating_sub(i64::try_from(b).unwrap_or(i64::MAX)).max(0);
@@ -264,12 +264,12 @@ impl Node {
             disk_mb: less(has.disk.disk_mb, keeps.disk.disk_mb),
         }
     }
-    /// Megahertz of one of its processors: what a task that reserves it holds.
+    /// The MHz of one core, which a task that reserves a core is charged.
     pub fn core_mhz(&self) -> i64 {
         let cpu = &self.node_resources.cpu;
         cpu.cpu_shares / i64::from(cpu.total_cpu_cores.max(1))
     }
-    /// The range from which dynamic ports are given, both ends included.
+    /// The inclusive range from which dynamic ports are assigned.
     pub fn dynamic_port_range(&self) -> (u16, u16) {
         let port = |n: i64, default: u16| u16::try_from(n).ok().filter(|p| *p > 0).unwrap_or(default);
         (
@@ -277,7 +277,7 @@ impl Node {
             port(self.node_resources.max_dynamic_port, DEFAULT_MAX_DYNAMIC_PORT),
         )
     }
-    /// Notes that something happened, forgetting the oldest beyond [`MAX_NODE_EVENTS`].
+    /// Appends an event, dropping the oldest beyond [`MAX_NODE_EVENTS`].
     pub fn push_event(&mut self, event: NodeEvent) {
         self.events.push(event);
         if self.events.len() > MAX_NODE_EVENTS {
@@ -289,15 +289,15 @@ impl Node {
 /// Parses a list of ports like `22,80,8000-8100`.
 ///
 /// # Errors
-/// Names the part that is no port or range.
+/// Names the entry that is not a port or range.
 pub fn parse_port_list(list: &str) -> Result<Vec<u16>, String> {
     parse_list(list, "port")
 }
 
-/// Parses a list of processors as the kernel writes it, like `0-3,8`.
+/// Parses a list of cores in the kernel's format, like `0-3,8`.
 ///
 /// # Errors
-/// Names the part that is no number or range.
+/// Names the entry that is not a number or range.
 pub fn parse_core_list(list: &str) -> Result<Vec<u16>, String> {
     parse_list(list, "core")
 }
@@ -319,7 +319,7 @@ fn parse_list(list: &str, what: &str) -> Result<Vec<u16>, String> {
     Ok(numbers)
 }
 
-/// A list of processors, in order, as [`parse_core_list`] reads it.
+/// Formats sorted cores as a list that [`parse_core_list`] accepts.
 pub fn core_list(cores: &[u16]) -> String {
     let mut runs: Vec<(u16, u16)> = Vec::new();
     for core in cores {

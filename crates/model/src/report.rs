@@ -1,11 +1,11 @@
-//! Gathers what is said about places in a job: `group "web" -> task "server" -> resources: memory must be ...`.
+//! Collects errors and warnings with their location in a job: `group "web" -> task "server" -> resources: memory must be ...`.
 
-/// How many lines a report keeps; what comes after is only counted, so that a hostile job cannot make a reply of any size.
+/// Maximum number of lines in a report. Further lines are only counted, so that a malicious job cannot cause an unbounded response.
 pub(crate) const MAX_LINES: usize = 100;
-/// How many characters of a user's text a message quotes.
+/// Maximum number of characters of user text that a message quotes.
 const MAX_QUOTED: usize = 64;
 
-/// Lines with the place that each is about, in the order in which they were found.
+/// Errors and warnings, each with its location, in the order found.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     path: Vec<String>,
@@ -15,24 +15,24 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Lets `f` speak of the place called `segment` inside the present one.
+    /// Runs `f` with `segment` appended to the current location.
     pub(crate) fn within(&mut self, segment: impl Into<String>, f: impl FnOnce(&mut Self)) {
         self.path.push(segment.into());
         f(self);
         self.path.pop();
     }
 
-    /// The present place in words; the job itself is `job`.
+    /// The current location as text; `job` at the top level.
     pub(crate) fn place(&self) -> String {
         if self.path.is_empty() { "job".to_owned() } else { self.path.join(" -> ") }
     }
 
-    /// True when no place was entered.
+    /// Whether the current location is the job itself.
     pub(crate) fn at_top(&self) -> bool {
         self.path.is_empty()
     }
 
-    /// Adds a line as it is.
+    /// Adds an error line without a location prefix.
     pub(crate) fn line(&mut self, text: String) {
         if self.lines.len() < MAX_LINES {
             self.lines.push(text);
@@ -41,13 +41,13 @@ impl Report {
         }
     }
 
-    /// Adds what is wrong at the present place.
+    /// Adds an error at the current location.
     pub(crate) fn say(&mut self, message: impl std::fmt::Display) {
         let line = format!("{}: {message}", self.place());
         self.line(line);
     }
 
-    /// Adds what is allowed at the present place but probably not meant.
+    /// Adds a warning at the current location, for something that is allowed but probably unintended.
     pub(crate) fn warn(&mut self, message: impl std::fmt::Display) {
         let line = format!("{}: {message}", self.place());
         if self.warnings.len() < MAX_LINES {
@@ -55,12 +55,12 @@ impl Report {
         }
     }
 
-    /// The warnings; they are taken out.
+    /// Removes and returns the warnings.
     pub(crate) fn take_warnings(&mut self) -> Vec<String> {
         std::mem::take(&mut self.warnings)
     }
 
-    /// The lines, and one more that counts what was left out.
+    /// The error lines, followed by a count of any omitted ones.
     pub(crate) fn into_lines(mut self) -> Vec<String> {
         if self.omitted > 0 {
             self.lines.push(format!("and {} more", self.omitted));
@@ -69,7 +69,7 @@ impl Report {
     }
 }
 
-/// A user's text in quotes, with control characters made visible and cut to a length that fits a message.
+/// Quotes user text for a message, escaping control characters and truncating it.
 pub(crate) fn quoted(text: &str) -> String {
     match text.char_indices().nth(MAX_QUOTED) {
         Some((end, _)) => format!("{:?}...", text.get(..end).unwrap_or_default()),
@@ -77,7 +77,7 @@ pub(crate) fn quoted(text: &str) -> String {
     }
 }
 
-/// A block with its label, as a place: `task "server"`. A block without a name is known by its position.
+/// The location segment of a labelled block: `task "server"`. An unnamed block is identified by its position.
 pub(crate) fn labelled(block: &str, label: &str, index: usize) -> String {
     if label.is_empty() { format!("{block} {}", index + 1) } else { format!("{block} {}", quoted(label)) }
 }

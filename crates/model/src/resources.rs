@@ -1,4 +1,4 @@
-//! What tasks ask of a node and what they were given.
+//! The resources that tasks request and are allocated.
 
 use crate::{
     group::{Affinity, Constraint},
@@ -6,16 +6,16 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// Megahertz that a task asks for where it says nothing.
+/// Default CPU of a task, in MHz.
 pub const DEFAULT_CPU_MHZ: i64 = 100;
-/// Mebibytes of memory that a task asks for where it says nothing.
+/// Default memory of a task, in MiB.
 pub const DEFAULT_MEMORY_MB: i64 = 300;
-/// The least memory of a task, in mebibytes.
+/// Minimum memory of a task, in MiB.
 pub const MIN_MEMORY_MB: i64 = 10;
-/// The least CPU share of a task, in megahertz.
+/// Minimum CPU of a task, in MHz.
 pub const MIN_CPU_MHZ: i64 = 1;
 
-/// A number of bytes with a unit: `100GB`, `10 GiB`, `20G`, `512`.
+/// Parses a byte size with an optional unit: `100GB`, `10 GiB`, `20G`, `512`.
 pub fn parse_bytes(text: &str) -> Option<u64> {
     let text = text.trim();
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
@@ -25,13 +25,13 @@ pub fn parse_bytes(text: &str) -> Option<u64> {
         decimal => (decimal, 1_000_u64),
     };
     let power = ["", "K", "M", "G", "T"].iter().position(|p| *p == prefix)?;
-    // "1iB" has no prefix that could be binary.
+    // Reject "1iB": a binary unit needs a prefix.
     let is_odd = prefix.is_empty() && step != 1_000;
     if is_odd { None } else { digits.parse::<u64>().ok()?.checked_mul(step.pow(u32::try_from(power).ok()?)) }
 }
 
 wire! {
-    /// What a task asks for.
+    /// The resources that a task requests.
     pub struct Resources {
         /// Megahertz, a share rather than a limit.
         "CPU" cpu: Option<i64>,
@@ -39,7 +39,7 @@ wire! {
         "Cores" cores: Option<i64>,
         /// Mebibytes reserved.
         "MemoryMB" memory_mb: Option<i64>,
-        /// Mebibytes at most, when more than reserved; -1 for all of the node's.
+        /// The memory limit in MiB, if above the reservation; -1 for all of the node's memory.
         "MemoryMaxMB" memory_max_mb: Option<i64>,
         "DiskMB" disk_mb: Option<i64>,
         "Networks" networks: Vec<NetworkResource>,
@@ -55,7 +55,7 @@ wire! {
         "Devices" devices: Vec<String>,
     }
 
-    /// A device asked for by type, vendor/type or vendor/type/name.
+    /// A device request, by `type`, `vendor/type` or `vendor/type/name`.
     pub struct RequestedDevice {
         "Name" name: String,
         "Count" count: Option<u64>,
@@ -63,13 +63,13 @@ wire! {
         "Affinities" affinities: Vec<Affinity>,
     }
 
-    /// What an allocation holds on its node.
+    /// The resources allocated to an allocation on its node.
     pub struct AllocatedResources {
         "Tasks" tasks: BTreeMap<String, AllocatedTaskResources>,
         "Shared" shared: AllocatedSharedResources,
     }
 
-    /// What one task of an allocation holds.
+    /// The resources allocated to one task.
     pub struct AllocatedTaskResources {
         "Cpu" cpu: AllocatedCpuResources,
         "Memory" memory: AllocatedMemoryResources,
@@ -77,7 +77,7 @@ wire! {
         "Devices" devices: Vec<AllocatedDeviceResource>,
     }
 
-    /// What the tasks of an allocation share.
+    /// The resources that the tasks of an allocation share.
     pub struct AllocatedSharedResources {
         /// Mebibytes.
         "DiskMB" disk_mb: i64,
@@ -85,11 +85,12 @@ wire! {
         "Ports" ports: Vec<PortMapping>,
     }
 
-    /// A share of the node's processors.
+    /// A share of the node's CPU.
     pub struct AllocatedCpuResources {
         /// Megahertz.
         "CpuShares" cpu_shares: i64,
-        /// Processors that no other task may use, by the kernel's numbers, in order. Rows without any stay as they were before there were some.
+        /// Cores reserved exclusively for the task, as sorted kernel CPU numbers. Omitted when empty, so that older rows keep their
+        /// encoding.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         "ReservedCores" reserved_cores: Vec<u16>,
     }
@@ -98,11 +99,11 @@ wire! {
     pub struct AllocatedMemoryResources {
         /// Mebibytes reserved.
         "MemoryMB" memory_mb: i64,
-        /// Mebibytes at most; zero means the same as reserved.
+        /// The memory limit in MiB; zero means the same as the reservation.
         "MemoryMaxMB" memory_max_mb: i64,
     }
 
-    /// Instances of a device that were given.
+    /// The device instances allocated to a task.
     pub struct AllocatedDeviceResource {
         "Vendor" vendor: String,
         "Type" device_type: String,
@@ -112,21 +113,21 @@ wire! {
 }
 
 impl Resources {
-    /// Megahertz asked for.
+    /// The requested CPU, in MHz.
     pub fn cpu_mhz(&self) -> i64 {
         self.cpu.unwrap_or(DEFAULT_CPU_MHZ)
     }
-    /// How many processors it asks for that no other task may use.
+    /// The number of exclusive cores requested.
     pub fn cores(&self) -> i64 {
         self.cores.unwrap_or_default().max(0)
     }
-    /// Mebibytes asked for.
+    /// The requested memory, in MiB.
     pub fn memory_mb(&self) -> i64 {
         self.memory_mb.unwrap_or(DEFAULT_MEMORY_MB)
     }
 }
 
-/// Amounts that can be added and compared: what an allocation uses, what a node has.
+/// Resource totals that can be added and compared, such as an allocation's usage or a node's capacity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amounts {
     /// Megahertz.
@@ -138,7 +139,7 @@ pub struct Amounts {
 }
 
 impl Amounts {
-    /// The sum, which stops at the largest number.
+    /// Saturating addition.
     pub fn plus(self, other: Amounts) -> Amounts {
         Amounts {
             cpu_mhz: self.cpu_mhz.saturating_add(other.cpu_mhz),
@@ -146,7 +147,7 @@ impl Amounts {
             disk_mb: self.disk_mb.saturating_add(other.disk_mb),
         }
     }
-    /// The difference, which stops at the smallest number.
+    /// Saturating subtraction.
     pub fn minus(self, other: Amounts) -> Amounts {
         Amounts {
             cpu_mhz: self.cpu_mhz.saturating_sub(other.cpu_mhz),
@@ -154,7 +155,7 @@ impl Amounts {
             disk_mb: self.disk_mb.saturating_sub(other.disk_mb),
         }
     }
-    /// The first dimension in which `self` is more than `capacity`, by the name that users see.
+    /// The user-facing name of the first dimension in which `self` exceeds `capacity`.
     pub fn exceeds(self, capacity: Amounts) -> Option<&'static str> {
         if self.cpu_mhz > capacity.cpu_mhz {
             Some("cpu")
@@ -169,7 +170,7 @@ impl Amounts {
 }
 
 impl AllocatedResources {
-    /// The amounts that are held in all.
+    /// The totals over all tasks and the shared resources.
     pub fn amounts(&self) -> Amounts {
         let shared = Amounts { disk_mb: self.shared.disk_mb, ..Amounts::default() };
         self.tasks

@@ -65,7 +65,7 @@ impl TaskGroup {
         reasons.into_iter().find_map(|(holds, why)| holds.then_some(why)).or_else(|| self.tasks.iter().find_map(shared_state))
     }
 
-    /// Whether it has a static port, or may listen on a host port that the scheduler did not choose.
+    /// Whether the group has a static port, or may listen on a host port that the scheduler did not choose.
     fn has_fixed_port(&self) -> bool {
         let is_dynamic = |service: &Service| {
             self.networks.iter().flat_map(|network| &network.dynamic_ports).any(|port| port.label == service.port_label && port.to <= 0)
@@ -128,17 +128,17 @@ impl Service {
 }
 
 impl Allocation {
-    /// Whether it is a canary that has not been promoted.
+    /// Whether the allocation is a canary that has not been promoted.
     pub fn is_canary(&self) -> bool {
         self.deployment_status.as_ref().is_some_and(|status| status.canary)
     }
 
-    /// Whether it is wanted, running and healthy.
+    /// Whether the allocation is desired to run, running and healthy.
     pub fn is_available(&self) -> bool {
         self.is_healthy() && !self.is_server_terminal() && self.client_status == AllocClientStatus::Running
     }
 
-    /// Whether it runs and passes its checks now. A health verdict is given once, so it may be out of date in either direction.
+    /// Whether the allocation is running and passes its checks now. Deployment health is set once, so it may be stale in either direction.
     pub fn is_healthy_now(&self) -> bool {
         let Some(group) = crate::disconnect::group_of(self).filter(|_| self.client_status == AllocClientStatus::Running) else {
             return false;
@@ -153,11 +153,11 @@ impl Allocation {
             let has_recovered = if checks.is_empty() { main_tasks().all(|task| task.restarts == 0) } else { !checks.contains(&None) };
             return has_recovered && !self.has_manual_health();
         }
-        // System allocations get no verdict outside a deployment.
+        // System allocations get no health status outside a deployment.
         self.is_healthy() || (self.deployment_id.is_empty() && self.job.as_ref().is_some_and(|job| job.job_type.is_system()))
     }
 
-    /// Whether each check that counts for its health passes; `None` for one that its client has not reported.
+    /// Whether each check that counts towards health passes; `None` for a check that the client has not reported.
     fn awaited_checks(&self, group: &TaskGroup) -> Vec<Option<bool>> {
         if group.update.as_ref().and_then(|update| update.health_check).is_some_and(|kind| kind != HealthCheck::Checks) {
             return Vec::new();
@@ -179,7 +179,7 @@ impl Allocation {
         results
     }
 
-    /// Whether only an operator sets its health.
+    /// Whether only an operator sets the allocation's health.
     pub fn has_manual_health(&self) -> bool {
         let check = || crate::disconnect::group_of(self)?.update.as_ref()?.health_check;
         !self.deployment_id.is_empty() && check() == Some(HealthCheck::Manual)
@@ -199,7 +199,7 @@ impl Deployment {
         self.task_groups.values().any(|group| group.needs_promotion() && !group.auto_promote)
     }
 
-    /// The status description while it runs. Nomad's clients match these strings.
+    /// The status description of a running deployment. Nomad's clients match these strings.
     pub fn running_description(&self) -> &'static str {
         if self.needs_manual_promotion() {
             "Deployment is running but requires manual promotion"

@@ -1,7 +1,7 @@
-//! Automatic scaling of groups: what floe reads in the `policy` of a `scaling` block, and what becomes of a group's count.
+//! Group autoscaling: the `policy` of a `scaling` block, and the history of a group's count.
 //!
-//! A policy says what to look at, how often, and what follows from what is seen. Its words are those of the Nomad Autoscaler, so that policies move over
-//! unchanged; what floe does not do of them is refused.
+//! A policy defines which metrics to query, how often, and how they determine the count. It uses the Nomad Autoscaler's syntax, so existing
+//! policies work unchanged; settings that floe does not support are rejected.
 
 mod machines;
 mod pool;
@@ -19,36 +19,36 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a group is left alone after its count has changed, where nothing is said.
+/// Default `cooldown`: how long a group is not scaled after its count has changed.
 pub const COOLDOWN: Nanos = Nanos::from_mins(5);
-/// How often a policy is looked at, where nothing is said.
+/// Default `evaluation_interval`.
 pub const EVALUATION_INTERVAL: Nanos = Nanos::from_secs(10);
-/// How far back what was seen counts, where nothing is said.
+/// Default `query_window`: how far back samples count.
 pub const QUERY_WINDOW: Nanos = Nanos::from_mins(1);
-/// The shortest time between two looks at a policy.
+/// Minimum `evaluation_interval`.
 pub const MIN_INTERVAL: Nanos = Nanos::from_secs(1);
-/// The longest time that a policy names.
+/// Upper limit for durations in a policy.
 pub const MAX_SPAN: Nanos = Nanos::from_hours(24);
-/// The most checks of a policy.
+/// Maximum number of checks per policy.
 pub const MAX_CHECKS: usize = 16;
-/// The most values that a check remembers: its window holds no more looks.
+/// Maximum number of samples in a check's window.
 pub const MAX_LOOKS: i64 = 1_000;
-/// The longest query, in bytes.
+/// Maximum length of a query, in bytes.
 pub const MAX_QUERY_BYTES: usize = 4_096;
-/// How many of a group's events are kept.
+/// Maximum number of events kept per group.
 pub const MAX_EVENTS: usize = 20;
 
-/// How often a value must lie within a threshold's bounds, where nothing is said and the window has so many looks.
+/// Default `within_bounds_trigger`, capped at the number of samples in the window.
 const TRIGGER: i64 = 5;
-/// How much a value may differ from its target before anything follows, as a part of the target.
+/// Default `threshold`: the tolerated deviation from the target, as a fraction of the target.
 const THRESHOLD: f64 = 0.01;
 
 wire! {
-    /// A change of a group's count, or what keeps it from being changed.
+    /// A change of a group's count, or the reason that it was not changed.
     pub struct ScalingEvent {
-        /// Nanoseconds since 1970.
+        /// Nanoseconds since the Unix epoch.
         "Time" time: i64,
-        /// The new count; nothing when it stayed.
+        /// The new count; `None` if it did not change.
         "Count" count: Option<i64>,
         "PreviousCount" previous_count: i64,
         "Error" error: bool,
@@ -58,42 +58,42 @@ wire! {
         "CreateIndex" create_index: u64,
     }
 
-    /// What became of the counts of a job's groups.
+    /// The scaling history of a job's groups.
     pub struct JobScalingEvents {
         "Namespace" namespace: Namespace,
         "JobID" job_id: JobId,
         /// By group, the newest first; at most [`MAX_EVENTS`] each.
         "ScalingEvents" groups: BTreeMap<String, Vec<ScalingEvent>>,
-        /// When the count of a group was last changed, of those whose count is not that of their job's file.
+        /// When each group was last scaled. Lists only groups whose count does not come from the job file.
         "LastScaled" last_scaled: BTreeMap<String, Timestamp>,
         "ModifyIndex" modify_index: u64,
     }
 }
 
 impl JobScalingEvents {
-    /// Which job's they are.
+    /// The job's key.
     pub fn key(&self) -> JobKey {
         JobKey { namespace: self.namespace.clone(), id: self.job_id.clone() }
     }
 }
 
 words! {
-    /// What becomes of several allocations' values.
+    /// How the values of several allocations are aggregated.
     pub enum Aggregate { Avg = "avg", Min = "min", Max = "max", Sum = "sum" }
-    /// What an allocation uses: percent of one processor, bytes, and percent of what it asked for.
+    /// An allocation's resource usage: CPU in percent of one core, memory in bytes, or either in percent of the allocated amount.
     pub enum Metric { Cpu = "cpu", Memory = "memory", CpuAllocated = "cpu-allocated", MemoryAllocated = "memory-allocated" }
 }
 
-/// Where a check has its value from.
+/// The source of a check's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Query {
-    /// What the group's allocations use.
+    /// The resource usage of the group's allocations.
     Usage(Aggregate, Metric),
-    /// What a Prometheus answers to this.
+    /// A Prometheus query.
     Prometheus(String),
     /// A measurement of the node pool.
     Pool(PoolMetric),
-    /// Nothing: the strategy is `fixed-value`.
+    /// No query: the strategy is `fixed-value`.
     None,
 }
 
@@ -104,35 +104,35 @@ enum Scope {
     Pool,
 }
 
-/// What follows from a value.
+/// How a check's value determines the count.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Strategy {
-    /// As many as bring the value to its target, if it is shared among them.
+    /// The count that brings the value to its target, assuming that the load is shared among allocations.
     TargetValue {
-        /// The value that is wanted.
+        /// The target value.
         target: f64,
-        /// By which part of the target the value may differ.
+        /// The tolerated deviation, as a fraction of the target.
         threshold: f64,
     },
-    /// A step, when the value lies within bounds.
+    /// Applies a step when the value is within bounds.
     Threshold {
-        /// The least value within.
+        /// The inclusive lower bound.
         lower: Option<f64>,
-        /// The least value above.
+        /// The exclusive upper bound.
         upper: Option<f64>,
-        /// What follows.
+        /// The change to apply.
         step: Step,
-        /// How many looks within the window must have found it there.
+        /// How many samples in the window must be within bounds.
         trigger: usize,
     },
-    /// This many.
+    /// A fixed count.
     FixedValue(i64),
-    /// As many as the value says.
+    /// The value itself is the count.
     PassThrough,
 }
 
 impl Strategy {
-    /// Whether it wants fewer as soon as there is less to do.
+    /// Whether the strategy tracks a target, and so scales down as soon as the load drops.
     pub fn follows_target(&self) -> bool {
         matches!(self, Strategy::TargetValue { .. })
     }
@@ -141,51 +141,52 @@ impl Strategy {
 /// How a count changes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Step {
-    /// By so many.
+    /// Add this amount, which may be negative.
     Delta(i64),
-    /// By this part of it, in percent.
+    /// Change by this percentage of the current count.
     Percentage(f64),
-    /// To this.
+    /// Set to this count.
     Value(i64),
 }
 
-/// One thing that is looked at.
+/// One `check` block: a query and a strategy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Check {
-    /// What it is called.
+    /// The check's name.
     pub name: String,
-    /// Checks of one group stand for each other: those that want no change have no say beside one that does. Empty: it stands alone.
+    /// The check group. Within a group, checks that want no change are ignored if another wants one. Empty if ungrouped.
     pub group: String,
-    /// What to look at.
+    /// The source of the value.
     pub query: Query,
-    /// How far back it counts.
+    /// How far back samples count.
     pub window: Nanos,
-    /// What follows.
+    /// How the value determines the count.
     pub strategy: Strategy,
-    /// When it has effect; always if absent.
+    /// When the check is active; always if absent.
     pub schedule: Option<Window>,
 }
 
-/// How a group is scaled by itself.
+/// An autoscaling policy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Policy {
-    /// How long a group is left alone after its count has changed.
+    /// How long a group is not scaled after its count has changed.
     pub cooldown: Nanos,
-    /// How often it is looked at.
+    /// How often the policy is evaluated.
     pub interval: Nanos,
-    /// Nothing changes while a check has no value. Otherwise others may still ask for more.
+    /// If true, nothing changes while any check has no value. Otherwise the remaining checks may still scale up.
     pub needs_all_checks: bool,
-    /// In order of their names.
+    /// The checks, sorted by name.
     pub checks: Vec<Check>,
-    /// When it has effect; always if absent.
+    /// When the policy is active; always if absent.
     pub schedule: Option<Window>,
 }
 
 impl Policy {
-    /// Reads the `policy` of a `scaling` block; `None` when nothing in it is for the built-in autoscaler, and the count is changed by people or by another program.
+    /// Parses the `policy` of a `scaling` block. `None` if nothing in it is for the built-in autoscaler, so that operators or an external
+    /// autoscaler change the count.
     ///
     /// # Errors
-    /// With the first thing that is wrong, and where.
+    /// Returns the first problem found, with its location.
     pub fn read(policy: &BTreeMap<String, Value>) -> Result<Option<Policy>, String> {
         let is_foreign = |(key, value): (&String, &Value)| {
             !value.is_array()
@@ -269,7 +270,7 @@ fn query(source: &str, text: String) -> Result<Query, String> {
     }
 }
 
-/// `looks` is how many the check's window holds.
+/// Parses a strategy block. `samples` is the number of samples in the check's window.
 fn strategy(kind: &str, mut block: Block, looks: i64) -> Result<Strategy, String> {
     let strategy = match kind {
         "target-value" => {
@@ -310,13 +311,13 @@ fn threshold(block: &mut Block, looks: i64) -> Result<Strategy, String> {
     Ok(Strategy::Threshold { lower, upper, step, trigger: usize::try_from(trigger).unwrap_or(1) })
 }
 
-/// A block as it came from HCL or JSON. What is read is taken out, so that the rest is what nobody knows.
+/// A block from HCL or JSON. Reading a field removes it, so that only unknown fields remain at the end.
 struct Block {
     fields: BTreeMap<String, Value>,
 }
 
 impl Block {
-    /// Blocks come as lists of maps, and those that have labels as one map each.
+    /// Merges a block's JSON form: a map, or a list of maps with one map per labelled block.
     fn of(value: Value) -> Result<Self, String> {
         let mut fields = BTreeMap::new();
         let maps = if let Value::Array(list) = value { list } else { vec![value] };
@@ -332,7 +333,7 @@ impl Block {
         Ok(Self { fields })
     }
 
-    /// The blocks of this kind by their labels.
+    /// Removes and returns the blocks of this kind, with their labels.
     fn labelled(&mut self, kind: &str) -> Result<Vec<(String, Block)>, String> {
         let Some(value) = self.fields.remove(kind).filter(|v| !v.is_null()) else { return Ok(Vec::new()) };
         let blocks = Self::of(value).map_err(|why| format!("{kind}: {why}"))?.fields;
@@ -397,7 +398,7 @@ mod tests {
         Policy::read(&serde_json::from_value(policy).unwrap())
     }
 
-    /// As HCL makes it of blocks.
+    /// Parses a strategy from the JSON form that HCL blocks produce.
     fn with_strategy(kind: &str, fields: Value) -> Result<Strategy, String> {
         let check = json!([{"a": [{"query": "avg_cpu", "strategy": [{kind: [fields]}]}]}]);
         read(json!({"check": check})).map(|policy| policy.unwrap().checks.remove(0).strategy)
@@ -450,7 +451,7 @@ mod tests {
         let some = json!({"lower_bound": 0, "upper_bound": 1, "percentage": 12.5, "within_bounds_trigger": 6});
         assert_eq!(step(some), threshold(Some(0.0), Some(1.0), Step::Percentage(12.5), 6));
         assert_eq!(with_strategy("fixed-value", json!({"value": 0})), Ok(Strategy::FixedValue(0)));
-        // A window that holds fewer looks is content with fewer.
+        // The default trigger is capped at the number of samples in the window.
         let rare = json!({"evaluation_interval": "30s", "check": {"a": {"query": "avg_cpu", "strategy": {"threshold": {"upper_bound": 1, "value": 3}}}}});
         assert_eq!(read(rare).unwrap().unwrap().checks.remove(0).strategy, threshold(None, Some(1.0), Step::Value(3), 2));
     }

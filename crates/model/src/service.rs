@@ -1,4 +1,4 @@
-//! Services: what a job announces, and the registrations that others find.
+//! Services: their definitions in a job, and the registrations used for discovery.
 
 pub mod connect;
 pub mod feed;
@@ -17,7 +17,7 @@ use crate::{AllocId, JobId, Namespace, NodeId, StringMap, consul::ConsulConnect,
 use std::collections::BTreeMap;
 
 wire! {
-    /// A service that a group or task announces.
+    /// A service that a group or task registers.
     pub struct Service {
         "Name" name: String,
         "Tags" tags: Vec<String>,
@@ -40,7 +40,7 @@ wire! {
         "Provider" provider: String,
         "Cluster" cluster: String,
         "Kind" kind: String,
-        /// The names under which ingress nodes serve it by HTTPS.
+        /// The host names under which ingress nodes serve it over HTTPS.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         "Hostnames" hostnames: Vec<String>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -91,7 +91,7 @@ wire! {
         "OnUpdate" on_update: String,
     }
 
-    /// One instance of a service that can be found.
+    /// A registered instance of a service.
     pub struct ServiceRegistration {
         "ID" id: String,
         "ServiceName" service_name: String,
@@ -118,7 +118,7 @@ wire! {
         "NodeName" node_name: String,
         #[serde(default, skip_serializing_if = "String::is_empty")]
         "NodeAddress" node_address: String,
-        /// How the service address and ingress reach it, if they can.
+        /// How the service address and ingress reach the instance, if they can.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         "Routing" routing: Option<Box<Routing>>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -134,12 +134,12 @@ wire! {
 }
 
 impl ServiceRegistration {
-    /// Its weights, which are 1 unless the job sets them.
+    /// The instance's weights, which are 1 unless the job sets them.
     pub fn effective_weights(&self) -> ServiceWeights {
         self.weights.clone().unwrap_or(ServiceWeights { passing: 1, warning: 1 })
     }
 
-    /// Its tagged addresses as name, host and port. One without a port has the service's.
+    /// The tagged addresses as name, host and port. An address without a port gets the service's port.
     pub fn tagged_endpoints(&self) -> impl Iterator<Item = (&str, &str, i64)> {
         self.tagged_addresses.iter().map(|(name, address)| {
             let split = address.rsplit_once(':').filter(|(host, _)| host.ends_with(']') || !host.contains(':'));
@@ -149,7 +149,7 @@ impl ServiceRegistration {
     }
 }
 
-/// The provider that floe serves by itself.
+/// The built-in service provider.
 pub const PROVIDER_NATIVE: &str = "nomad";
 /// The provider of jobs written for Consul. floe serves these too, and registers them in a node's Consul if it has one.
 pub const PROVIDER_CONSUL: &str = "consul";

@@ -1,7 +1,7 @@
-//! What floe does not act on yet, refused by name, so that nothing in a job file is accepted and then ignored.
+//! Rejects job fields that floe does not support yet, by name, so that nothing in a job file is accepted and then ignored.
 //!
-//! Each struct of the job model is taken apart field by field: a new field does not compile until someone decides what becomes
-//! of it. A field that floe acts on, or that `canonical` has merged into another, is `_`; the others are looked at.
+//! Every struct of the job model is destructured exhaustively, so a new field does not compile until it is handled here. A field that floe
+//! supports, or that `canonical` has merged into another, is bound to `_`; the others are checked.
 
 mod connect;
 mod group;
@@ -18,15 +18,15 @@ use crate::{
     report::{Report, labelled},
 };
 
-/// How every line begins.
+/// The prefix of every message.
 pub const PREFIX: &str = "not supported yet: ";
 
-/// What a canonical job asks for that floe does not do yet: `not supported yet: group "web" -> volume "data": mount ...`.
-/// At most 100 lines and a count of the rest; an empty list means that every field of the job is acted on.
+/// Lists the unsupported features of a canonical job: `not supported yet: group "web" -> volume "data": mount ...`.
+/// At most 100 lines and a count of the rest; an empty list means that every field of the job is supported.
 pub fn unsupported(job: &Job) -> Vec<String> {
     let mut report = Report::default();
     let Job {
-        // Acted on.
+        // Supported.
         id: _,
         name: _,
         job_type: _,
@@ -59,7 +59,7 @@ pub fn unsupported(job: &Job) -> Vec<String> {
         modify_index: _,
         job_modify_index: _,
         version_tag: _,
-        // Looked at.
+        // Checked below.
         task_groups,
         multiregion,
         payload,
@@ -84,7 +84,7 @@ pub fn unsupported(job: &Job) -> Vec<String> {
     report.into_lines()
 }
 
-/// An update strategy after the job's was merged into it.
+/// Covers a group's update strategy, after the job's was merged into it.
 fn update(u: &UpdateStrategy) {
     let UpdateStrategy {
         max_parallel: _,
@@ -101,7 +101,7 @@ fn update(u: &UpdateStrategy) {
 }
 
 impl Report {
-    /// Refuses `what` at the present place; `remedy` may be empty.
+    /// Reports `feature` as unsupported at the current location if `condition` holds; `remedy` may be empty.
     fn refuse_if(&mut self, condition: bool, what: &str, remedy: &str) {
         if condition {
             let inside = if self.at_top() { String::new() } else { format!("{} -> ", self.place()) };

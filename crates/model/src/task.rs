@@ -1,4 +1,4 @@
-//! The task: one process (or container) with what it is given.
+//! Tasks: one process or container, with its configuration.
 
 use crate::{
     JobType, StringMap, Value,
@@ -12,19 +12,19 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// How long a task has between its signal and its end, where nothing is said.
+/// Default time between a task's kill signal and its forced termination.
 pub const DEFAULT_KILL_TIMEOUT: Nanos = Nanos::from_secs(5);
-/// How long the script of a template may take, where nothing is said.
+/// Default timeout of a template's change script.
 pub const DEFAULT_SCRIPT_TIMEOUT: Nanos = Nanos::from_secs(5);
-/// Rotated files per stream, where nothing is said.
+/// Default number of rotated log files per stream.
 pub const DEFAULT_LOG_FILES: i64 = 10;
-/// Mebibytes per rotated file, where nothing is said.
+/// Default size of a rotated log file, in MiB.
 pub const DEFAULT_LOG_FILE_MB: i64 = 10;
 
 words! {
-    /// When a task of a lifecycle runs.
+    /// When a task with a `lifecycle` block runs.
     pub enum LifecycleHook { Prestart = "prestart", Poststart = "poststart", Poststop = "poststop" }
-    /// What must have become of a task before another one starts (floe's own; Nomad has no such block).
+    /// The state that a task must reach before a dependent task starts. A floe extension; Nomad has no `after` block.
     pub enum AfterState { Healthy = "healthy", Started = "started", Exited = "exited" }
     /// What a changed template does to its task.
     pub enum ChangeMode { Restart = "restart", Signal = "signal", Noop = "noop", Script = "script" }
@@ -65,7 +65,7 @@ wire! {
         "Identities" identities: Vec<WorkloadIdentity>,
         "Actions" actions: Vec<Action>,
         "Schedule" schedule: Option<TaskSchedule>,
-        /// Which tasks of the group this one waits for; absent from the wire where it is empty, for Nomad has no such field.
+        /// The tasks of the group that this one waits for. Omitted from the wire when empty, because Nomad has no such field.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         "After" after: Vec<TaskAfter>,
     }
@@ -76,7 +76,7 @@ wire! {
         "Sidecar" sidecar: bool,
     }
 
-    /// A wait for another task of the group.
+    /// A start dependency on another task of the group.
     pub struct TaskAfter {
         "Task" task: String,
         "State" state: AfterState,
@@ -90,7 +90,7 @@ wire! {
         "Disabled" disabled: Option<bool>,
     }
 
-    /// Something to download before the task starts.
+    /// An artifact to download before the task starts.
     pub struct TaskArtifact {
         "GetterSource" getter_source: String,
         "GetterOptions" getter_options: StringMap,
@@ -122,7 +122,7 @@ wire! {
         "ErrMissingKey" err_missing_key: Option<bool>,
     }
 
-    /// What runs inside the task when a template changed.
+    /// A script that runs inside the task when a template changes.
     pub struct ChangeScript {
         "Command" command: String,
         "Args" args: Vec<String>,
@@ -131,7 +131,7 @@ wire! {
         "RunOnFirstRender" run_on_first_render: Option<bool>,
     }
 
-    /// How long values must rest before a template is rendered again.
+    /// How long values must be stable before a template is rendered again.
     pub struct WaitConfig {
         "Min" min: Option<Nanos>,
         "Max" max: Option<Nanos>,
@@ -164,7 +164,7 @@ wire! {
         "File" file: String,
     }
 
-    /// A signed identity that the task can show to others.
+    /// A signed identity that the task can present to other services.
     pub struct WorkloadIdentity {
         "Name" name: String,
         "Audience" audience: Vec<String>,
@@ -198,22 +198,22 @@ wire! {
     }
 }
 
-/// What root may do in a container that asks for no more: the set of other engines, without those that have no effect in a user namespace or behind the
-/// filter of system calls.
+/// The default capabilities of root in a container: those of other container engines, minus the ones that have no effect in a user
+/// namespace or under the seccomp filter.
 pub const CAPABILITIES: [&str; 10] =
     ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"];
-/// What root may have beyond them where the users of its container are those of the node: what the filter of system calls leaves open, and what leads to
-/// nobody else's files.
+/// Further capabilities allowed in the host's user namespace: those that the seccomp filter permits and that give no access to other users'
+/// files.
 pub const CAPABILITIES_OF_NODE: [&str; 5] = ["IPC_LOCK", "NET_ADMIN", "NET_BIND_SERVICE", "NET_RAW", "SYS_NICE"];
 
-/// The name of a capability as it is compared: `cap_chown` and `CHOWN` are the same.
+/// Normalizes a capability name for comparison: `cap_chown` becomes `CHOWN`.
 pub fn capability(name: &str) -> String {
     let upper = name.to_ascii_uppercase();
     upper.strip_prefix("CAP_").map_or(upper.clone(), str::to_owned)
 }
 
 impl Template {
-    /// The script that runs also after the first rendering, once the task has started.
+    /// The change script, if it also runs after the first render, once the task has started.
     pub fn script_at_start(&self) -> Option<&ChangeScript> {
         let script = self.change_script.as_ref().filter(|_| self.change_mode == Some(ChangeMode::Script))?;
         Some(script).filter(|script| script.run_on_first_render == Some(true))
@@ -221,38 +221,38 @@ impl Template {
 }
 
 impl Task {
-    /// The time between the kill signal and the end by force.
+    /// The time between the kill signal and forced termination.
     pub fn kill_timeout(&self) -> Nanos {
         self.kill_timeout.unwrap_or(DEFAULT_KILL_TIMEOUT)
     }
-    /// When it runs relative to the main tasks; `None` for a main task.
+    /// When the task runs relative to the main tasks; `None` for a main task.
     pub fn hook(&self) -> Option<LifecycleHook> {
         self.lifecycle.as_ref().map(|l| l.hook)
     }
-    /// True when it runs beside the main tasks for as long as they do.
+    /// Whether the task is a sidecar, which runs for as long as the main tasks do.
     pub fn is_sidecar(&self) -> bool {
         self.lifecycle.as_ref().is_some_and(|l| l.sidecar)
     }
-    /// True when its end with success is the end of its work; otherwise it is started again however it ends.
+    /// Whether a successful exit completes the task. Otherwise it is restarted however it exits.
     pub fn ends_by_itself(&self, job_type: JobType) -> bool {
         if self.lifecycle.is_some() { !self.is_sidecar() } else { job_type.is_batch() }
     }
-    /// Whether it wants a container that may do what the node's root may.
+    /// Whether the task requests a privileged container.
     pub fn is_privileged(&self) -> bool {
         crate::validate::runs_images(&self.driver) && self.config.get("privileged") == Some(&Value::Bool(true))
     }
-    /// Whether the users of its container are to be those of the node.
+    /// Whether the task requests the host's user namespace.
     pub fn wants_host_users(&self) -> bool {
         let is_host = |key: &str| self.config.get(key).and_then(Value::as_str) == Some("host");
         crate::validate::runs_images(&self.driver) && (is_host("userns") || is_host("userns_mode"))
     }
-    /// Whether its container is to be in a namespace of the node, but for the network's.
+    /// Whether the task requests a host namespace other than the network namespace.
     pub fn wants_host_namespaces(&self) -> bool {
         let keys = ["pid_mode", "ipc_mode", "uts_mode"];
         let is_host = |key: &&str| self.config.get(*key).and_then(Value::as_str) == Some("host");
         self.wants_host_users() || (crate::validate::OWN_DRIVERS.contains(&self.driver.as_str()) && keys.iter().any(is_host))
     }
-    /// Whether its container is to have paths of the node: in volumes, mounts or devices.
+    /// Whether the task's container uses host paths, in volumes, mounts or devices.
     pub fn wants_host_paths(&self) -> bool {
         let texts = |key: &str| self.config.get(key).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
         let blocks = ["mount", "mounts"].into_iter().filter_map(|key| self.config.get(key));
@@ -261,14 +261,14 @@ impl Task {
         let has_devices = self.config.get("devices").is_some_and(|devices| devices.as_array().is_none_or(|all| !all.is_empty()));
         crate::validate::runs_images(&self.driver) && (has_devices || sources.any(|source| source.starts_with('/')))
     }
-    /// What the task asks of its node.
+    /// The resources that the task requests.
     pub fn resources(&self) -> Resources {
         self.resources.clone().unwrap_or_default()
     }
 }
 
 impl LogConfig {
-    /// Mebibytes that both streams of a task may use together.
+    /// Maximum size of the log files of one stream (stdout or stderr), in MiB.
     pub fn total_mb(&self) -> i64 {
         self.max_files.unwrap_or(DEFAULT_LOG_FILES).saturating_mul(self.max_file_size_mb.unwrap_or(DEFAULT_LOG_FILE_MB))
     }

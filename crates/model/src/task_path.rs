@@ -5,7 +5,7 @@ pub const RESERVED: [&str; 2] = ["private", "image"];
 /// The directories that every task sees.
 const MOUNTED: [&str; 4] = ["local", "secrets", "tmp", "alloc"];
 
-/// The path's top-level entry, if an isolated task sees it only through a mount of its own.
+/// The path's top-level entry, if an isolated task can see it only through an explicit mount.
 pub(crate) fn unmounted_entry(path: &str) -> Option<&str> {
     let first = path.split('/').find(|part| !matches!(*part, "" | ".")).unwrap_or_default();
     // An image has its own /tmp.

@@ -5,9 +5,9 @@ use crate::{
     scheduler_config::SchedulerAlgorithm,
 };
 
-/// The longest name of a namespace or node pool.
+/// Maximum length of a namespace or node pool name, in bytes.
 pub const MAX_NAME_BYTES: usize = 128;
-/// The largest namespace or node pool, as JSON.
+/// Maximum size of a namespace or node pool specification as JSON, in bytes.
 pub const MAX_SPEC_BYTES: usize = 64 << 10;
 
 wire! {
@@ -49,7 +49,7 @@ wire! {
 
     /// Overrides of the scheduler's settings for the jobs of a pool.
     pub struct NodePoolScheduler {
-        /// Empty keeps the cluster's.
+        /// Empty inherits the cluster's algorithm.
         "SchedulerAlgorithm" algorithm: String,
         "MemoryOversubscriptionEnabled" memory_oversubscription: Option<bool>,
     }
@@ -108,7 +108,7 @@ impl NamespaceSpec {
         check_name("node pool", self.default_pool())
     }
 
-    /// The pool of jobs that name none.
+    /// The default node pool for the namespace's jobs.
     pub fn default_pool(&self) -> &str {
         self.node_pools.as_ref().map(|pools| pools.default.as_str()).filter(|name| !name.is_empty()).unwrap_or(DEFAULT_NODE_POOL)
     }

@@ -1,9 +1,9 @@
-//! Reading text into what it stands for, without a string in between: a snapshot has tens of millions of ids and words.
+//! Deserializes strings without allocating an intermediate `String`: a snapshot has tens of millions of IDs and enum values.
 
 use serde::de::{Error, Visitor};
 use std::fmt;
 
-/// Reads text and makes something of it.
+/// A visitor that parses a borrowed string with the given function.
 pub(crate) struct Text<T>(pub(crate) fn(&str) -> Result<T, String>);
 
 impl<T> Visitor<'_> for Text<T> {

@@ -1,13 +1,13 @@
-//! Spans and moments as the wire writes them. Nothing here reads a clock: the leader stamps the time into a command.
+//! Durations and timestamps in their wire formats. Nothing here reads a clock: the leader puts the time into each command.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 
-/// A span of time in nanoseconds. JSON: an integer; a string like `"1h30m"` is accepted on input.
+/// A duration in nanoseconds. JSON: an integer; a string like `"1h30m"` is accepted on input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Nanos(pub i64);
 
-/// A span that is no span: what the text is and why.
+/// An invalid duration string, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid duration {text:?}: {reason}; write for example \"30s\", \"5m\" or \"1h30m\"")]
 pub struct ParseDurationError {
@@ -27,40 +27,40 @@ const UNITS: &[(&str, i64)] = &[
 ];
 
 impl Nanos {
-    /// No time at all.
+    /// The zero duration.
     pub const ZERO: Nanos = Nanos(0);
-    /// The longest span.
+    /// The longest duration.
     pub const MAX: Nanos = Nanos(i64::MAX);
 
-    /// A span of whole milliseconds.
+    /// A duration of whole milliseconds.
     pub const fn from_millis(ms: i64) -> Self {
         Nanos(ms.saturating_mul(1_000_000))
     }
-    /// A span of whole seconds.
+    /// A duration of whole seconds.
     pub const fn from_secs(s: i64) -> Self {
         Nanos(s.saturating_mul(1_000_000_000))
     }
-    /// A span of whole minutes.
+    /// A duration of whole minutes.
     pub const fn from_mins(m: i64) -> Self {
         Self::from_secs(m.saturating_mul(60))
     }
-    /// A span of whole hours.
+    /// A duration of whole hours.
     pub const fn from_hours(h: i64) -> Self {
         Self::from_mins(h.saturating_mul(60))
     }
-    /// The span in whole milliseconds, rounded down.
+    /// The duration in whole milliseconds, truncated.
     pub const fn as_millis(self) -> i64 {
         self.0 / 1_000_000
     }
-    /// As the standard library's duration; a negative span is zero.
+    /// Converts to a standard `Duration`; a negative duration becomes zero.
     pub fn to_std(self) -> std::time::Duration {
         std::time::Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))
     }
-    /// From the standard library's duration; more than 292 years is 292 years.
+    /// Converts from a standard `Duration`, saturating at about 292 years.
     pub fn from_std(d: std::time::Duration) -> Self {
         Nanos(i64::try_from(d.as_nanos()).unwrap_or(i64::MAX))
     }
-    /// The sum, which stops at the longest span.
+    /// Saturating addition.
     pub const fn saturating_add(self, other: Nanos) -> Nanos {
         Nanos(self.0.saturating_add(other.0))
     }
@@ -96,7 +96,7 @@ impl Nanos {
     }
 }
 
-/// `number` (digits with at most one point) times `scale`, exact for the digits that matter.
+/// Multiplies `number` (digits with at most one decimal point) by `scale`, exactly down to the nanosecond.
 fn scaled(number: &str, scale: i64) -> Option<i64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
@@ -181,26 +181,26 @@ impl<'de> Deserialize<'de> for Nanos {
     }
 }
 
-/// A moment: nanoseconds since 1970 (UTC). JSON: RFC 3339, where Go's zero time means "never"; MessagePack: an integer.
+/// A point in time: nanoseconds since the Unix epoch. JSON: RFC 3339, where Go's zero time means "never"; MessagePack: an integer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Timestamp(pub i64);
 
-/// What Go writes for a time that was never set.
+/// Go's encoding of an unset time.
 const GO_ZERO: &str = "0001-01-01T00:00:00Z";
 
 impl Timestamp {
-    /// The moment that means "never".
+    /// The unset timestamp, meaning "never".
     pub const NEVER: Timestamp = Timestamp(0);
 
-    /// True when no moment was set.
+    /// Whether the timestamp is unset.
     pub const fn is_never(self) -> bool {
         self.0 == 0
     }
-    /// The moment `span` later.
+    /// This timestamp plus `duration`, saturating.
     pub const fn plus(self, span: Nanos) -> Timestamp {
         Timestamp(self.0.saturating_add(span.0))
     }
-    /// The span since `earlier`; negative when `earlier` is later.
+    /// The time elapsed since `earlier`; negative if `earlier` is later.
     pub const fn since(self, earlier: Timestamp) -> Nanos {
         Nanos(self.0.saturating_sub(earlier.0))
     }

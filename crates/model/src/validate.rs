@@ -1,8 +1,8 @@
-//! The rules that a job must keep, checked all at once over a canonical job.
+//! Job validation. Checks a canonical job and reports all problems at once.
 //!
-//! Each problem names its place in the job file's words and says what to do. Nothing here decides whether floe acts on a field
-//! (that is `support`) or whether a node has what the job asks for (that is placement).
-//! The rules of Consul's mesh blocks are not written: floe refuses those blocks, and their rules come with them.
+//! Each problem gives its location in job file terms, and how to fix it. Whether floe supports a field is decided by `support`, and whether
+//! a node can run the job by the scheduler.
+//! Consul Connect blocks that `support` rejects, such as gateways, have no validation rules.
 
 mod artifact;
 mod bounds;
@@ -36,41 +36,41 @@ use crate::{
     report::Report,
 };
 
-/// The longest id or name of a job, in bytes.
+/// Maximum length of a job ID or name, in bytes.
 pub const MAX_JOB_ID_BYTES: usize = 256;
-/// The longest name of a group, task, port, volume or the like, in bytes: a log file's name is built of it.
+/// Maximum length of the name of a group, task, port, volume or the like, in bytes. Log file names are built from such names.
 pub const MAX_NAME_BYTES: usize = 128;
-/// The largest job, in bytes of its JSON.
+/// Maximum size of a job as JSON, in bytes.
 pub const MAX_JOB_BYTES: usize = 4 << 20;
-/// The most groups of a job.
+/// Maximum number of groups per job.
 pub const MAX_GROUPS: usize = 1_000;
-/// The most tasks of a group.
+/// Maximum number of tasks per group.
 pub const MAX_TASKS: usize = 100;
-/// The most entries of any other list: constraints, services, templates, ports, tags, links, ...
+/// Maximum length of any other list: constraints, services, templates, ports, tags, links, ...
 pub const MAX_LIST: usize = 1_000;
-/// The most allocations that a job may ask for, over all its groups.
+/// Maximum total count of a job, over all its groups.
 pub const MAX_JOB_COUNT: i64 = 50_000;
-/// The longest argument or `KEY=value` of the environment, in bytes: the kernel takes 128 KiB with the final NUL.
+/// Maximum length of an argument or `KEY=value` environment entry, in bytes. The kernel allows 128 KiB including the final NUL.
 pub const MAX_ARGUMENT_BYTES: usize = (128 << 10) - 1;
-/// The longest description that the UI shows, in characters.
+/// Maximum length of a UI description, in characters.
 pub const MAX_UI_DESCRIPTION_CHARS: usize = 1_000;
-/// The largest amount of megahertz or mebibytes: 2 PiB of memory, so that sums over a job never overflow.
+/// Maximum resource amount in MHz or MiB (2 PiB of memory), so that sums over a job never overflow.
 pub const MAX_AMOUNT: i64 = i32::MAX as i64;
 
-/// The most regular expressions of a job: each is compiled to be judged, and again for placement.
+/// Maximum number of regular expressions per job. Each is compiled for validation, and again for placement.
 pub const MAX_PATTERNS: usize = 100;
-/// Bytes that a compiled regular expression may take.
+/// Maximum size of a compiled regular expression, in bytes.
 pub const MAX_PATTERN_BYTES: usize = 1 << 18;
-/// The most `device` blocks of a task.
+/// Maximum number of `device` blocks per task.
 pub const MAX_DEVICES: usize = 16;
-/// The most instances that one `device` block may ask for: more than any machine has.
+/// Maximum `count` of a `device` block; more than any machine has.
 pub const MAX_DEVICE_COUNT: u64 = 128;
 
-/// What is allowed but probably not meant, one line each.
+/// Warnings about settings that are allowed but probably unintended, one line each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Warnings(pub Vec<String>);
 
-/// Everything that is wrong with a job, one line each; at most 100 and a count of the rest.
+/// All problems of a job, one line each; at most 100 and a count of the rest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the job is not valid:\n* {}", .0.join("\n* "))]
 pub struct ValidationErrors(pub Vec<String>);
@@ -82,7 +82,7 @@ pub struct ValidationErrors(pub Vec<String>);
 pub fn validate(job: &Job) -> Result<Warnings, ValidationErrors> {
     let mut report = Report::default();
     let (size, patterns) = (encoded_size(job), patterns(job));
-    // Where one of these bounds is passed, the rest is not looked at: any job must cost little to refuse.
+    // Skip all other checks if one of these limits is exceeded, so that rejecting any job stays cheap.
     if size > MAX_JOB_BYTES {
         report.say(format_args!(
             "the job must be at most {MAX_JOB_BYTES} bytes of JSON (it is {size}); move large texts into files that tasks fetch"
@@ -99,7 +99,7 @@ pub fn validate(job: &Job) -> Result<Warnings, ValidationErrors> {
     if problems.is_empty() { Ok(warnings) } else { Err(ValidationErrors(problems)) }
 }
 
-/// What is wrong with constraints that stand outside of a job: they speak of nodes alone.
+/// Validates constraints outside a job, which may only refer to nodes. Returns the problems.
 pub(crate) fn node_constraints(list: &[Constraint]) -> Vec<String> {
     let mut report = Report::default();
     constraint::constraints(&mut report, list);
@@ -109,7 +109,7 @@ pub(crate) fn node_constraints(list: &[Constraint]) -> Vec<String> {
     report.into_lines()
 }
 
-/// Regular expressions in the constraints and affinities of the job, its groups, their tasks and the devices of those.
+/// Counts the regular expressions in the constraints and affinities of the job, its groups, their tasks and their devices.
 fn patterns(job: &Job) -> usize {
     let of = |constraints: &[Constraint], affinities: &[Affinity]| {
         let operators = constraints.iter().map(|c| &c.operand).chain(affinities.iter().map(|a| &a.operand));
@@ -124,7 +124,7 @@ fn patterns(job: &Job) -> usize {
         + devices.map(|d| of(&d.constraints, &d.affinities)).sum::<usize>()
 }
 
-/// Bytes of the job's JSON. A job always encodes: its keys are text and its numbers finite.
+/// The size of the job's JSON, in bytes. Encoding cannot fail: all keys are strings and all numbers finite.
 fn encoded_size(job: &Job) -> usize {
     struct Count(usize);
     impl std::io::Write for Count {

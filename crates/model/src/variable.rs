@@ -1,25 +1,26 @@
-//! Variables: small maps of secrets under a path, which the servers keep sealed. What they hold is bounded here; who may read them is decided elsewhere.
+//! Variables: small maps of secrets under a path, which the servers store encrypted. This module defines their limits; access control is
+//! elsewhere.
 
 use crate::{Namespace, Sealed, StringMap};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The most bytes of a path.
+/// Maximum length of a path, in bytes.
 pub const MAX_PATH_BYTES: usize = 128;
-/// The most bytes of the keys and values of one variable together: 64 KiB.
+/// Maximum total size of a variable's keys and values: 64 KiB.
 pub const MAX_ITEMS_BYTES: usize = 64 << 10;
 
-/// What a variable is found by.
+/// The unique key of a variable.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VariableKey {
-    /// Its namespace.
+    /// The variable's namespace.
     pub namespace: Namespace,
-    /// Its path; see [`check_path`].
+    /// The variable's path; see [`check_path`].
     pub path: String,
 }
 
 impl VariableKey {
-    /// What the seal of its items is bound to, so that the items of one variable cannot be passed off as those of another.
+    /// The encryption context of the variable's items, so that the ciphertext of one variable cannot be passed off as another's.
     pub fn context(&self) -> Vec<u8> {
         format!("floe variable {}\0{}", self.namespace, self.path).into_bytes()
     }
@@ -31,59 +32,59 @@ impl fmt::Display for VariableKey {
     }
 }
 
-/// A variable as the servers keep it.
+/// A stored variable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Variable {
-    /// What it is found by.
+    /// The variable's namespace and path.
     pub key: VariableKey,
-    /// Its items ([`pack`]), sealed for [`VariableKey::context`].
+    /// The items (see [`pack`]), encrypted with [`VariableKey::context`].
     pub items: Sealed,
-    /// When it was made.
+    /// Raft index at creation.
     pub create_index: u64,
-    /// When what it says changed last. Sealing it anew changes nothing of that.
+    /// Raft index of the last change to the items. Re-encryption does not advance it.
     pub modify_index: u64,
-    /// The same as a time, in nanoseconds since 1970.
+    /// Creation time, in nanoseconds since the Unix epoch.
     pub create_time: i64,
-    /// The same as a time, in nanoseconds since 1970.
+    /// Time of the last change to the items, in nanoseconds since the Unix epoch.
     pub modify_time: i64,
 }
 
 /// Why a variable cannot be written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VariableError {
-    /// Nothing names it.
+    /// The path is empty.
     #[error("the path of the variable is missing")]
     NoPath,
-    /// Too long.
+    /// The path is too long.
     #[error("the path of the variable has {0} bytes, and at most {MAX_PATH_BYTES} are allowed")]
     LongPath(usize),
-    /// A character that paths do not have.
+    /// The path contains an invalid character.
     #[error("the path {0:?} has characters that are not allowed: a path consists of letters, digits and - _ ~ /")]
     Characters(String),
-    /// A slash too many.
+    /// The path has a leading, trailing or repeated slash.
     #[error("the path {0:?} has an empty segment: remove leading, trailing and repeated slashes")]
     EmptyPart(String),
-    /// A path that belongs to the cluster.
+    /// The path is reserved.
     #[error(
         "the path {0:?} is reserved: below \"nomad/\" there are nomad/jobs, nomad/jobs/JOB, nomad/jobs/JOB/GROUP, nomad/jobs/JOB/GROUP/TASK and \
          nomad/job-templates/NAME"
     )]
     Reserved(String),
-    /// It says nothing.
+    /// The variable has no items.
     #[error("variable missing required Items object")]
     NoItems,
-    /// An item without a name.
+    /// An item has an empty key.
     #[error("an item of the variable has an empty key")]
     EmptyKey,
-    /// Too large.
+    /// The items are too large.
     #[error("the variable's keys and values have {0} bytes together, and at most {MAX_ITEMS_BYTES} are allowed")]
     Large(usize),
 }
 
-/// Whether a variable may have this path.
+/// Validates a variable's path.
 ///
 /// # Errors
-/// With what is wrong with it.
+/// If the path is empty, too long, malformed or reserved.
 pub fn check_path(path: &str) -> Result<(), VariableError> {
     if path.is_empty() {
         return Err(VariableError::NoPath);
@@ -106,8 +107,8 @@ pub fn check_path(path: &str) -> Result<(), VariableError> {
     }
 }
 
-/// The paths of the variables that a task may read, in the namespace of its job, from the most general one on. A name with a slash would lead to what
-/// belongs to another job, so it has none.
+/// The variable paths that a task may read in its job's namespace, most general first. The list stops before a name with a slash, which
+/// could reach another job's variables.
 pub fn paths_of_task(job: &str, group: &str, task: &str) -> Vec<String> {
     let mut path = "nomad/jobs".to_owned();
     let mut paths = vec![path.clone()];
@@ -121,10 +122,10 @@ pub fn paths_of_task(job: &str, group: &str, task: &str) -> Vec<String> {
     paths
 }
 
-/// Whether a variable may have these items.
+/// Validates a variable's items.
 ///
 /// # Errors
-/// With what is wrong with them.
+/// If there are none, a key is empty, or they are too large.
 pub fn check_items(items: &StringMap) -> Result<(), VariableError> {
     if items.is_empty() {
         return Err(VariableError::NoItems);
@@ -136,12 +137,12 @@ pub fn check_items(items: &StringMap) -> Result<(), VariableError> {
     if bytes > MAX_ITEMS_BYTES { Err(VariableError::Large(bytes)) } else { Ok(()) }
 }
 
-/// Items as they are sealed.
+/// Encodes items as the plaintext to encrypt.
 pub fn pack(items: &StringMap) -> Vec<u8> {
     serde_json::to_vec(items).expect("invariant: a map of texts encodes, and writing to memory does not fail")
 }
 
-/// Reads what [`pack`] wrote; `None` if it is something else.
+/// Decodes the output of [`pack`]; `None` if the bytes are malformed.
 pub fn unpack(bytes: &[u8]) -> Option<StringMap> {
     serde_json::from_slice(bytes).ok()
 }

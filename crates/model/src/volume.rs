@@ -1,14 +1,14 @@
-//! Volumes: what a group asks for and where its tasks see it.
+//! Volume requests of groups, and volume mounts of tasks.
 
 use crate::time::Nanos;
 
-/// The type of volumes that are folders of a node.
+/// The volume type of host directories.
 pub const HOST_VOLUME: &str = "host";
-/// Mounts of a volume that come later appear in the task.
+/// The propagation mode in which later host submounts of a volume appear in the task.
 pub const HOST_TO_TASK: &str = "host-to-task";
 
 wire! {
-    /// A volume that a group asks for.
+    /// A volume that a group requests.
     pub struct VolumeRequest {
         "Name" name: String,
         /// `host` or `csi`.
@@ -28,7 +28,7 @@ wire! {
         "MountFlags" mount_flags: Vec<String>,
     }
 
-    /// Where a task sees a volume of its group.
+    /// A task's mount of one of its group's volumes.
     pub struct VolumeMount {
         "Volume" volume: String,
         "Destination" destination: String,
@@ -48,7 +48,7 @@ wire! {
 }
 
 impl VolumeRequest {
-    /// The volume that the allocation with this index of its group wants. What has no index is asked for as if it had the first.
+    /// The source volume name for the allocation with this index. With `per_alloc`, a missing index counts as 0.
     pub fn source_of(&self, index: Option<u32>) -> String {
         if self.per_alloc { format!("{}[{}]", self.source, index.unwrap_or(0)) } else { self.source.clone() }
     }

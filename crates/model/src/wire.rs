@@ -1,25 +1,25 @@
-//! Decoding JSON from people and from clients of many makes.
+//! Lenient decoding of JSON written by users and by many different API clients.
 //!
-//! Real clients write keys in any case, send `null` for "nothing" and add keys of their own. [`from_value`] accepts that: keys are
-//! matched without regard to case, `null` is the default, unknown keys are gathered and returned with their paths so that the
-//! caller can refuse them (job files) or warn of them (the API). Errors name the place: `TaskGroups[0].Tasks[1].Resources.CPU`.
+//! Real clients write keys in any case, send `null` for unset values and add keys of their own. [`from_value`] accepts that: keys match
+//! case-insensitively, `null` selects the default, and unknown keys are returned with their paths so that the caller can reject them (job
+//! files) or warn about them (the API). Errors give the path: `TaskGroups[0].Tasks[1].Resources.CPU`.
 
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visitor};
 use serde_json::Value;
 use std::{cell::RefCell, fmt};
 
-/// How deep a document may nest; the job language needs 12.
+/// Maximum nesting depth of a document; the job language needs 12.
 pub const MAX_DEPTH: usize = 64;
-/// How many unknown keys are reported before the rest is only counted.
+/// Maximum number of unknown keys that are reported. Further ones are dropped.
 pub const MAX_UNKNOWN: usize = 32;
 
-/// A document that does not have the form that was expected.
+/// A document that does not have the expected structure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}{message}", at(.path))]
 pub struct WireError {
-    /// Where, from the outside in; empty for the whole document.
+    /// The path of the offending value; empty for the whole document.
     pub path: String,
-    /// What is wrong there.
+    /// The problem with that value.
     pub message: String,
 }
 
@@ -27,7 +27,7 @@ fn at(path: &str) -> String {
     if path.is_empty() { String::new() } else { format!("{path}: ") }
 }
 
-/// A decoded value with the keys that nothing knows.
+/// A decoded value, with the unknown keys that were ignored.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decoded<T> {
     /// The value.
@@ -63,7 +63,7 @@ impl de::Error for WireError {
 }
 
 impl WireError {
-    /// The error, seen from one level further out.
+    /// Sets the error's path, unless a deeper level already has.
     fn under(mut self, path: &str) -> Self {
         if self.path.is_empty() {
             path.clone_into(&mut self.path);
@@ -135,7 +135,7 @@ impl<'de> de::Deserializer<'de> for Node<'_> {
 
     fn deserialize_seq<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, WireError> {
         match self.value.take() {
-            // Go writes a nil slice as null, and a single block may stand for a list of one.
+            // Go encodes a nil slice as null.
             Value::Null => visitor.visit_seq(Items { node: &self, items: Vec::new().into_iter(), at: 0 }),
             Value::Array(items) => visitor.visit_seq(Items { node: &self, items: items.into_iter(), at: 0 }),
             other => {
@@ -240,7 +240,7 @@ impl<'de> de::SeqAccess<'de> for Items<'_, '_> {
 
 struct Entries<'n, 'u> {
     node: &'n Node<'u>,
-    /// The fields of a struct; `None` for a free map.
+    /// The fields of a struct; `None` for a map with arbitrary keys.
     fields: Option<&'static [&'static str]>,
     entries: serde_json::map::IntoIter,
     next: Option<(String, Value)>,
@@ -299,7 +299,7 @@ pub fn nearest<'a>(key: &str, fields: &[&'a str]) -> Option<&'a str> {
         .map(|(_, f)| f)
 }
 
-/// Levenshtein's distance, with keys cut at 64 characters so that hostile input costs nothing.
+/// Levenshtein distance. Inputs are truncated to 64 characters to bound the cost of malicious input.
 fn distance(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().take(64).collect(), b.chars().take(64).collect());
     let mut row: Vec<usize> = (0..=b.len()).collect();

@@ -1,7 +1,8 @@
-//! Access control: what policies say, who has them, and what a token's holder may do.
+//! Access control: policies, tokens and the permissions that they grant.
 //!
-//! A policy is text that people write and [`Rules`] that follow from it. A token names policies; all of their rules together are its [`Rights`].
-//! Nothing here knows a secret: a token is found by the hash of its own.
+//! A policy consists of its source text and the [`Rules`] parsed from it. A token names policies, whose rules merge into its
+//! [`Permissions`].
+//! No type here holds a token's secret: tokens are looked up by its hash.
 
 mod auth;
 pub(crate) mod pattern;
@@ -20,87 +21,87 @@ pub use workload::{JobAcl, Workload};
 use crate::{Nanos, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// The policy of everybody who shows no token.
+/// The policy for requests without a token.
 pub const ANONYMOUS: &str = "anonymous";
-/// The most bytes of the text of a policy: 64 KiB.
+/// Maximum size of a policy's source text: 64 KiB.
 pub const MAX_RULES_BYTES: usize = 64 << 10;
-/// The most bytes of a description, and of a token's name.
+/// Maximum length of a description or token name, in bytes.
 pub const MAX_WORDS_BYTES: usize = 256;
-/// The most policies of one token.
+/// Maximum number of policies per token.
 pub const MAX_POLICIES_OF_TOKEN: usize = 64;
-/// The shortest life of a token that ends by itself.
+/// Minimum TTL of an expiring token.
 pub const MIN_TOKEN_TTL: Nanos = Nanos::from_mins(1);
-/// The longest one.
+/// Maximum TTL of an expiring token.
 pub const MAX_TOKEN_TTL: Nanos = Nanos::from_hours(24 * 366);
-/// The longest name of a policy, in bytes.
+/// Maximum length of a policy name, in bytes.
 const MAX_NAME_BYTES: usize = 128;
 
 words! {
-    /// What a token is for.
+    /// The token type.
     pub enum TokenKind { Client = "client", Management = "management" }
 }
 
-/// A policy as the servers keep it.
+/// A stored ACL policy.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Policy {
-    /// What tokens call it.
+    /// The name by which tokens refer to the policy.
     pub name: String,
-    /// For people.
+    /// Human-readable description.
     pub description: String,
-    /// As it was written.
+    /// The source text, as submitted.
     pub text: String,
-    /// What that says.
+    /// The rules parsed from `text`.
     pub rules: Rules,
     /// The tasks whose workload identities have this policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_acl: Option<JobAcl>,
-    /// When it was made.
+    /// Raft index at creation.
     pub create_index: u64,
-    /// When it changed last.
+    /// Raft index of the last change.
     pub modify_index: u64,
 }
 
-/// A token as the servers keep it.
+/// A stored ACL token.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Token {
-    /// What people call it by: it opens nothing.
+    /// The public accessor ID. Grants no access.
     pub accessor: String,
-    /// The SHA-256 of its secret, as hexadecimal digits. The secret itself is with its holder alone.
+    /// Hex-encoded SHA-256 of the secret ID. Only the token's holder has the secret itself.
     pub hash: String,
-    /// For people.
+    /// Human-readable name.
     pub name: String,
     /// Management tokens may do everything.
     pub kind: TokenKind,
-    /// What it may do, if it is no management token.
+    /// The policy names of a client token.
     pub policies: Vec<String>,
     /// The IDs of its roles, whose policies it also has.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
-    /// Whether it is for all regions. There is one so far.
+    /// Whether the token is valid in all regions. Only one region is supported so far.
     pub global: bool,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
-    /// When it ends by itself.
+    /// Expiration time, if any.
     pub expires: Option<Timestamp>,
-    /// When it was made.
+    /// Raft index at creation.
     pub create_index: u64,
-    /// When it changed last.
+    /// Raft index of the last change.
     pub modify_index: u64,
 }
 
 impl Token {
-    /// Whether its time is over.
+    /// Whether the token has expired at `now`.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         self.expires.is_some_and(|end| end <= now)
     }
 }
 
-/// Checks the name of a policy.
+/// Validates a policy name.
 ///
 /// # Errors
-/// With what names consist of.
+/// If the name is empty, too long or contains an invalid character.
 pub fn check_policy_name(name: &str) -> Result<(), String> {
     let is_fine = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || name.len() > MAX_NAME_BYTES || !name.chars().all(is_fine) {
@@ -109,10 +110,10 @@ pub fn check_policy_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks what people write about a policy or a token.
+/// Checks the length of a free-text field, such as a description or token name.
 ///
 /// # Errors
-/// When it is too long.
+/// If the text is too long.
 pub fn check_words(what: &str, text: &str) -> Result<(), String> {
     let bytes = text.len();
     if bytes > MAX_WORDS_BYTES { Err(format!("the {what} has {bytes} bytes, and at most {MAX_WORDS_BYTES} are allowed")) } else { Ok(()) }

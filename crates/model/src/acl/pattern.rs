@@ -1,8 +1,8 @@
-//! Patterns of names: `*` stands for any text, also for none.
+//! Glob patterns for names: `*` matches any text, including the empty string.
 
 use std::collections::BTreeMap;
 
-/// Whether a name fits a pattern. Takes time in proportion to the two lengths multiplied, at most.
+/// Whether `name` matches `pattern`. Runs in O(pattern length * name length) at worst.
 pub(crate) fn fits(pattern: &str, name: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
     let Some(mut left) = name.strip_prefix(first) else { return false };
@@ -11,7 +11,7 @@ pub(crate) fn fits(pattern: &str, name: &str) -> bool {
         if parts.peek().is_none() {
             return left.ends_with(part);
         }
-        // The earliest place leaves the most for the parts that follow.
+        // Taking the earliest match leaves the longest remainder for the following parts.
         let Some((_, after)) = left.split_once(part).filter(|_| !part.is_empty()).or(part.is_empty().then_some(("", left))) else {
             return false;
         };
@@ -20,12 +20,12 @@ pub(crate) fn fits(pattern: &str, name: &str) -> bool {
     true
 }
 
-/// How closely a pattern that fits says what is meant: one without stars before all others, then the one with the most other characters.
+/// Sort key for matching patterns: a pattern without wildcards ranks highest, then the one with the most literal characters.
 pub(super) fn closeness(pattern: &str) -> (bool, usize) {
     (!pattern.contains('*'), pattern.chars().filter(|c| *c != '*').count())
 }
 
-/// What is said of a name: by the pattern that fits it most closely, and by that one alone.
+/// Returns the value of the most specific pattern that matches `name`. Other matching patterns are ignored.
 pub(super) fn closest<'r, V>(said: &'r BTreeMap<String, V>, name: &str) -> Option<&'r V> {
     if let Some(exactly) = said.get(name) {
         return Some(exactly);
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The same by trying everything.
+    /// Brute-force reference implementation.
     fn fits_slowly(pattern: &[u8], name: &[u8]) -> bool {
         match (pattern, name) {
             ([], []) => true,

@@ -1,7 +1,7 @@
-//! What the holder of a token may do: the rules of all of its policies together.
+//! A token's effective permissions: the merged rules of all its policies.
 //!
-//! Where several policies say something under the same name, what they allow is added, and a denial wins over all of it. Under which of several names a
-//! thing is looked up is decided by [`super::pattern::closest`].
+//! When several policies have a rule for the same name, their grants are combined, and a denial overrides them all. When several patterns
+//! match a name, [`super::pattern::closest_match`] picks the one that applies.
 
 use super::{
     pattern::{closeness, closest, fits},
@@ -9,24 +9,24 @@ use super::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What belongs to no namespace.
+/// A permission scope outside any namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Area {
-    /// Agents: what they say of themselves, and their configuration.
+    /// Agent information and configuration.
     Agent,
     /// Nodes.
     Node,
-    /// How the servers agree, keys and authorities.
+    /// Raft, root keys and CAs.
     Operator,
     /// CSI plugins.
     Plugin,
 }
 
-/// What somebody may do.
+/// The effective permissions of a token or workload.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rights {
     namespaces: BTreeMap<String, BTreeSet<Capability>>,
-    /// By the patterns of the namespace and of the path.
+    /// Keyed by namespace pattern and path pattern.
     variables: BTreeMap<(String, String), BTreeSet<VariableCapability>>,
     host_volumes: BTreeMap<String, BTreeSet<MountCapability>>,
     node_pools: BTreeMap<String, BTreeSet<PoolCapability>>,
@@ -36,12 +36,12 @@ pub struct Rights {
 }
 
 impl Rights {
-    /// What these rules allow together.
+    /// Merges the rules of several policies.
     pub fn of<'r>(all: impl IntoIterator<Item = &'r Rules>) -> Self {
         let mut rights = Rights::default();
         for rules in all {
             for (name, rule) in &rules.namespaces {
-                // One that speaks of variables alone takes nothing away that is said of the namespace under another name.
+                // A rule that covers only variables must not shadow what another pattern grants in the namespace.
                 if rule.policy.is_some() || !rule.capabilities.is_empty() {
                     let own = rule.capabilities.iter().copied().flat_map(with_implied);
                     let granted = rule.policy.into_iter().flat_map(of_level).chain(own);
@@ -88,7 +88,7 @@ impl Rights {
         self
     }
 
-    /// Whether this may be done in a namespace.
+    /// Whether the capability is granted in a namespace.
     pub fn may(&self, namespace: &str, wanted: Capability) -> bool {
         closest(&self.namespaces, namespace).is_some_and(|known| allows(known, Capability::Deny, wanted))
     }
@@ -103,17 +103,17 @@ impl Rights {
         }
     }
 
-    /// Whether this may be done with a node pool.
+    /// Whether the capability is granted on a node pool.
     pub fn may_pool(&self, pool: &str, wanted: PoolCapability) -> bool {
         closest(&self.node_pools, pool).is_some_and(|known| allows(known, PoolCapability::Deny, wanted))
     }
 
-    /// Whether this may be done in any namespace.
+    /// Whether the capability is granted in at least one namespace.
     pub fn may_anywhere(&self, wanted: Capability) -> bool {
         self.namespaces.values().any(|known| allows(known, Capability::Deny, wanted))
     }
 
-    /// Whether this may be done with a variable.
+    /// Whether the capability is granted on a variable.
     pub fn may_variable(&self, namespace: &str, path: &str, wanted: VariableCapability) -> bool {
         let is_read = matches!(wanted, VariableCapability::Read | VariableCapability::List);
         if is_read && self.own_variables.iter().any(|(n, p)| n == namespace && p == path) {
@@ -124,19 +124,19 @@ impl Rights {
         closest.is_some_and(|(_, known)| allows(known, VariableCapability::Deny, wanted))
     }
 
-    /// Whether this may be done with a variable of this path in any namespace.
+    /// Whether the capability is granted on this variable path in at least one namespace.
     pub fn may_variable_anywhere(&self, path: &str, wanted: VariableCapability) -> bool {
         self.variables.iter().any(|((_, p), known)| fits(p, path) && allows(known, VariableCapability::Deny, wanted))
     }
 
-    /// Whether a job may have a host volume.
+    /// Whether a job may mount a host volume.
     pub fn may_mount(&self, volume: &str, read_only: bool) -> bool {
         let known = closest(&self.host_volumes, volume);
         let may = |wanted| known.is_some_and(|known| allows(known, MountCapability::Deny, wanted));
         may(MountCapability::ReadWrite) || read_only && may(MountCapability::ReadOnly)
     }
 
-    /// Whether something of an area may be read, or changed.
+    /// Whether at least this access level is granted in an area.
     pub fn may_area(&self, area: Area, wanted: Level) -> bool {
         self.areas.get(&area).is_some_and(|known| *known != Level::Deny && *known >= wanted)
     }
@@ -146,7 +146,7 @@ fn allows<C: Ord>(known: &BTreeSet<C>, deny: C, wanted: C) -> bool {
     !known.contains(&deny) && known.contains(&wanted)
 }
 
-/// What a level stands for in a namespace.
+/// The namespace capabilities that a policy level grants.
 fn of_level(level: Level) -> Vec<Capability> {
     use Capability::*;
     let scaling = [ListScalingPolicies, ReadScalingPolicy, ReadJobScaling];
@@ -172,7 +172,7 @@ fn of_level(level: Level) -> Vec<Capability> {
     }
 }
 
-/// A capability with those that are parts of it.
+/// Returns a capability together with the capabilities that it implies.
 fn with_implied(capability: Capability) -> Vec<Capability> {
     use Capability::*;
     let parts: &[Capability] = match capability {

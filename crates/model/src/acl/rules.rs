@@ -1,12 +1,12 @@
-//! What a policy says.
+//! The rules of an ACL policy.
 
 use std::collections::BTreeMap;
 
 words! {
-    /// What is allowed as a whole.
+    /// A coarse access level: the `policy` attribute of a rule.
     pub enum Level { Deny = "deny", List = "list", Read = "read", Scale = "scale", Write = "write" }
 
-    /// What may be done in a namespace.
+    /// A namespace capability.
     pub enum Capability {
         Deny = "deny",
         ListJobs = "list-jobs",
@@ -55,18 +55,18 @@ words! {
         ScaleJob = "scale-job",
     }
 
-    /// What may be done with variables.
+    /// A variables capability.
     pub enum VariableCapability { Deny = "deny", List = "list", Read = "read", Write = "write", Destroy = "destroy" }
 
-    /// What may be done with a node pool.
+    /// A node pool capability.
     pub enum PoolCapability { Deny = "deny", Read = "read", Write = "write", Delete = "delete" }
 
-    /// In which way jobs may have a host volume.
+    /// A host volume mount capability.
     pub enum MountCapability { Deny = "deny", ReadOnly = "mount-readonly", ReadWrite = "mount-readwrite" }
 }
 
 wire! {
-    /// The rules of a policy. Names may be patterns, in which `*` stands for any text; the closest one counts.
+    /// The rules of a policy. Names may contain `*` wildcards; the most specific match applies.
     pub struct Rules {
         "Namespaces" namespaces: BTreeMap<String, NamespaceRule>,
         "HostVolumes" host_volumes: BTreeMap<String, VolumeRule>,
@@ -78,30 +78,30 @@ wire! {
         "Quota" quota: Option<AreaRule>,
     }
 
-    /// What may be done in a namespace.
+    /// The rule for a namespace.
     pub struct NamespaceRule {
         "Policy" policy: Option<Level>,
         "Capabilities" capabilities: Vec<Capability>,
         "Variables" variables: Option<VariableRules>,
     }
 
-    /// What may be done with the variables of a namespace.
+    /// The variable rules of a namespace.
     pub struct VariableRules {
         "Paths" paths: BTreeMap<String, PathRule>,
     }
 
-    /// What may be done with variables whose paths are like this.
+    /// The rule for variables whose path matches a pattern.
     pub struct PathRule {
         "Capabilities" capabilities: Vec<VariableCapability>,
     }
 
-    /// Which jobs may have a host volume.
+    /// The rule for mounting a host volume.
     pub struct VolumeRule {
         "Policy" policy: Option<Level>,
         "Capabilities" capabilities: Vec<MountCapability>,
     }
 
-    /// What may be done with what belongs to no namespace.
+    /// The rule for a node pool or another scope outside any namespace.
     pub struct AreaRule {
         /// Only for node pools.
         #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -110,32 +110,32 @@ wire! {
     }
 }
 
-/// A policy that makes no sense.
+/// An invalid policy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RulesError {
-    /// Nothing is said.
+    /// The policy has no rules.
     #[error("the policy has no rule: write for example namespace \"default\" {{ policy = \"read\" }}")]
     Empty,
-    /// A rule that says nothing.
+    /// A rule sets neither a policy level nor capabilities.
     #[error("{0} sets neither policy nor capabilities: set one of them")]
     Nothing(String),
-    /// A level that is not for this.
+    /// A policy level that is not valid for this kind of rule.
     #[error("{place} has policy {level:?}, which is not one of {allowed}")]
     Level {
-        /// Where.
+        /// The offending rule.
         place: String,
-        /// What is written.
+        /// The level that was given.
         level: Level,
-        /// What may be.
+        /// The valid levels.
         allowed: &'static str,
     },
 }
 
 impl Rules {
-    /// Finds rules that say nothing, or what cannot be said of that.
+    /// Rejects empty rules, and levels that are not valid for their rule.
     ///
     /// # Errors
-    /// The first one.
+    /// Returns the first problem found.
     pub fn check(&self) -> Result<(), RulesError> {
         if *self == Self::default() {
             return Err(RulesError::Empty);

@@ -56,17 +56,17 @@ impl Workload {
         Self { namespace: alloc.namespace.clone(), job: alloc.submitted_job_id(), group: alloc.task_group.clone(), task: task.to_owned() }
     }
 
-    /// The variables that it may read without a policy.
+    /// The variable paths that the task may read without a policy.
     pub fn own_variables(&self) -> Vec<String> {
         paths_of_task(self.job.as_str(), &self.group, &self.task)
     }
 
-    /// Whether a policy is attached to it.
+    /// Whether the policy is attached to this task.
     pub fn has(&self, policy: &Policy) -> bool {
         policy.job_acl.as_ref().is_some_and(|acl| acl.selects(self))
     }
 
-    /// Its permissions, given all policies of the cluster.
+    /// The task's permissions, given all policies of the cluster.
     pub fn rights<'p>(&self, policies: impl Iterator<Item = &'p Policy>) -> Rights {
         let attached = policies.filter(|policy| self.has(policy)).map(|policy| &policy.rules);
         Rights::of(attached).with_own_variables(self.namespace.as_str(), self.own_variables())

@@ -1,4 +1,4 @@
-//! What became of the work of a batch allocation. The status `complete` means only that no task failed: a stopped allocation has it too.
+//! The outcome of a batch allocation. The status `complete` means only that no task failed: a stopped allocation has it too.
 
 use super::{AllocClientStatus, AllocDesiredStatus, Allocation, TaskPhase, TaskState, event};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ pub const INTERRUPTED: &str = "Tasks were interrupted";
 /// How a `complete` batch or sysbatch allocation ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchOutcome {
-    /// Its tasks ran to their end.
+    /// The tasks ran to completion.
     Succeeded,
     /// It was stopped first, for example by a drain. The work runs again if the job still wants it.
     Interrupted,

@@ -1,8 +1,8 @@
-//! Why a task is where it is, in one line, from its events.
+//! Derives a one-line explanation of a task's state from its events.
 
 use super::{TaskEvent, TaskPhase, TaskState, event};
 
-/// What can end a task, or keep it from running.
+/// Event types that end a task or prevent it from running.
 const CAUSES: &[&str] = &[
     event::SETUP_FAILURE,
     event::DRIVER_FAILURE,
@@ -16,8 +16,8 @@ const CAUSES: &[&str] = &[
 ];
 
 impl TaskState {
-    /// Why the task does not run, or what its last life ended with; `None` where there is nothing to explain: it runs for the first time, or was
-    /// just received. What happened first comes first, and what only followed from it is left out.
+    /// Why the task is not running, or why its previous run ended. `None` if there is nothing to explain: the task is on its first run or
+    /// was just received. Lists the root cause first and omits its consequences.
     pub fn reason(&self) -> Option<String> {
         let started = self.events.iter().rposition(|e| e.event_type == event::STARTED);
         let parts = match (self.state, started) {
@@ -32,14 +32,14 @@ impl TaskState {
         if !parts.is_empty() {
             return Some(parts.join("; "));
         }
-        // Nothing ended it, so it has not begun: what was prepared, or its templates, say what it waits for.
+        // No event ended the task. If it has not started, its latest setup, template or download event tells what it is waiting for.
         let tells = |e: &&TaskEvent| matches!(e.event_type.as_str(), event::TASK_SETUP | event::TEMPLATE | event::DOWNLOADING_ARTIFACTS);
         let waits = self.events.iter().rev().find(|e| tells(e) && started.is_none());
         waits.map(|e| e.display_message.clone())
     }
 }
 
-/// The end by itself, if there was one before anybody asked for it, and the first cause.
+/// Describes the task's own exit, if that preceded every event in `CAUSES`, and then the first such event.
 fn why(events: &[TaskEvent]) -> Vec<String> {
     let cause = events.iter().position(|e| CAUSES.contains(&e.event_type.as_str()));
     let own = events.get(..cause.unwrap_or(events.len())).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Defaults of the small blocks.
+//! Defaults for the smaller job blocks.
 
 use super::fill_text;
 use crate::{
@@ -10,13 +10,13 @@ use crate::{
     task::{ChangeMode, Vault, WorkloadIdentity},
 };
 
-/// The operator of a constraint or an affinity that names none.
+/// Default operator of a constraint or affinity.
 const DEFAULT_OPERATOR: &str = "=";
-/// The weight of an affinity or a spread that names none.
+/// Default weight of an affinity or spread.
 const DEFAULT_WEIGHT: i8 = 50;
-/// The Consul or Vault cluster of a block that names none.
+/// Default Consul or Vault cluster.
 const DEFAULT_CLUSTER: &str = "default";
-/// The signal of a change that is told by signal but names none.
+/// Default signal for `change_mode = "signal"`.
 pub(super) const DEFAULT_CHANGE_SIGNAL: &str = "SIGHUP";
 
 pub(super) fn constraint(c: &mut Constraint) {
@@ -38,7 +38,7 @@ pub(super) fn disconnect(d: &mut DisconnectStrategy) {
     fill_text(reconcile, "best_score");
 }
 
-/// `count` is the group's, which is the least count where a policy names none.
+/// `count` is the group's count, which is the default for `min`.
 pub(super) fn scaling(s: &mut ScalingPolicy, count: Option<i64>) {
     fill_text(&mut s.policy_type, "horizontal");
     s.enabled.get_or_insert(true);
@@ -65,7 +65,7 @@ pub(super) fn vault(v: &mut Vault) {
     change_signal(&mut v.change_signal, mode);
 }
 
-/// Signals are written in capitals, and a change told by signal has one.
+/// Uppercases the signal name, and sets the default signal if the change mode needs one.
 pub(super) fn change_signal(signal: &mut String, mode: ChangeMode) {
     signal.make_ascii_uppercase();
     if mode == ChangeMode::Signal {
@@ -79,7 +79,7 @@ pub(super) fn identity(i: &mut WorkloadIdentity) {
     i.change_signal.make_ascii_uppercase();
 }
 
-/// Resources, also when only some are given. Whole cores take the place of a share of megahertz.
+/// Fills in missing resources. A task that reserves whole cores gets no default CPU MHz.
 pub(super) fn resources(r: &mut Resources) {
     let Resources { cpu, cores, memory_mb, memory_max_mb, disk_mb, networks, devices, numa, secrets_mb, iops } = r;
     let share = if cores.is_some_and(|c| c > 0) { 0 } else { DEFAULT_CPU_MHZ };

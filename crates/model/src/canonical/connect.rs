@@ -1,4 +1,4 @@
-//! Defaults of Consul's mesh blocks. Those for Envoy are refused at registration, but plans and inspections show them.
+//! Defaults for Consul Connect blocks. The Envoy ones are rejected at registration, but plan and inspect output shows them.
 
 use super::{block, fill_text, task};
 use crate::{
@@ -7,15 +7,15 @@ use crate::{
     task::DEFAULT_KILL_TIMEOUT,
 };
 
-/// What a sidecar asks for where it says nothing: megahertz.
+/// Default CPU of a sidecar, in MHz.
 const SIDECAR_CPU_MHZ: i64 = 250;
-/// What a sidecar asks for where it says nothing: mebibytes.
+/// Default memory of a sidecar, in MiB.
 const SIDECAR_MEMORY_MB: i64 = 128;
 /// The user that a proxy runs as.
 const PROXY_UID: &str = "101";
-/// Where a proxy takes what leaves the group.
+/// The port on which a transparent proxy receives the group's outbound traffic.
 const PROXY_OUTBOUND_PORT: u16 = 15_001;
-/// How long a gateway waits for a connection.
+/// Default connect timeout of a gateway.
 const GATEWAY_CONNECT_TIMEOUT: Nanos = Nanos::from_secs(5);
 
 pub(super) fn connect(c: &mut ConsulConnect) {

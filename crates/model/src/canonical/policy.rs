@@ -1,11 +1,11 @@
-//! The policies that a group inherits from its job and completes by the job's type.
+//! Policies that a group inherits from its job, with defaults that depend on the job type.
 
 use crate::{
     JobType, Nanos,
     group::{DelayFunction, HealthCheck, MigrateStrategy, ReschedulePolicy, RestartMode, RestartPolicy, UpdateStrategy},
 };
 
-/// How a new version replaces the old where nothing is said.
+/// The default update strategy.
 pub fn default_update() -> UpdateStrategy {
     UpdateStrategy {
         stagger: Some(Nanos::from_secs(30)),
@@ -21,7 +21,7 @@ pub fn default_update() -> UpdateStrategy {
     }
 }
 
-/// How allocations leave a draining node where nothing is said.
+/// The default strategy for migrating allocations off a draining node.
 pub fn default_migrate() -> MigrateStrategy {
     MigrateStrategy {
         max_parallel: Some(1),
@@ -31,7 +31,7 @@ pub fn default_migrate() -> MigrateStrategy {
     }
 }
 
-/// How often a task of a job of this type is started again where nothing is said.
+/// The default restart policy for a job type.
 pub fn default_restart(job_type: JobType) -> RestartPolicy {
     let (attempts, interval) = if job_type.is_batch() { (3, Nanos::from_hours(24)) } else { (2, Nanos::from_mins(30)) };
     RestartPolicy {
@@ -43,7 +43,7 @@ pub fn default_restart(job_type: JobType) -> RestartPolicy {
     }
 }
 
-/// How a failed allocation of a job of this type is replaced where nothing is said; `None` where it never is.
+/// The default reschedule policy for a job type; `None` for types that are never rescheduled.
 pub fn default_reschedule(job_type: JobType) -> Option<ReschedulePolicy> {
     match job_type {
         JobType::Service => Some(ReschedulePolicy {
@@ -66,9 +66,9 @@ pub fn default_reschedule(job_type: JobType) -> Option<ReschedulePolicy> {
     }
 }
 
-/// The update strategy of a job (`under` is `None`) or of a group whose job says `under`.
+/// The effective update strategy of a job (`parent` is `None`), or of a group whose job has `parent`.
 ///
-/// A type that has no updates keeps what was written, so that it can be refused by name.
+/// A job type that does not support updates keeps an explicit block, so that validation can reject it by name.
 pub(super) fn update(job_type: JobType, own: Option<&UpdateStrategy>, under: Option<&UpdateStrategy>) -> Option<UpdateStrategy> {
     if own.is_none() && under.is_none() && job_type.is_batch() {
         return None;
@@ -77,7 +77,7 @@ pub(super) fn update(job_type: JobType, own: Option<&UpdateStrategy>, under: Opt
     Some(written.or(&default_update()))
 }
 
-/// The rescheduling policy of a group whose job says `under`.
+/// The effective reschedule policy of a group whose job has `parent`.
 pub(super) fn reschedule(job_type: JobType, own: Option<&ReschedulePolicy>, under: Option<&ReschedulePolicy>) -> Option<ReschedulePolicy> {
     let default = default_reschedule(job_type);
     if own.is_none() && under.is_none() {
@@ -95,7 +95,7 @@ pub(super) fn reschedule(job_type: JobType, own: Option<&ReschedulePolicy>, unde
     Some(written.or(&default.unwrap_or_default()))
 }
 
-/// The migration strategy of a group whose job says `under`.
+/// The effective migrate strategy of a group whose job has `parent`.
 pub(super) fn migrate(job_type: JobType, own: Option<&MigrateStrategy>, under: Option<&MigrateStrategy>) -> Option<MigrateStrategy> {
     if own.is_none() && under.is_none() && job_type != JobType::Service {
         return None;
@@ -105,7 +105,7 @@ pub(super) fn migrate(job_type: JobType, own: Option<&MigrateStrategy>, under: O
 }
 
 impl UpdateStrategy {
-    /// This strategy, with what it leaves open taken from `under`.
+    /// Fills unset fields from `parent`.
     pub(super) fn or(self, under: &UpdateStrategy) -> UpdateStrategy {
         UpdateStrategy {
             stagger: self.stagger.or(under.stagger),
@@ -123,7 +123,7 @@ impl UpdateStrategy {
 }
 
 impl MigrateStrategy {
-    /// This strategy, with what it leaves open taken from `under`.
+    /// Fills unset fields from `parent`.
     pub(super) fn or(self, under: &MigrateStrategy) -> MigrateStrategy {
         MigrateStrategy {
             max_parallel: self.max_parallel.or(under.max_parallel),
@@ -135,7 +135,7 @@ impl MigrateStrategy {
 }
 
 impl RestartPolicy {
-    /// This policy, with what it leaves open taken from `under`.
+    /// Fills unset fields from `parent`.
     pub(super) fn or(self, under: &RestartPolicy) -> RestartPolicy {
         RestartPolicy {
             interval: self.interval.or(under.interval),
@@ -148,7 +148,7 @@ impl RestartPolicy {
 }
 
 impl ReschedulePolicy {
-    /// This policy, with what it leaves open taken from `under`.
+    /// Fills unset fields from `parent`.
     pub(super) fn or(self, under: &ReschedulePolicy) -> ReschedulePolicy {
         ReschedulePolicy {
             attempts: self.attempts.or(under.attempts),

@@ -1,4 +1,4 @@
-//! Defaults of services and their checks, and the names that services are given.
+//! Defaults for services and checks, and service name expansion.
 
 use super::{connect, fill_text};
 use crate::{
@@ -6,13 +6,13 @@ use crate::{
     service::{CheckRestart, PROVIDER_NATIVE, Service, ServiceCheck, ServiceWeights, routes::Ingress},
 };
 
-/// How long a restarted task is left alone by its checks.
+/// Default `check_restart` grace period after a task restarts.
 const DEFAULT_GRACE: Nanos = Nanos::from_secs(1);
 
-/// Permanent, and keeps the method.
+/// A permanent redirect that preserves the request method.
 const DEFAULT_REDIRECT_STATUS: i64 = 308;
 
-/// What the placeholders of a service's name stand for.
+/// The values of the placeholders in a service name.
 pub(super) struct Names<'a> {
     pub job: &'a str,
     pub group: &'a str,
@@ -40,7 +40,7 @@ pub(super) fn service(s: &mut Service, names: &Names<'_>) {
     s.connect.iter_mut().for_each(connect::connect);
 }
 
-/// Host names and paths match in any case, and a path with or without its final slash.
+/// Normalizes host names and paths, which match case-insensitively; paths also match with or without a trailing slash.
 fn ingress(block: &mut Ingress) {
     let path = |path: &mut String| {
         path.make_ascii_lowercase();
@@ -77,10 +77,9 @@ fn check_restart(r: &mut CheckRestart) {
     r.grace.get_or_insert(DEFAULT_GRACE);
 }
 
-/// Replaces `${JOB}`, `${TASKGROUP}`, `${TASK}` and `${BASE}` (all three, joined by dashes). Other placeholders stay: they are
-/// for the client.
+/// Replaces `${JOB}`, `${TASKGROUP}`, `${TASK}` and `${BASE}` (all three, joined by dashes). Other placeholders are left for the client.
 ///
-/// A name that could itself make a placeholder is not put in; otherwise a second run might replace more than the first.
+/// A name that could itself form a placeholder is not substituted; otherwise a second run might replace more than the first.
 fn expand(text: &str, names: &Names<'_>) -> String {
     let inert = |s: &str| !s.is_empty() && !s.contains(['$', '{', '}']);
     let all_inert = inert(names.job) && inert(names.group) && inert(names.task);

@@ -1,4 +1,4 @@
-//! Defaults of tasks and of what they are given.
+//! Defaults for tasks and their blocks.
 
 use super::{
     block, fill_text,
@@ -14,15 +14,14 @@ use crate::{
     volume::{TaskCsiPluginConfig, VolumeMount},
 };
 
-/// The longest random wait before a changed template acts on its task.
+/// Default for the maximum random delay before a changed template triggers its change mode.
 const DEFAULT_SPLAY: Nanos = Nanos::from_secs(5);
-/// How long a template's script may run.
-/// The permissions of a rendered file.
+/// Default permissions of a rendered file.
 const DEFAULT_TEMPLATE_PERMS: &str = "0644";
 /// How long a CSI plugin may take to become healthy.
 const DEFAULT_PLUGIN_TIMEOUT: Nanos = Nanos::from_secs(30);
 
-/// Completes a task; `restart` is its group's complete policy, which the task's own overrides field by field.
+/// Fills in a task's defaults. `restart` is the group's effective policy, which the task's own overrides field by field.
 pub(super) fn task(task: &mut Task, job: &str, group: &str, restart: &RestartPolicy) {
     let names = Names { job, group, task: &task.name };
     task.services.iter_mut().for_each(|s| service(s, &names));
@@ -48,7 +47,7 @@ pub(super) fn task(task: &mut Task, job: &str, group: &str, restart: &RestartPol
     }
 }
 
-/// `enabled` is the older way to write `disabled`; where only the older is given, it becomes the newer.
+/// Converts the legacy `enabled` field to `disabled` if only the former is set.
 pub(super) fn log_config(logs: &mut LogConfig) {
     let LogConfig { max_files, max_file_size_mb, enabled, disabled } = logs;
     max_files.get_or_insert(DEFAULT_LOG_FILES);

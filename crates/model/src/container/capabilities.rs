@@ -27,7 +27,7 @@ pub fn is_restricted(name: &str) -> bool {
     RESTRICTED.split(' ').any(|restricted| restricted == name)
 }
 
-/// What a task asks for.
+/// The capabilities that a task requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
     add: BTreeSet<String>,
@@ -35,12 +35,12 @@ pub struct Request {
     host_users: bool,
 }
 
-/// What a task gets.
+/// The capabilities that a task is granted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// The capabilities, without `CAP_`.
     pub names: Vec<String>,
-    /// Whether the task runs in the node's user namespace, where alone the kernel honours restricted capabilities.
+    /// Whether the task runs in the host's user namespace, the only one in which the kernel honours restricted capabilities.
     pub host_users: bool,
 }
 

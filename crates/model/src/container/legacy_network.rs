@@ -8,7 +8,7 @@ use crate::{
     validate::{port_number, runs_images},
 };
 
-/// Returns warnings. What cannot be rewritten stays, for validation to report.
+/// Rewrites a group's legacy settings and returns warnings. Settings that cannot be rewritten are left for validation to report.
 pub(crate) fn upgrade(group: &mut TaskGroup) -> Vec<String> {
     resolve_mode_aliases(group);
     let mut warnings = Vec::new();
@@ -68,7 +68,7 @@ fn move_to_group(mut own: NetworkResource, task: &mut Task, networks: &mut Vec<N
     }
 }
 
-/// Whether a `port_map` was rewritten.
+/// Moves a task's `port_map` into the group network. Returns whether it was rewritten.
 fn apply_port_map(task: &mut Task, network: Option<&mut NetworkResource>) -> bool {
     let (Some(map), Some(network)) = (task.config.get("port_map").filter(|_| runs_images(&task.driver)), network) else { return false };
     let entries = blocks(map).filter_map(Value::as_object).flatten();

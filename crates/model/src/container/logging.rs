@@ -3,7 +3,7 @@
 use super::blocks;
 use crate::{StringMap, Task, Value, report::quoted, resources::parse_bytes, validate::runs_images};
 
-/// Where the output goes.
+/// The destination of a task's output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Logging {
     /// To the log files. These limits apply where they are below those of the `logs` block.
@@ -15,12 +15,12 @@ pub enum Logging {
     },
     /// To the log files and the node's journal, with the options `tag`, `labels` and `env`.
     Journal(StringMap),
-    /// Nowhere.
+    /// The output is discarded.
     Discard,
 }
 
 impl Logging {
-    /// The block of an admitted task.
+    /// The `logging` block of a validated task.
     pub fn of(task: &Task) -> Option<Self> {
         Self::parse(task.config.get("logging").filter(|_| runs_images(&task.driver))?).ok().map(|(logging, _)| logging)
     }

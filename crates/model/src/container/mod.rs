@@ -7,7 +7,7 @@ pub mod needs;
 
 use crate::{Task, Value, validate::runs_images};
 
-/// A block, or each of a list of blocks.
+/// Iterates over a value that is either a single block or a list of blocks.
 pub fn blocks(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice).iter().filter(|item| !item.is_null())
 }

@@ -1,11 +1,11 @@
-//! What differences lead to: for each group how many allocations are touched, for each task and count what a change of it forces.
+//! Annotates a diff with its effects: allocation counts per group, and the update that each task or count change forces.
 
 use super::types::{DesiredUpdates, DiffType, JobDiff, TaskDiff, TaskGroupDiff};
 use crate::{Job, change};
 use std::collections::BTreeMap;
 
 words! {
-    /// What is done to allocations, in the words that clients know.
+    /// The kind of update to an allocation. API clients match these strings.
     pub enum UpdateKind {
         Ignore = "ignore",
         Create = "create",
@@ -18,13 +18,13 @@ words! {
 }
 
 impl UpdateKind {
-    /// The annotation of a change that leads to this.
+    /// The annotation for a change that forces this kind of update.
     fn forced(self) -> String {
         format!("forces {self}")
     }
 }
 
-/// Writes into `diff` what comes of it. `old` and `new` are the jobs that it is of, `desired` is what the scheduler wants for each group.
+/// Adds annotations to `diff`, which compares `old` and `new`. `desired` holds the scheduler's planned updates per group.
 pub fn annotate(diff: &mut JobDiff, old: Option<&Job>, new: &Job, desired: &BTreeMap<String, DesiredUpdates>) {
     for group in &mut diff.task_groups {
         group.updates = desired.get(&group.name).map(updates).unwrap_or_default();
@@ -37,7 +37,7 @@ pub fn annotate(diff: &mut JobDiff, old: Option<&Job>, new: &Job, desired: &BTre
 }
 
 impl DesiredUpdates {
-    /// How many allocations each of these is done to, in the order in which people want to read them.
+    /// The number of allocations per update kind, in display order.
     pub fn counts(&self) -> [(UpdateKind, u64); 7] {
         [
             (UpdateKind::Create, self.place),
@@ -63,13 +63,13 @@ fn annotate_count(group: &mut TaskGroupDiff) {
     }
 }
 
-/// What a task's change leads to; nothing when it stays as it is.
+/// The update that a task's change forces; `None` if the task is unchanged.
 fn forced(old: Option<&Job>, new: &Job, group: &str, group_type: DiffType, task: &TaskDiff) -> Option<UpdateKind> {
     match (group_type, task.diff_type) {
         (_, DiffType::None) => None,
         (DiffType::Added, _) => Some(UpdateKind::Create),
         (DiffType::Deleted, _) => Some(UpdateKind::Destroy),
-        // Tasks of an allocation come and go with it.
+        // Adding or removing a task replaces the allocation.
         (_, DiffType::Added | DiffType::Deleted) => Some(UpdateKind::Destructive),
         (_, DiffType::Edited) => {
             let replaces = old.and_then(|old| change::task_needs_replacement(old, new, group, &task.name)).is_some();

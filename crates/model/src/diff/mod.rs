@@ -1,18 +1,18 @@
-//! What differs between two versions of a job, as clients of a plan read it.
+//! Diffs two versions of a job, in the format of a plan response.
 //!
-//! The jobs are compared by their wire form, so that a field that the model gets is compared without a word here, under the name that the API has for
-//! it. What the server writes into a job is left out. Both jobs are canonical, or defaults show as differences.
+//! Jobs are compared in their wire form, so a new model field is diffed under its API name without any change here. Server-set fields are
+//! excluded. Both jobs must be canonical, or defaults show up as differences.
 //!
 //! ```text
 //! diff(old, new) is of type None  <=>  !change::spec_changed(old, new)
 //! ```
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | `types` | the differences, with their JSON names |
+//! | `types` | the diff types, with their JSON names |
 //! | `values` | compares two JSON values: fields, objects, lists |
-//! | `pairs` | which items of two lists are the same thing |
-//! | `annotate` | what differences lead to |
+//! | `pairs` | matches the items of two lists |
+//! | `annotate` | annotates a diff with its effect on allocations |
 
 mod annotate;
 mod pairs;
@@ -27,7 +27,7 @@ use pairs::pairs;
 use serde_json::{Map, Value};
 use values::{Context, Differences, order};
 
-/// What the server writes into a job ([`clear_server_fields`]), and the id, which both jobs share.
+/// The server-set fields (see [`clear_server_fields`]), and the ID, which both jobs share.
 const NOT_COMPARED: &[&str] = &[
     "ID",
     "NomadTokenID",
@@ -45,7 +45,7 @@ const GROUPS: &str = "TaskGroups";
 const TASKS: &str = "Tasks";
 const NAME: &str = "Name";
 
-/// What differs between two versions of a job, both canonical; `None` where there is no job. Groups and tasks are there whether they differ or not.
+/// Diffs two canonical versions of a job; `None` stands for a missing job. All groups and tasks are included, even unchanged ones.
 pub fn diff(old: Option<&Job>, new: Option<&Job>) -> JobDiff {
     let id = new.or(old).map(|job| job.id.to_string()).unwrap_or_default();
     let (mut old, mut new) = (Part::of_job(old), Part::of_job(new));
@@ -75,7 +75,7 @@ fn task(old: Part, new: Part) -> TaskDiff {
     TaskDiff { diff_type, name, fields: own.fields, objects: own.objects, annotations: Vec::new() }
 }
 
-/// A job, a group or a task as JSON; `None` where one version has none.
+/// A job, group or task as JSON; `None` if it is missing from that version.
 #[derive(Clone)]
 struct Part(Option<Map<String, Value>>);
 
@@ -90,7 +90,7 @@ impl Part {
     fn of(value: Option<&Value>) -> Self {
         Part(value.and_then(Value::as_object).cloned())
     }
-    /// Takes a list of parts out.
+    /// Removes and returns a list of child objects.
     fn take(&mut self, key: &str) -> Vec<Value> {
         match self.0.as_mut().and_then(|map| map.remove(key)) {
             Some(Value::Array(items)) => items,

@@ -1,19 +1,19 @@
-//! Which items of two lists are the same thing: equal ones first, then those that are called the same.
+//! Matches the items of two lists: equal items first, then items with the same name.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What things in lists are known by, the first that an item has.
+/// The fields that can identify a list item, in order of preference.
 const IDENTITIES: &[&str] = &["Name", "Label", "ID", "DestPath", "Destination", "Attribute", "GetterSource", "Value", "Type"];
 
-/// What an item is known by; `None` when only its whole content tells it from others.
+/// The name that identifies an item; `None` if only its whole content distinguishes it.
 pub(super) fn identity<'v>(key: &str, item: &'v Value) -> Option<&'v str> {
     let text = |key: &str| item.get(key).and_then(Value::as_str).filter(|text| !text.is_empty());
     if key.is_empty() { IDENTITIES.iter().find_map(|key| text(key)) } else { text(key) }
 }
 
-/// The items of both lists in pairs: those of the old list in its order, then what only the new one has. `key` names what they are known by; empty, it is
-/// found.
+/// Pairs up the items of both lists: the old items in order, then the items that are only in the new list. `key` is the identifying field;
+/// if empty, it is detected.
 pub(super) fn pairs<'v>(key: &str, old: &'v [Value], new: &'v [Value]) -> impl Iterator<Item = (Option<&'v Value>, Option<&'v Value>)> {
     let partners = partners(key, old, new);
     let taken: BTreeSet<usize> = partners.iter().flatten().copied().collect();
@@ -22,7 +22,7 @@ pub(super) fn pairs<'v>(key: &str, old: &'v [Value], new: &'v [Value]) -> impl I
     both.collect::<Vec<_>>().into_iter().chain(left)
 }
 
-/// For each old item, where its partner stands in the new list.
+/// For each old item, the index of its match in the new list.
 pub(super) fn partners(key: &str, old: &[Value], new: &[Value]) -> Vec<Option<usize>> {
     let mut found = vec![None; old.len()];
     match_by(&|item| Some(item.to_string()), old, new, &mut found);
@@ -30,7 +30,7 @@ pub(super) fn partners(key: &str, old: &[Value], new: &[Value]) -> Vec<Option<us
     found
 }
 
-/// Gives those that have no partner yet the first free one of the same name.
+/// Matches each unmatched old item to the first unmatched new item with the same name.
 fn match_by(name: &dyn Fn(&Value) -> Option<String>, old: &[Value], new: &[Value], found: &mut [Option<usize>]) {
     let taken: BTreeSet<usize> = found.iter().flatten().copied().collect();
     let mut free: BTreeMap<String, VecDeque<usize>> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Compares two JSON values: scalars are fields, sets are objects, lists are matched by what their items are called.
+//! Compares two JSON values: scalars become field diffs, objects become object diffs, and list items are matched by name.
 
 use super::{
     pairs::{identity, pairs, partners},
@@ -7,15 +7,15 @@ use super::{
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maps from names that users choose: each entry is a field of what they stand in, `Env[PATH]`.
+/// Maps with user-chosen keys. Each entry is diffed as a field of the enclosing block, such as `Env[PATH]`.
 const MAPS: &[&str] = &["Meta", "Env", "CanaryMeta", "TaggedAddresses", "GetterOptions", "GetterHeaders", "Target"];
-/// Sets whose form only a driver or a plugin knows: each value at any depth is a field, `args[0]`, `mount[target]`.
+/// Objects whose schema only a driver or plugin knows. They are flattened to fields such as `args[0]` and `mount[target]`.
 const OPAQUE: &[&str] = &["Config", "Policy"];
-/// Sets of blocks by their labels.
+/// Maps from labels to blocks.
 const LABELLED: &[&str] = &["Volumes"];
-/// Lists of blocks that have no name, so that one is the same as the one in its place.
+/// Lists of unnamed blocks, which are matched by position.
 const BY_POSITION: &[&str] = &["Networks"];
-/// What one block of a list is called.
+/// The singular name for one block of a list.
 const SINGULAR: &[(&str, &str)] = &[
     ("Constraints", "Constraint"),
     ("Affinities", "Affinity"),
@@ -39,14 +39,14 @@ const SINGULAR: &[(&str, &str)] = &[
     ("Upstreams", "Upstream"),
 ];
 
-/// What becomes of fields that stay.
+/// How unchanged fields are reported.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Context {
-    /// They are left out.
+    /// Omit them.
     Leave,
-    /// They are there, with the type `None`.
+    /// Include them, with the type `None`.
     Show,
-    /// There are none, for one side is not there at all. What is empty on the other is left out, too.
+    /// There are none, because one side is missing entirely. Empty fields of the other side are omitted.
     Whole,
 }
 
@@ -57,13 +57,13 @@ pub(super) struct Differences {
 }
 
 impl Differences {
-    /// Whether nothing differs; what is there for context does not count.
+    /// Whether nothing changed. Fields included only as context do not count.
     pub(super) fn is_empty(&self) -> bool {
         self.objects.is_empty() && self.fields.iter().all(|f| f.diff_type == DiffType::None)
     }
 }
 
-/// Compares two sets, key by key.
+/// Compares two objects, key by key.
 pub(super) fn members(old: &Map<String, Value>, new: &Map<String, Value>, context: Context) -> Differences {
     let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let mut out = Differences::default();
@@ -75,7 +75,7 @@ pub(super) fn members(old: &Map<String, Value>, new: &Map<String, Value>, contex
         let mut own = Differences::default();
         value(&mut own, key, a, b, context);
         if a != b && own.is_empty() && context != Context::Whole {
-            // Whatever escapes the rules above is said as a whole: no difference goes unsaid.
+            // Fall back to the whole values, so that no difference goes unreported.
             own.fields = vec![field(DiffType::Edited, key, a.to_string(), b.to_string())];
         }
         out.fields.extend(own.fields);
@@ -94,7 +94,7 @@ fn value(out: &mut Differences, key: &str, old: &Value, new: &Value, context: Co
             if a.iter().chain(b).any(|item| item.is_object() || item.is_array()) { blocks(out, key, a, b) } else { words(out, key, a, b) }
         }
         _ if is_scalar(old) && is_scalar(new) => out.fields.extend(scalar(key, old, new, context)),
-        // Of another kind than it was: it goes, and another one comes.
+        // The value changed its JSON type: report a deletion and an addition.
         _ => {
             value(out, key, old, &Value::Null, context);
             value(out, key, &Value::Null, new, context);
@@ -106,7 +106,7 @@ fn is_scalar(value: &Value) -> bool {
     !value.is_object() && !value.is_array()
 }
 
-/// A field of two scalars.
+/// Diffs two scalars.
 fn scalar(name: &str, old: &Value, new: &Value, context: Context) -> Option<FieldDiff> {
     let [a, b] = [old, new].map(text);
     let diff_type = match (a.is_empty(), b.is_empty()) {
@@ -125,7 +125,7 @@ fn field(diff_type: DiffType, name: &str, old: String, new: String) -> FieldDiff
     FieldDiff { diff_type, name: name.to_owned(), old, new, annotations: Vec::new() }
 }
 
-/// A scalar as text; nothing for `null`.
+/// Formats a scalar as text; `null` becomes the empty string.
 fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
@@ -156,7 +156,7 @@ fn set(out: &mut Differences, key: &str, old: Option<&Map<String, Value>>, new: 
     }
 }
 
-/// A block in both versions, or in one of them; `None` when it stays as it is.
+/// Diffs a block that exists in one or both versions; `None` if it is unchanged.
 fn object(name: &str, old: Option<&Value>, new: Option<&Value>) -> Option<ObjectDiff> {
     let (diff_type, context) = match (old, new) {
         (a, b) if a == b => return None,
@@ -178,7 +178,7 @@ fn object(name: &str, old: Option<&Value>, new: Option<&Value>) -> Option<Object
     Some(ObjectDiff { diff_type, name: name.to_owned(), fields: own.fields, objects: own.objects })
 }
 
-/// A set of any depth as one of scalars, by their paths. What is empty is a text.
+/// Flattens a nested object into scalars keyed by path. Empty containers and `null` become their JSON text.
 fn flat(map: &Map<String, Value>) -> Map<String, Value> {
     let mut out = Map::new();
     map.iter().for_each(|(key, value)| flatten(&mut out, key.clone(), value));
@@ -196,7 +196,7 @@ fn flatten(out: &mut Map<String, Value>, path: String, value: &Value) {
     }
 }
 
-/// Lists of scalars: an object with a field for each item that comes or goes. When only their order differs, for each place.
+/// Diffs two lists of scalars as an object with one field per added or removed item, or per changed position if only the order differs.
 fn words(out: &mut Differences, key: &str, old: &[Value], new: &[Value]) {
     if old == new {
         return;
@@ -223,7 +223,7 @@ fn words(out: &mut Differences, key: &str, old: &[Value], new: &[Value]) {
     out.objects.push(ObjectDiff { diff_type, name: key.to_owned(), fields, objects: Vec::new() });
 }
 
-/// Lists of blocks.
+/// Diffs two lists of blocks.
 fn blocks(out: &mut Differences, key: &str, old: &[Value], new: &[Value]) {
     let name = singular(key);
     if BY_POSITION.contains(&key) {
@@ -236,7 +236,7 @@ fn blocks(out: &mut Differences, key: &str, old: &[Value], new: &[Value]) {
     out.fields.extend(order(key, old, new));
 }
 
-/// A field that says that the items which both lists have stand in another order.
+/// A field diff that reports a changed order of the items that both lists share.
 pub(super) fn order(key: &str, old: &[Value], new: &[Value]) -> Option<FieldDiff> {
     let places: Vec<usize> = partners("", old, new).into_iter().flatten().collect();
     if places.is_sorted() {

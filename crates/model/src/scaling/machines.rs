@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 pub const MAX_POOL_EVENTS: usize = 100;
 
 words! {
-    /// The stage of a machine's life.
+    /// The lifecycle state of a machine.
     pub enum MachineState { Booting = "booting", Ready = "ready", Draining = "draining", Deleting = "deleting" }
 }
 
@@ -34,7 +34,7 @@ wire! {
     /// A machine that the autoscaler created.
     pub struct Machine {
         "State" state: MachineState,
-        /// The target's ID for it. Absent while the outcome of the request is unknown; empty if the request failed.
+        /// The target's ID for the machine. Absent while the outcome of the request is unknown; empty if the request failed.
         "ServerID" server_id: Option<String>,
         /// The node that used its join token.
         "NodeID" node_id: NodeId,

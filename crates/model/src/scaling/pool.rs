@@ -4,13 +4,13 @@ use super::{Block, Policy, Query, Scope};
 use crate::{Nanos, StringMap, Value, ids::ALL_NODE_POOL, report::quoted, support::PREFIX};
 use std::collections::BTreeMap;
 
-/// The largest `max`.
+/// Upper limit for a policy's `max`.
 pub const MAX_MACHINES: usize = 1_000;
 /// The longest name of an autoscaled pool. It is part of host names and labels, which have at most 63 characters.
 const MAX_POOL_NAME_BYTES: usize = 48;
 /// The longest `user_data`. Hetzner accepts 32 KiB, and the placeholders grow.
 const MAX_USER_DATA_BYTES: usize = 30 << 10;
-/// Stands for the join token in `user_data`.
+/// The placeholder for the join token in `user_data`.
 pub const TOKEN_PLACEHOLDER: &str = "{{join_token}}";
 /// The prefix of the labels that mark a server as floe's.
 const LABEL_PREFIX: &str = "floe-";
@@ -48,13 +48,13 @@ pub(super) fn query(text: &str) -> Result<Query, String> {
 pub struct PoolPolicy {
     /// The pool's name.
     pub pool: String,
-    /// The fewest machines.
+    /// Minimum number of machines.
     pub min: usize,
-    /// The most machines, in any state.
+    /// Maximum number of machines, in any state.
     pub max: usize,
     /// The checks and their timing.
     pub policy: Policy,
-    /// What creates and deletes machines.
+    /// The backend that creates and deletes machines.
     pub target: Target,
     /// Record decisions without acting on them.
     pub dry_run: bool,
@@ -72,12 +72,12 @@ pub struct PoolPolicy {
     pub down_timeout: Nanos,
 }
 
-/// What creates and deletes machines.
+/// The backend that creates and deletes machines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     /// Hetzner Cloud.
     Hcloud(Box<HcloudTarget>),
-    /// A program on the leader.
+    /// An executable that the leader runs.
     Exec {
         /// An absolute path.
         command: String,
@@ -114,10 +114,10 @@ pub struct HcloudTarget {
 }
 
 impl PoolPolicy {
-    /// Reads the `policy` of the `scaling` block called `name`.
+    /// Parses the `policy` of the `scaling` block called `name`.
     ///
     /// # Errors
-    /// With the first problem and its place.
+    /// Returns the first problem found, with its location.
     pub fn read(name: &str, (min, max): (usize, usize), policy: Value) -> Result<PoolPolicy, String> {
         if min > max || max > MAX_MACHINES {
             return Err(format!("min ({min}) and max ({max}) must satisfy min <= max <= {MAX_MACHINES}"));
@@ -211,7 +211,7 @@ fn labels(parent: &mut Block) -> Result<StringMap, String> {
 }
 
 impl Block {
-    /// The Nomad Autoscaler's files write booleans as text.
+    /// Also accepts strings, because Nomad Autoscaler policies write booleans that way.
     fn flag(&mut self, name: &str, default: bool) -> Result<bool, String> {
         match self.fields.remove(name) {
             None | Some(Value::Null) => Ok(default),
@@ -221,7 +221,7 @@ impl Block {
         }
     }
 
-    /// A list of texts or numbers, or a single one.
+    /// A list of strings or numbers, or a single one.
     fn list(&mut self, name: &str) -> Result<Vec<String>, String> {
         let items = match self.fields.remove(name) {
             None | Some(Value::Null) => Vec::new(),

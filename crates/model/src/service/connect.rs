@@ -25,7 +25,7 @@ pub fn upstreams(group: &TaskGroup) -> impl Iterator<Item = &ConsulUpstream> {
 }
 
 impl ConsulUpstream {
-    /// Where it listens in the allocation's network. `None` unless that is a port on an IPv4 loopback address.
+    /// The listen address in the allocation's network. `None` unless it is a port on an IPv4 loopback address.
     pub fn local_address(&self) -> Option<SocketAddr> {
         let ip = if self.local_bind_address.is_empty() { Ipv4Addr::LOCALHOST } else { self.local_bind_address.parse().ok()? };
         let port = u16::try_from(self.local_bind_port).ok().filter(|port| *port > 0)?;

@@ -23,12 +23,12 @@ wire! {
         "Address" address: String,
         "Port" port: u16,
         "Status" status: CheckStatus,
-        /// The weight for its present status.
+        /// The weight for the instance's current status.
         "Weight" weight: u16,
-        /// Its allocation. Only for its own node, and for a `connect` service.
+        /// The allocation ID. Sent only to the instance's own node, unless it is a `connect` service.
         #[serde(skip_serializing_if = "AllocId::is_empty")]
         "Alloc" alloc: AllocId,
-        /// The way into the allocation's network is only for its own node.
+        /// The route into the allocation's network is sent only to the instance's own node.
         #[serde(skip_serializing_if = "Option::is_none")]
         "Routing" routing: Option<Box<Routing>>,
         /// Empty if it has an `exposure`: an older ingress node would serve these names without their settings, such as a password.
@@ -63,7 +63,7 @@ wire! {
         "Removed" removed: Vec<InstanceKey>,
         /// The version after the update. Set on its last frame.
         "Version" version: Option<CatalogVersion>,
-        /// The index of the state that it comes from.
+        /// The state index that the update reflects.
         "Index" index: u64,
     }
 }
@@ -82,7 +82,7 @@ impl Instance {
         let (is_local, is_connect) = (s.node_id == *node, s.connect.is_some());
         let routing = match s.routing.as_deref() {
             Some(routing) if is_local => Some(routing.clone()),
-            // Another node's loopback address would lead to this one.
+            // Another node's loopback address would resolve to the receiving node.
             Some(routing) if routing.address.parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback()) => {
                 Some(Routing { alloc_address: String::new(), alloc_port: 0, ..routing.clone() })
             }

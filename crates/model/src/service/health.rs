@@ -28,7 +28,7 @@ impl Service {
         format!("{owner}/{}/{}/{position}", self.name, self.port_label)
     }
 
-    /// The worst status of its checks. One that is not reported yet leaves an existing instance at its `previous` status.
+    /// The worst status of the service's checks. A check that is not reported yet leaves an existing instance at its `previous` status.
     pub fn status(&self, owner: &str, reported: &CheckStates, previous: Option<CheckStatus>) -> CheckStatus {
         let of = |(position, check): (usize, &ServiceCheck)| {
             reported.get(&self.check_id(owner, position)).map(|state| state.status).or(previous).unwrap_or_else(|| check.initial())
@@ -38,14 +38,14 @@ impl Service {
 }
 
 impl ServiceCheck {
-    /// Its status before the first result.
+    /// The check's status before its first result.
     pub fn initial(&self) -> CheckStatus {
         self.initial_status.parse().unwrap_or_default()
     }
 }
 
 impl ServiceRegistration {
-    /// Its status. Registrations from before cluster version 13 have none, and count as passing.
+    /// The instance's status. Registrations from before cluster version 13 have none, and count as passing.
     pub fn health(&self) -> CheckStatus {
         self.status.unwrap_or(CheckStatus::Passing)
     }

@@ -3,20 +3,20 @@
 use super::routes::services;
 use crate::{Job, VariableKey, ids::DEFAULT_NAMESPACE};
 
-/// The node attribute of ingress nodes: their HTTP port.
+/// Node attribute: the HTTP port of an ingress node.
 pub const INGRESS_PORT: &str = "floe.ingress_http_port";
-/// The node attribute that says why its proxy is not configured.
+/// Node attribute: why the node's proxy is not configured.
 pub const INGRESS_PROBLEM: &str = "unique.ingress.problem";
-/// The node attribute that names the hosts for which it has no certificate.
+/// Node attribute: the hosts for which the node has no certificate.
 pub const INGRESS_WAITING: &str = "unique.ingress.without_certificate";
-/// The node attribute that names the certificates whose renewal is overdue.
+/// Node attribute: the certificates whose renewal is overdue.
 pub const INGRESS_EXPIRING: &str = "unique.ingress.expiring";
-/// The node attribute that says what its proxy lacks, although it serves.
+/// Node attribute: a non-fatal problem of the node's proxy.
 pub const INGRESS_WARNING: &str = "unique.ingress.warning";
 
-/// The variables with certificates, in the default namespace.
+/// Path prefix of the variables that hold certificates, in the default namespace.
 const CERTIFICATES: &str = "floe/ingress/";
-/// The longest host name. Its variable's path must fit.
+/// Maximum length of a host name, so that its certificate variable's path fits.
 pub const MAX_HOSTNAME_BYTES: usize = crate::variable::MAX_PATH_BYTES - CERTIFICATES.len();
 
 /// Whether this is a DNS name in lower case with at least two labels, and not an IP address. `*.` may precede it.
@@ -30,7 +30,7 @@ pub fn is_hostname(text: &str) -> bool {
     text.len() <= MAX_HOSTNAME_BYTES && has_top_level && name.split('.').all(is_label)
 }
 
-/// Whether a host name stands for all names with one more label.
+/// Whether a host name is a wildcard, which matches one more label.
 pub fn is_wildcard(host: &str) -> bool {
     host.starts_with("*.")
 }

@@ -39,7 +39,7 @@ wire! {
         /// One of the service's host names. Empty means all.
         "Host" host: String,
         "Path" path: String,
-        /// Leaves out the paths below `path`.
+        /// Whether paths below `path` are excluded.
         "Exact" exact: bool,
         /// A URL, or a path on the same host.
         "To" to: String,
@@ -57,14 +57,14 @@ wire! {
 }
 
 impl Ingress {
-    /// Its path prefixes; at least one.
+    /// The path prefixes; at least one.
     pub fn prefixes(&self) -> impl Iterator<Item = &str> {
         self.paths.iter().map(String::as_str).chain(self.paths.is_empty().then_some(ROOT))
     }
 }
 
 impl Service {
-    /// Its host names, and those of its canaries.
+    /// The service's host names, including those of its canaries.
     pub fn all_hostnames(&self) -> impl Iterator<Item = &str> {
         self.hostnames.iter().chain(self.ingress.iter().flat_map(|ingress| &ingress.canary_hostnames)).map(String::as_str)
     }
@@ -75,12 +75,12 @@ impl Service {
         self.all_hostnames().flat_map(move |host| prefixes().map(move |path| (host, path)))
     }
 
-    /// The part of its `ingress` block that applies to each request.
+    /// The part of the `ingress` block that applies to each request.
     pub fn request_settings(&self) -> Ingress {
         Ingress { canary_traffic: false, canary_hostnames: Vec::new(), ..self.ingress.as_deref().cloned().unwrap_or_default() }
     }
 
-    /// Whether both treat the requests of a route that they share alike.
+    /// Whether both services handle the requests of a shared route identically.
     pub fn has_settings_of(&self, other: &Self) -> bool {
         let of = |service: &Self| Ingress { paths: Vec::new(), ..service.request_settings() };
         self.ingress == other.ingress || of(self) == of(other)
@@ -98,7 +98,7 @@ impl Service {
         (hostnames, exposure)
     }
 
-    /// Whether it needs cluster version [`INGRESS_ROUTES`].
+    /// Whether the service needs cluster version [`INGRESS_ROUTES`].
     pub fn needs_routes(&self) -> bool {
         self.ingress.is_some() || self.hostnames.iter().any(|host| super::ingress::is_wildcard(host))
     }
@@ -107,9 +107,9 @@ impl Service {
 /// Whether an instance is a canary that has not been promoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It is not.
+    /// A regular or promoted instance.
     Regular,
-    /// It is.
+    /// An unpromoted canary.
     Canary,
 }
 
@@ -123,7 +123,7 @@ pub fn covers(prefix: &str, path: &str) -> bool {
     prefix == ROOT || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// A route as messages name it.
+/// Formats a route for messages.
 pub fn route_name(host: &str, path: &str) -> String {
     format!("{host}{}", path.trim_end_matches('/'))
 }

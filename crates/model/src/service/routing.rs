@@ -12,7 +12,7 @@ use crate::{
 const DEFAULT_SERVICE_PORT: u16 = 80;
 
 wire! {
-    /// The way to an instance. It leads only to the instance's own ports, whatever address the job advertises.
+    /// The route to an instance. It only ever targets the instance's own ports, whatever address the job advertises.
     pub struct Routing {
         /// The port on the service address.
         "ServicePort" service_port: u16,

@@ -35,11 +35,11 @@ fn proxy(r: &mut Report, p: &ConsulProxy) {
 
 fn upstream(r: &mut Report, u: &ConsulUpstream) {
     let ConsulUpstream {
-        // Acted on.
+        // Supported.
         destination_name: _,
         local_bind_port: _,
         local_bind_address: _,
-        // Looked at.
+        // Checked below.
         destination_namespace,
         destination_peer,
         destination_partition,

@@ -1,4 +1,4 @@
-//! What floe does not act on in a group.
+//! Unsupported features of a group.
 
 use super::{service, task, update, volume};
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
 
 pub(super) fn group(r: &mut Report, group: &TaskGroup) {
     let TaskGroup {
-        // Acted on.
+        // Supported.
         name: _,
         count: _,
         constraints: _,
@@ -24,7 +24,7 @@ pub(super) fn group(r: &mut Report, group: &TaskGroup) {
         max_run_duration: _,
         scaling: _,
         depends_on: _,
-        // Looked at.
+        // Checked below.
         tasks,
         volumes,
         disconnect,
@@ -54,14 +54,14 @@ pub(super) fn group(r: &mut Report, group: &TaskGroup) {
     }
 }
 
-/// Some clients write the block into every group, with nothing in it: that asks for nothing.
+/// Whether a `consul` block sets anything. Some API clients write an empty block into every group.
 pub(crate) fn asks_consul(consul: Option<&Consul>) -> bool {
     consul.is_some_and(|Consul { namespace, cluster, partition }| {
         !namespace.is_empty() || !partition.is_empty() || !matches!(cluster.as_str(), "" | "default")
     })
 }
 
-/// A group's network. `mbits` has no effect in the job language itself; `validate` warns of it.
+/// Checks a group's network. `mbits` has no effect in Nomad's job language either; `validate` warns about it.
 fn network(r: &mut Report, group: &TaskGroup, n: &NetworkResource) {
     let NetworkResource { mode: _, reserved_ports, dynamic_ports, mbits: _, device, cidr, ip, dns, hostname, cni } = n;
     let mode = n.network_mode();

@@ -1,4 +1,4 @@
-//! What floe does with the `config` of images, key by key. Keys that only one of the drivers has are refused at the others.
+//! Unsupported `config` keys and values of the image drivers. A key that belongs to one driver is rejected for the others.
 
 use super::task::quoted_key;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
     report::{Report, quoted},
 };
 
-/// Looks at one key with its value.
+/// Checks one key and its value.
 pub(super) fn key(r: &mut Report, group: &TaskGroup, task: &Task, (key, value): (&str, &Value)) {
     let driver = task.driver.as_str();
     match key {
@@ -70,7 +70,7 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, task: &Task, (key, value): 
     }
 }
 
-/// Keys of which only some values are supported.
+/// Checks keys of which only some values are supported.
 fn choice(r: &mut Report, key: &str, value: &Value) {
     let supported: &[&str] = match key {
         "apparmor_profile" => &["unconfined"],

@@ -1,4 +1,4 @@
-//! What floe does not act on in a service.
+//! Unsupported features of a service.
 
 use crate::{
     report::{Report, labelled},
@@ -7,7 +7,7 @@ use crate::{
 
 pub(super) fn service(r: &mut Report, s: &Service) {
     let Service {
-        // Acted on.
+        // Supported.
         name: _,
         tags: _,
         port_label: _,
@@ -24,10 +24,10 @@ pub(super) fn service(r: &mut Report, s: &Service) {
         ingress: _,
         // Merged into the checks.
         on_update: _,
-        // Looked at.
+        // Checked below.
         enable_tag_override,
         checks,
-        // Otherwise merged into them.
+        // Merged into the checks, if there are any.
         check_restart,
         connect,
         identity,
@@ -47,7 +47,7 @@ pub(super) fn service(r: &mut Report, s: &Service) {
 
 fn check(r: &mut Report, c: &ServiceCheck, has_connect: bool) {
     let ServiceCheck {
-        // Acted on.
+        // Supported.
         name: _,
         check_type: _,
         command: _,
@@ -72,9 +72,9 @@ fn check(r: &mut Report, c: &ServiceCheck, has_connect: bool) {
         failures_before_critical: _,
         failures_before_warning: _,
         on_update: _,
-        // For people.
+        // Informational only.
         notes: _,
-        // Looked at.
+        // Checked below.
         expose,
         advertise,
     } = c;

@@ -1,4 +1,4 @@
-//! What floe does not act on in a task.
+//! Unsupported features of a task.
 
 use super::{group::asks_consul, image, service, volume};
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 
 pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
     let Task {
-        // Acted on.
+        // Supported.
         name: _,
         user: _,
         constraints: _,
@@ -27,7 +27,7 @@ pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
         leader: _,
         shutdown_delay: _,
         actions: _,
-        // Looked at.
+        // Checked below.
         driver,
         config: _,
         services,
@@ -79,7 +79,7 @@ pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
     r.refuse_if(schedule.is_some(), "schedule", "");
 }
 
-/// Whether a container asks for a capability that counts only for the node's own users.
+/// Whether a container in the host network adds `NET_BIND_SERVICE`, which is ineffective there outside the host's user namespace.
 fn wants_low_ports_of_node(group: &TaskGroup, task: &Task, added: &Value) -> bool {
     let is_container = runs_images(&task.driver) || ["exec", "nix", "java"].contains(&task.driver.as_str());
     let mut names = added.as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -91,7 +91,7 @@ fn wants_low_ports_of_node(group: &TaskGroup, task: &Task, added: &Value) -> boo
         && names.any(|name| crate::task::capability(name) == "NET_BIND_SERVICE")
 }
 
-/// The keys of a driver that floe ships; placement explains why another driver has no node.
+/// Checks the `config` keys of built-in drivers. For other drivers, placement reports when no node has them.
 fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
     for (key, value) in task.config.iter().filter(|(_, v)| !v.is_null()) {
         match (task.driver.as_str(), key.as_str()) {
@@ -126,7 +126,7 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
     }
 }
 
-/// A key as it is when it is a plain word, otherwise in quotes.
+/// Formats a key for a message: bare if it is a short identifier, otherwise quoted.
 pub(super) fn quoted_key(key: &str) -> String {
     let plain = key.len() <= 32 && key.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
     if plain { key.to_owned() } else { quoted(key) }
@@ -137,7 +137,7 @@ fn resources(r: &mut Report, driver: &str, resources: &Resources) {
     let is_set = |n: &Option<i64>| n.is_some_and(|n| n != 0);
     r.refuse_if(is_set(disk_mb), "disk", "use the group's ephemeral_disk");
     r.refuse_if(!networks.is_empty(), "network", "put it into the group");
-    // A plain process has no view of its own into which a device could be put, and none from which it could be kept.
+    // A `raw_exec` process has no isolated `/dev`, so devices can be neither granted to it nor hidden from it.
     for (i, d) in devices.iter().enumerate().filter(|_| driver == "raw_exec") {
         r.refuse_if(true, &labelled("device", &d.name, i), "driver raw_exec sees all devices of the node; use exec");
     }
@@ -157,12 +157,12 @@ fn logs(r: &mut Report, logs: &LogConfig) {
 
 fn artifact(r: &mut Report, a: &TaskArtifact) {
     let TaskArtifact {
-        // Acted on.
+        // Supported.
         getter_headers: _,
         getter_mode: _,
         relative_dest: _,
         chown: _,
-        // Looked at.
+        // Checked below.
         getter_source,
         getter_options,
         getter_insecure,
@@ -175,7 +175,7 @@ fn artifact(r: &mut Report, a: &TaskArtifact) {
 
 fn access_to_vault(r: &mut Report, vault: &Vault) {
     let Vault {
-        // Acted on.
+        // Supported.
         role: _,
         namespace: _,
         env: _,
@@ -185,7 +185,7 @@ fn access_to_vault(r: &mut Report, vault: &Vault) {
         allow_token_expiration: _,
         // Validation warns that it has no effect.
         policies: _,
-        // Looked at.
+        // Checked below.
         cluster,
     } = vault;
     r.refuse_if(!matches!(cluster.as_str(), "" | "default"), "cluster", "agents have one Vault; remove it");
@@ -193,7 +193,7 @@ fn access_to_vault(r: &mut Report, vault: &Vault) {
 
 fn workload_identity(r: &mut Report, identity: &WorkloadIdentity) {
     let WorkloadIdentity {
-        // Acted on.
+        // Supported.
         name: _,
         audience: _,
         change_mode: _,
@@ -202,7 +202,7 @@ fn workload_identity(r: &mut Report, identity: &WorkloadIdentity) {
         file: _,
         filepath: _,
         ttl: _,
-        // Looked at.
+        // Checked below.
         service_name,
         extra_claims,
     } = identity;
@@ -212,7 +212,7 @@ fn workload_identity(r: &mut Report, identity: &WorkloadIdentity) {
 
 fn template(r: &mut Report, t: &Template) {
     let Template {
-        // Acted on.
+        // Supported.
         source_path: _,
         dest_path: _,
         embedded_tmpl: _,
@@ -229,7 +229,7 @@ fn template(r: &mut Report, t: &Template) {
         err_missing_key: _,
         change_mode: _,
         change_script: _,
-        // Looked at.
+        // Checked below.
         vault_grace,
     } = t;
     r.refuse_if(vault_grace.is_some_and(|g| g != Nanos::ZERO), "vault_grace", "remove it");

@@ -1,4 +1,4 @@
-//! What floe does not act on in volumes.
+//! Unsupported features of volumes and volume mounts.
 
 use crate::{
     csi::CSI,
@@ -9,14 +9,14 @@ use crate::{
 
 pub(super) fn request(r: &mut Report, request: &VolumeRequest) {
     let VolumeRequest {
-        // Acted on.
+        // Supported.
         name: _,
         source: _,
         read_only: _,
         per_alloc: _,
         sticky: _,
         access_mode: _,
-        // Looked at.
+        // Checked below.
         volume_type,
         attachment_mode,
         mount_options,
@@ -29,12 +29,12 @@ pub(super) fn request(r: &mut Report, request: &VolumeRequest) {
     r.refuse_if(mount_options.is_some(), "mount_options", "the node has mounted it; remove it");
 }
 
-/// `read_only`: whether the group asks for the volume to read only.
+/// Checks a volume mount. `read_only` is whether the group requests the volume read-only.
 pub(super) fn mount(r: &mut Report, driver: &str, read_only: bool, mount: &VolumeMount) {
     let VolumeMount { volume: _, destination: _, read_only: own, propagation_mode, selinux_label } = mount;
     r.refuse_if(driver == "raw_exec", "driver raw_exec", "it uses the host file system directly; use exec, or the host path");
     match propagation_mode.as_str() {
-        // What is mounted later comes as it is on the node: nobody would make it read-only.
+        // Later submounts propagate with the host's flags; nothing would make them read-only.
         "host-to-task" if read_only || *own == Some(true) => {
             r.refuse_if(
                 true,

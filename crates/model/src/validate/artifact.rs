@@ -1,4 +1,4 @@
-//! Rules of artifacts.
+//! Validates artifacts.
 
 use super::template::{TASK_DIRECTORIES, escapes};
 use crate::{
@@ -19,7 +19,7 @@ pub(super) fn artifacts(report: &mut Report, artifacts: &[TaskArtifact], driver:
 
 fn artifact(report: &mut Report, a: &TaskArtifact, driver: &str) {
     let TaskArtifact { getter_source, getter_options, getter_headers, getter_mode, getter_insecure: _, relative_dest, chown: _ } = a;
-    // What stands for something else is read on the node.
+    // A source with variables is parsed on the node, after interpolation.
     let is_known = !getter_source.contains("${") && !getter_options.values().any(|v| v.contains("${"));
     if let Err(BadSource::Wrong(why)) = artifact::parse(getter_source, getter_options)
         && (is_known || getter_source.is_empty())
@@ -36,7 +36,7 @@ fn artifact(report: &mut Report, a: &TaskArtifact, driver: &str) {
     destination(report, relative_dest, driver);
 }
 
-/// A destination is a folder or file that the task sees.
+/// The destination must be a directory or file that the task can see.
 fn destination(report: &mut Report, path: &str, driver: &str) {
     let inner = TASK_DIRECTORIES.iter().find_map(|d| path.strip_prefix(d));
     if escapes(inner.unwrap_or(path)) {

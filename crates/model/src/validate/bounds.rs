@@ -1,4 +1,4 @@
-//! Checks of single values, with the words that they are refused in.
+//! Checks of single values, with their error messages.
 
 use super::MAX_LIST;
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 };
 
 impl Report {
-    /// A number from `min` to `max`; `unit` is written after the numbers (`" MB"`), or empty.
+    /// Checks that a number is within `min..=max`. `unit` is appended to the numbers (`" MB"`), or empty.
     pub(super) fn between(&mut self, field: &str, value: i64, min: i64, max: i64, unit: &str) {
         if value < min {
             self.say(format_args!("{field} must be at least {min}{unit} (it is {value})"));
@@ -16,14 +16,14 @@ impl Report {
         }
     }
 
-    /// A span that is at least `min`.
+    /// Checks that a duration is at least `min`.
     pub(super) fn span(&mut self, field: &str, value: Option<Nanos>, min: Nanos) {
         if let Some(value) = value.filter(|v| *v < min) {
             self.say(format_args!("{field} must be at least {min} (it is {value})"));
         }
     }
 
-    /// One of the words that a field knows; the empty text stands for the default.
+    /// Checks that a value is one of `known`. The empty string selects the default.
     pub(super) fn word(&mut self, field: &str, value: &str, known: &[&str]) {
         if !value.is_empty() && !known.contains(&value) {
             let near = crate::wire::nearest(value, known).map(|n| format!("did you mean {n:?}? ")).unwrap_or_default();
@@ -31,12 +31,12 @@ impl Report {
         }
     }
 
-    /// A list that is not too long. True when it may be looked at.
+    /// Checks a list's length against [`MAX_LIST`]. Returns whether it is short enough to validate its items.
     pub(super) fn list(&mut self, what: &str, len: usize) -> bool {
         self.list_of(what, len, MAX_LIST)
     }
 
-    /// A list of at most `max` entries. True when it may be looked at.
+    /// Checks a list's length against `max`. Returns whether it is short enough to validate its items.
     pub(super) fn list_of(&mut self, what: &str, len: usize, max: usize) -> bool {
         if len > max {
             self.say(format_args!("at most {max} {what} are allowed (there are {len}); split them over several jobs or groups"));
@@ -44,7 +44,7 @@ impl Report {
         len <= max
     }
 
-    /// Text that must be there.
+    /// Checks that a string is not empty.
     pub(super) fn required(&mut self, field: &str, value: &str, remedy: &str) {
         if value.is_empty() {
             self.say(format_args!("{field} is missing; {remedy}"));

@@ -37,7 +37,7 @@ fn undeclared_port(report: &mut Report, text: &str) {
     }
 }
 
-/// A relative source that nothing fills is an empty directory of the allocation.
+/// Warns about a relative source that no template or artifact populates: it is an empty directory in the allocation.
 fn volume(report: &mut Report, task: &Task, mount: &BindMount) {
     let source = mount.source.as_str();
     let is_named = setting(task, "volume_driver").is_some() && is_name(source);

@@ -1,4 +1,4 @@
-//! Rules of constraints, affinities and spreads.
+//! Validates constraints, affinities and spreads.
 
 use super::{MAX_PATTERN_BYTES, names::is_interpolated};
 use crate::{
@@ -52,7 +52,7 @@ pub(super) fn constraints(report: &mut Report, list: &[Constraint]) {
     }
 }
 
-/// Constraints of a task: what concerns siblings belongs to the group, which is placed as a whole.
+/// Validates a task's constraints. `distinct_*` constraints belong to the group, which is placed as a whole.
 pub(super) fn task_constraints(report: &mut Report, list: &[Constraint]) {
     constraints(report, list);
     for c in list.iter().filter(|c| c.operand.starts_with("distinct_")) {
@@ -106,7 +106,7 @@ fn spread(report: &mut Report, s: &Spread) {
     }
 }
 
-/// Checks `left operand right`; says which operator it is when it is known.
+/// Validates `left operand right`, and returns the operator if it is known.
 fn comparison(report: &mut Report, left: &str, operand: &str, right: &str) -> Option<Operator> {
     let Some((_, operator)) = OPERATORS.iter().find(|(word, _)| *word == operand) else {
         let known: Vec<&str> = OPERATORS.iter().map(|(word, _)| *word).collect();
@@ -139,7 +139,7 @@ fn regexp(report: &mut Report, pattern: &str) {
         return;
     }
     if let Err(e) = regex::RegexBuilder::new(pattern).size_limit(MAX_PATTERN_BYTES).build() {
-        // The last line of the message says why; those before draw the pattern.
+        // The last line of the error gives the reason; the earlier ones display the pattern.
         let text = e.to_string();
         let why = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
         report.say(format_args!("value {} is not a regular expression: {why}", quoted(pattern)));
@@ -159,7 +159,7 @@ fn version(report: &mut Report, value: &str, strict: bool) {
     }
 }
 
-/// `1`, `1.2`, `v1.2.3-rc.1+build`; `strict` forbids a pre-release that no dash sets apart (`1.2beta`).
+/// Accepts `1`, `1.2`, `v1.2.3-rc.1+build`. `strict` forbids a pre-release without a dash (`1.2beta`).
 fn is_version(text: &str, strict: bool) -> bool {
     let text = text.strip_prefix('v').unwrap_or(text);
     let (text, build) = text.split_once('+').map_or((text, None), |(t, b)| (t, Some(b)));

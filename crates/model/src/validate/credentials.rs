@@ -1,4 +1,4 @@
-//! Rules of a task's `identity`, `vault` and `secret` blocks.
+//! Validates a task's `identity`, `vault` and `secret` blocks.
 
 use super::{MAX_NAME_BYTES, names};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     task_path::RESERVED,
 };
 
-/// The most bytes of an identity's audiences together: a token must fit into an HTTP header.
+/// Maximum total size of an identity's audiences, in bytes: a token must fit into an HTTP header.
 const MAX_AUDIENCE_BYTES: usize = 2_048;
 
 pub(super) fn credentials(report: &mut Report, task: &Task) {
@@ -94,7 +94,7 @@ fn vault(report: &mut Report, vault: &Vault) {
         report.say("change_mode must be \"noop\", \"restart\" or \"signal\"");
     }
     names::signal(report, "change_signal", &vault.change_signal);
-    // It becomes an HTTP header.
+    // The namespace is sent as an HTTP header.
     if !vault.namespace.bytes().all(|b| b.is_ascii_graphic()) {
         report.say(format_args!("namespace {} must be ASCII without spaces", quoted(&vault.namespace)));
     }
@@ -134,7 +134,7 @@ mod tests {
     use crate::{Job, canonical::canonicalize, identity::MAX_PER_TASK, validate::validate, wire};
     use serde_json::{Value, json};
 
-    /// The warnings or the problems of a task with this field.
+    /// Validates a task with this field, and returns its warnings or errors.
     fn check(field: &str, value: Value) -> Result<String, String> {
         let task = json!({ "Name": "t", "Driver": "exec", "Config": { "command": "/bin/true" }, field: value });
         let mut job: Job = wire::from_value(json!({ "ID": "j", "TaskGroups": [{ "Name": "g", "Tasks": [task] }] })).unwrap().value;

@@ -1,4 +1,4 @@
-//! Rules of `csi_plugin` blocks and CSI volume requests.
+//! Validates `csi_plugin` blocks and CSI volume requests.
 
 use super::{mount_place, names};
 use crate::{

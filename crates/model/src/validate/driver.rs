@@ -1,4 +1,4 @@
-//! Rules of the `config` block of the drivers that floe ships. Other drivers judge their own.
+//! Validates the `config` block of the built-in drivers. External drivers validate their own.
 
 mod coerce;
 mod keys;
@@ -20,16 +20,16 @@ impl Task {
         coerce::coerce_config(self);
     }
 
-    /// Whether what it runs has to be fetched by its node first: an image, or packages.
+    /// Whether the node must fetch an image or Nix packages before the task can run.
     pub fn is_fetched(&self) -> bool {
         runs_images(&self.driver) || self.driver == "nix"
     }
 }
 
-/// The most that a task can be preferred when the kernel ends something for want of memory.
+/// Maximum `oom_score_adj`, which makes a task the OOM killer's first choice.
 const MAX_OOM_SCORE_ADJ: i64 = 1_000;
 
-/// The drivers that floe has itself. Any other name is that of a driver of the operator's own.
+/// The built-in drivers. Any other name refers to an external driver.
 pub const OWN_DRIVERS: &[&str] = &["exec", "raw_exec", "nix", "java", "qemu", "wasm", "wasm.spin", "docker", "podman", "oci"];
 
 /// Whether a driver runs images.
@@ -37,9 +37,9 @@ pub(crate) fn runs_images(driver: &str) -> bool {
     IMAGE_DRIVERS.contains(&driver)
 }
 
-/// Any name may be that of an operator's own driver, but one that resembles one of floe's is probably a slip.
+/// Warns about a likely typo of a built-in driver. This is no error, since an external driver may have any name.
 pub(super) fn name(report: &mut Report, driver: &str) {
-    // Everything resembles a name of three letters that has no more itself.
+    // Names of up to three letters are within edit distance of any three-letter driver name, so skip them.
     let near = nearest(driver, OWN_DRIVERS).filter(|near| *near != driver && driver.len() > 3);
     if let Some(near) = near {
         report.warn(format_args!(
@@ -86,7 +86,7 @@ pub(super) fn config(report: &mut Report, driver: &str, config: &BTreeMap<String
     });
 }
 
-/// Values that no node could accept, and settings without an effect.
+/// Checks container settings for values that no node could accept, and for settings without effect.
 fn container(report: &mut Report, config: &BTreeMap<String, Value>) {
     let added = config.get("cap_add").into_iter().flat_map(blocks).filter_map(Value::as_str);
     for name in added.filter(|name| !name.contains("${") && !capabilities::is_known(name)) {
@@ -128,7 +128,7 @@ fn command(report: &mut Report, value: Option<&Value>) {
     }
 }
 
-/// Images may have a limit of their own. It is told here and not by the node, where what runs would have stopped for it.
+/// Checks `memory_hard_limit` of image tasks. Rejecting it here avoids a failure on the node after the old allocation has stopped.
 pub(super) fn memory(report: &mut Report, task: &Task) {
     let limit = task.config.get("memory_hard_limit").and_then(Value::as_i64).filter(|mb| runs_images(&task.driver) && *mb != 0);
     let reserved = task.resources.as_ref().map_or(DEFAULT_MEMORY_MB, Resources::memory_mb);
@@ -137,7 +137,7 @@ pub(super) fn memory(report: &mut Report, task: &Task) {
     }
 }
 
-/// Whether nothing is said.
+/// Whether a value is absent, `null` or the empty string.
 fn is_missing(value: Option<&Value>) -> bool {
     matches!(value, None | Some(Value::Null)) || value.and_then(Value::as_str) == Some("")
 }
@@ -174,17 +174,17 @@ fn wasm(report: &mut Report, config: &BTreeMap<String, Value>) {
     }
 }
 
-/// The name of a program that is a machine: no path, and nothing else of the node's.
+/// Whether `name` is a `qemu-system-*` binary name, so that it cannot select a path or another program on the node.
 fn is_emulator(name: &str) -> bool {
     let machine = name.strip_prefix("qemu-system-").unwrap_or_default();
     !machine.is_empty() && machine.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-')
 }
 
-/// A store path, or an installable: a flake and one of its packages.
+/// Each package must be a store path, or an installable: a flake and one of its packages.
 fn packages(report: &mut Report, value: Option<&Value>) {
     for package in value.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str) {
         let names_flake = package.find([':', '#']).is_some_and(|at| at > 0) && !package.starts_with(['.', '-']);
-        // What stands for something is known on the node alone.
+        // A leading variable is only resolved on the node.
         if !names_flake && !package.starts_with('/') && !package.starts_with("${") {
             report.say(format_args!(
                 "packages: {} must be a store path, or a flake with one of its packages, for example \"nixpkgs#hello\"",
@@ -202,7 +202,7 @@ fn image(report: &mut Report, value: Option<&Value>) {
     }
 }
 
-/// `null` is the same as absent.
+/// Checks that a value has its key's type. `null` is the same as absent.
 fn typed(report: &mut Report, key: &str, kind: Kind, value: &Value) {
     match (kind, value) {
         (_, Value::Null) => {}
@@ -227,7 +227,7 @@ fn typed(report: &mut Report, key: &str, kind: Kind, value: &Value) {
         (Kind::Devices, _) => typed(report, key, Kind::Blocks, value),
         (Kind::TextMap, Value::Object(map)) => text_map(report, key, map),
         (Kind::Ports, Value::Object(map)) => ports(report, key, map),
-        // A block that is written once may come as a list of one.
+        // A single block may arrive as a list of one.
         (Kind::TextMap, Value::Array(items)) if items.len() == 1 && items.iter().all(Value::is_object) => {
             items.iter().filter_map(Value::as_object).for_each(|map| text_map(report, key, map));
         }
@@ -262,7 +262,7 @@ fn ports(report: &mut Report, key: &str, map: &serde_json::Map<String, Value>) {
     }
 }
 
-/// A port, written as a number or as text.
+/// Parses a port given as a number or a string.
 pub fn port_number(value: &Value) -> Option<u16> {
     let mut value = value.clone();
     coerce::restore_integers(&mut value);

@@ -1,4 +1,4 @@
-//! Rules of `connect` and `hostnames`, which decide who can reach a service.
+//! Validates `connect` and `hostnames`, which decide who can reach a service.
 
 mod ingress;
 

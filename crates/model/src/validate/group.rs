@@ -1,4 +1,4 @@
-//! Rules of a group.
+//! Validates a task group.
 
 use super::{MAX_TASKS, constraint, job::system_preferences, names, network, order, policy, service, task};
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
     volume::VolumeRequest,
 };
 
-/// The least disk of a group, in mebibytes.
+/// Minimum ephemeral disk size, in MiB.
 pub(super) const MIN_DISK_MB: i64 = 10;
 
 pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
@@ -40,7 +40,7 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
         stop_after_client_disconnect: _,
         max_client_disconnect: _,
         prevent_reschedule_on_lost: _,
-        // A choice among clusters, without rules of its own.
+        // Only selects a cluster; nothing to validate.
         consul: _,
     } = group;
     let job_type = job.job_type;

@@ -1,4 +1,4 @@
-//! Rules of the job itself.
+//! Validates job-level fields.
 
 use super::{MAX_GROUPS, MAX_JOB_COUNT, MAX_JOB_ID_BYTES, MAX_UI_DESCRIPTION_CHARS, constraint, group, names, policy};
 use crate::{
@@ -96,7 +96,7 @@ fn groups(report: &mut Report, job: &Job, groups: &[crate::TaskGroup]) {
     }
 }
 
-/// Spaces are refused because people and scripts split lists of ids at them. Slashes and line feeds are legal, as in Nomad.
+/// Spaces are rejected because users and scripts split lists of IDs on them. Slashes and line feeds are legal, as in Nomad.
 fn job_id(report: &mut Report, id: &str) {
     names::name_of(report, "id", &id.replace('\n', "/"), MAX_JOB_ID_BYTES);
     if id.contains(' ') {
@@ -104,7 +104,7 @@ fn job_id(report: &mut Report, id: &str) {
     }
 }
 
-/// A job that runs on every node has no node to prefer.
+/// Rejects placement preferences in jobs that run on every node.
 pub(super) fn system_preferences(report: &mut Report, job_type: JobType, affinity: bool, spread: bool) {
     if affinity && job_type == JobType::System {
         report.say("affinity is not allowed for jobs of type system: they run on every node; use constraint");

@@ -1,4 +1,4 @@
-//! What names may look like.
+//! Validates names, signals and environment maps.
 
 use super::{MAX_ARGUMENT_BYTES, MAX_LIST, MAX_NAME_BYTES};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// The signals of Linux that have a name.
+/// The named Linux signals.
 pub const SIGNALS: &[&str] = &[
     "SIGHUP",
     "SIGINT",
@@ -43,12 +43,12 @@ pub const SIGNALS: &[&str] = &[
     "SIGSYS",
 ];
 
-/// The longest host name label of RFC 1123.
+/// Maximum length of an RFC 1123 host name label.
 pub(super) const MAX_DNS_LABEL: usize = 63;
-/// The longest host name of RFC 1123.
+/// Maximum length of an RFC 1123 host name.
 const MAX_DNS_NAME: usize = 253;
 
-/// A name that people give: there, not too long, without control characters.
+/// Checks that a user-chosen name is non-empty, not too long and free of control characters.
 pub(super) fn name(report: &mut Report, field: &str, value: &str) {
     name_of(report, field, value, MAX_NAME_BYTES);
 }
@@ -64,7 +64,7 @@ pub(super) fn name_of(report: &mut Report, field: &str, value: &str, max_bytes: 
     }
 }
 
-/// A word that is safe in paths and URLs: letters, digits, dashes, and underscores.
+/// Checks that a name is safe in paths and URLs: only letters, digits, dashes and underscores.
 pub(super) fn plain_word(report: &mut Report, field: &str, value: &str) {
     name(report, field, value);
     if !value.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_') || c.is_control()) {
@@ -72,7 +72,7 @@ pub(super) fn plain_word(report: &mut Report, field: &str, value: &str) {
     }
 }
 
-/// Names of siblings, each once.
+/// Checks that sibling names are unique.
 pub(super) fn unique<'a>(report: &mut Report, what: &str, names: impl Iterator<Item = &'a str>) {
     let mut seen = BTreeSet::new();
     let mut told = BTreeSet::new();
@@ -83,7 +83,7 @@ pub(super) fn unique<'a>(report: &mut Report, what: &str, names: impl Iterator<I
     }
 }
 
-/// The name of a signal, as Linux has it.
+/// Checks that a value is empty or a Linux signal name.
 pub(super) fn signal(report: &mut Report, field: &str, value: &str) {
     if value.is_empty() || SIGNALS.contains(&value) {
         return;
@@ -107,12 +107,12 @@ pub(super) fn is_dns_name(text: &str) -> bool {
     text.len() <= MAX_DNS_NAME && text.split('.').all(is_dns_label)
 }
 
-/// True when the client will put something into the text, so that it cannot be judged here.
+/// Whether the text contains `${`. The client interpolates it, so it cannot be validated here.
 pub(super) fn is_interpolated(text: &str) -> bool {
     text.contains("${")
 }
 
-/// The text with each `${...}` replaced by a harmless letter, so that the rest can be judged.
+/// Replaces each `${...}` with a harmless letter, so that the rest of the text can be validated.
 pub(super) fn without_placeholders(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -130,7 +130,7 @@ pub(super) fn without_placeholders(text: &str) -> String {
     out
 }
 
-/// Metadata and environment: each pair becomes one text of the task's environment.
+/// Validates `meta` or `env`. Each pair becomes one `KEY=value` entry of the task's environment.
 pub(super) fn environment(report: &mut Report, field: &str, map: &StringMap) {
     if map.len() > MAX_LIST {
         report.say(format_args!("{field} may have at most {MAX_LIST} entries (there are {}); pass a file instead", map.len()));

@@ -1,4 +1,4 @@
-//! Rules of a group's network and its ports.
+//! Validates a group's networks and ports.
 
 use super::names::{self, is_dns_name, is_interpolated};
 use crate::{
@@ -8,9 +8,9 @@ use crate::{
 };
 use std::{collections::BTreeMap, net::IpAddr};
 
-/// The most networks of a group.
+/// Maximum number of networks per group.
 const MAX_NETWORKS: usize = 16;
-/// The highest port.
+/// The highest port number.
 pub(super) const MAX_PORT: i64 = 65_535;
 
 pub(super) fn group_networks(report: &mut Report, group: &TaskGroup, networks: &[NetworkResource]) {
@@ -38,7 +38,7 @@ fn further_networks(report: &mut Report, networks: &[NetworkResource]) {
     names::unique(report, "network", networks.iter().map(|n| n.mode.as_str()));
 }
 
-/// Warns about published ports that will not lead where the job expects.
+/// Warns about published ports that will not be mapped as the job expects.
 fn container_ports(report: &mut Report, group: &TaskGroup) {
     let remapped = group.network().into_iter().flat_map(NetworkResource::ports).filter(|port| port.to > 0);
     let remapped: BTreeMap<&str, &Port> = remapped.map(|port| (port.label.as_str(), port)).collect();
@@ -69,7 +69,7 @@ fn network(report: &mut Report, n: &NetworkResource) {
         hostname,
         mbits,
         cni,
-        // A node's, not a job's.
+        // These describe a node's network, not a job's.
         device: _,
         cidr: _,
         ip: _,
@@ -134,7 +134,7 @@ fn name_service(report: &mut Report, dns: &DnsConfig) {
     for server in servers.iter().filter(|s| !is_interpolated(s) && s.parse::<IpAddr>().is_err()) {
         report.say(format_args!("server {} is not an IP address; write for example \"192.0.2.53\"", quoted(server)));
     }
-    // They become words of one line in resolv.conf.
+    // Each becomes one token on a line of resolv.conf.
     for word in searches.iter().chain(options) {
         if word.is_empty() || word.contains(char::is_whitespace) || word.chars().any(char::is_control) {
             report.say(format_args!("{} must be one word; split it", quoted(word)));

@@ -1,4 +1,4 @@
-//! Rules of the order of a group's tasks: hooks, the leader, and `after`. No wait may be one that nothing can ever meet.
+//! Validates the start order of a group's tasks: lifecycle hooks, the leader, and `after`. Every dependency must be satisfiable.
 
 use crate::{
     JobType, Task, TaskGroup,
@@ -58,10 +58,11 @@ fn after(report: &mut Report, job_type: JobType, group: &TaskGroup, task: &Task,
     }
 }
 
-/// A ring of tasks that wait for each other, in words; `None` when there is none. Waits are those of `after`, and those that hooks bring.
+/// Describes each edge of a dependency cycle among the tasks; `None` if there is no cycle. Dependencies come from `after` and from
+/// lifecycle hooks.
 fn cycle(group: &TaskGroup) -> Option<Vec<String>> {
     let waits: BTreeMap<&str, Vec<(&str, &str)>> = group.tasks.iter().map(|t| (t.name.as_str(), waits(t, group))).collect();
-    // Takes away what waits for nobody that is left, until nothing can be taken: what is left then holds each ring.
+    // Repeatedly remove the tasks that depend on no remaining task. Every cycle is among the tasks that are left.
     let mut left: BTreeSet<&str> = waits.keys().copied().collect();
     loop {
         let free: Vec<&str> =
@@ -73,7 +74,7 @@ fn cycle(group: &TaskGroup) -> Option<Vec<String>> {
             left.remove(name);
         }
     }
-    // Each of them waits for another one of them: following the first such wait of each leads into a ring.
+    // Each remaining task depends on another one, so following the first such dependency leads into a cycle.
     let mut path: Vec<(&str, &str)> = Vec::new();
     let mut name = *left.first()?;
     loop {
@@ -88,7 +89,7 @@ fn cycle(group: &TaskGroup) -> Option<Vec<String>> {
     }
 }
 
-/// Whom of its group a task waits for, and why; `after` first.
+/// The tasks of the group that `task` waits for, each with the reason; `after` entries first.
 fn waits<'a>(task: &'a Task, group: &'a TaskGroup) -> Vec<(&'a str, &'static str)> {
     let named = task.after.iter().filter(|a| a.task != task.name && group.task(&a.task).is_some()).map(|a| (a.task.as_str(), "after"));
     let hooked = group.tasks.iter().filter_map(|other| match (task.hook(), other.hook()) {

@@ -1,4 +1,4 @@
-//! Rules of the policies: update, migrate, restart, reschedule, disconnect.
+//! Validates the `update`, `migrate`, `restart`, `reschedule` and `disconnect` blocks.
 
 use crate::{
     JobType, Nanos,
@@ -8,13 +8,13 @@ use crate::{
     report::Report,
 };
 
-/// The shortest interval in which restarts are counted.
+/// Minimum `interval` of a restart policy.
 pub(super) const MIN_RESTART_INTERVAL: Nanos = Nanos::from_secs(5);
-/// The shortest delay before an allocation is replaced elsewhere.
+/// Minimum `delay` of a reschedule policy.
 pub(super) const MIN_RESCHEDULE_DELAY: Nanos = Nanos::from_secs(5);
-/// The shortest interval in which replacements are counted.
+/// Minimum `interval` of a reschedule policy.
 pub(super) const MIN_RESCHEDULE_INTERVAL: Nanos = Nanos::from_secs(15);
-/// The most attempts that a policy may count.
+/// Upper limit for a policy's `attempts`.
 pub(super) const MAX_ATTEMPTS: i64 = 1_000_000;
 
 pub(super) fn update(report: &mut Report, job_type: JobType, u: &UpdateStrategy) {
@@ -38,7 +38,7 @@ pub(super) fn update(report: &mut Report, job_type: JobType, u: &UpdateStrategy)
     report.between("max_parallel", parallel, 0, super::MAX_JOB_COUNT, "");
     report.between("canary", canary.unwrap_or(0), 0, super::MAX_JOB_COUNT, "");
     if parallel == 0 {
-        // All at once and without a deployment: nothing below has a meaning.
+        // Updates all allocations at once, without a deployment, so the settings below do not apply.
         return;
     }
     if *auto_promote == Some(true) && canary.unwrap_or(0) == 0 {
@@ -72,7 +72,7 @@ pub(super) fn migrate(report: &mut Report, job_type: JobType, m: &MigrateStrateg
     if *health_check == Some(HealthCheck::Manual) {
         report.say("health_check \"manual\" is not allowed for migrate; use \"checks\" or \"task_states\"");
     }
-    // Unlike in an update, the two may be equal.
+    // Unlike in `update`, `min_healthy_time` may equal `healthy_deadline`.
     health_times(report, min_healthy_time.filter(|least| Some(*least) != *healthy_deadline), *healthy_deadline);
 }
 
@@ -87,13 +87,13 @@ pub(super) fn restart(report: &mut Report, p: &RestartPolicy) {
     }
 }
 
-/// A group's policy. As in Nomad, only here must the attempts fit into the interval.
+/// Validates a group's restart policy. As in Nomad, the attempts must fit into the interval only at group level.
 pub(super) fn group_restart(report: &mut Report, p: &RestartPolicy) {
     restart(report, p);
     fits(report, p.attempts.unwrap_or(0), p.delay.unwrap_or_default(), p.interval.unwrap_or_default());
 }
 
-/// The attempts with their delays must fit into the interval, or the bound could never be reached.
+/// The attempts with their delays must fit into the interval, or the attempt limit could never be reached.
 fn fits(report: &mut Report, attempts: i64, delay: Nanos, interval: Nanos) {
     let needed = Nanos(delay.0.saturating_mul(attempts));
     if attempts > 0 && needed > interval {
@@ -134,12 +134,12 @@ pub(super) fn reschedule(report: &mut Report, job_type: JobType, p: &RescheduleP
     }
 }
 
-/// As [`fits`], for delays that grow until they reach `max_delay`: their sum is what counts.
+/// Like [`check_attempts_fit`], but sums delays that grow until they reach `max_delay`.
 fn grown_delays_fit(report: &mut Report, attempts: i64, p: &ReschedulePolicy) {
     let (interval, limit) = (p.interval.unwrap_or_default(), p.max_delay.unwrap_or_default());
     let (mut before, mut present, mut sum) = (Nanos::ZERO, p.delay.unwrap_or_default(), Nanos::ZERO);
     let mut left = attempts;
-    // A delay that grows reaches any limit within 92 steps, so this ends soon whatever the number of attempts.
+    // A growing delay reaches any limit within 92 steps, so the loop is short whatever the number of attempts.
     while left > 0 && present > Nanos::ZERO && present < limit && sum <= interval {
         sum = sum.saturating_add(present);
         let grown = if p.delay_function == Some(DelayFunction::Fibonacci) { before } else { present };

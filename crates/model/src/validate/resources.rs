@@ -1,4 +1,4 @@
-//! Rules of what a task asks of its node.
+//! Validates a task's resources.
 
 use super::{MAX_AMOUNT, MAX_DEVICE_COUNT, MAX_DEVICES, constraint, names};
 use crate::{
@@ -16,7 +16,7 @@ pub(super) fn resources(report: &mut Report, resources: &Resources) {
         secrets_mb,
         devices,
         numa,
-        // Left over from before groups had networks and disks; `support` refuses them.
+        // Legacy fields from before groups had networks and disks; `support` rejects them.
         disk_mb: _,
         networks: _,
         iops: _,
@@ -36,7 +36,7 @@ pub(super) fn resources(report: &mut Report, resources: &Resources) {
     }
     let secrets = secrets_mb.unwrap_or(0);
     report.between("secrets", secrets, 0, MAX_AMOUNT, " MB");
-    // What the task writes there counts as its own memory.
+    // Files in the secrets directory count against the task's memory.
     if secrets > memory {
         report.say(format_args!("secrets ({secrets} MB) must be at most memory ({memory} MB), which it is part of; raise memory"));
     }
@@ -69,7 +69,7 @@ fn device(report: &mut Report, device: &RequestedDevice) {
     constraint::task_constraints(report, constraints);
     constraint::affinities(report, affinities);
     let targets = constraints.iter().map(|c| (&c.l_target, &c.r_target)).chain(affinities.iter().map(|a| (&a.l_target, &a.r_target)));
-    // Of the node a job speaks in its other constraints; here it would never hold.
+    // Node attributes belong in the job's other constraints; here they would never match.
     for target in targets.flat_map(|(l, r)| [l, r]).filter(|t| t.starts_with("${") && !is_device_target(t)) {
         report.say(format_args!(
             "attribute {} is not a device attribute; use ${{device.model}}, ${{device.vendor}}, ${{device.type}}, ${{device.ids}} or \
@@ -79,7 +79,7 @@ fn device(report: &mut Report, device: &RequestedDevice) {
     }
 }
 
-/// Whether a constraint's target speaks of a device.
+/// Whether a constraint target is a device attribute.
 fn is_device_target(target: &str) -> bool {
     let name = target.strip_prefix("${device.").and_then(|t| t.strip_suffix('}')).unwrap_or_default();
     matches!(name, "model" | "vendor" | "type" | "ids") || name.strip_prefix("attr.").is_some_and(|key| !key.is_empty())

@@ -1,4 +1,4 @@
-//! Rules for `depends_on`, and for update settings that depend on the rest of their group.
+//! Validates `depends_on`, and update settings that depend on the rest of their group.
 
 use crate::{Job, JobType, TaskGroup, canonical::default_update, dependency, report::Report, rollout::UpdateOrder};
 

@@ -1,4 +1,4 @@
-//! Rules of services and their checks.
+//! Validates services and their checks.
 
 use super::names::{self, is_dns_label, is_interpolated, without_placeholders};
 use crate::{
@@ -8,14 +8,14 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// The shortest interval and the shortest timeout of a check.
+/// Minimum interval and timeout of a check.
 pub(super) const MIN_CHECK_TIME: Nanos = Nanos::from_secs(1);
 
 const ON_UPDATE: &[&str] = &["require_healthy", "ignore_warnings", "ignore"];
-/// The largest weight: SRV records have 16 bits for it.
+/// Maximum weight: the field has 16 bits in SRV records.
 const MAX_WEIGHT: i64 = 65_535;
 
-/// The services of a group, or of one of its tasks.
+/// Validates the services of a group, or of one of its tasks.
 pub(super) fn services(report: &mut Report, group: &TaskGroup, task: Option<&Task>, services: &[Service]) {
     if !report.list("services", services.len()) {
         return;
@@ -97,7 +97,7 @@ fn service(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Serv
     }
 }
 
-/// A port is a label of the group's network (or of a task's older one), or a number.
+/// A port must be a label in the group's network (or in a task's legacy network), or a number.
 fn port_exists(report: &mut Report, group: &TaskGroup, label: &str) {
     if label.is_empty() || is_interpolated(label) {
         return;
@@ -192,7 +192,7 @@ fn has_address(report: &mut Report, group: &TaskGroup, address_mode: &str) {
     }
 }
 
-/// A script runs in a task.
+/// A script check needs a task to run in.
 fn check_task(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Service, c: &ServiceCheck) {
     if c.check_type != "script" {
         return;
@@ -203,7 +203,7 @@ fn check_task(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &S
     }
 }
 
-/// Settings that contradict each other, or do not apply to the check's type.
+/// Checks for settings that contradict each other, or do not apply to the check's type.
 fn check_combinations(report: &mut Report, c: &ServiceCheck) {
     if c.failures_before_warning > c.failures_before_critical.max(1) {
         report.say("failures_before_warning must not be greater than failures_before_critical");

@@ -1,4 +1,4 @@
-//! Rules of a task.
+//! Validates a task.
 
 use super::{artifact, constraint, credentials, driver, names, policy, resources, service, template, volume};
 use crate::{
@@ -7,11 +7,11 @@ use crate::{
     task::{ChangeMode, LogConfig},
 };
 
-/// The name of the directory that all tasks of an allocation share: no task may take it.
+/// The directory that all tasks of an allocation share. No task may have this name.
 pub(super) const SHARED_DIRECTORY: &str = "alloc";
-/// Bounds on the number of rotated files: each is looked at when logs are read.
+/// Maximum number of rotated log files. Each one is inspected when logs are read.
 pub(super) const MAX_LOG_FILES: i64 = 1_000;
-/// The most that an action may have to say: it travels in an address.
+/// Maximum size of an action's command and arguments, in bytes: they are sent in a URL.
 const MAX_ACTION_BYTES: usize = 2_048;
 
 pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
@@ -33,10 +33,10 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
         shutdown_delay,
         kill_signal,
         dispatch_payload,
-        // Counted in the group.
+        // Validated with the group.
         lifecycle: _,
         leader: _,
-        // Judged with the other tasks of the group.
+        // Validated together with the group's other tasks.
         after: _,
         artifacts,
         csi_plugin_config,
@@ -45,7 +45,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
         secrets: _,
         identity: _,
         identities: _,
-        // Refused by `support`; the rules come with them.
+        // `volume_mounts` is checked by `volume`. The other ignored fields have no rules here, because `support` rejects them.
         consul: _,
         volume_mounts: _,
         kind: _,
@@ -71,7 +71,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
     names::environment(report, "env", env);
     names::environment(report, "meta", meta);
     resources.iter().for_each(|r| report.within("resources", |report| resources::resources(report, r)));
-    // A policy that is the group's own was judged there.
+    // A policy inherited unchanged from the group was already validated there.
     let own = restart_policy.iter().filter(|p| group.restart_policy.as_ref() != Some(*p));
     own.for_each(|p| report.within("restart", |r| policy::restart(r, p)));
     report.span("shutdown_delay", Some(*shutdown_delay), Nanos::ZERO);
@@ -98,7 +98,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
     csi_plugin_config.iter().for_each(|plugin| report.within("csi_plugin", |r| super::csi::plugin(r, plugin)));
 }
 
-/// The name is a directory and a part of the log files' names.
+/// The name is used as a directory name and in log file names.
 fn task_name(report: &mut Report, name: &str) {
     names::name(report, "name", name);
     if name.contains(['/', '\\']) {
@@ -135,7 +135,7 @@ fn logs(report: &mut Report, group: &TaskGroup, logs: &LogConfig) {
     }
 }
 
-/// A signal that a template may send needs a mode that sends it.
+/// Checks that a template's `change_mode` has the signal or script that it needs.
 pub(super) fn change(report: &mut Report, mode: Option<ChangeMode>, signal: &str, script: bool) {
     names::signal(report, "change_signal", signal);
     match mode {

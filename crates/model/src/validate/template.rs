@@ -1,4 +1,4 @@
-//! Rules of templates.
+//! Validates templates.
 
 use super::{names, task::change};
 use crate::{
@@ -7,11 +7,11 @@ use crate::{
     task::{ChangeMode, Template, WaitConfig},
 };
 
-/// The directories of a task that a destination may begin with, as the client fills them in.
+/// The directory variables that a path may start with. The client interpolates them.
 pub(super) const TASK_DIRECTORIES: &[&str] = &["${NOMAD_TASK_DIR}", "${NOMAD_SECRETS_DIR}", "${NOMAD_ALLOC_DIR}"];
-/// The highest permissions that a file can have.
+/// The highest valid file mode.
 const MAX_PERMS: u32 = 0o7777;
-/// The highest user or group id: the one above means "none" to the kernel.
+/// The highest user or group ID: the next value means "none" to the kernel.
 const MAX_OWNER: i64 = u32::MAX as i64 - 1;
 
 pub(super) fn templates(report: &mut Report, templates: &[Template]) {
@@ -83,7 +83,7 @@ fn template(report: &mut Report, t: &Template) {
     }
 }
 
-/// A source is a file inside the task's own directory, as a destination is.
+/// Like a destination, a source must be a file inside the task's directory.
 fn source(report: &mut Report, path: &str) {
     let inner = TASK_DIRECTORIES.iter().find_map(|d| path.strip_prefix(d));
     if inner.is_none() && path.starts_with('/') && !is_seen(path) {
@@ -95,12 +95,12 @@ fn source(report: &mut Report, path: &str) {
     }
 }
 
-/// Whether it lies in a folder that the task sees, as the task would write it.
+/// Whether the path is in a directory that the task can see.
 fn is_seen(path: &str) -> bool {
     crate::task_path::unmounted_entry(path).is_none()
 }
 
-/// A destination is a file inside the task's own directory, or in one that the client names.
+/// A destination must be a file inside the task's directory, or under one of [`TASK_DIRECTORIES`].
 fn destination(report: &mut Report, path: &str) {
     report.required("destination", path, "write for example \"local/app.conf\"");
     let inner = TASK_DIRECTORIES.iter().find_map(|d| path.strip_prefix(d));
@@ -133,7 +133,7 @@ pub(super) fn escapes(path: &str) -> bool {
     })
 }
 
-/// The path without what changes nothing, so that two ways to write one place are equal.
+/// Resolves `.`, `..` and repeated slashes, so that equivalent paths compare equal.
 fn normal(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {

@@ -1,4 +1,4 @@
-//! Where tasks see the volumes of their group.
+//! Validates a task's volume mounts.
 
 use crate::{
     Task, TaskGroup,
@@ -7,9 +7,9 @@ use crate::{
 };
 use std::path::{Component, Path, PathBuf};
 
-/// What every task has there already.
+/// Directories that every task already has.
 const TAKEN: &[&str] = &["/", "/alloc", "/local", "/secrets"];
-/// Interfaces of the kernel.
+/// Kernel file systems.
 const KERNEL: &[&str] = &["/dev", "/proc", "/sys"];
 
 pub(super) fn mounts(report: &mut Report, group: &TaskGroup, task: &Task) {
@@ -29,7 +29,7 @@ fn mount(r: &mut Report, group: &TaskGroup, m: &VolumeMount, seen: &mut Vec<Path
     }
     r.word("propagation_mode", propagation_mode, &["private", "host-to-task", "bidirectional"]);
     r.required("destination", destination, "set the mount path inside the task");
-    // What stands for a variable is known only when the task starts, and judged then.
+    // A destination with variables is validated when the task starts, after interpolation.
     if destination.is_empty() || destination.contains("${") {
         return;
     }
@@ -48,10 +48,10 @@ fn mount(r: &mut Report, group: &TaskGroup, m: &VolumeMount, seen: &mut Vec<Path
     }
 }
 
-/// Where a task sees what has this destination: an absolute path, or one from the task's root.
+/// Resolves a mount destination to an absolute path inside the task. A relative destination starts at the task's root.
 ///
 /// # Errors
-/// What is wrong with it, and what to do, as the end of a sentence that begins with the destination.
+/// The problem and its fix, worded to follow the destination in a sentence.
 pub fn place(destination: &str) -> Result<PathBuf, &'static str> {
     let mut place = PathBuf::from("/");
     for part in Path::new(destination).components() {

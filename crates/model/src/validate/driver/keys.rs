@@ -1,20 +1,20 @@
-//! What the `config` block of each driver may hold.
+//! The `config` keys of each built-in driver.
 
-/// What a key of `config` holds.
+/// The type of a `config` value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Text,
     Texts,
     Integer,
     Flag,
-    /// A number, or a text such as "64m".
+    /// A number, or a string such as "64m".
     Size,
     TextMap,
-    /// Ports by their labels; a number may come as text.
+    /// A map from labels to port numbers, which may be given as strings.
     Ports,
     /// A block, or a list of blocks.
     Blocks,
-    /// Blocks, or texts such as "/dev/dri:/dev/dri:rw".
+    /// Blocks, or strings such as "/dev/dri:/dev/dri:rw".
     Devices,
 }
 
@@ -42,7 +42,7 @@ const RAW_EXEC: &[(&str, Kind)] = &[
     ("denied_envvars", Kind::Texts),
 ];
 
-/// The driver `java`: what `exec` has, with a program of the JVM in place of a command.
+/// The `java` driver: the keys of `exec`, with a JVM program instead of a command.
 const JAVA: &[(&str, Kind)] = &[
     ("jar_path", Kind::Text),
     ("class", Kind::Text),
@@ -87,12 +87,13 @@ const QEMU: &[(&str, Kind)] = &[
     ("graceful_shutdown", Kind::Flag),
     ("guest_agent", Kind::Flag),
 ];
-/// What can run the instructions of a machine of `qemu`.
+/// Valid values of the `qemu` driver's `accelerator`.
 pub(super) const ACCELERATORS: &[&str] = &["tcg", "kvm"];
-/// How a machine of `qemu` can see its disk.
+/// Valid values of the `qemu` driver's `drive_interface`.
 pub(super) const DRIVE_INTERFACES: &[&str] = &["ide", "scsi", "sd", "mtd", "floppy", "pflash", "virtio", "none"];
 
-/// The driver `nix`. Names are those of the drivers that people have written for Nomad; what only some of these have is known, to be refused with advice.
+/// The `nix` driver. Key names follow the community Nix drivers for Nomad; keys that only some of them have are listed so that they can be
+/// rejected with advice.
 const NIX: &[(&str, Kind)] = &[
     ("packages", Kind::Texts),
     ("command", Kind::Text),
@@ -112,10 +113,10 @@ const NIX: &[(&str, Kind)] = &[
     ("cap_drop", Kind::Texts),
 ];
 
-/// The drivers that run images of containers. Each has its own names for the same things.
+/// The drivers that run container images. Each has its own key names for the same settings.
 pub(super) const IMAGE_DRIVERS: [&str; 3] = ["docker", "podman", "oci"];
 
-/// What all of them know. `support` says which of these floe acts on.
+/// The keys of all image drivers combined. `support` decides which of them floe supports.
 const IMAGE: &[(&str, Kind)] = &[
     ("image", Kind::Text),
     ("command", Kind::Text),
@@ -193,7 +194,7 @@ const IMAGE: &[(&str, Kind)] = &[
     ("volume_driver", Kind::Text),
 ];
 
-/// The keys that a driver has; `None` for one that judges them itself.
+/// The keys of a driver; `None` for an external driver, which validates them itself.
 pub(super) fn of(driver: &str) -> Option<&'static [(&'static str, Kind)]> {
     Some(match driver {
         "exec" => EXEC,

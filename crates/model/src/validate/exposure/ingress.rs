@@ -1,4 +1,4 @@
-//! Rules of a service's `ingress` block. What passes them cannot make the proxy refuse its configuration, which all sites share.
+//! Validates a service's `ingress` block. A valid block cannot make the proxy reject its configuration, which all sites share.
 
 use crate::{
     StringMap,
@@ -10,16 +10,16 @@ use crate::{
 };
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
-/// The most routes of a service: host names times paths.
+/// Maximum number of routes per service: host names times paths.
 pub(super) const MAX_ROUTES: usize = 1_000;
-/// The most bytes that a service's settings take in the proxy's configuration, which repeats them for each route.
+/// Maximum size of a service's settings in the proxy's configuration, which repeats them for each route, in bytes.
 const MAX_SETTINGS_BYTES: usize = 1 << 20;
-/// Each step doubles the time that a password check takes on the ingress node.
+/// Allowed bcrypt costs. Each step doubles the time that a password check takes on the ingress node.
 const BCRYPT_COSTS: RangeInclusive<u8> = 4..=14;
 /// Headers that delimit messages or belong to one connection.
 const FRAMING_HEADERS: [&str; 4] = ["connection", "content-length", "transfer-encoding", "upgrade"];
 
-/// False if the block is too large to be looked at.
+/// Validates the block. Returns false if it is too large to validate.
 pub(super) fn block(report: &mut Report, s: &Service, ingress: &Ingress) -> bool {
     let Ingress {
         paths,
