@@ -1,5 +1,5 @@
-//! The time as this node counts it: the wall clock at the agent's start, and the monotonic clock since. A wall clock that is set while the
-//! agent runs neither kills a task early nor keeps one alive.
+//! The node's clock: the wall time at agent start plus the monotonic time since. Setting the wall clock while the agent runs neither kills
+//! a task early nor keeps one alive.
 
 use floe_model::{Nanos, Timestamp};
 use std::{
@@ -15,13 +15,13 @@ pub(crate) fn wall() -> Timestamp {
     Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
 }
 
-/// Now.
+/// The current time.
 pub(crate) fn now() -> Timestamp {
     let (wall, monotonic) = *START;
     wall.plus(Nanos::from_std(monotonic.elapsed()))
 }
 
-/// The moment on the runtime's clock that is `then` on ours.
+/// Converts a timestamp on this clock to a Tokio instant.
 pub(crate) fn instant(then: Timestamp) -> tokio::time::Instant {
     tokio::time::Instant::now() + then.since(now()).to_std()
 }

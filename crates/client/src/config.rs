@@ -1,4 +1,4 @@
-//! How a node is set up.
+//! Client node configuration.
 
 use floe_forward::Config as LogForwarder;
 use floe_model::{JobId, Namespace, Nanos, NodeId, StringMap};
@@ -8,32 +8,32 @@ use floe_runtime::ExternalDriver;
 use floe_template::Store;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-/// How a node is set up.
+/// Client node configuration.
 #[derive(Clone)]
 pub struct ClientConfig {
-    /// The name that people know it by.
+    /// The node name.
     pub name: String,
-    /// The region that it belongs to.
+    /// The node's region.
     pub region: String,
-    /// The datacenter that it stands in.
+    /// The node's datacenter.
     pub datacenter: String,
-    /// The pool that it belongs to.
+    /// The node pool.
     pub node_pool: String,
-    /// A class of the user's choice.
+    /// The operator-defined node class.
     pub node_class: String,
-    /// Metadata of the user's choice.
+    /// Operator-defined metadata.
     pub meta: StringMap,
     /// The version of this build.
     pub version: &'static str,
-    /// Where its HTTP API is reached, `host:port`.
+    /// The address of the node's HTTP API, `host:port`.
     pub http_addr: String,
     /// Where this agent listens for RPC, `host:port`.
     pub rpc_addr: String,
-    /// The node's id, from the key of this machine; drawn and kept when there is none.
+    /// The node ID derived from this machine's key. If `None`, one is generated and persisted.
     pub node_id: Option<NodeId>,
-    /// Where servers listen for RPC.
+    /// The servers' RPC addresses.
     pub servers: Servers,
-    /// The address that ports are announced under; that of the default route's interface when none is given.
+    /// The address advertised for ports. Defaults to that of the default route's interface.
     pub advertise_ip: Option<std::net::IpAddr>,
     /// The bridge that allocations are connected to.
     pub network: NetworkConfig,
@@ -41,7 +41,7 @@ pub struct ClientConfig {
     pub host_networks: crate::HostNetworks,
     /// Whether tasks may run as plain processes of the host.
     pub raw_exec: bool,
-    /// Whether tasks in containers may be in namespaces of the node: see its processes, share memory with them, or have its user ids.
+    /// Whether containers may join the host's namespaces, such as its PID, IPC or user namespace.
     pub host_namespaces: bool,
     /// What containers may do beyond the default sandbox.
     pub containers: crate::ContainerPolicy,
@@ -51,56 +51,56 @@ pub struct ClientConfig {
     pub dns: Option<crate::DnsSettings>,
     /// Makes this an ingress node.
     pub ingress: Option<crate::IngressSettings>,
-    /// How it authenticates to other nodes.
+    /// How the node authenticates to other nodes.
     pub security: floe_rpc::Security,
-    /// Drivers of the operator's: services that run tasks.
+    /// External task drivers: services that the operator runs.
     pub external_drivers: Vec<ExternalDriver>,
-    /// Folders with files about devices; what is in a later one counts.
+    /// Directories with CDI device specs. Later ones take precedence.
     pub cdi_folders: Vec<PathBuf>,
-    /// Folders of the node that tasks may ask for, by their names.
+    /// Static host volumes, by name.
     pub host_volumes: BTreeMap<String, HostVolume>,
-    /// Where volumes are made, and folders may be registered; a folder of the agent's own when none is given.
+    /// Where dynamic host volumes are created, and existing directories may be registered. Defaults to a directory of the agent.
     pub host_volumes_dir: Option<PathBuf>,
-    /// Programs that make volumes; a folder of the agent's own when none is given.
+    /// The directory of host volume plugins. Defaults to a directory of the agent.
     pub host_volume_plugin_dir: Option<PathBuf>,
-    /// Images of containers.
+    /// Container image settings.
     pub images: ImageSettings,
-    /// Whether packages of Nix come from other nodes also when no key that this node trusts has signed them.
+    /// Whether Nix packages from other nodes are accepted without a signature by a trusted key.
     pub trusts_nodes: bool,
-    /// What tasks have downloaded for them.
+    /// Artifact download settings.
     pub artifacts: ArtifactSettings,
-    /// Where logs of tasks are sent, by the forwarders' names.
+    /// Log forwarders, by name.
     pub log_forwarders: BTreeMap<String, LogForwarder>,
-    /// Stores outside of the cluster that templates read.
+    /// External stores (Vault, Consul) that templates read.
     pub stores: BTreeMap<Store, StoreSettings>,
     /// How tasks log in to Vault.
     pub vault_login: crate::VaultLogin,
-    /// Takes the connections to the tasks' API sockets.
+    /// Receives the connections to the tasks' API sockets.
     pub task_api: tokio::sync::mpsc::Sender<crate::TaskConnection>,
-    /// Above so much use of the disk, in percent, folders of allocations that have ended go.
+    /// The disk usage in percent above which the directories of terminal allocations are garbage-collected.
     pub gc_disk_percent: u8,
-    /// The most time that a task has to end after its kill signal, whatever its job says.
+    /// The upper limit for a task's `kill_timeout`.
     pub max_kill_timeout: Nanos,
-    /// What tasks of `exec` see of the node, beside their own folders: paths there, and where they see them. The usual when it is empty.
+    /// The host paths visible to `exec` tasks, each mapped to its path in the container. Empty selects the default set.
     pub host_view: BTreeMap<PathBuf, PathBuf>,
-    /// The cgroup under which all tasks live.
+    /// The parent cgroup of all tasks.
     pub cgroup_parent: String,
-    /// What the node keeps for itself.
+    /// Resources reserved for the host.
     pub reserve: Reserve,
-    /// What the node has, where the machine's own word is not to be believed.
+    /// Overrides for the fingerprinted resources.
     pub total: Override,
-    /// This program: run again as the shim of each task.
+    /// The floe executable, which is re-executed as each task's shim.
     pub exe: PathBuf,
 }
 
 impl ClientConfig {
-    /// The binary cache that the other nodes are, as nix is told of it.
+    /// The Nix substituter URL that serves packages from the other nodes.
     pub(crate) fn packages_of_others(&self) -> String {
         format!("http://{}/v1/client/nix?trusted={}", self.http_addr, self.trusts_nodes)
     }
 }
 
-/// What a configuration may say otherwise while the node runs.
+/// The settings that can be reloaded while the node runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Description {
     /// As [`ClientConfig::node_class`].
@@ -113,60 +113,60 @@ pub struct Description {
     pub log_forwarders: BTreeMap<String, LogForwarder>,
 }
 
-/// A folder of the node that tasks may ask for.
+/// A host directory that tasks can mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostVolume {
-    /// Where it is: absolute, without symbolic links.
+    /// The absolute path, without symbolic links.
     pub path: PathBuf,
-    /// Whether nobody may write it.
+    /// Whether all mounts are read-only.
     pub read_only: bool,
-    /// Whether other nodes have the same data under this name. By default its file system's type decides.
+    /// Whether other nodes have the same data under this name. By default, the file system type decides.
     pub shared: Option<bool>,
 }
 
-/// Images of containers on a node.
+/// Container image settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageSettings {
-    /// Registries, folders, and how long images stay.
+    /// Registries, source directories and image retention.
     pub pulls: floe_images::Settings,
-    /// Whether jobs may mount folders of the host into containers of images.
+    /// Whether jobs may mount host paths into image containers.
     pub host_paths: bool,
-    /// Whether containers of images may have the rights of the node's root.
+    /// Whether image containers may run privileged.
     pub privileged: bool,
 }
 
-/// Artifacts on a node.
+/// Artifact download settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArtifactSettings {
-    /// How much of them, and how long they may take.
+    /// Size limits and timeouts.
     pub limits: floe_artifacts::Limits,
-    /// Folders of the node that they may come from.
+    /// Host directories that artifacts may be read from.
     pub file_folders: Vec<PathBuf>,
 }
 
-/// A store outside of the cluster.
+/// Settings for an external store (Vault or Consul).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreSettings {
     /// `scheme://host:port`; see [`crate::store_address`].
     pub address: String,
-    /// The file with the token that it is shown, if any.
+    /// The file with the token to authenticate with, if any.
     pub token_file: Option<PathBuf>,
-    /// The namespace of Vault, when there is one.
+    /// The Vault namespace, if any.
     pub namespace: Option<String>,
-    /// The certificate authorities that count, PEM; those of the system when there is none.
+    /// The trusted CA certificates in PEM format. Defaults to the system's.
     pub ca_file: Option<PathBuf>,
     /// The client certificate and the server name to verify.
     pub tls: floe_https::TlsOptions,
-    /// The folders that jobs may read, without slashes around them. The parts [`NAMESPACE_PART`] and [`JOB_PART`] stand for those of the job; the one
-    /// without a name holds all.
+    /// The path prefixes that jobs may read, without leading or trailing slashes. The segments [`NAMESPACE_PLACEHOLDER`] and
+    /// [`JOB_PLACEHOLDER`] are replaced per job. An empty prefix allows everything.
     pub paths: Vec<String>,
-    /// How long until it is asked again whether something changed.
+    /// How often the store is polled for changes.
     pub poll_interval: Duration,
 }
 
-/// A part of [`StoreSettings::paths`]: the job's namespace.
+/// The placeholder for the job's namespace in [`StoreSettings::paths`].
 pub const NAMESPACE_PART: &str = "{{namespace}}";
-/// A part of [`StoreSettings::paths`]: the job's id.
+/// The placeholder for the job's ID in [`StoreSettings::paths`].
 pub const JOB_PART: &str = "{{job}}";
 
 impl StoreSettings {
@@ -182,7 +182,8 @@ impl StoreSettings {
         Self { paths, ..self.clone() }.folders_of(namespace, job)
     }
 
-    /// The folders that a job may read. A name that is more than one part of a path could be another job's folder, and opens none.
+    /// Expands the placeholders for a job. A name that is not a single path segment could address another job's prefix, so prefixes that
+    /// need it are dropped.
     pub(crate) fn folders_of(&self, namespace: &Namespace, job: &JobId) -> Vec<String> {
         let one = |name: &str| Some(name.to_owned()).filter(|n| !n.contains('/') && !matches!(n.as_str(), "" | "." | ".."));
         let part = |part: &str| match part {
@@ -198,29 +199,29 @@ impl StoreSettings {
     }
 }
 
-/// What a node keeps for itself.
+/// Resources reserved for the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reserve {
-    /// Megahertz.
+    /// CPU in MHz.
     pub cpu_mhz: u64,
-    /// Processors on which no task runs, by the kernel's numbers.
+    /// Cores on which no task runs, by kernel CPU number.
     pub cores: Vec<u16>,
-    /// Mebibytes.
+    /// Memory in MiB.
     pub memory_mb: u64,
-    /// Mebibytes.
+    /// Disk space in MiB.
     pub disk_mb: u64,
     /// Ports, as in `22,8000-8100`.
     pub ports: String,
 }
 
-/// What a node has, as the user says.
+/// Operator overrides for the fingerprinted resources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Override {
-    /// Megahertz.
+    /// CPU in MHz.
     pub cpu_mhz: Option<i64>,
-    /// Mebibytes.
+    /// Memory in MiB.
     pub memory_mb: Option<i64>,
-    /// Mebibytes.
+    /// Disk space in MiB.
     pub disk_mb: Option<i64>,
     /// The first dynamic port.
     pub min_dynamic_port: Option<u16>,

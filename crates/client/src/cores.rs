@@ -1,6 +1,6 @@
-//! Which processors tasks run on. Some tasks have processors of their own; the others share what is left, and move when that changes.
+//! Assigns CPU cores to tasks. Some tasks have reserved cores; the others share the rest, and are moved when that set changes.
 //!
-//! A task is a member from just before it starts until it has ended. Its cgroup says where it runs, so what is written there outlives the agent.
+//! A task is a member from just before it starts until it exits. The assignment is stored in its cgroup, so it survives an agent restart.
 
 use floe_model::AllocId;
 use floe_runtime::TaskProcess;
@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-/// A task of an allocation.
+/// An allocation ID and a task name.
 type Key = (AllocId, String);
 
 #[derive(Debug, Default)]
@@ -17,17 +17,17 @@ struct Member {
     /// Its `cpuset_cpus`, which reserve nothing.
     cpuset: Vec<u16>,
     own: Vec<u16>,
-    /// `None` while it starts.
+    /// `None` while the task is starting.
     process: Option<Arc<TaskProcess>>,
-    /// Where it was told to run; `None` when an earlier agent did.
+    /// The cores last assigned to the task; `None` if unknown, such as after an agent restart.
     told: Option<Vec<u16>>,
 }
 
-/// See the module.
+/// The core assignments of the node's tasks.
 pub(crate) struct Cores {
-    /// Those that tasks may have.
+    /// The cores available to tasks.
     all: Vec<u16>,
-    /// The node keeps others for itself.
+    /// Whether other cores are reserved for the host.
     keeps_some: bool,
     members: Mutex<BTreeMap<Key, Member>>,
 }
@@ -39,7 +39,7 @@ fn within(shared: &[u16], cpuset: &[u16]) -> Vec<u16> {
 }
 
 impl Cores {
-    /// Applies a member's `cpuset_cpus`. Returns where it runs, if it has any.
+    /// Applies a member's `cpuset_cpus`. Returns the cores to run on, or `None` if it sets none.
     pub(crate) fn restrict(&self, alloc: &floe_model::Allocation, task: &str) -> Option<Vec<u16>> {
         let cpuset = floe_model::container::cpuset(alloc.job.as_deref()?.group(&alloc.task_group)?.task(task)?);
         let mut members = self.members();
@@ -57,8 +57,7 @@ impl Cores {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A task is about to start, and to have these for itself. The others leave them before this returns; then it says where the task is to run.
-    /// Blocks.
+    /// Adds a task that is about to start, and moves other tasks off its `reserved` cores. Returns the cores to run it on. Blocks.
     pub(crate) fn enter(&self, alloc: &AllocId, task: &str, own: Vec<u16>) -> Vec<u16> {
         let mut members = self.members();
         let key = (alloc.clone(), task.to_owned());
@@ -71,28 +70,28 @@ impl Cores {
         place
     }
 
-    /// It runs. Blocks.
+    /// Records the process of a task that has started. Blocks.
     pub(crate) fn runs(&self, alloc: &AllocId, task: &str, process: Arc<TaskProcess>) {
         let mut members = self.members();
-        // Nothing is there when it has ended already.
+        // There is no entry if the task has already exited.
         if let Some(member) = members.get_mut(&(alloc.clone(), task.to_owned())) {
             member.process = Some(process);
         }
         self.settle(&mut members);
     }
 
-    /// An earlier agent started it.
+    /// Adds a task that a previous agent started.
     pub(crate) fn found(&self, alloc: &AllocId, task: &str, own: Vec<u16>, process: Arc<TaskProcess>) {
         let told = Some(own.clone()).filter(|own| !own.is_empty());
         self.members().insert((alloc.clone(), task.to_owned()), Member { own, process: Some(process), told, cpuset: Vec::new() });
     }
 
-    /// It has ended. True when others may use what it had: [`Cores::spread`].
+    /// Removes an exited task. Returns true if that freed reserved cores, which calls for [`Cores::rebalance`].
     pub(crate) fn leave(&self, alloc: &AllocId, task: &str) -> bool {
         self.members().remove(&(alloc.clone(), task.to_owned())).is_some_and(|member| !member.own.is_empty())
     }
 
-    /// Lets all who share processors use all that nobody has for itself. Blocks.
+    /// Gives all unreserved cores to the tasks that share cores. Blocks.
     pub(crate) fn spread(&self) {
         self.settle(&mut self.members());
     }
@@ -109,11 +108,11 @@ impl Cores {
         }
     }
 
-    /// Where tasks run that have no processors of their own; empty for all that there are.
+    /// The cores for tasks without reserved cores; empty means all of the machine's.
     fn shared(&self, members: &BTreeMap<Key, Member>) -> Vec<u16> {
         let is_free = |core: &&u16| !members.values().any(|member| member.own.contains(core));
         let free: Vec<u16> = self.all.iter().filter(is_free).copied().collect();
-        // Who is given next to nothing must run somewhere all the same.
+        // Tasks need somewhere to run even when every core is reserved.
         let place = if free.is_empty() { self.all.clone() } else { free };
         if place.len() == self.all.len() && !self.keeps_some { Vec::new() } else { place }
     }

@@ -1,6 +1,6 @@
-//! Points at which a test lets the agent die, each by its name in `FLOE_CRASH_AT`. They are in debug builds only.
+//! Crash points for tests, selected by name with `FLOE_CRASH_AT`. Only debug builds have them.
 
-/// The agent dies here, at once and without a word, if a test wants that.
+/// Kills the agent with SIGKILL if this crash point is selected.
 #[cfg(debug_assertions)]
 pub(crate) fn point(name: &str) {
     use nix::{

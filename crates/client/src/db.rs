@@ -1,4 +1,4 @@
-//! The local database behind a thread of its own: changes that arrive while one transaction is on its way to the disk go into the next.
+//! The local database, written by a dedicated thread. Changes that arrive during a commit are batched into the next transaction.
 
 use crate::volumes::MadeVolume;
 use floe_model::alloc::AllocUpdate;
@@ -16,12 +16,12 @@ use std::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-/// How many writes may wait; at the bound callers wait for their turn.
+/// The capacity of the write queue. Callers wait when it is full.
 const WAITING: usize = 1_024;
-/// How many writes one transaction takes.
+/// The maximum number of writes per transaction.
 const BATCH: usize = 256;
 
-/// A change.
+/// A change to the database.
 #[derive(Debug)]
 pub(crate) enum Change {
     Allocation(Arc<Allocation>),
@@ -29,27 +29,27 @@ pub(crate) enum Change {
     NoNetwork(AllocId),
     Handle(AllocId, String, TaskHandle),
     Status(AllocUpdate),
-    /// What the templates of a task say: a digest of each by its destination.
+    /// The digests of a task's rendered templates, by destination.
     Rendered(AllocId, String, BTreeMap<String, String>),
     Forget(AllocId),
     Volume(MadeVolume),
     NoVolume(VolumeId),
-    /// What was said of the node while it ran.
+    /// The dynamic node metadata.
     Said(Said),
 }
 
 /// Dynamic node metadata. `None` unsets a key.
 pub(crate) type Said = BTreeMap<String, Option<String>>;
 
-/// Why nothing was written, in words.
+/// The error message of a failed write.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct DbError(String);
 
 type Write = (Vec<Change>, oneshot::Sender<Result<(), DbError>>);
 
-/// Changes that nobody waits for, in their order. Of one allocation only the newest status is kept, and there are as few others as starts
-/// of tasks, so this stays small however long the disk takes.
+/// Queued changes that no caller waits for, in order. Only the newest status per allocation is kept, and other changes are about as rare as
+/// task starts, so the queue stays small however slow the disk is.
 #[derive(Debug, Default)]
 struct Soon {
     changes: Vec<Change>,
@@ -64,7 +64,7 @@ impl Soon {
         }
     }
 
-    /// What could not be written goes with the next write, before what came since.
+    /// Requeues changes that failed to commit, ahead of newer ones.
     fn put_back(&mut self, unwritten: Vec<Change>) {
         let since = self.take();
         unwritten.into_iter().chain(since).for_each(|change| self.add(change));
@@ -78,7 +78,7 @@ impl Soon {
     }
 }
 
-/// The way to the database.
+/// A handle to the database thread.
 #[derive(Clone)]
 pub(crate) struct Db {
     writes: mpsc::Sender<Write>,
@@ -124,12 +124,12 @@ impl Db {
         Ok(Db { writes, soon, is_failing })
     }
 
-    /// Whether the last write failed. Any write tries again, also [`Db::flush`].
+    /// Whether the last write failed. Any write retries, including [`Db::flush`].
     pub(crate) fn is_failing(&self) -> bool {
         self.is_failing.load(Ordering::Relaxed)
     }
 
-    /// Writes changes, all of them or none; durable when it returns.
+    /// Writes changes atomically. They are durable when it returns.
     pub(crate) async fn write(&self, changes: Vec<Change>) -> Result<(), DbError> {
         let closed = || DbError("the client's state is closed".to_owned());
         let (reply, answer) = oneshot::channel();
@@ -137,26 +137,26 @@ impl Db {
         answer.await.map_err(|_| closed())?
     }
 
-    /// Returns when what was left for [`Db::write_soon`] before is durable.
+    /// Waits until all earlier [`Db::write_deferred`] changes are durable.
     pub(crate) async fn flush(&self) -> Result<(), DbError> {
         self.write(Vec::new()).await
     }
 
-    /// Writes changes whose loss in a crash does no harm: the shims and the servers know the same. They are written in the order of the
-    /// calls, and before what is written later.
+    /// Queues changes that are safe to lose in a crash, because the shims and the servers have the same information. They are written in
+    /// call order, and before any later write.
     pub(crate) fn write_soon(&self, changes: Vec<Change>) {
         {
             let mut soon = lock(&self.soon);
             changes.into_iter().for_each(|c| soon.add(c));
         }
-        // Without room in the channel a batch is due anyway, and takes them along.
+        // If the channel is full, a batch is pending anyway and will include them.
         let (reply, _) = oneshot::channel();
         let _ = self.writes.try_send((Vec::new(), reply));
     }
 }
 
 fn lock(soon: &Mutex<Soon>) -> MutexGuard<'_, Soon> {
-    // A panic while the lock was held cannot leave it half changed: each use is one move.
+    // Poisoning is harmless: each critical section is a single move, so a panic cannot leave the queue half updated.
     soon.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -175,7 +175,7 @@ fn run(mut database: Database, mut inbox: mpsc::Receiver<Write>, soon: &Mutex<So
             lock(soon).put_back(taken);
         }
         for (_, reply) in batch {
-            // Nobody may be waiting any more.
+            // The caller may have stopped waiting.
             let _ = reply.send(result.clone());
         }
     }
@@ -245,7 +245,7 @@ mod tests {
         db.write(vec![Change::Forget("b".into())]).await.unwrap();
         drop(db);
         let found = loop {
-            // The thread closes the database when the last way to it is gone.
+            // The thread closes the database once the last handle is dropped.
             if let Ok(state) = LocalState::open(&folder) {
                 break state.statuses().unwrap();
             }

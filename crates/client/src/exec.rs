@@ -1,7 +1,7 @@
-//! Programs that somebody runs beside a task's, with their streams.
+//! Exec sessions: commands run inside a task, with their I/O streams.
 //!
-//! A session ends with its program, with the task, and with whoever wanted it: when its frames end, or nobody reads its output. Then everything
-//! that it started is ended ([`floe_runtime::TaskProcess::enter`]). At most [`MAX_SESSIONS`] run in an allocation.
+//! A session ends when the command exits, the task exits, or the caller disconnects (its input ends or it stops reading output). All
+//! processes that the session started are then killed ([`floe_runtime::TaskProcess::enter`]). An allocation has at most [`MAX_SESSIONS`].
 
 use crate::keeper::Entry;
 use bytes::Bytes;
@@ -25,22 +25,22 @@ use tokio::{
     sync::mpsc,
 };
 
-/// How many sessions run in an allocation at once; at the bound further ones are refused.
+/// The maximum number of concurrent sessions per allocation. Further ones are refused.
 pub(crate) const MAX_SESSIONS: usize = 16;
-/// How much output is read at once.
+/// The size of one read of output.
 const PIECE_BYTES: usize = 16 * 1024;
-/// How many frames of output wait for their reader; at the bound the program waits.
+/// How many output frames are buffered before the command is blocked.
 const WAITING: usize = 16;
-/// How much of a program's output is told where nobody reads all of it.
+/// How much trailing output [`run_with_timeout`] returns.
 const LAST_BYTES: usize = 256;
-/// What a terminal takes for the end of its input.
+/// The terminal's EOF character (Ctrl-D).
 const END_OF_INPUT: u8 = 4;
 
-/// How many sessions each allocation has. Clones share it.
+/// The number of sessions per allocation. Clones share the counts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sessions(Arc<Mutex<BTreeMap<AllocId, usize>>>);
 
-/// A session's place among those of its allocation.
+/// One of an allocation's session slots, released on drop.
 #[derive(Debug)]
 struct Turn(Sessions, AllocId);
 
@@ -69,7 +69,7 @@ impl Drop for Turn {
     }
 }
 
-/// Starts a program; gives its output once it runs. `input` is what its user sends, and ends when they leave.
+/// Starts a command and returns its output stream. `input` carries the caller's frames, and ends when the caller disconnects.
 pub(crate) async fn exec(
     sessions: Sessions,
     exe: PathBuf,
@@ -98,10 +98,10 @@ pub(crate) async fn exec(
     Ok(stream::unfold(output, |mut output| async move { Some((output.recv().await?, output)) }).boxed())
 }
 
-/// Runs a program beside a task's, without input, for at most this long. Gives its exit code, unless it was ended, and the last that it wrote.
+/// Runs a command inside a task, without input. Returns its exit code (`None` if it timed out) and the tail of its output.
 ///
 /// # Errors
-/// In words, when it could not be started.
+/// If the command could not be started.
 pub(crate) async fn alone(
     process: Arc<TaskProcess>,
     command: Vec<String>,
@@ -112,7 +112,7 @@ pub(crate) async fn alone(
     let session = tokio::task::spawn_blocking(move || start(&process, &wish, &exe)).await;
     let session = session.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
     let no_input = ExecInput { stdin: Some(ExecData { data: Bytes::new(), close: true }), tty_size: None };
-    // When the input ends, so does the program.
+    // Ending the input stream kills the command.
     let input = stream::once(async { no_input }).chain(stream::once(async move {
         tokio::time::sleep(within).await;
         ExecInput::default()
@@ -121,7 +121,7 @@ pub(crate) async fn alone(
     Ok(tokio::join!(session.run(input.boxed(), out), last_words(output)))
 }
 
-/// The end of a program's output, as a part of a sentence.
+/// The tail of the output with a leading `": "`, for appending to a message. Empty if there is no output.
 async fn last_words(mut output: mpsc::Receiver<ExecOutput>) -> String {
     let mut last = Vec::new();
     while let Some(frame) = output.recv().await {
@@ -134,7 +134,7 @@ async fn last_words(mut output: mpsc::Receiver<ExecOutput>) -> String {
     if text.trim().is_empty() { String::new() } else { format!(": {}", text.trim()) }
 }
 
-/// The task that is meant.
+/// The task that the request names, or else the allocation's only task.
 fn task(entry: &Entry, request: &ExecRequest) -> Result<String, NodeError> {
     let tasks = crate::runner::task_names(&entry.alloc);
     let list = || tasks.join(", ");
@@ -146,7 +146,7 @@ fn task(entry: &Entry, request: &ExecRequest) -> Result<String, NodeError> {
     }
 }
 
-/// A program that runs.
+/// A running command.
 struct Session {
     control: UnixStream,
     helper: Child,
@@ -154,19 +154,19 @@ struct Session {
     outputs: Vec<(Outlet, Source)>,
 }
 
-/// Where a program's input goes.
+/// The command's standard input.
 enum Stdin {
     Pipe(pipe::Sender),
     Terminal(Arc<AsyncFd<OwnedFd>>),
 }
 
-/// Where output comes from.
+/// The read end of an output stream.
 enum Source {
     Pipe(pipe::Receiver),
     Terminal(Arc<AsyncFd<OwnedFd>>),
 }
 
-/// Which output of the program.
+/// Which of the command's output streams.
 #[derive(Clone, Copy)]
 enum Outlet {
     Stdout,
@@ -182,7 +182,7 @@ impl Outlet {
     }
 }
 
-/// Blocks until the program runs.
+/// Blocks until the command is running.
 fn start(process: &TaskProcess, wish: &EnterRequest, exe: &std::path::Path) -> Result<Session, NodeError> {
     let entered = process.enter(wish, exe).map_err(|error| match &error {
         EnterError::Command(_) | EnterError::Refused(_) => NodeError::Invalid(error.to_string()),
@@ -210,12 +210,12 @@ impl Session {
         Ok(Session { control, helper, stdin: Some(stdin), outputs })
     }
 
-    /// Until the program has ended (then how) or its user has left.
+    /// Runs until the command exits, and returns its exit code. Returns `None` if the caller disconnects first.
     async fn run(self, input: BoxStream<'static, ExecInput>, out: mpsc::Sender<ExecOutput>) -> Option<i32> {
         let Session { mut control, mut helper, stdin, outputs } = self;
         let program = async {
             let mut told = [0; EXIT_BYTES];
-            // Output ends with the program, for what it left behind is ended with it.
+            // The output ends with the command, because its remaining child processes are killed with it.
             let pumps = outputs.into_iter().map(|(outlet, source)| pump(outlet, source, out.clone()));
             let (told, _) = tokio::join!(async { control.read_exact(&mut told).await.map(|_| told) }, futures::future::join_all(pumps));
             told.ok().and_then(exit_status)
@@ -226,10 +226,10 @@ impl Session {
             () = out.closed() => None,
         };
         if let Some(code) = end {
-            // Who left meanwhile does not want to know.
+            // The caller may have disconnected.
             let _ = out.send(ExecOutput::exited(code)).await;
         }
-        // Ends whatever still runs of it.
+        // Kills the session's remaining processes.
         drop(control);
         let waited = tokio::task::spawn_blocking(move || helper.wait()).await;
         if let Ok(Err(error)) = waited {
@@ -247,7 +247,7 @@ fn async_fd(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     AsyncFd::new(fd)
 }
 
-/// Passes one output on, until its end or that of its reader.
+/// Forwards one output stream until it ends or its receiver is dropped.
 async fn pump(outlet: Outlet, mut source: Source, out: mpsc::Sender<ExecOutput>) {
     let mut buffer = vec![0; PIECE_BYTES];
     loop {
@@ -263,7 +263,7 @@ async fn pump(outlet: Outlet, mut source: Source, out: mpsc::Sender<ExecOutput>)
     let _ = out.send(outlet.frame(ExecData { data: Bytes::new(), close: true })).await;
 }
 
-/// A terminal whose program has ended answers with an error.
+/// Reading a terminal fails once its process has exited.
 async fn read_terminal(terminal: &AsyncFd<OwnedFd>, buffer: &mut [u8]) -> io::Result<usize> {
     loop {
         let mut ready = terminal.readable().await?;
@@ -285,11 +285,11 @@ async fn write_terminal(terminal: &AsyncFd<OwnedFd>, mut data: &[u8]) -> io::Res
     Ok(())
 }
 
-/// Passes on what the user sends, until they leave. A program that reads no more is no reason to end.
+/// Forwards the caller's input until the caller disconnects. The session continues if the command closes its input.
 async fn feed(mut input: BoxStream<'static, ExecInput>, mut stdin: Option<Stdin>) {
     while let Some(frame) = input.next().await {
         if let (Some(size), Some(Stdin::Terminal(terminal))) = (frame.tty_size, &stdin) {
-            // A terminal that is gone needs no size.
+            // The terminal may already be closed.
             let _ = resize(terminal.get_ref().as_fd(), size.height, size.width);
         }
         let Some(ExecData { data, close }) = frame.stdin else { continue };

@@ -1,4 +1,4 @@
-//! The allocations of this node as forwarders of logs see them.
+//! Exposes this node's allocations to the log forwarders.
 
 use crate::{
     keeper::Registry,
@@ -12,7 +12,7 @@ use floe_tasks::env::{Paths, Source, TaskEnv};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
-/// How long the folders of an allocation that has ended stay for the sake of forwarders that have not sent all of its logs.
+/// How long removal of a terminal allocation's directories waits for forwarders to send its remaining logs.
 pub(crate) const LAST_LINES: Duration = Duration::from_secs(10);
 
 struct OfNode {
@@ -22,7 +22,7 @@ struct OfNode {
     region: String,
 }
 
-/// Forwarders for the logs of these allocations; none is started yet.
+/// Creates the forwarder set for the registry's allocations, without starting any forwarder.
 pub(crate) fn forwarders(registry: Registry, paths: NodePaths, (node, region): (watch::Receiver<Arc<Node>>, String)) -> Forwarders {
     let folder = paths.forwarders().to_owned();
     Forwarders::new(Arc::new(OfNode { registry, paths, node, region }), folder)
@@ -61,7 +61,7 @@ fn output(source: Source<'_>) -> TaskOutput {
     TaskOutput { stem: file_name(&task.name), max_file_bytes, about: Arc::new(about) }
 }
 
-/// Lets forwarders send what is left of this allocation, or of all, where they have ended: their folders are about to go.
+/// Lets the forwarders send the remaining logs of terminal allocations (all, or `only` one) before their directories are removed.
 pub(crate) async fn finish(forwarders: &Forwarders, registry: &Registry, only: Option<&AllocId>) {
     let is_meant = |id: &AllocId| only.is_none_or(|only| only == id);
     let over: Vec<AllocId> =
@@ -69,7 +69,7 @@ pub(crate) async fn finish(forwarders: &Forwarders, registry: &Registry, only: O
     forwarders.finish(&over, LAST_LINES).await;
 }
 
-/// How a forwarder does, for monitoring.
+/// A forwarder's status as metrics.
 pub(crate) fn samples(status: Status) -> Vec<Sample> {
     let figures = [
         ("floe_log_forwarder_up", "1 if the destination accepts logs, otherwise 0", u64::from(status.problem.is_none())),
@@ -82,7 +82,7 @@ pub(crate) fn samples(status: Status) -> Vec<Sample> {
     figures.into_iter().map(|(name, help, value)| Sample { name, help, labels: labels.clone(), value: value as f64 }).collect()
 }
 
-/// The same for people.
+/// A forwarder's status for the node stats API.
 pub(crate) fn stats(status: Status) -> LogForwarderStats {
     LogForwarderStats {
         name: status.name,

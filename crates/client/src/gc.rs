@@ -1,7 +1,7 @@
-//! Folders of allocations that have ended, removed when somebody asks. Without that they stay until the servers forget the allocation.
+//! On-demand removal of the directories of terminal allocations. Otherwise they stay until the servers purge the allocation.
 //!
-//! Only the folders go: that the allocation has ended is remembered, here and in the database, for as long as the servers know it. Otherwise the
-//! node could take it for one that it has never run.
+//! Only the directories are removed. The allocation stays in the registry and the database for as long as the servers know it, or the node
+//! could mistake it for one that it has never run.
 
 use crate::{
     keeper::{Registry, remove_folders},
@@ -10,7 +10,8 @@ use crate::{
 use floe_api::node::NodeError;
 use floe_model::AllocId;
 
-/// Removes the folders of this allocation, or of all that have ended. Gives how many there were. Nobody may move folders meanwhile.
+/// Removes the directories of one terminal allocation, or of all. Returns the number of allocations. The caller must prevent concurrent
+/// directory moves.
 pub(crate) async fn collect(registry: Registry, paths: NodePaths, only: Option<AllocId>) -> Result<usize, NodeError> {
     let over: Vec<AllocId> = match only {
         Some(id) => {
@@ -26,7 +27,7 @@ pub(crate) async fn collect(registry: Registry, paths: NodePaths, only: Option<A
     tokio::task::spawn_blocking(move || remove(&paths, &over)).await.map_err(|e| NodeError::Failed(format!("remove directories: {e}")))?
 }
 
-/// All that can be removed are; the first that cannot is told.
+/// Removes as many as possible, and returns the first error.
 fn remove(paths: &NodePaths, over: &[AllocId]) -> Result<usize, NodeError> {
     let mut gone = 0;
     let mut failed = None;

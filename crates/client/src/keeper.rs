@@ -1,4 +1,5 @@
-//! The keeper: one task that knows which allocations the node has, and starts, tells and forgets runners as the servers wish.
+//! The allocation table: one async task that tracks the node's allocations, and starts, updates, stops and purges their runners as the
+//! servers direct.
 
 use crate::{
     clock, crash,
@@ -23,17 +24,17 @@ use std::{
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-/// How much longer than the longest kill timeout a stop of everything may take.
+/// How much longer than the longest kill timeout stopping all allocations may take.
 const STOP_MARGIN: Duration = Duration::from_secs(15);
 
-/// An allocation of this node.
+/// An allocation on this node, with its runner.
 #[derive(Clone)]
 pub(crate) struct Entry {
     pub(crate) alloc: Arc<Allocation>,
     pub(crate) runner: RunnerHandle,
 }
 
-/// The allocations of this node, for those who read.
+/// The shared map of this node's allocations.
 #[derive(Clone, Default)]
 pub(crate) struct Registry {
     entries: Arc<RwLock<BTreeMap<AllocId, Entry>>>,
@@ -52,26 +53,27 @@ impl Registry {
     fn remove(&self, id: &AllocId) {
         self.entries.write().unwrap_or_else(PoisonError::into_inner).remove(id);
     }
-    /// The allocation that this one replaces, the one before that, and so on, as far as this node knows them.
+    /// The chain of allocations that this one replaces, newest first, as far as this node knows it.
     fn ancestors(&self, alloc: &Allocation) -> Vec<AllocId> {
         let entries = self.read();
         let before = |id: &AllocId| Some(entries.get(id)?.alloc.previous_allocation.clone());
         let line = std::iter::successors(Some(alloc.previous_allocation.clone()), before);
         line.take_while(|id| !id.is_empty()).take(entries.len() + 1).collect()
     }
-    /// Who has an allocation's data: itself, or a successor here that was stopped just while it took it over, which the servers never hear.
+    /// The allocation that holds the ephemeral disk data of `id`: itself, or a local successor that was stopped while inheriting the data,
+    /// which the servers never learn.
     pub(crate) fn holder_of_data(&self, id: &AllocId, paths: &NodePaths) -> Option<Entry> {
         let ended: Vec<Entry> = self.read().values().filter(|e| e.runner.has_ended()).cloned().collect();
         let heirs = ended.into_iter().filter(|e| self.ancestors(&e.alloc).contains(id) && crate::disk::has_data(&paths.alloc(&e.alloc.id)));
         heirs.max_by_key(|e| e.alloc.create_index).or_else(|| self.get(id))
     }
-    /// The servers' index of each allocation.
+    /// The `alloc_modify_index` of each allocation.
     pub(crate) fn indexes(&self) -> BTreeMap<AllocId, u64> {
         self.read().iter().map(|(id, e)| (id.clone(), e.alloc.alloc_modify_index)).collect()
     }
 }
 
-/// Asks the keeper to end everything.
+/// A request to stop all allocations.
 pub(crate) struct StopAll {
     pub(crate) reason: String,
     pub(crate) done: oneshot::Sender<()>,
@@ -83,14 +85,14 @@ pub(crate) struct Keeper {
     pub(crate) frames: mpsc::Receiver<Desired>,
     pub(crate) stops: mpsc::Receiver<StopAll>,
     pub(crate) known: watch::Sender<BTreeMap<AllocId, u64>>,
-    /// Until when the node's lease holds.
+    /// When the node's lease expires.
     pub(crate) leased: watch::Receiver<Timestamp>,
-    /// What was told to end for want of servers.
+    /// Allocations that are being stopped because of `stop_on_client_after`.
     pub(crate) cut_off: BTreeSet<AllocId>,
 }
 
 impl Keeper {
-    /// Keeps until it is stopped, or asked to end everything.
+    /// Runs until it is cancelled or receives [`StopAll`].
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         loop {
             let waits = self.end_what_is_cut_off().await;
@@ -114,7 +116,7 @@ impl Keeper {
         }
     }
 
-    /// Ends allocations that are not to run on a node without servers for longer than they say. Returns when to look again.
+    /// Stops allocations whose `stop_on_client_after` has elapsed since the lease expired. Returns the next deadline.
     async fn end_what_is_cut_off(&mut self) -> Option<Timestamp> {
         let leased = *self.leased.borrow();
         let entries: Vec<Entry> = self.registry.read().values().filter(|e| !e.runner.has_ended()).cloned().collect();
@@ -162,8 +164,8 @@ impl Keeper {
         crash::point("start: received");
     }
 
-    /// Allocations that must end before `new` may start: its ancestors, and those that hold its ports, devices or processors, or a volume that only one
-    /// may write. The servers count them as ended from the moment when they decide so.
+    /// The allocations that must finish before `new` may start: its ancestors, those it preempts, and those that hold its ports, devices or
+    /// cores, or a single-writer volume. The servers consider those resources free as soon as they decide to stop the holder.
     fn in_the_way(&self, new: &Allocation, ancestors: &[AllocId]) -> Vec<watch::Receiver<bool>> {
         let node = self.shared.node();
         let ports = |a: &Allocation| {
@@ -193,8 +195,7 @@ impl Keeper {
         let _ = entry.runner.events.send(Event::Updated(alloc)).await;
     }
 
-    /// It is written down first that the allocation is not wanted: an agent that dies now must not take its end for a failure, nor start
-    /// it again.
+    /// Persists the stop first, so that an agent restarted after a crash neither treats the exit as a failure nor restarts the allocation.
     fn stop(&self, alloc: Arc<Allocation>, reason: String) {
         let Some(entry) = self.registry.get(&alloc.id) else { return };
         tracing::info!(alloc = %alloc.id, %reason, "stopping allocation");
@@ -208,7 +209,7 @@ impl Keeper {
             }
             crash::point("stop: remembered");
             if skips_delay {
-                // One that is gone waits for nothing.
+                // The runner may already have finished.
                 let _ = entry.runner.events.send(Event::SkipShutdownDelay).await;
             }
             let _ = entry.runner.events.send(Event::Deregistered).await;
@@ -216,7 +217,7 @@ impl Keeper {
         });
     }
 
-    /// The servers wait for the end of something that this node does not have (its database was lost): it is over.
+    /// Reports as complete an allocation that the servers are waiting on but this node does not have, because its database was lost.
     fn say_gone(&self, alloc: &Arc<Allocation>) {
         let status = AllocUpdate {
             id: alloc.id.clone(),
@@ -226,7 +227,7 @@ impl Keeper {
             task_states: alloc.task_states.clone(),
             ..AllocUpdate::default()
         };
-        // Its successor finds the data of the one before through it.
+        // Keep the entry: its successor follows the chain through it to find the earlier data.
         if crate::disk::is_sticky(alloc) {
             self.shared.db.write_soon(vec![Change::Allocation(alloc.clone()), Change::Status(status.clone())]);
             self.registry.insert(Entry { alloc: alloc.clone(), runner: RunnerHandle::ended_already() });
@@ -234,7 +235,7 @@ impl Keeper {
         self.shared.reporter.say(status);
     }
 
-    /// Removes an allocation with its folders; one that still runs is stopped first.
+    /// Removes an allocation and its directories, stopping it first if it is still running.
     fn forget(&self, id: AllocId) {
         let Some(entry) = self.registry.get(&id) else { return };
         let (shared, registry) = (self.shared.clone(), self.registry.clone());
@@ -250,7 +251,7 @@ impl Keeper {
         });
     }
 
-    /// Stops all allocations and waits for their ends.
+    /// Stops all allocations and waits for them to finish.
     async fn end_everything(&self, reason: &str) {
         let entries: Vec<Entry> = self.registry.read().values().cloned().collect();
         let longest = entries.iter().filter_map(|e| e.alloc.job.as_ref()).map(|j| j.longest_stop()).max().unwrap_or_default();
@@ -268,18 +269,18 @@ impl Keeper {
     }
 }
 
-/// The devices that an allocation holds: vendor, type and id, which are one device whatever its model is called.
+/// The devices that an allocation holds, as vendor, type and ID. These identify a device regardless of its model name.
 fn devices(alloc: &Allocation) -> Vec<(&str, &str, &str)> {
     let held = alloc.allocated_resources.tasks.values().flat_map(|t| &t.devices);
     held.flat_map(|d| d.device_ids.iter().map(move |id| (d.vendor.as_str(), d.device_type.as_str(), id.as_str()))).collect()
 }
 
-/// How long the node may be without servers before it ends the allocation.
+/// How long the allocation may keep running while the node cannot reach a server.
 fn stop_on_client_after(alloc: &Allocation) -> Option<Nanos> {
     alloc.job.as_deref()?.group(&alloc.task_group)?.stop_on_client_after()
 }
 
-/// Removes what is left of an allocation.
+/// Removes an allocation's directories and database records.
 pub(crate) async fn remove(shared: &Arc<Shared>, id: &AllocId) {
     let (paths, alloc) = (shared.paths.clone(), id.clone());
     crash::point("removal: begun");
@@ -296,7 +297,7 @@ pub(crate) async fn remove(shared: &Arc<Shared>, id: &AllocId) {
     crash::point("removal: forgotten");
 }
 
-/// Removes the folders of an allocation, and what is mounted in them. Says whether there were any.
+/// Removes an allocation's directories and the mounts in them. Returns whether they existed.
 pub(crate) fn remove_folders(paths: &NodePaths, alloc: &AllocId) -> std::io::Result<bool> {
     secrets::forget(paths, alloc);
     let root = paths.alloc(alloc).root;
@@ -307,7 +308,7 @@ pub(crate) fn remove_folders(paths: &NodePaths, alloc: &AllocId) -> std::io::Res
     }
 }
 
-/// A moment for the log of the agent's start.
+/// The timestamp to record as the agent's start time.
 pub(crate) fn started_at() -> floe_model::Timestamp {
     clock::now()
 }

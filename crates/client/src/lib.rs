@@ -1,34 +1,34 @@
-//! A node: it tells the servers what it has, runs what they want, and tells them what became of it.
+//! The client node: registers with the servers, runs the allocations assigned to it, and reports their status.
 //!
 //! | task | in | out |
 //! |---|---|---|
-//! | registrar ([`link`]) | leases, the node when it changes | registrations, heartbeats |
-//! | watcher ([`link`]) | the stream of desired sets | frames for the keeper |
-//! | keeper ([`keeper`]) | desired sets, ended runners | runners started, told, forgotten |
-//! | runner ([`runner`]), one per allocation | its allocation, its tasks' ends, time | processes, networks, statuses |
-//! | reporter ([`report`]) | statuses | reports, each again until a server took it |
-//! | looker ([`devices`]) | the folders of devices, every ten seconds | the node, for the registrar, when they changed |
-//! | looker ([`volumes`]) | the folders of volumes, every ten seconds | the same |
-//! | looker ([`drivers`]) | programs of the machine and services of the operator's, every ten seconds | the same |
-//! | network monitor ([`networking`]) | nftables and the bridge, every two seconds; addresses | repairs; the node, when its addresses or problems change |
-//! | room maker ([`disk_monitor`]) | how full the disk is, every ten seconds | folders of allocations that have ended, removed |
-//! | disk watch ([`disk_monitor`]) | allocations' folders, what the disk has free | ends of allocations that take too much |
-//! | image keeper ([`node`]) | time | images that nobody uses any more, removed |
-//! | asker ([`values`]) | what templates want to read | one call for all of it, which waits; what came of it |
-//! | looker ([`values`]), one for each store that is configured | what templates want of it, and time | what Vault or Consul has |
-//! | forwarder (`floe-forward`), one for each that is configured | the tasks' log files | their lines, elsewhere |
+//! | heartbeat loop ([`link`]) | leases, node changes | registrations, heartbeats |
+//! | allocation watcher ([`link`]) | the stream of desired allocations | frames for the allocation table |
+//! | allocation table ([`alloc_table`]) | desired allocations, finished runners | starts, updates, stops and purges runners |
+//! | runner ([`runner`]), one per allocation | its allocation, task exits, timers | processes, networks, statuses |
+//! | reporter ([`report`]) | statuses | reports, retried until a server accepts them |
+//! | device monitor ([`devices`]) | the CDI directories, every ten seconds | node updates for the heartbeat loop |
+//! | volume monitor ([`volumes`]) | the volume directories, every ten seconds | node updates |
+//! | driver monitor ([`drivers`]) | host executables and external driver services, every ten seconds | node updates |
+//! | network monitor ([`networking`]) | nftables and the bridge, every two seconds; addresses | repairs; node updates when its addresses or problems change |
+//! | disk GC ([`disk_monitor`]) | disk usage, every ten seconds | removes the directories of terminal allocations |
+//! | disk limit monitor ([`disk_monitor`]) | allocation directories, free disk space | stops allocations that use too much |
+//! | image GC ([`node`]) | a timer | removes unused images |
+//! | template data query ([`values`]) | template dependencies | one blocking query for all of them; its results |
+//! | store poller ([`values`]), one per configured store | template dependencies, a timer | data from Vault or Consul |
+//! | log forwarder (`floe-forward`), one per configured forwarder | task log files | log lines for its destination |
 //! | catalog follower ([`catalog`]) | the servers' feed of service instances | the node's catalog, and its journal |
 //! | Consul registrar ([`catalog`]), if Consul is configured | this node's instances in the catalog | registrations in Consul |
 //! | DNS server ([`dns`]) | queries, the catalog | responses; a standby process that responds while no agent runs |
-//! | probe ([`runner`]), one per check of a service | what the service answers | results, for the runner |
-//! | follower ([`runner`]), one per task that runs | what its templates read | files; restarts and signals, for the runner |
+//! | probe ([`runner`]), one per service check | the service's responses | results, for the runner |
+//! | template watcher ([`runner`]), one per running task | template data | files; restarts and signals, for the runner |
 //! | renewer ([`runner`]), one per task with tokens | time; the Vault requests of its templates | token files, Vault responses |
-//! | task API listener ([`task_api`]), one per task that runs | connections to its socket | the same, for the agent's HTTP API |
-//! | CSI releaser ([`csi`]), and a prober per plugin task | ended allocations, the servers' claims; the plugin's socket | unmounts and releases; the node, when a plugin's health changes |
-//! | `client-state` thread ([`db`]) | changes of the local database | one transaction for all that wait |
+//! | task API listener ([`task_api`]), one per running task | connections to its socket | the same, for the agent's HTTP API |
+//! | CSI releaser ([`csi`]), and a prober per plugin task | terminal allocations, the servers' claims; the plugin's socket | unmounts and releases; node updates when a plugin's health changes |
+//! | `client-state` thread ([`db`]) | changes to the local database | one transaction per batch of queued changes |
 //!
-//! An agent that ends (well or by kill -9) leaves its tasks running; the next one finds them by what the database and the shims remember.
-//! Nothing here knows Raft or the scheduler.
+//! Tasks keep running when the agent exits, cleanly or by `kill -9`. The next agent reattaches to them from the database and the shims'
+//! records. This crate does not depend on Raft or the scheduler.
 #![forbid(unsafe_code)]
 
 mod catalog;

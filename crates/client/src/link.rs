@@ -1,4 +1,4 @@
-//! The way to the servers: registration, heartbeats, reports, and the stream of desired sets.
+//! RPC to the servers: registration, heartbeats, status reports and the stream of desired allocations.
 
 use crate::{clock, report::Reporter};
 use bytes::Bytes;
@@ -13,29 +13,29 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-/// How long a server may take to answer.
+/// The timeout for a server's response.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The first wait after a failure; it doubles up to [`MAX_RETRY`].
+/// The initial backoff after a failure. It doubles up to [`MAX_RETRY`].
 const FIRST_RETRY: Duration = Duration::from_millis(250);
-/// The longest wait after a failure.
+/// The maximum backoff.
 const MAX_RETRY: Duration = Duration::from_secs(15);
-/// How long a server may take to answer a heartbeat before the next is tried: two stalled servers fit into a lease and its grace.
+/// The heartbeat timeout, after which the next server is tried. Two stalled servers fit into a lease and its grace period.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The longest wait after a failed heartbeat. A new leader waits only seconds for each node.
+/// The maximum backoff after a failed heartbeat. A new leader waits only seconds for each node.
 const MAX_LEASE_RETRY: Duration = Duration::from_secs(1);
 /// One in this many consecutive failed heartbeats is logged, after one for each server.
 const LOG_EVERY: usize = 15;
 /// How long a stopping agent tries to announce its restart.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a stream may be silent before it counts as dead.
+/// How long a stream may be idle before it is considered dead.
 const SILENCE: Duration = Duration::from_millis(KEEPALIVE_MS * 3);
-/// How many frames may wait for the keeper; at the bound the stream waits.
+/// How many frames are buffered for the allocation table before the stream is paused.
 const WAITING_FRAMES: usize = 8;
 
-/// How much of a refusal's text is read, in bytes.
+/// How much of an error response is read, in bytes.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
 
-/// A call that did not come to an answer.
+/// A failed RPC.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
     #[error("{what}: this agent has no known servers")]
@@ -52,7 +52,7 @@ pub(crate) enum LinkError {
     Nonsense { what: &'static str, server: String, cause: String },
 }
 
-/// The way to the servers. Clones share the connections.
+/// RPC connection to the servers. Clones share the connections.
 #[derive(Clone)]
 pub(crate) struct Link {
     servers: Servers,
@@ -64,7 +64,7 @@ impl Link {
         Link { servers, node_id }
     }
 
-    /// Sends a message to the server that is asked at present. When that one cannot answer, the next call goes to another one.
+    /// Sends a request to the currently preferred server. If that server fails, the next call goes to another one.
     pub(crate) async fn post(
         &self,
         what: &'static str,
@@ -97,8 +97,8 @@ impl Link {
             let message = read_body(response.into_body(), MAX_MESSAGE_BYTES, ANSWER_TIMEOUT).await.unwrap_or_default();
             return Err(LinkError::NotYet { what, server, message: String::from_utf8_lossy(&message).into_owned() });
         }
-        // It is there but cannot help, for instance because it knows no leader, or was itself removed and the leader refuses what it passes on:
-        // another one may. What is refused because of this node the next one refuses as well.
+        // The server is reachable but cannot serve the request: for example it knows no leader, or it was removed and the leader rejects
+        // what it forwards. Another server may succeed. A refusal caused by this node will be repeated by the next server.
         self.servers.failed(&server);
         if response.status() == StatusCode::NOT_FOUND && [rpc::VALUES, rpc::TURN, rpc::CATALOG].contains(&path) {
             return Err(LinkError::NotSupportedYet { what, server });
@@ -121,7 +121,7 @@ impl Link {
         floe_model::msgpack::from_slice(&bytes.map_err(|e| nonsense(floe_errors::chain(&e)))?).map_err(|e| nonsense(e.to_string()))
     }
 
-    /// Asks for what templates read, and waits so long for something that is not known.
+    /// A blocking query for template data, which waits up to `wait` for a change.
     pub(crate) async fn values(&self, wants: &[Want], index: u64, wait: Duration) -> Result<rpc::Values, LinkError> {
         let what = "fetch template data";
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(rpc::MAX_WAIT_MS);
@@ -132,7 +132,7 @@ impl Link {
         floe_model::msgpack::from_slice(&bytes.map_err(|e| nonsense(floe_errors::chain(&e)))?).map_err(|e| nonsense(e.to_string()))
     }
 
-    /// Whether an allocation may act on what changed for all of its group, or still may; see [`rpc::AskTurn`].
+    /// Requests or keeps the allocation's slot for applying a change that affects its whole group; see [`rpc::AskTurn`].
     pub(crate) async fn turn(&self, alloc: &AllocId, is_well: Option<bool>) -> Result<rpc::Turn, LinkError> {
         let asked = rpc::AskTurn { node_id: self.node_id.clone(), alloc: alloc.clone(), is_well };
         self.call("request a rolling change slot", rpc::TURN, &asked, ANSWER_TIMEOUT).await
@@ -144,7 +144,7 @@ impl Link {
         self.call("update CSI claims", rpc::CSI, &asked, ANSWER_TIMEOUT).await.map_err(|error| rpc::CsiError::refused(error.to_string()))
     }
 
-    /// Has a server sign a token for an identity of a task.
+    /// Has a server sign a workload identity token for a task.
     pub(crate) async fn sign_identity(&self, alloc: &AllocId, task: &str, name: &str) -> Result<String, LinkError> {
         let asked = rpc::SignIdentity { node_id: self.node_id.clone(), alloc: alloc.clone(), task: task.to_owned(), name: name.to_owned() };
         self.call("sign a workload identity", rpc::SIGN_IDENTITY, &asked, ANSWER_TIMEOUT)
@@ -152,7 +152,7 @@ impl Link {
             .map(|signed: rpc::SignedIdentity| signed.token)
     }
 
-    /// What the allocation before this one kept on its node, as it comes.
+    /// Streams the previous allocation's ephemeral disk data from its node.
     pub(crate) async fn disk_of_previous(&self, alloc: &AllocId) -> Result<Incoming, LinkError> {
         let asked = rpc::FetchDisk { node_id: self.node_id.clone(), alloc: alloc.clone() };
         self.post("fetch the previous allocation's data", rpc::DISK, &asked).await.map(|(_, response)| response.into_body())
@@ -177,8 +177,9 @@ impl Link {
         }
     }
 
-    /// The registrar: registers the node, again whenever it changes or a server does not know it, and keeps its lease. `registered` tells the
-    /// others. `leased` says until when the node's lease holds, counted from before the call: servers never take it for down earlier.
+    /// The heartbeat loop: registers the node, re-registers it whenever it changes or a server does not know it, and renews its lease.
+    /// Publishes the state in `registered` and `lease_expiry`. The expiry is counted from before the request, so the servers never mark the
+    /// node down earlier.
     pub(crate) async fn keep_lease(
         self,
         mut node: watch::Receiver<Arc<Node>>,
@@ -219,13 +220,13 @@ impl Link {
                     self.servers.learn(&lease.servers);
                     if !known {
                         tracing::info!(node = %self.node_id, "the node is registered");
-                        // Servers that did not know the node may not know what became of its allocations either.
+                        // Servers that did not know the node may also lack the statuses of its allocations.
                         reporter.say_again();
                     }
                     registered.send_replace(true);
                     told = Some(present);
                     retry = FIRST_RETRY;
-                    // Two chances before the lease ends.
+                    // Leaves two attempts before the lease expires.
                     Duration::from_millis(lease.ttl_ms / 2)
                 }
                 Err(error) => {
@@ -237,7 +238,7 @@ impl Link {
                 }
             };
             let changed = async {
-                // Without a sender nothing changes any more.
+                // Without a sender, the node never changes again.
                 if node.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
@@ -249,7 +250,8 @@ impl Link {
         }
     }
 
-    /// The watcher: opens the stream of desired sets, again whenever it breaks, and hands on each frame. `known` is what the keeper has.
+    /// The allocation watcher: opens the stream of desired allocations, reopens it whenever it breaks, and forwards each frame. `known`
+    /// holds the indexes in the allocation table.
     pub(crate) async fn watch_desired(
         self,
         frames: mpsc::Sender<Desired>,
@@ -258,7 +260,7 @@ impl Link {
         stop: CancellationToken,
     ) {
         let mut retry = FIRST_RETRY;
-        // No server may tell of a past that another one has gone beyond.
+        // The highest index seen, so that a lagging server cannot send older state than another already has.
         let mut index = 0;
         loop {
             let ready = stop.run_until_cancelled(registered.wait_for(|r| *r)).await.is_some_and(|r| r.is_ok());
@@ -358,7 +360,7 @@ mod tests {
     use hyper_util::rt::{TokioExecutor, TokioIo};
     use tokio::net::TcpListener;
 
-    /// A server that refuses everything in this way; returns where it is.
+    /// Starts a server that rejects every request with `status`. Returns its address.
     async fn refusing(status: StatusCode) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -373,7 +375,7 @@ mod tests {
         address
     }
 
-    /// A server of a build without the call does not know its path.
+    /// A server whose build lacks the call responds with 404.
     #[tokio::test]
     async fn a_server_that_cannot_answer_templates_yet_is_named_and_another_one_is_asked() {
         let (old, newer) = (refusing(StatusCode::NOT_FOUND).await, refusing(StatusCode::SERVICE_UNAVAILABLE).await);
@@ -385,7 +387,7 @@ mod tests {
         assert_eq!(servers.first(), Some(newer));
     }
 
-    /// One that was removed from the cluster passes calls on to the leader, which refuses them because of who passes them on.
+    /// A server that was removed from the cluster still forwards calls, and the leader rejects them because of the forwarder.
     #[tokio::test]
     async fn after_any_refusal_another_server_is_asked() {
         for status in [StatusCode::FORBIDDEN, StatusCode::GONE, StatusCode::SERVICE_UNAVAILABLE] {

@@ -1,7 +1,8 @@
-//! A task's output: its rotated files as one stream, from a place in it, and on while it grows.
+//! Reads a task's rotated log files as one stream, from an offset, optionally following new output.
 //!
-//! Files are numbered upwards, `<task>.stdout.0`, `.1`, ...; the oldest disappear. A reader that follows goes on to the next number when
-//! that exists and its own file is read to the end. No link is followed, neither to a file nor to their folder, which a task may have replaced.
+//! Files are numbered in ascending order (`<task>.stdout.0`, `.1`, ...), and the oldest are deleted. A reader moves to the next file once
+//! that exists and the current one is fully read. No symlink is followed, to a file or to the log directory, because a task may have
+//! replaced either.
 
 use crate::keeper::Entry;
 use crate::paths::{AllocPaths, LOGS, file_name};
@@ -18,12 +19,12 @@ use std::{
     time::Duration,
 };
 
-/// How much is read at once.
+/// The size of one read.
 const PIECE_BYTES: usize = 64 * 1024;
-/// How often a reader that follows looks for more.
+/// How often a following reader polls for new output.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
-/// Where in the output a reader is.
+/// A reader's position in the log.
 struct Cursor {
     dir: Folder,
     stem: String,
@@ -32,7 +33,7 @@ struct Cursor {
     offset: u64,
 }
 
-/// The numbers of the files of one output, in order.
+/// The sorted numbers of one stream's log files.
 fn numbers(dir: &Folder, stem: &str) -> io::Result<Vec<u64>> {
     let number = |name: &String| name.strip_prefix(stem)?.strip_prefix('.')?.parse().ok();
     let mut numbers: Vec<u64> = dir.names()?.iter().filter_map(number).collect();
@@ -41,20 +42,20 @@ fn numbers(dir: &Folder, stem: &str) -> io::Result<Vec<u64>> {
 }
 
 fn open(dir: &Folder, stem: &str, number: u64) -> io::Result<File> {
-    // Who opens a pipe would wait for somebody who writes.
+    // Without `O_NONBLOCK`, opening a FIFO would wait for a writer.
     let flags = O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK;
     let file = OpenOptions::new().read(true).custom_flags(flags).open(dir.path(&format!("{stem}.{number}")))?;
     if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is not a regular file")) }
 }
 
 impl Cursor {
-    /// At `offset` bytes from the beginning or the end of all files together. `None` when there is no file yet.
+    /// Opens at `offset` bytes from the start or the end of the concatenated files. Returns `None` if there is no file yet.
     fn open(root: &Path, logs: &str, stem: String, offset: u64, from_end: bool) -> io::Result<Option<Cursor>> {
         let Some(dir) = Folder::open(root, Path::new(logs))? else { return Ok(None) };
         let numbers = numbers(&dir, &stem)?;
         let mut sizes = Vec::new();
         for number in numbers {
-            // One that was rotated away just now is not there any more.
+            // Rotation may just have deleted the file.
             if let Ok(file) = open(&dir, &stem, number) {
                 sizes.push((number, file.metadata()?.len(), file));
             }
@@ -72,7 +73,7 @@ impl Cursor {
         Ok(None)
     }
 
-    /// The next piece; `None` at the end of what is there now.
+    /// Reads the next chunk; `None` at the current end of the log.
     fn read(&mut self) -> io::Result<Option<LogPiece>> {
         loop {
             let mut buffer = vec![0; PIECE_BYTES];
@@ -85,7 +86,7 @@ impl Cursor {
             }
             let later = numbers(&self.dir, &self.stem)?.into_iter().find(|n| *n > self.number);
             let Some(next) = later else { return Ok(None) };
-            // What was written to this file between the read above and the rotation comes first.
+            // First read anything written to this file between the read above and the rotation.
             let rest = self.file.metadata()?.len();
             if rest > self.offset {
                 continue;
@@ -108,7 +109,7 @@ pub(crate) fn stderr_tail(paths: &AllocPaths, task: &str, bytes: u64) -> io::Res
     Ok(tail)
 }
 
-/// A task's output as it was asked for.
+/// Streams a task's log as requested.
 pub(crate) async fn read(
     entry: Entry,
     paths: AllocPaths,
@@ -137,7 +138,7 @@ pub(crate) async fn read(
         let failed = failed.clone();
         async move {
             loop {
-                // Asked before the read: what is written until the end is then read in one more turn.
+                // Checked before the read, so that output written just before the exit is picked up by one more iteration.
                 let ended = entry.runner.has_ended();
                 let (back, piece) = tokio::task::spawn_blocking(move || {
                     let piece = cursor.read();

@@ -1,4 +1,5 @@
-//! What jobs see of the node as `${meta.KEY}`: what the configuration says, and what somebody said while the node ran, which wins and outlives the agent.
+//! Node metadata, which jobs see as `${meta.KEY}`: the configured values, overridden by dynamic values that are set at runtime and survive
+//! agent restarts.
 
 use crate::{
     db::{Change, Db, Said},
@@ -8,10 +9,10 @@ use floe_api::node::{NodeError, NodeMetadata};
 use floe_model::{Node, StringMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// How much may be said in all, in bytes: every server keeps it.
+/// The limit on all dynamic metadata together, in bytes. Every server stores it.
 const MOST: usize = 64 * 1024;
 
-/// Who changes it has it alone until the change is on disk.
+/// The node's metadata. `write_lock` is held until an update is on disk.
 pub(crate) struct Metadata {
     known: Mutex<NodeMetadata>,
     changes: tokio::sync::Mutex<()>,
@@ -33,12 +34,12 @@ impl Metadata {
         known.meta = merged(&known.configured, &known.dynamic);
     }
 
-    /// The configuration says something else now.
+    /// Replaces the configured values after a reload.
     pub(crate) fn configure(&self, configured: StringMap) {
         self.change(|known| known.configured = configured);
     }
 
-    /// Says some more, or takes it back.
+    /// Sets or unsets dynamic values, and persists them.
     async fn say(&self, db: &Db, more: Said) -> Result<(), NodeError> {
         let _alone = self.changes.lock().await;
         let before = self.now();
@@ -51,11 +52,11 @@ impl Metadata {
     }
 }
 
-/// Changes what is said of the node, and tells the servers.
+/// Updates the dynamic metadata and publishes the changed node to the servers.
 pub(crate) async fn say(shared: Arc<Shared>, more: Said) -> Result<NodeMetadata, NodeError> {
     shared.metadata.say(&shared.db, more).await?;
     shared.node.send_if_modified(|node| {
-        // Asked for here, so that of two changes at once the newer is told last.
+        // Read inside the closure, so that of two concurrent updates the newer is published last.
         let meta = shared.metadata.now().meta;
         let is_new = node.meta != meta;
         if is_new {
@@ -71,7 +72,8 @@ fn merged(configured: &StringMap, said: &Said) -> StringMap {
     kept.chain(said.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)))).collect()
 }
 
-/// What is said once `more` is said, too. What the configuration says as well is left to it, and what it does not say needs no hiding.
+/// The dynamic metadata after applying `updates`. Values equal to the configured ones, and unsets of keys that are not configured, are
+/// dropped.
 fn joined(before: &NodeMetadata, more: Said) -> Result<Said, NodeError> {
     if let Some(key) =
         more.keys().find(|key| key.is_empty() || key.contains(|c: char| c.is_whitespace() || c.is_control() || "{}$\"".contains(c)))

@@ -73,7 +73,7 @@ pub(crate) fn of_client(node: &Node, registry: &Registry, reporter: &Reporter, u
     )
 }
 
-/// The usage of the host and of the running tasks of `entries`. What cannot be measured is left out.
+/// The usage of the host and of the running tasks of `entries`. Values that cannot be measured are omitted.
 pub(crate) async fn measure(looks: Looks, paths: NodePaths, node: Arc<Node>, entries: Vec<Entry>) -> Vec<Sample> {
     let allocs = entries.into_iter().map(|entry| measure_tasks(looks.clone(), node.clone(), entry));
     let (host, tasks) = join(looks.clone().of_host(paths, node.clone()), join_all(allocs)).await;

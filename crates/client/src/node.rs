@@ -1,4 +1,4 @@
-//! The node as a whole: started, asked by the HTTP layer, stopped.
+//! The client node's lifecycle: startup, recovery of earlier state, and shutdown.
 
 mod api;
 
@@ -34,39 +34,39 @@ use std::{
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How long the last reports may take when the agent stops.
+/// The timeout for final reports when the agent stops.
 const LAST_REPORTS: Duration = Duration::from_secs(3);
 
-/// How often is looked for images that nobody uses.
+/// How often unused images are garbage-collected.
 const LOOK_FOR_OLD_IMAGES: Duration = Duration::from_secs(30);
 
-/// A node that cannot start.
+/// Why the node failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The local database cannot be used.
     #[error(transparent)]
     State(#[from] LocalError),
-    /// A folder or thread cannot be made.
+    /// A directory or thread could not be created.
     #[error("start the client: {what}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// Why not.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// Nothing that a node needs is there.
+    /// The machine lacks something that every task needs.
     #[error("this machine cannot run tasks:\n{0}")]
     Unfit(String),
-    /// The data folder is another node's.
+    /// The data directory belongs to another node.
     #[error(
         "start the client: its state belongs to node {known}, but this machine's identity is {given}: restore the matching identity file, or stop \
          the agent and run `floe operator reset -data-dir DIR`"
     )]
     OtherNode {
-        /// Whose state it is.
+        /// The node ID in the stored state.
         known: NodeId,
-        /// Who this machine is.
+        /// This machine's node ID.
         given: NodeId,
     },
 }
@@ -82,9 +82,9 @@ struct Inner {
     registry: Registry,
     registered: watch::Receiver<bool>,
     stops: mpsc::Sender<StopAll>,
-    /// Ends keeper and watcher.
+    /// Stops the allocation table, the allocation watcher and the monitors.
     stop: CancellationToken,
-    /// Ends registrar and reporter, which have the last word.
+    /// Stops the heartbeat loop and the reporter, which shut down last.
     stop_link: CancellationToken,
     tasks: TaskTracker,
     link_tasks: TaskTracker,
@@ -94,10 +94,10 @@ struct Inner {
     sessions: exec::Sessions,
 }
 
-/// What was found on the machine when the node started.
+/// The device, volume and driver fingerprints taken at startup.
 type Known = (Fingerprint, volumes::Fingerprint, drivers::Fingerprint);
 
-/// What the database remembers.
+/// The state loaded from the database.
 struct Memory {
     identity: NodeIdentity,
     allocs: Vec<Allocation>,
@@ -110,12 +110,12 @@ struct Memory {
 }
 
 impl Memory {
-    /// Nothing of the allocation runs any more, and its end was written down.
+    /// Whether the allocation is recorded as terminal.
     fn is_over(&self, alloc: &Allocation) -> bool {
         self.statuses.get(&alloc.id).is_some_and(|s| s.client_status.is_terminal()) || alloc.client_status.is_terminal()
     }
 
-    /// The tasks that may still need what they were given: images and packages.
+    /// The shim IDs of the tasks that may still need their images and packages.
     fn users(&self) -> BTreeSet<String> {
         let live = self.allocs.iter().filter(|a| !self.is_over(a));
         live.flat_map(|a| runner::task_names(a).into_iter().map(|t| shim_id(&a.id, &t))).collect()
@@ -148,10 +148,10 @@ fn remember(state: &LocalState, node_id: Option<&NodeId>) -> Result<Memory, Star
 }
 
 impl Client {
-    /// Starts the node: finds again what an earlier agent ran, makes the network, registers.
+    /// Starts the node: reattaches to a previous agent's tasks, sets up the network and registers.
     ///
     /// # Errors
-    /// When the machine lacks what every task needs, or the database cannot be used.
+    /// If the machine lacks something that every task needs, or the database cannot be used.
     pub async fn start(config: ClientConfig, folder: &DataFolder) -> Result<Client, StartError> {
         let problems = floe_runtime::preflight();
         if !problems.is_empty() {
@@ -241,7 +241,7 @@ impl Client {
         });
         resume_all(&shared, &registry, memory, &broken).await;
         let found = shared.clone();
-        // Some may have ended since the agent before this one.
+        // Tasks with reserved cores may have exited since the previous agent stopped.
         tokio::task::spawn_blocking(move || found.cores.spread());
         let client = Self::spawn(shared, registry, link, known);
         let Inner { shared, registry, registered, stop, tasks, .. } = &*client.inner;
@@ -255,7 +255,7 @@ impl Client {
         let (stops, stops_rx) = mpsc::channel(1);
         let (registered_in, registered) = watch::channel(false);
         let (known_in, known) = watch::channel(registry.indexes());
-        // A node that starts has had no servers only since then.
+        // After a start, the time without servers is counted from now.
         let (leased_in, leased) = watch::channel(clock::now());
         let (stop, stop_link) = (CancellationToken::new(), CancellationToken::new());
         let (tasks, link_tasks) = (TaskTracker::new(), TaskTracker::new());
@@ -318,7 +318,7 @@ impl Client {
         }
     }
 
-    /// Tells the servers, and tasks that start from now on, what the configuration says of this node now.
+    /// Applies a reloaded configuration. It takes effect for the servers and for tasks that start from now on.
     pub fn describe(&self, as_told: Description) {
         let Description { node_class, meta, host_volumes, log_forwarders } = as_told;
         self.inner.shared.forwarders.configure(&log_forwarders);
@@ -340,13 +340,13 @@ impl Client {
         });
     }
 
-    /// Waits until a server took the registration.
+    /// Waits until a server has accepted the registration.
     pub async fn wait_registered(&self) {
-        // A closed channel means that the node stops; then nobody waits for this.
+        // A closed channel means that the node is stopping, so the result no longer matters.
         let _ = self.inner.registered.clone().wait_for(|r| *r).await;
     }
 
-    /// Ends the agent's part and leaves all tasks running: the next agent finds them.
+    /// Shuts down the client and leaves all tasks running for the next agent to reattach to.
     pub async fn leave(&self) {
         self.inner.stop.cancel();
         self.inner.tasks.close();
@@ -355,7 +355,7 @@ impl Client {
         self.give_up_secrets().await;
     }
 
-    /// Asks the servers for the restart grace, if tasks still run here. For after [`Client::leave`], when heartbeats have ended.
+    /// Asks the servers for the restart grace, if tasks still run here. Call it after [`Client::detach`], when heartbeats have stopped.
     pub async fn announce_restart(&self) {
         let has_tasks = self.inner.registry.read().values().any(|e| !e.runner.has_ended());
         if has_tasks {
@@ -363,7 +363,7 @@ impl Client {
         }
     }
 
-    /// Ends all tasks, then the agent's part, and removes the bridge, the table and every namespace.
+    /// Stops all tasks, shuts down the client, and removes the bridge, the nftables table and all network namespaces.
     pub async fn end(&self, reason: &str) {
         let (done, ended) = oneshot::channel();
         if self.inner.stops.send(StopAll { reason: reason.to_owned(), done }).await.is_ok() {
@@ -382,7 +382,7 @@ impl Client {
         self.remove_empty_folders();
     }
 
-    /// Removes what an agent makes on the machine for itself, where nobody else uses it.
+    /// Removes the agent's cgroups and network namespace directory, unless they are still in use.
     fn remove_empty_folders(&self) {
         let config = &self.inner.shared.config;
         self.inner.shared.zygote.end();
@@ -393,22 +393,22 @@ impl Client {
                 Err(error) => tracing::debug!(error = %floe_errors::chain(&error), "failed to look up the tasks' cgroup"),
             }
         }
-        // A folder that is not empty is somebody's.
+        // This fails if the directory is not empty, and so still in use.
         let _ = std::fs::remove_dir(&config.network.netns_dir);
     }
 
-    /// Where nothing runs any more, nothing is left mounted.
+    /// Unmounts the secrets if no allocation is running any more.
     async fn give_up_secrets(&self) {
         let runners: Vec<RunnerHandle> = self.inner.registry.read().values().map(|e| e.runner.clone()).collect();
         let tidied = futures::future::join_all(runners.iter().map(RunnerHandle::tidied));
-        // Who takes longer is found again by the next agent.
+        // The next agent recovers allocations whose cleanup takes longer.
         let _ = tokio::time::timeout(LAST_REPORTS, tidied).await;
         if runners.iter().all(RunnerHandle::has_ended) {
             secrets::give_up(&self.inner.shared.paths);
         }
     }
 
-    /// Gives the last lines of tasks a moment to be forwarded.
+    /// Gives the forwarders a short time to send the remaining logs, then stops them.
     async fn last_lines(&self) {
         let all: Vec<AllocId> = self.inner.registry.read().keys().cloned().collect();
         let forwarders = &self.inner.shared.forwarders;
@@ -416,7 +416,7 @@ impl Client {
         forwarders.stop().await;
     }
 
-    /// Gives the last reports a moment to get through.
+    /// Gives pending reports a short time to be sent, then stops the reporter and the heartbeats.
     async fn last_words(&self) {
         let deadline = tokio::time::Instant::now() + LAST_REPORTS;
         while !self.inner.shared.reporter.is_idle() && tokio::time::Instant::now() < deadline {
@@ -428,10 +428,10 @@ impl Client {
     }
 }
 
-/// Ends every task that an agent left running on a data folder which nobody uses any more. Returns how many there were.
+/// Kills every task that an agent left running in a data directory that is no longer in use. Returns the number of tasks.
 ///
 /// # Errors
-/// In words, when one of them cannot be ended.
+/// If a task cannot be killed.
 pub fn end_leftovers(data: &std::path::Path) -> Result<usize, String> {
     let paths = NodePaths::new(data);
     let left = floe_runtime::reap_leftovers(paths.shims(), &BTreeSet::new()).map_err(|e| floe_errors::chain(&e))?;
@@ -442,7 +442,7 @@ pub fn end_leftovers(data: &std::path::Path) -> Result<usize, String> {
     }
 }
 
-/// The images of the node, or why it has none. What was used by tasks that nobody remembers is used by nobody.
+/// Opens the image store, or returns why images are unavailable. Releases the images held by unknown tasks.
 async fn open_images(config: &ClientConfig, paths: &NodePaths, memory: &Memory, users: BTreeSet<String>) -> Result<Images, String> {
     let over = memory.allocs.iter().filter(|a| memory.is_over(a));
     let ended: Vec<(AllocId, Vec<String>)> = over.map(|a| (a.id.clone(), runner::task_names(a))).collect();
@@ -468,7 +468,7 @@ async fn open_images(config: &ClientConfig, paths: &NodePaths, memory: &Memory, 
     images
 }
 
-/// Removes images that nobody has used for a while, until the agent ends.
+/// Periodically removes unused images until the agent stops.
 async fn keep_images(images: Images, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(LOOK_FOR_OLD_IMAGES)).await.is_some() {
         let images = images.clone();
@@ -480,9 +480,9 @@ async fn keep_images(images: Images, stop: CancellationToken) {
     }
 }
 
-/// Ends what shims run of allocations that the database does not know: their agent died before it could remember them.
+/// Kills the shims of allocations that are not in the database, because their agent crashed before persisting them.
 async fn reap(paths: &NodePaths, memory: &Memory) {
-    // Of what is over only records are left.
+    // Terminal allocations have only records left.
     let known: BTreeSet<String> = memory
         .allocs
         .iter()
@@ -492,7 +492,7 @@ async fn reap(paths: &NodePaths, memory: &Memory) {
     let (root, fetched) = (paths.shims().to_owned(), paths.fetched());
     let reaped = tokio::task::spawn_blocking(move || {
         let reaped = floe_runtime::reap_leftovers(&root, &known);
-        // Only the agent that fetched it knew what it is.
+        // Only the previous agent knew what it had prefetched.
         drop(std::fs::remove_dir_all(fetched));
         reaped
     });
@@ -515,7 +515,7 @@ async fn reap(paths: &NodePaths, memory: &Memory) {
     }
 }
 
-/// The network, why there is none, and which allocations lost theirs.
+/// Returns the network or the reason why there is none, and the allocations whose network was lost.
 async fn open_network(config: &ClientConfig, memory: &Memory) -> (Option<Network>, Option<String>, BTreeSet<String>) {
     let live: BTreeSet<&AllocId> = memory.allocs.iter().filter(|a| !memory.is_over(a)).map(|a| &a.id).collect();
     let known: Vec<Attachment> = memory.networks.iter().filter(|(id, _)| live.contains(id)).map(|(_, a)| a.clone()).collect();
@@ -536,14 +536,14 @@ async fn open_network(config: &ClientConfig, memory: &Memory) -> (Option<Network
     }
 }
 
-/// Takes over every allocation that the database remembers.
+/// Resumes every allocation in the database.
 async fn resume_all(shared: &Arc<Shared>, registry: &Registry, mut memory: Memory, broken: &BTreeSet<String>) {
     for alloc in std::mem::take(&mut memory.allocs) {
         let alloc = Arc::new(alloc);
         let over = memory.is_over(&alloc);
         let saved = memory.statuses.remove(&alloc.id);
         let runner = if over {
-            // The agent may have died before the servers heard of the end. They ignore what they know.
+            // The agent may have crashed before reporting the terminal status. The servers ignore duplicates.
             if let Some(saved) = saved {
                 shared.reporter.report(saved);
             }
@@ -586,7 +586,7 @@ async fn resume(
     Runner::resume(shared.clone(), alloc.clone(), found)
 }
 
-/// A network in the place of one that is gone, for the tasks' next start; none when nobody wants them any more.
+/// Recreates a lost network for the tasks' next start, unless the servers have stopped the allocation.
 async fn reconnect(shared: &Arc<Shared>, alloc: &Arc<Allocation>) -> Option<Attachment> {
     if alloc.is_server_terminal() {
         return None;
@@ -598,7 +598,7 @@ async fn reconnect(shared: &Arc<Shared>, alloc: &Arc<Allocation>) -> Option<Atta
     })
 }
 
-/// What became of the tasks of an allocation. Without its network a task is of no use: it is ended, and its restart policy decides.
+/// Reattaches to an allocation's tasks. A task that has lost its network is useless, so it is killed and its restart policy applies.
 fn find_tasks(
     paths: &NodePaths,
     alloc: &Allocation,
@@ -607,7 +607,7 @@ fn find_tasks(
 ) -> Vec<(String, Attached)> {
     let mut found = Vec::new();
     for task in runner::task_names(alloc) {
-        // An agent that was killed right after a start has no handle in its database, but the shim left one.
+        // An agent killed right after starting a task has no handle in its database, but the shim saved one.
         let on_disk = TaskHandle::load(&paths.shim(&alloc.id, &task)).ok().flatten();
         let Some(handle) = on_disk.or_else(|| handles.get(&task).cloned()) else { continue };
         let attached = match floe_runtime::reattach(&handle) {

@@ -1,39 +1,39 @@
-//! Where an allocation's folders are.
+//! The layout of the client's directories.
 //!
 //! ```text
-//! <data>/alloc/<allocation>/            closed to everybody but root
+//! <data>/alloc/<allocation>/            accessible only to root
 //!   alloc/{data,logs,tmp}               shared by the tasks; NOMAD_ALLOC_DIR
-//!   <task>/{local,secrets,private,tmp}  one task's; NOMAD_TASK_DIR is local
-//! <data>/alloc/.fetched/<allocation>.<task>.fetch    artifacts that came before it was the task's turn
-//! <data>/alloc/<allocation>/<task>/image    what a task wrote into its image; gone when it ends
-//! <data>/client/images                      images of containers
-//! <data>/client/logs/<forwarder>.json       how far it has sent the logs
-//! <data>/client/nix/<allocation>.<task>     what keeps the task's packages in the Nix store
-//! <data>/client/shims/<allocation>.<task>   the records of the task's shim; with .fetch behind it, of what downloads for it
+//!   <task>/{local,secrets,private,tmp}  per task; NOMAD_TASK_DIR is local
+//! <data>/alloc/.fetched/<allocation>.<task>.fetch    prefetched artifacts
+//! <data>/alloc/<allocation>/<task>/image    the image's writable layer; removed at cleanup
+//! <data>/client/images                      container images
+//! <data>/client/logs/<forwarder>.json       the forwarder's position in the logs
+//! <data>/client/nix/<allocation>.<task>     the Nix GC roots of the task's packages
+//! <data>/client/shims/<allocation>.<task>   the records of the task's shim; with the suffix .fetch, of its artifact fetcher
 //! ```
 
 use floe_model::AllocId;
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 
-/// Where the logs are below an allocation's folder.
+/// The log directory, relative to the allocation directory.
 pub(crate) const LOGS: &str = "alloc/logs";
 
-/// The longest task name that is used as it is; it names files and a cgroup.
+/// The longest task name that is used verbatim in file and cgroup names.
 const MAX_PLAIN_NAME: usize = 80;
 
-/// A task's name as part of a file name: itself when it is harmless, else a digest of it.
+/// A task's name for use in file names: the name itself if it is safe, otherwise its digest.
 pub(crate) fn file_name(task: &str) -> String {
     let harmless = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');
     if !task.is_empty() && task.len() <= MAX_PLAIN_NAME && task.bytes().all(harmless) {
         return task.to_owned();
     }
     let digest = Sha256::digest(task.as_bytes());
-    // A dot keeps digests apart from names.
+    // The dot prevents collisions with verbatim names.
     digest.iter().take(16).fold("t.".to_owned(), |name, byte| format!("{name}{byte:02x}"))
 }
 
-/// The folders of a node.
+/// The node's directories.
 #[derive(Clone, Debug)]
 pub(crate) struct NodePaths {
     allocs: PathBuf,
@@ -68,31 +68,31 @@ impl NodePaths {
         let own = |name: &str| data.join("client").join(name);
         Self { allocs: data.join("alloc"), shims: own("shims"), images: own("images"), packages: own("nix"), forwarders: own("logs") }
     }
-    /// The folder of all allocations.
+    /// The parent of all allocation directories.
     pub(crate) fn allocs(&self) -> &Path {
         &self.allocs
     }
-    /// Where artifacts are that came before it was their task's turn. They can only be moved within this folder: it may be a mount.
+    /// Prefetched artifacts. They are inside the allocations directory, which may be a mount, so that they can be moved by renaming.
     pub(crate) fn fetched(&self) -> PathBuf {
         self.allocs.join(".fetched")
     }
-    /// The folder of all shims' records.
+    /// The directory of shim records.
     pub(crate) fn shims(&self) -> &Path {
         &self.shims
     }
-    /// The folder of all images.
+    /// The image store.
     pub(crate) fn images(&self) -> &Path {
         &self.images
     }
-    /// The folder of what tasks have of the Nix store.
+    /// The directory of the tasks' Nix GC roots.
     pub(crate) fn packages(&self) -> &Path {
         &self.packages
     }
-    /// The folder of what forwarders of logs remember.
+    /// The state directory of the log forwarders.
     pub(crate) fn forwarders(&self) -> &Path {
         &self.forwarders
     }
-    /// The folders of one allocation.
+    /// The directories of one allocation.
     pub(crate) fn alloc(&self, id: &AllocId) -> AllocPaths {
         AllocPaths { root: self.allocs.join(id.as_str()) }
     }
@@ -102,17 +102,17 @@ impl NodePaths {
     }
 }
 
-/// What downloads for a task is called by the runtime. No task has such a name.
+/// The runtime ID of a task's artifact fetcher. It cannot collide with a task's ID.
 pub(crate) fn fetcher_id(id: &AllocId, task: &str) -> String {
     format!("{}.fetch", shim_id(id, task))
 }
 
-/// What a task is called by the runtime.
+/// The runtime ID of a task.
 pub(crate) fn shim_id(id: &AllocId, task: &str) -> String {
     format!("{id}.{}", file_name(task))
 }
 
-/// The folders of one allocation.
+/// The directories of one allocation.
 #[derive(Clone, Debug)]
 pub(crate) struct AllocPaths {
     pub(crate) root: PathBuf,
@@ -126,7 +126,7 @@ impl AllocPaths {
         self.root.join(LOGS)
     }
     pub(crate) fn task(&self, task: &str) -> PathBuf {
-        // Validation keeps a task from being called "alloc".
+        // Validation rejects tasks named "alloc".
         self.root.join(file_name(task))
     }
 }

@@ -1,4 +1,4 @@
-//! Desired against known: what to do about each allocation. Pure.
+//! Compares the desired allocations with the known ones, and decides what to do about each. It has no side effects.
 
 use floe_api::rpc::Desired;
 use floe_model::{AllocDesiredStatus, AllocId, Allocation, Nanos, Timestamp};
@@ -7,38 +7,38 @@ use std::{
     sync::Arc,
 };
 
-/// What the node knows of an allocation.
+/// The node's view of an allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Known {
-    /// The servers' index of what it knows.
+    /// The `alloc_modify_index` of the node's copy.
     pub(crate) alloc_modify_index: u64,
-    /// It runs nothing any more.
+    /// Its runner has finished.
     pub(crate) ended: bool,
 }
 
-/// What to do.
+/// An operation on one allocation.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
     /// Run a new allocation.
     Run(Arc<Allocation>),
-    /// Tell a running one that the servers changed it, without new processes.
+    /// Update a running allocation in place.
     Update(Arc<Allocation>),
-    /// Stop one.
+    /// Stop an allocation, with the reason.
     Stop(Arc<Allocation>, String),
-    /// Say that one which the node has nothing of is over, so that the servers do not wait for it.
+    /// Report an allocation that the node does not have as complete, so that the servers stop waiting for it.
     SayGone(Arc<Allocation>),
-    /// Remove one with its folders: the servers forgot it.
+    /// Remove an allocation that the servers have purged, with its directories.
     Forget(AllocId),
 }
 
-/// What to do about `desired`, in an order in which room is made before it is used.
+/// The operations that lead to `desired`. Stops and purges come first, so that resources are freed before they are reused.
 pub(crate) fn reconcile(known: &BTreeMap<AllocId, Known>, desired: Desired) -> Vec<Action> {
     let mut stops = Vec::new();
     let mut runs = Vec::new();
     for alloc in desired.changed {
         let alloc = Arc::new(alloc);
         let unwanted = alloc.desired_status != AllocDesiredStatus::Run;
-        // Lost: the servers gave it up while this node was silent. Whatever of it still runs must end.
+        // The servers marked it lost while this node was disconnected. Any tasks that still run must stop.
         let given_up = alloc.client_status.is_terminal();
         match known.get(&alloc.id) {
             None if unwanted && !given_up => stops.push(Action::SayGone(alloc)),
@@ -53,7 +53,7 @@ pub(crate) fn reconcile(known: &BTreeMap<AllocId, Known>, desired: Desired) -> V
                 };
                 stops.push(Action::Stop(alloc, reason));
             }
-            // A restore of a backup may bring back an older one: what the servers say now counts.
+            // Restoring a snapshot can bring back an older index. The servers' current version wins.
             Some(k) if k.alloc_modify_index != alloc.alloc_modify_index => runs.push(Action::Update(alloc)),
             Some(_) => {}
         }
@@ -62,8 +62,8 @@ pub(crate) fn reconcile(known: &BTreeMap<AllocId, Known>, desired: Desired) -> V
     stops.into_iter().chain(forgotten).chain(runs).collect()
 }
 
-/// Which allocations are to end now for want of servers, and when the next would be due. The node is without servers from the end of its lease on;
-/// `limits` says for how long each may go on then.
+/// Returns the allocations to stop now because no server is reachable, and the next deadline. The node counts as disconnected from
+/// `lease_expiry`; `limits` holds how long each allocation may keep running after that.
 pub(crate) fn cut_off(limits: &BTreeMap<AllocId, Nanos>, leased: Timestamp, now: Timestamp) -> (BTreeSet<AllocId>, Option<Timestamp>) {
     let due = limits.iter().filter(|(_, after)| leased.plus(**after) <= now).map(|(id, _)| id.clone()).collect();
     (due, limits.values().map(|after| leased.plus(*after)).filter(|at| *at > now).min())

@@ -18,7 +18,7 @@ pub const STATE_FILE: &str = "client/state.redb";
 /// Fills an empty database from the volume manifest, or updates the manifest from the database. `node_id` is the ID in the agent's certificate.
 pub(crate) async fn prepare(state: &LocalState, data: &Path, node_id: Option<&NodeId>) -> Result<(), LocalError> {
     if state.identity()?.is_none() {
-        // Nothing describes these tasks any more. They start again if the servers still want them.
+        // These tasks have no records in the database any more. They restart if the servers still want them.
         let paths = NodePaths::new(data);
         let _ = tokio::task::spawn_blocking(move || floe_runtime::stop_gracefully(paths.shims())).await;
         let random = || uuid::Uuid::new_v4().to_string();

@@ -1,5 +1,5 @@
-//! The reporter: tells the servers what became of allocations, the newest word of each, again and again until they took it. And once more when they
-//! may have forgotten: a restored backup knows less than they did.
+//! The reporter: sends each allocation's latest status to the servers, retrying until they accept it. It resends all statuses when the
+//! servers may have lost them, such as after a snapshot restore.
 
 use crate::{crash, link::Link};
 use floe_api::rpc::MAX_REPORTED;
@@ -12,26 +12,26 @@ use std::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// The wait after a report that no server took.
+/// The delay before a failed report is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Where runners leave their statuses.
+/// The queue of allocation statuses for the servers.
 #[derive(Clone, Default)]
 pub(crate) struct Reporter {
     pending: Arc<Mutex<BTreeMap<AllocId, AllocUpdate>>>,
-    /// The newest word of each allocation that the node has.
+    /// The latest status of each allocation on this node.
     said: Arc<Mutex<BTreeMap<AllocId, AllocUpdate>>>,
     wake: Arc<Notify>,
 }
 
 impl Reporter {
-    /// Leaves a status; it replaces an older one of the same allocation that was not sent yet.
+    /// Queues a status, replacing any unsent one for the same allocation.
     pub(crate) fn report(&self, report: AllocUpdate) {
         lock(&self.said).insert(report.id.clone(), report.clone());
         self.say(report);
     }
 
-    /// As [`Reporter::report`], of something that the node does not have: it is said once.
+    /// Like [`Reporter::report`], for an allocation that the node does not have: the status is not kept for resending.
     pub(crate) fn say(&self, report: AllocUpdate) {
         lock(&self.pending).insert(report.id.clone(), report);
         self.wake.notify_one();
@@ -42,14 +42,14 @@ impl Reporter {
         lock(&self.said).get(id).map(|report| report.client_status)
     }
 
-    /// Says all again.
+    /// Queues the latest status of every allocation again.
     pub(crate) fn say_again(&self) {
         let said: Vec<AllocUpdate> = lock(&self.said).values().cloned().collect();
         self.put_back(said);
         self.wake.notify_one();
     }
 
-    /// The node does not have it any more.
+    /// Drops the cached status of a purged allocation.
     pub(crate) fn forget(&self, id: &AllocId) {
         lock(&self.said).remove(id);
     }
@@ -60,7 +60,7 @@ impl Reporter {
         ids.iter().filter_map(|id| pending.remove(id)).collect()
     }
 
-    /// What was not sent waits again, unless there is something newer.
+    /// Requeues unsent reports, unless newer ones are pending.
     fn put_back(&self, reports: Vec<AllocUpdate>) {
         let mut pending = lock(&self.pending);
         for report in reports {
@@ -68,12 +68,12 @@ impl Reporter {
         }
     }
 
-    /// True when nothing waits to be sent.
+    /// Whether no reports are pending.
     pub(crate) fn is_idle(&self) -> bool {
         lock(&self.pending).is_empty()
     }
 
-    /// Sends until it is stopped.
+    /// Sends reports until it is cancelled.
     pub(crate) async fn run(self, link: Link, stop: CancellationToken) {
         while stop.run_until_cancelled(self.wake.notified()).await.is_some() {
             loop {
@@ -101,7 +101,7 @@ impl Reporter {
 }
 
 fn lock<T>(map: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    // A panic while the lock was held cannot leave the map half changed: each use is one call.
+    // Poisoning is harmless: each critical section is a single call, so a panic cannot leave the map half updated.
     map.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

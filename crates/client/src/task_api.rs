@@ -20,9 +20,9 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// The most open connections of one task; further ones wait.
+/// The maximum number of open connections per task. Further ones wait.
 const MAX_CONNECTIONS: usize = 32;
-/// The pause after a failed accept, such as for want of file descriptors.
+/// The pause after a failed accept, such as when file descriptors run out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(500);
 
 /// A connection from a task.

@@ -1,42 +1,44 @@
-//! One allocation.
+//! The allocation state machine.
 //!
-//! | phase | on | goes to | steps |
+//! | phase | on | goes to | actions |
 //! |---|---|---|---|
-//! | preparing | prepared | running | start of each task whose gate is open |
-//! | preparing | prepare failed | ending (failed) | |
-//! | running | anything that opens a gate | running | start of the task behind it |
-//! | any but gone | all tasks dead | ending | clean up |
-//! | ending | cleaned | gone | |
+//! | preparing | prepared | running | start each task whose gate is open |
+//! | preparing | prepare failed | cleaning up (failed) | |
+//! | running | anything that opens a gate | running | start that task |
+//! | any but finished | all tasks dead | cleaning up | clean up |
+//! | cleaning up | cleaned | finished | |
 //!
-//! A task's gate ([`order`]) opens once. What starts a task again later is its restart policy; only when a new agent finds none of them running (a reboot),
-//! and after [`Input::RestartAll`], they wait for their gates again.
+//! A task's gate ([`order`]) opens once; later starts are up to its restart policy. Tasks wait for their gates again only after
+//! [`Input::RestartAll`], or when a restarted agent finds none of them running (a reboot).
 //!
-//! | hook | starts when | its end | ends with the group in step |
+//! | hook | starts when | its exit | shutdown stage |
 //! |---|---|---|---|
-//! | prestart | prepared | must be good, or the group fails | 2 |
-//! | prestart, sidecar | prepared | is followed by a restart | 3 |
-//! | none (main) | prestart tasks ended well, prestart sidecars run | well (batch): done; else restart | 2, the leader 1 |
-//! | poststart | each main task runs, or ended well | must be good, or the group fails | 2 |
-//! | poststart, sidecar | as above | is followed by a restart | 3 |
-//! | poststop | all others have ended, and one of them ran | must be good, or the group failed | never asked to |
+//! | prestart | prepared | must succeed, or the group fails | 2 |
+//! | prestart, sidecar | prepared | leads to a restart | 3 |
+//! | none (main) | prestart tasks have succeeded, prestart sidecars run | success (batch): done; else restart | 2, the leader 1 |
+//! | poststart | each main task runs or has succeeded | must succeed, or the group fails | 2 |
+//! | poststart, sidecar | as above | leads to a restart | 3 |
+//! | poststop | all others are dead, and one of them ran | must succeed, or the group fails | never signalled |
 //!
-//! A wait of `after` comes on top. `started`: it runs, or ended well; `healthy`: it has been running, and the checks of its services have passed, for
-//! the update's `min_healthy_time` on end, or it ended well; `exited`: it ended well.
+//! `after` adds conditions on other tasks. `started`: it runs or has succeeded. `healthy`: it has been running with passing checks for the
+//! update's `min_healthy_time` without interruption, or has succeeded. `exited`: it has succeeded.
 //!
-//! The group's end begins once, with the first of these, and then its tasks end step by step, each step when the one before is over:
+//! The group's shutdown starts once, with the first of these causes. Its tasks then stop in stages, each after the previous one has
+//! finished:
 //!
-//! | cause | the others are told | the allocation |
+//! | cause | event for the other tasks | allocation status |
 //! |---|---|---|
-//! | the servers stop it, or the agent ends | the reason | complete, unless a task had failed |
-//! | its leader ended | Leader Task Dead | complete, or failed with the leader |
-//! | a task failed for good | Sibling Task Failed | failed |
+//! | the servers stop it, or the agent shuts down | the reason | complete, unless a task had failed |
+//! | its leader exited | Leader Task Dead | complete, or failed if the leader failed |
+//! | a task failed permanently | Sibling Task Failed | failed |
 //! | it ran for `max_run_duration` | Not Restarting | complete |
-//! | it takes more of the disk than its `ephemeral_disk` | Disk Resources Exceeded | failed |
-//! | its node had no servers for `stop_on_client_after` | Not Restarting | failed |
-//! | nothing is left but sidecars | Main Tasks Dead | complete |
+//! | it exceeds its `ephemeral_disk` | Disk Resources Exceeded | failed |
+//! | its node reached no server for `stop_on_client_after` | Not Restarting | failed |
+//! | only sidecars are left | Main Tasks Dead | complete |
 //!
-//! From then on no end is a failure and nothing is started again; but for poststop tasks, which come after the last step. Before the first step the
-//! group's `shutdown_delay` passes, where a main task runs. The allocation runs until its last task has ended, and only then is failed or complete.
+//! From then on, no exit counts as a failure and nothing restarts, except for poststop tasks, which run after the last stage. If a main
+//! task is running, the group's `shutdown_delay` passes before the first stage. The allocation becomes failed or complete only when its
+//! last task is dead.
 
 mod end;
 mod health;
@@ -58,77 +60,77 @@ use health::{Sight, Watch};
 use order::{Gate, Order, Tasks};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Something that happened.
+/// An event for the state machine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// Folders, network and files are there.
+    /// Directories, network and files are ready.
     Prepared,
-    /// They could not be made.
+    /// Preparation failed.
     PrepareFailed(String),
-    /// Something that is worth knowing happened while they were made.
+    /// A message from preparation, for the events of all tasks.
     Noted(String),
     /// A service could not be registered in Consul. It is retried.
     RegistrationFailed(String),
-    /// What the tasks run is on the node, and the allocation that this one replaces may stop.
+    /// Images, packages and artifacts are prefetched, so the allocation that this one replaces may stop.
     Fetched,
-    /// What a task runs could not be fetched yet.
+    /// Prefetching for a task failed, and will be retried.
     NotFetched {
         /// The task.
         task: String,
-        /// Why, and what to do.
+        /// The error message.
         error: String,
-        /// It is artifacts.
+        /// Whether an artifact download failed, rather than an image or package.
         downloads: bool,
     },
-    /// A task's process runs.
+    /// A task's process has started.
     Started {
         /// The task.
         task: String,
-        /// Since when.
+        /// The start time.
         at: Timestamp,
     },
-    /// The driver has something to tell about a task that is starting.
+    /// A driver's progress message about a starting task.
     Told {
         /// The task.
         task: String,
-        /// What.
+        /// The message.
         message: String,
     },
     /// A task could not be started.
     StartFailed {
         /// The task.
         task: String,
-        /// Why, and what to do.
+        /// The error message.
         error: String,
-        /// Another try would fail alike.
+        /// Whether a retry would fail the same way.
         fatal: bool,
     },
-    /// The artifacts of a task that is starting are being downloaded.
+    /// The artifacts of a starting task are being downloaded.
     Downloading {
         /// The task.
         task: String,
     },
-    /// They could not be, and so the task could not be started.
+    /// An artifact download failed, so the task could not be started.
     DownloadFailed {
         /// The task.
         task: String,
-        /// Why, and what to do.
+        /// The error message.
         error: String,
-        /// Another try would fail alike.
+        /// Whether a retry would fail the same way.
         fatal: bool,
     },
-    /// A task's process ended.
+    /// A task's process exited.
     Exited {
         /// The task.
         task: String,
-        /// How.
+        /// The exit status.
         exit: Exit,
     },
-    /// Somebody wants a task started anew.
+    /// A request to restart a task.
     Restart {
         /// The task.
         task: String,
-        /// Why, for the events.
+        /// The reason, for the task's events.
         reason: String,
     },
     /// As [`Input::Restart`], without early deregistration or shutdown delay. It is for a task whose templates read services: tasks that list
@@ -136,32 +138,32 @@ pub enum Input {
     RestartAtOnce {
         /// The task.
         task: String,
-        /// Why, for the events.
+        /// The reason, for the task's events.
         reason: String,
     },
     /// An operator restarts these tasks. If that leaves no main task running, the group's services are deregistered meanwhile.
     RestartTasks {
         /// The tasks.
         tasks: Vec<String>,
-        /// Why, for the events.
+        /// The reason, for the task's events.
         reason: String,
     },
-    /// Somebody wants the group to begin again, with the tasks that have ended; why, for the events.
+    /// A request to restart the whole group, including dead tasks, with the reason.
     RestartAll(String),
-    /// A check was made.
+    /// A check has a new result.
     Checked {
-        /// Which.
+        /// The check ID.
         check: String,
-        /// What came of it.
+        /// The result.
         result: CheckResult,
     },
-    /// Somebody sends a task a signal: the driver does, this is for the events.
+    /// The runner is sending a task a signal. This only records the task event.
     Signaled {
         /// The task.
         task: String,
         /// The signal's name.
         signal: String,
-        /// Why, for the events.
+        /// The reason, for the task's events.
         reason: String,
     },
     /// A token of the task could not be obtained or renewed.
@@ -171,46 +173,46 @@ pub enum Input {
         /// The cause.
         message: String,
     },
-    /// There is something to tell about the templates of a task.
+    /// A message about a task's templates.
     Template {
         /// The task.
         task: String,
-        /// What.
+        /// The message.
         message: String,
     },
-    /// A script that a changed template asked for ended in a task.
+    /// A template's `change_script` succeeded.
     ScriptEnded {
         /// The task.
         task: String,
-        /// Which, and how.
+        /// A description of the outcome.
         message: String,
     },
-    /// It failed.
+    /// A template's `change_script` failed.
     ScriptFailed {
         /// The task.
         task: String,
-        /// Which, and how.
+        /// A description of the failure.
         message: String,
-        /// The task fails with it.
+        /// Whether the task fails too.
         fatal: bool,
     },
-    /// The servers (or the agent's end) want it stopped.
+    /// The servers, or the agent's shutdown, stop the allocation.
     Stop {
-        /// Why, for the events.
+        /// The reason, for the task's events.
         reason: String,
     },
-    /// It is to stop without its shutdown delays, and without the rest of one that has begun.
+    /// Skip the shutdown delays, including the rest of one that has started.
     SkipShutdownDelay,
-    /// The node has had no servers for this long, and its job wants it ended then.
+    /// No server has been reachable for the group's `stop_on_client_after`.
     CutOff {
-        /// How long it may be without.
+        /// The value of `stop_on_client_after`.
         after: Nanos,
     },
-    /// The allocation takes more of the disk than its group asked for.
+    /// The allocation exceeds its `ephemeral_disk`.
     DiskExceeded {
-        /// What was found, in mebibytes; `None` when it cannot be measured.
+        /// Its usage in MiB; `None` when it cannot be measured.
         used_mb: Option<u64>,
-        /// What the group asked for.
+        /// Its reservation in MiB.
         size_mb: u64,
     },
     /// The node's disk is nearly full, and this allocation is furthest over its reservation.
@@ -220,30 +222,30 @@ pub enum Input {
         /// Its reservation.
         size_mb: u64,
     },
-    /// A newer version of the allocation that needs no new processes.
+    /// An in-place update of the allocation.
     Updated(Box<Allocation>),
-    /// What `CleanUp` asked for is done.
+    /// [`Action::CleanUp`] has completed.
     Cleaned,
-    /// A moment that was asked for came, or any other.
+    /// A timer tick, requested by [`Action::WakeAt`] or spurious.
     Tick,
 }
 
-/// Something to do.
+/// An action for the runner to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Start a task: render its templates, then run it.
     Start(String),
-    /// Start a task that must not run beside the others: the status is written down first, so that no agent starts them again.
+    /// Start a poststop task. The status must be persisted first, so that a restarted agent does not start the other tasks again.
     StartAfterAll(String),
     /// Send a task its kill signal.
     Signal(String),
-    /// End a task by force.
+    /// Kill a task.
     Kill(String),
-    /// Remove its network and mounts; the folders stay until the servers forget it.
+    /// Remove the network and mounts. The directories stay until the servers purge the allocation.
     CleanUp,
-    /// Save and report the status: it changed.
+    /// Save and report the changed status.
     Report,
-    /// Send `Tick` at this moment.
+    /// Send [`Input::Tick`] at this time.
     WakeAt(Timestamp),
 }
 
@@ -255,7 +257,7 @@ enum Phase {
     Gone,
 }
 
-/// See the module.
+/// The state machine of one allocation.
 #[derive(Clone, Debug)]
 pub struct AllocMachine {
     phase: Phase,
@@ -273,7 +275,7 @@ pub struct AllocMachine {
 }
 
 impl AllocMachine {
-    /// An allocation that was just received. Its job must have its group; one without tasks ends at once.
+    /// Creates the machine for a newly received allocation. Its job must contain its group; without tasks it finishes at once.
     pub fn new(alloc: &Allocation, now: Timestamp) -> Self {
         let found = job_and_group(alloc);
         let group = found.map(|(_, group)| group);
@@ -293,43 +295,44 @@ impl AllocMachine {
         }
     }
 
-    /// True while folders and network must still be made: the driver prepares and sends `Prepared`.
+    /// Whether the runner still has to create directories and network, and then send [`Input::Prepared`].
     pub fn is_preparing(&self) -> bool {
         self.phase == Phase::Preparing
     }
-    /// True when nothing is left to do.
+    /// Whether the allocation is cleaned up and nothing is left to do.
     pub fn is_gone(&self) -> bool {
         self.phase == Phase::Gone
     }
-    /// True while a task may have a process.
+    /// Whether any task may have a process.
     pub fn may_have_processes(&self) -> bool {
         self.tasks.values().any(TaskMachine::may_have_process)
     }
-    /// The tasks whose processes run, and whom nobody has asked to stop.
+    /// The tasks that are running and have not been asked to stop.
     pub fn running(&self) -> impl Iterator<Item = &str> {
         self.tasks.iter().filter(|(_, task)| task.is_running()).map(|(name, _)| name.as_str())
     }
-    /// The tasks that wait for the moment that their restart policy named.
+    /// The tasks that are waiting out their restart delay.
     pub fn backing_off(&self) -> impl Iterator<Item = &str> {
         self.tasks.iter().filter(|(_, task)| task.is_backing_off()).map(|(name, _)| name.as_str())
     }
-    /// Whether [`Input::RestartAll`] is acted on: not while the group ends, or a start is under way that would come out of its order.
+    /// Whether [`Input::RestartAll`] is accepted: not during shutdown, nor while a task is starting or stopping, which would break the
+    /// order.
     pub fn can_begin_again(&self) -> bool {
         self.end.is_none() && self.tasks.values().all(|task| task.is_running() || !task.may_have_process())
     }
-    /// How often a task was started again, or is about to be.
+    /// A task's restart count, including a pending restart.
     pub fn restarts(&self, task: &str) -> u64 {
         self.tasks.get(task).map_or(0, |t| t.state().restarts)
     }
-    /// Whether a process of a task ran, in this start or in one before.
+    /// Whether a task has ever had a process.
     pub fn has_run(&self, task: &str) -> bool {
         self.tasks.get(task).is_some_and(TaskMachine::has_run)
     }
-    /// Where each task stands.
+    /// The state of each task.
     pub fn task_states(&self) -> BTreeMap<String, TaskState> {
         self.tasks.iter().map(|(n, t)| (n.clone(), t.state().clone())).collect()
     }
-    /// The health that was decided, if the allocation belongs to a deployment.
+    /// The allocation's health verdict, once it is decided.
     pub fn health(&self) -> Option<AllocDeploymentStatus> {
         self.watch.as_ref()?.verdict()
     }
@@ -346,17 +349,17 @@ impl AllocMachine {
     pub fn check_states(&self) -> CheckStates {
         self.checks.states()
     }
-    /// The checks that are to be made at present, again and again.
+    /// The checks that the runner should currently be running.
     pub fn checks_to_make(&self) -> Vec<Arc<Check>> {
         self.checks.results().map(|(check, _)| check).filter(|check| is_made(check, &self.order, &self.tasks)).cloned().collect()
     }
-    /// All checks, and what they came to last; nothing for one that was not made since its task runs.
+    /// All checks with their latest results; `None` for a check that has not run since its task started.
     pub fn check_results(&self) -> impl Iterator<Item = (&Arc<Check>, Option<&CheckResult>)> {
         self.checks.results()
     }
 
-    /// Where the allocation stands, and the same in words. It is over when its last task has ended, and not before: what its tasks hold is held
-    /// until then, and what its poststop tasks come to is still to be heard.
+    /// The client status and its description. The status is terminal only once the last task is dead: until then its resources are in use,
+    /// and the outcome of its poststop tasks is unknown.
     pub fn status(&self) -> (AllocClientStatus, String) {
         let any = |f: fn(&TaskMachine) -> bool| self.tasks.values().any(f);
         if any(|t| !t.is_dead()) {
@@ -364,7 +367,7 @@ impl AllocMachine {
             if any(|t| t.state().state == TaskPhase::Running) {
                 return (AllocClientStatus::Running, stopping.unwrap_or_else(|| "Tasks are running".to_owned()));
             }
-            // A task that waits for its restart ran before: the allocation runs. So does one between two of its tasks.
+            // The allocation counts as running while a task awaits its restart, and between two of its tasks.
             if any(|t| t.state().restarts > 0 || t.has_run()) {
                 let waiting = if any(|t| t.state().restarts > 0) { "Tasks are restarting" } else { "Tasks are starting" };
                 return (AllocClientStatus::Running, stopping.unwrap_or_else(|| waiting.to_owned()));
@@ -383,13 +386,13 @@ impl AllocMachine {
         }
     }
 
-    /// Whether a main task was killed, other than for the end of the group's leader. After a restart of the agent, only the events tell.
+    /// Whether a main task was killed, other than because the group's leader exited. After an agent restart, only the events show that.
     fn is_work_killed(&self) -> bool {
         let has = |task: &TaskMachine, kind: &str| task.state().events.iter().any(|e| e.event_type == kind);
         self.order.work(&self.tasks).any(|(_, task)| has(task, event::KILLED) && !has(task, event::LEADER_DEAD))
     }
 
-    /// What failed first, and why.
+    /// Describes the first failure.
     fn failure(&self) -> Option<String> {
         let failed = self.tasks.iter().filter(|(_, t)| t.has_failed());
         let (name, task) = failed.min_by_key(|(_, t)| t.state().finished_at)?;
@@ -403,7 +406,7 @@ impl AllocMachine {
         Some(format!("Failed tasks: {name}{why}"))
     }
 
-    /// Something happened. `jitter` is drawn by the caller, from 0 to 1000.
+    /// Handles an event and returns the resulting actions. `jitter` is a random number from 0 to 1000.
     pub fn handle(&mut self, input: Input, now: Timestamp, jitter: u16) -> Vec<Step> {
         let before = (self.status(), self.task_states(), self.health(), self.check_states());
         let mut steps = self.take(input, now, jitter);
@@ -486,7 +489,7 @@ impl AllocMachine {
             Input::Cleaned if self.phase == Phase::Ending => self.phase = Phase::Gone,
             Input::Cleaned => {}
             Input::Tick => {
-                // Whose time is over must not start again first.
+                // Check the time limit first, so that a timed-out task does not restart.
                 let mut steps = self.end_in_time(now);
                 for (name, task) in &mut self.tasks {
                     steps.extend(task.tick(now).into_iter().map(|s| lift(name, s)));
@@ -497,8 +500,7 @@ impl AllocMachine {
         Vec::new()
     }
 
-    /// A check of a task that does not run any more says nothing.
-    /// True while all that should run runs, and the checks of its services pass.
+    /// Whether all tasks that should be running are running, and the service checks pass.
     pub fn is_well(&self) -> bool {
         self.sight() == Sight::Well
     }
@@ -528,7 +530,7 @@ impl AllocMachine {
         }
     }
 
-    /// What a newer version of the job changes without new processes. Hooks and waits are not among it.
+    /// Applies an in-place update of the job.
     fn update(&mut self, alloc: &Allocation, now: Timestamp) {
         if self.watch.as_ref().is_none_or(|w| !w.is_of(alloc)) {
             self.watch = Watch::over(alloc, now);
@@ -545,7 +547,7 @@ impl AllocMachine {
         }
     }
 
-    /// A task's process is no more, or never came to be. Once the group ends that is what was asked for.
+    /// Applies `f` to a task whose process exited or failed to start. During shutdown, that counts as a requested stop.
     fn ended(&mut self, name: &str, now: Timestamp, f: impl FnOnce(&mut TaskMachine) -> Vec<TaskStep>) -> Vec<Step> {
         let why = self.end.as_ref().filter(|_| !self.order.is_poststop(name)).map(|e| e.cause.why());
         self.one(name, |task| {
@@ -554,7 +556,7 @@ impl AllocMachine {
         })
     }
 
-    /// What follows from where the tasks are now.
+    /// Derives the next actions from the current task states.
     fn settle(&mut self, now: Timestamp) -> Vec<Step> {
         let mut steps = Vec::new();
         self.checks.look(|check| is_made(check, &self.order, &self.tasks));
@@ -577,7 +579,7 @@ impl AllocMachine {
         steps
     }
 
-    /// What kept the allocation from being healthy in time, for the events of its tasks: nothing else tells it.
+    /// Records in the task events why the allocation was not healthy by its deadline. Nothing else reports the reason.
     fn say_unhealthy(&mut self, now: Timestamp) {
         let waits = self
             .tasks
@@ -603,7 +605,7 @@ impl AllocMachine {
         self.watch.as_ref().is_some_and(|w| !w.asks_checks())
     }
 
-    /// Starts what waits for nothing any more.
+    /// Starts the tasks whose gates are open.
     fn open_gates(&mut self, now: Timestamp) -> Vec<Step> {
         if self.phase != Phase::Running {
             return Vec::new();
@@ -629,7 +631,7 @@ impl AllocMachine {
     }
 }
 
-/// See [`crate::checks`].
+/// Whether a check should be running; see [`crate::checks`].
 fn is_made(check: &Check, order: &Order, tasks: &Tasks) -> bool {
     match &check.task {
         Some(task) => tasks.get(task).is_some_and(TaskMachine::is_running),

@@ -1,11 +1,11 @@
-//! The checks of an allocation's services: which are made at present, and what they came to.
+//! The checks of an allocation's services: which are active, and their results.
 //!
-//! | a check | is made while | counts for |
+//! | a check | is active while | counts for |
 //! |---|---|---|
-//! | of a task's service, or of a group's that names a task | that task runs | that task, and the allocation |
-//! | of another service of the group | every main task runs | all main tasks, and the allocation |
+//! | of a task service, or of a group service that names a task | that task runs | that task, and the allocation |
+//! | of any other group service | every main task runs | all main tasks, and the allocation |
 //!
-//! One that is not made at present has no result: whatever it said was said of a process that is gone. Its status is critical.
+//! An inactive check has no result, because its last one was about a process that is gone. Its status is critical.
 //!
 //! Results change the status only once a threshold is reached. Deployments, `check_restart` and the service catalog all go by the status.
 
@@ -18,29 +18,29 @@ use std::sync::Arc;
 /// How many characters of a result are reported to the servers.
 pub const REPORTED_OUTPUT_CHARS: usize = 200;
 
-/// A check, as a driver makes it.
+/// A check for the runner to execute.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Check {
-    /// What tells it from the other checks of its allocation.
+    /// An ID that is unique within the allocation.
     pub id: String,
-    /// The task whose service it checks; `None` for one of the whole group.
+    /// The task whose service it checks; `None` for a group-level check.
     pub task: Option<String>,
     /// The service.
     pub service: Service,
-    /// How it is checked.
+    /// The check's definition.
     pub check: ServiceCheck,
 }
 
-/// What a check came to.
+/// The result of one run of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckResult {
-    /// What this one result says, before thresholds.
+    /// The status of this run, before thresholds.
     pub status: CheckStatus,
-    /// What was answered, or why nothing was.
+    /// The response, or the error.
     pub output: String,
-    /// The HTTP status; zero where there is none.
+    /// The HTTP status code, or zero.
     pub status_code: u16,
-    /// When.
+    /// When the check ran.
     pub at: Timestamp,
 }
 
@@ -52,13 +52,13 @@ struct Watched {
     status: Option<CheckStatus>,
     /// The start of the result that led to the status.
     reason: String,
-    /// It is not made at present.
+    /// Whether the check is inactive.
     is_idle: bool,
     /// How many results in a row were critical, or were not, like the last one.
     streak: i64,
-    /// Since when it passes without a break.
+    /// The start of the current run of passing results.
     passing_since: Option<Timestamp>,
-    /// How often it failed in a row, as far as that counts for a restart.
+    /// The consecutive failures that count towards `check_restart`.
     failures: i64,
 }
 
@@ -121,8 +121,8 @@ impl Checks {
         Checks(all)
     }
 
-    /// Those of a newer version of the job. What did not change keeps its results. What changed keeps its status until it has new ones, so
-    /// that an update in place takes no instance out of service.
+    /// The checks of a newer job version. Unchanged checks keep their results. Changed checks keep their status until they have new
+    /// results, so that an in-place update takes no instance out of service.
     pub(crate) fn retuned(&self, group: &TaskGroup) -> Checks {
         let mut new = Checks::of(Some(group));
         for watched in &mut new.0 {
@@ -144,7 +144,7 @@ impl Checks {
         }
     }
 
-    /// Forgets the results of those that are not made at present. One that is made again starts from its initial status.
+    /// Clears the results of inactive checks. A check that becomes active again starts from its initial status.
     pub(crate) fn look(&mut self, is_made: impl Fn(&Check) -> bool) {
         for watched in &mut self.0 {
             if !is_made(&watched.check) {
@@ -155,7 +155,7 @@ impl Checks {
         }
     }
 
-    /// What is reported to the servers.
+    /// The states that are reported to the servers.
     pub(crate) fn states(&self) -> CheckStates {
         let state = |w: &Watched| {
             let (name, service) = (w.check.check.name.clone(), w.check.service.name.clone());
@@ -164,7 +164,8 @@ impl Checks {
         self.0.iter().filter_map(state).collect()
     }
 
-    /// Takes a result. `runs_since` is since when what is checked runs. Returns why that has to start anew, if so.
+    /// Records a result. `running_since` is when the checked tasks started. Returns the reason to restart them, if `check_restart`
+    /// triggers.
     pub(crate) fn take(&mut self, id: &str, result: CheckResult, runs_since: Option<Timestamp>) -> Option<String> {
         let watched = self.0.iter_mut().find(|w| w.check.id == id)?;
         let at = result.at;
@@ -189,7 +190,7 @@ impl Checks {
         self.0.iter().map(|w| (&w.check, w.last.as_ref()))
     }
 
-    /// The first that does not pass, in words.
+    /// Describes the first check that is not passing.
     pub(crate) fn failing(&self) -> Option<String> {
         let watched = self.awaited().find(|w| w.passing_since.is_none())?;
         let name = format!("check {:?} of service {:?}", watched.check.check.name, watched.check.service.name);
@@ -208,7 +209,7 @@ impl Checks {
         self.0.iter().filter(|w| w.check.check.on_update != "ignore")
     }
 
-    /// Since when all checks of a task pass, at least `since`; `None` when one does not.
+    /// The time since which all of a task's checks have been passing, no earlier than `since`; `None` if one is not passing.
     pub(crate) fn pass_since(&self, task: &str, since: Timestamp) -> Option<Timestamp> {
         let of_task = self.0.iter().filter(|w| w.check.task.as_deref() == Some(task));
         of_task.map(|w| w.passing_since).try_fold(since, |all, one| Some(all.max(one?)))

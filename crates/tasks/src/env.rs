@@ -1,4 +1,4 @@
-//! What a task is told: its environment, and the values that `${...}` in its configuration stands for.
+//! A task's environment variables, and `${...}` interpolation in its configuration.
 //!
 //! Later entries win: the cluster's own variables, then `meta`, then the job's `env`, then templates with `env = true`.
 
@@ -7,27 +7,27 @@ use floe_model::{
     resources::AllocatedTaskResources,
 };
 
-/// How long an interpolated text may become, so that a reference to a reference cannot blow up.
+/// The maximum length of an interpolated string, so that nested references cannot blow up.
 pub const MAX_INTERPOLATED_BYTES: usize = 256 * 1024;
 
-/// Where the task sees its folders: inside a container these are `/alloc`, `/local` and `/secrets`.
+/// The task's directories as it sees them. Inside a container these are `/alloc`, `/local` and `/secrets`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Paths {
-    /// The folder that the tasks of the allocation share.
+    /// The directory shared by the allocation's tasks.
     pub alloc: String,
-    /// The task's own folder.
+    /// The task's local directory.
     pub local: String,
-    /// The task's secrets.
+    /// The task's secrets directory.
     pub secrets: String,
 }
 
 /// The task API's socket, in the secrets directory.
 pub const API_SOCKET: &str = "api.sock";
 
-/// Everything that an environment is made of.
+/// The inputs of a task's environment.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
-    /// The node that it runs on.
+    /// The node that the task runs on.
     pub node: &'a Node,
     /// The allocation, with its job.
     pub alloc: &'a Allocation,
@@ -39,11 +39,11 @@ pub struct Source<'a> {
     pub task: &'a Task,
     /// The region of the cluster.
     pub region: &'a str,
-    /// The search path that the driver gives.
+    /// The driver's default `PATH`.
     pub path: &'a str,
 }
 
-/// A task's environment, and what `${...}` stands for.
+/// A task's environment variables and interpolation values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskEnv {
     vars: StringMap,
@@ -105,7 +105,7 @@ impl TaskEnv {
         env
     }
 
-    /// What `env` of a template knows: the variables, and the node's `node.*`, `attr.*` and `meta.*`.
+    /// The values for a template's `env` function: the variables, and the node's `node.*`, `attr.*` and `meta.*`.
     pub fn with_node(&self) -> StringMap {
         self.node.clone().into_iter().chain(self.vars.clone()).collect()
     }
@@ -192,7 +192,7 @@ impl TaskEnv {
         }
     }
 
-    /// Adds variables that a template gave; they win over all others.
+    /// Adds variables from a template. They override all others.
     pub fn extend(&mut self, vars: impl IntoIterator<Item = (String, String)>) {
         self.vars.extend(vars);
     }
@@ -208,7 +208,7 @@ impl TaskEnv {
         get("HOST_PORT").filter(|_| get("ALLOC_IP").is_none()).or_else(|| get("PORT"))
     }
 
-    /// What `name` stands for: a variable (also as `env.X`), or `node.*`, `attr.*`, `meta.*` of the node. `a["b"]` is `a.b`.
+    /// Looks up a variable (also as `env.X`), or the node's `node.*`, `attr.*` or `meta.*`. `a["b"]` is the same as `a.b`.
     pub fn lookup(&self, name: &str) -> Option<&str> {
         let name = name.trim().replace("[\"", ".").replace("\"]", "");
         let variable = |name: &str| self.vars.get(name).or_else(|| self.vars.get(&nomad_name(name)));
@@ -234,8 +234,8 @@ impl TaskEnv {
         out
     }
 
-    /// Replaces each `${name}` by what it stands for; one that is unknown stays as it is. The result of a replacement is not looked at
-    /// again, and what is longer than [`MAX_INTERPOLATED_BYTES`] is returned without further replacements.
+    /// Replaces each `${name}` with its value, and leaves unknown names as they are. Replacements are not expanded again, and those that
+    /// would exceed [`MAX_INTERPOLATED_BYTES`] are skipped.
     pub fn substitute(&self, text: &str) -> String {
         let mut out = String::with_capacity(text.len());
         self.substitute_into(&mut out, text);

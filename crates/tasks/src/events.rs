@@ -1,4 +1,4 @@
-//! The words of task events: one function a kind, so that the same thing is always said the same way.
+//! Task event constructors, one per kind, so that each event is always worded the same way.
 
 use crate::task::Exit;
 use floe_model::{Nanos, TaskEvent, Timestamp, alloc::event};
@@ -7,17 +7,17 @@ fn base(kind: &str, now: Timestamp, display: String) -> TaskEvent {
     TaskEvent { event_type: kind.to_owned(), time: now.0, display_message: display.clone(), message: display, ..TaskEvent::default() }
 }
 
-/// The client has the task.
+/// The client received the task.
 pub fn received(now: Timestamp) -> TaskEvent {
     base(event::RECEIVED, now, "Task received by client".to_owned())
 }
 
-/// The allocation was given up as unhealthy; the task may run on.
+/// The allocation was marked unhealthy. The task may keep running.
 pub fn unhealthy(now: Timestamp, why: &str) -> TaskEvent {
     base(event::ALLOC_UNHEALTHY, now, why.to_owned())
 }
 
-/// Something is being prepared for the task.
+/// A progress message from the task's setup.
 pub fn setup(now: Timestamp, what: &str) -> TaskEvent {
     base(event::TASK_SETUP, now, what.to_owned())
 }
@@ -27,22 +27,22 @@ pub fn setup_failed(now: Timestamp, error: &str) -> TaskEvent {
     TaskEvent { setup_error: error.to_owned(), fails_task: true, ..base(event::SETUP_FAILURE, now, error.to_owned()) }
 }
 
-/// What the task needs is being downloaded.
+/// The task's artifacts are being downloaded.
 pub fn downloading_artifacts(now: Timestamp) -> TaskEvent {
     base(event::DOWNLOADING_ARTIFACTS, now, "Client is downloading artifacts".to_owned())
 }
 
-/// What the allocation runs is on its node.
+/// The allocation's images and packages have been prefetched.
 pub fn fetched(now: Timestamp) -> TaskEvent {
     base(event::FETCHED, now, "The allocation's images and packages are on the node".to_owned())
 }
 
-/// It could not be downloaded, or not be put in its place.
+/// An artifact could not be downloaded or installed.
 pub fn download_failed(now: Timestamp, error: &str) -> TaskEvent {
     TaskEvent { download_error: error.to_owned(), ..base(event::ARTIFACT_DOWNLOAD_FAILED, now, error.to_owned()) }
 }
 
-/// The driver tells how far it is with the start of a task.
+/// A driver's progress message about a starting task.
 pub fn driver(now: Timestamp, message: &str) -> TaskEvent {
     TaskEvent { driver_message: message.to_owned(), ..base(event::DRIVER, now, message.to_owned()) }
 }
@@ -52,12 +52,12 @@ pub fn driver_failed(now: Timestamp, error: &str) -> TaskEvent {
     TaskEvent { driver_error: error.to_owned(), ..base(event::DRIVER_FAILURE, now, error.to_owned()) }
 }
 
-/// The task runs.
+/// The task started.
 pub fn started(now: Timestamp) -> TaskEvent {
     base(event::STARTED, now, "Task started by client".to_owned())
 }
 
-/// The task ended.
+/// The task exited.
 pub fn terminated(exit: &Exit) -> TaskEvent {
     let mut display = format!("Exit Code: {}", exit.code);
     if exit.signal != 0 {
@@ -77,7 +77,7 @@ pub fn terminated(exit: &Exit) -> TaskEvent {
     e
 }
 
-/// The task will be started again.
+/// The task will be restarted.
 pub fn restarting(now: Timestamp, delay: Nanos, reason: &str) -> TaskEvent {
     TaskEvent {
         start_delay: delay.0,
@@ -86,20 +86,20 @@ pub fn restarting(now: Timestamp, delay: Nanos, reason: &str) -> TaskEvent {
     }
 }
 
-/// The task will not be started again.
+/// The task will not be restarted.
 pub fn not_restarting(now: Timestamp, reason: &str) -> TaskEvent {
     TaskEvent { restart_reason: reason.to_owned(), fails_task: true, ..base(event::NOT_RESTARTING, now, reason.to_owned()) }
 }
 
-/// Somebody wants the task started anew.
+/// A restart of the task was requested.
 pub fn restart_signaled(now: Timestamp, reason: &str) -> TaskEvent {
     TaskEvent { restart_reason: reason.to_owned(), ..base(event::RESTART_SIGNALED, now, reason.to_owned()) }
 }
 
-/// Among the details of a restart that the restart policy counts.
+/// The detail key of a restart that counts against the restart policy.
 const COUNTED: &str = "counted_by_restart_policy";
 
-/// The same, where the restart policy decides what comes after the end.
+/// Marks a restart event as counting against the restart policy.
 pub fn counted(mut event: TaskEvent) -> TaskEvent {
     event.details.insert(COUNTED.to_owned(), "true".to_owned());
     event
@@ -110,13 +110,13 @@ pub fn is_counted(event: &TaskEvent) -> bool {
     event.details.contains_key(COUNTED)
 }
 
-/// Somebody sends the task a signal.
+/// The task is being sent a signal.
 pub fn signaling(now: Timestamp, signal: &str, reason: &str) -> TaskEvent {
     let display = format!("Task being sent signal {signal}: {reason}");
     TaskEvent { task_signal: signal.to_owned(), task_signal_reason: reason.to_owned(), ..base(event::SIGNALING, now, display) }
 }
 
-/// The templates of the task wait for something, or cannot be kept up to date.
+/// The task's templates are waiting for data, or cannot be kept up to date.
 pub fn template(now: Timestamp, message: &str) -> TaskEvent {
     base(event::TEMPLATE, now, message.to_owned())
 }
@@ -126,12 +126,12 @@ pub fn token(now: Timestamp, message: &str) -> TaskEvent {
     base(event::TOKEN, now, message.to_owned())
 }
 
-/// A script that a changed template asked for ended.
+/// A template's `change_script` succeeded.
 pub fn script_ended(now: Timestamp, message: &str) -> TaskEvent {
     base(event::HOOK_MESSAGE, now, message.to_owned())
 }
 
-/// It failed; `fails_task` when the task must not run on then.
+/// A `change_script` or another hook failed. With `fails_task`, the task fails too.
 pub fn script_failed(now: Timestamp, message: &str, fails_task: bool) -> TaskEvent {
     TaskEvent { fails_task, ..base(event::HOOK_FAILED, now, message.to_owned()) }
 }
@@ -155,17 +155,17 @@ pub fn sibling_failed(now: Timestamp, sibling: &str) -> TaskEvent {
     TaskEvent { failed_sibling: sibling.to_owned(), ..base(event::SIBLING_FAILED, now, format!("Task's sibling {sibling:?} failed")) }
 }
 
-/// The leader of the group ended, and the group ends with it.
+/// The group's leader exited, so the group shuts down.
 pub fn leader_dead(now: Timestamp, leader: &str) -> TaskEvent {
     base(event::LEADER_DEAD, now, format!("Leader task {leader:?} in group is dead"))
 }
 
-/// All main tasks ended; what only ran beside them ends, too.
+/// All main tasks are dead, so the sidecars stop too.
 pub fn main_dead(now: Timestamp) -> TaskEvent {
     base(event::MAIN_DEAD, now, "Main tasks in the group are dead".to_owned())
 }
 
-/// The task is asked to stop only after its delay.
+/// The task is signalled only after its shutdown delay.
 pub fn waiting_for_shutdown_delay(now: Timestamp, delay: Nanos, why: &str) -> TaskEvent {
     TaskEvent {
         kill_reason: why.to_owned(),
@@ -173,27 +173,27 @@ pub fn waiting_for_shutdown_delay(now: Timestamp, delay: Nanos, why: &str) -> Ta
     }
 }
 
-/// The task is asked to stop without its delay.
+/// The task's shutdown delay is skipped.
 pub fn skipping_shutdown_delay(now: Timestamp) -> TaskEvent {
     base(event::SKIPPING_SHUTDOWN_DELAY, now, "Skipping shutdown_delay as requested".to_owned())
 }
 
-/// Marks the event of [`ran_too_long`].
+/// Marks the event of [`timed_out`].
 pub(crate) const TIMEOUT_DETAIL: &str = "max_run_duration";
 
-/// The allocation ran for as long as it may. The task does not fail, because the work would then be rescheduled.
+/// The allocation reached its `max_run_duration`. The task does not fail, because the work would then be rescheduled.
 pub fn ran_too_long(now: Timestamp, most: Nanos) -> TaskEvent {
     let details = [(TIMEOUT_DETAIL.to_owned(), most.to_string())].into();
     TaskEvent { details, ..base(event::NOT_RESTARTING, now, format!("The group ran longer than its max_run_duration of {most}")) }
 }
 
-/// The node was without servers for as long as the job allows; the task fails, so that it is replaced.
+/// No server was reachable for `stop_on_client_after`. The task fails, so that it is replaced.
 pub fn cut_off(now: Timestamp, after: Nanos) -> TaskEvent {
     let why = format!("No server was reached for the stop_on_client_after of {after}");
     TaskEvent { fails_task: true, ..base(event::NOT_RESTARTING, now, why) }
 }
 
-/// The allocation takes more of the disk than its group asked for; the task fails. `used_mb` is absent when it cannot be measured.
+/// The allocation exceeds its `ephemeral_disk`, and the task fails. `used_mb` is `None` when it cannot be measured.
 pub fn disk_exceeded(now: Timestamp, used_mb: Option<u64>, size_mb: u64) -> TaskEvent {
     let used =
         used_mb.map_or_else(|| "nests directories too deep to be measured".to_owned(), |used| format!("uses {used} MiB of the disk"));
@@ -211,7 +211,7 @@ pub fn disk_pressure(now: Timestamp, used_mb: Option<u64>, size_mb: u64) -> Task
     TaskEvent { fails_task: true, ..base(event::DISK_EXCEEDED, now, words) }
 }
 
-/// The task could not be found again after the agent or the machine started anew.
+/// The task could not be restored after an agent restart or a reboot.
 pub fn restore_failed(now: Timestamp, reason: &str) -> TaskEvent {
     TaskEvent { driver_error: reason.to_owned(), ..base(event::RESTORE_FAILED, now, format!("Task could not be restored: {reason}")) }
 }

@@ -1,16 +1,16 @@
-//! The client's state machines: one allocation with its tasks, as steps.
+//! The client's state machines for an allocation and its tasks.
 //!
-//! [`AllocMachine`] takes what happened ([`Input`]) and the time, and returns what to do ([`Step`]). The client's driver does it: makes
-//! folders and networks, starts and signals tasks, saves, reports. The machine never waits and reads no clock.
+//! [`AllocMachine`] takes an event ([`Input`]) and the time, and returns the actions to take ([`Action`]). The client's runner executes
+//! them: it creates directories and networks, starts and signals tasks, saves and reports. The machine never blocks and reads no clock.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | [`alloc`] | the allocation: preparation, its tasks, its end, its health in a deployment |
-//! | [`checks`] | the checks of its services: which are made, what they came to, what follows |
+//! | [`alloc`] | the allocation: preparation, task order, shutdown, deployment health |
+//! | [`checks`] | service checks: which are active, their results and the consequences |
 //! | [`task`] | one task: start, run, restart, stop |
 //! | [`restart`] | the restart policy |
-//! | [`env`] | what a task is told: variables and `${...}` |
-//! | [`events`] | the words of task events |
+//! | [`env`] | a task's environment variables and `${...}` interpolation |
+//! | [`events`] | task event constructors |
 #![forbid(unsafe_code)]
 
 pub mod alloc;

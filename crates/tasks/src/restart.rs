@@ -1,8 +1,8 @@
-//! The restart policy: whether, and after what wait, a task that ended is started again on its node.
+//! The restart policy: whether, and after what delay, an exited task is restarted on its node.
 //!
-//! Attempts are counted within an interval that begins with the first of them. Beyond the allowed number, mode `fail` gives up and mode
-//! `delay` waits for the interval's end. The wait before an attempt is the policy's delay plus up to a quarter at random, so that many
-//! tasks do not start in step. Defaults are those that `floe_model::canonical` fills in.
+//! Attempts are counted within an interval that starts with the first of them. Beyond the allowed number, mode `fail` gives up and mode
+//! `delay` waits for the end of the interval. The delay before an attempt is the policy's plus up to 25% jitter, so that many tasks do not
+//! start in lockstep. Defaults are filled in by `floe_model::canonical`.
 
 use floe_model::{
     JobType, Nanos, Task, Timestamp,
@@ -12,36 +12,36 @@ use floe_model::{
 /// The reason that clients match for a restart within the policy.
 pub const WITHIN_POLICY: &str = "Restart within policy";
 
-/// What the policy says about an end.
+/// The policy's decision about an exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The task did what it should; it stays ended.
+    /// The task has completed, and is not restarted.
     Done,
-    /// Start again after a wait.
+    /// Restart after a delay.
     Restart {
-        /// The wait.
+        /// The delay.
         delay: Nanos,
-        /// Why.
+        /// The reason, for the task's events.
         reason: String,
     },
     /// Give up.
     Fail {
-        /// Why.
+        /// The reason, for the task's events.
         reason: String,
     },
 }
 
-/// What an end with success means.
+/// What a successful exit means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnSuccess {
     /// The work is done.
     Done,
-    /// It should run on: it is started again.
+    /// The task should keep running, so it is restarted.
     Restart,
 }
 
 impl OnSuccess {
-    /// What it means for a task of a job of this type.
+    /// The behaviour for this task in a job of this type.
     pub fn of(task: &Task, job_type: JobType) -> Self {
         if task.ends_by_itself(job_type) { OnSuccess::Done } else { OnSuccess::Restart }
     }
@@ -74,12 +74,12 @@ impl Tracker {
         }
     }
 
-    /// The same counts under another policy.
+    /// A tracker with the same counts and a new policy.
     pub fn under(&self, policy: Option<&RestartPolicy>) -> Self {
         Tracker { count: self.count, since: self.since, ..Tracker::new(policy, self.on_success) }
     }
 
-    /// The task ended. `jitter` is drawn by the caller, from 0 to 1000.
+    /// Records an exit and decides what follows. `jitter` is a random number from 0 to 1000.
     pub fn ended(&mut self, success: bool, now: Timestamp, jitter: u16) -> Verdict {
         if success && self.on_success == OnSuccess::Done {
             return Verdict::Done;

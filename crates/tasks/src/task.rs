@@ -1,27 +1,27 @@
-//! One task.
+//! The task state machine.
 //!
-//! | phase | on | goes to | steps |
+//! | phase | on | goes to | actions |
 //! |---|---|---|---|
-//! | waiting | `begin` | starting | start |
+//! | waiting | `start` | starting | start |
 //! | starting | started | running | |
 //! | starting | start failed | backoff or dead (restart policy) | wake |
 //! | running | exited | backoff or dead (restart policy) | wake |
-//! | backoff | its moment came | starting | start |
-//! | backoff, restarting, when the group begins again | what would start it | waiting | |
+//! | backoff | timer | starting | start |
+//! | backoff or restarting, during a group restart | what would otherwise start it | waiting | |
 //! | waiting, backoff | `stop` | dead | |
 //! | running | `stop`, with a shutdown delay | delaying | wake at the delay's end |
-//! | starting, running; delaying when its moment came, or nobody waits for it any more | `stop` | stopping | signal, wake at the kill timeout |
-//! | stopping | its moment came | stopping (forced) | kill |
+//! | starting, running; delaying once the delay has elapsed or is skipped | `stop` | stopping | signal, wake at the kill timeout |
+//! | stopping | timer | stopping (forced) | kill |
 //! | running | `restart` | restarting | after the shutdown delay: signal, wake at the kill timeout |
-//! | restarting | its moment came | restarting (forced) | kill |
-//! | restarting | exited | starting, whatever the restart policy says | start |
+//! | restarting | timer | restarting (forced) | kill |
+//! | restarting | exited | starting, regardless of the restart policy | start |
 //! | restarting | `stop` | stopping | wake at the kill timeout |
 //! | backoff | `restart` | starting | start |
 //! | delaying, stopping | exited, start failed | dead | |
 //! | dead | `restart_in_order` | waiting | |
 //! | dead | anything else | dead | |
 //!
-//! When it may begin and when it is to stop is decided by [`crate::alloc`], from where all tasks of the group are.
+//! [`crate::alloc`] decides when a task starts and stops, from the states of all tasks in the group.
 
 mod recover;
 
@@ -35,38 +35,38 @@ use floe_model::{
 };
 pub use recover::Recovered;
 
-/// How a task ended.
+/// A task's exit status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exit {
-    /// The exit code; 128 + signal when a signal ended it.
+    /// The exit code; 128 + signal if a signal killed it.
     pub code: i32,
     /// The signal, or zero.
     pub signal: i32,
-    /// The kernel killed it for want of memory.
+    /// Whether the OOM killer killed it.
     pub oom_killed: bool,
-    /// When.
+    /// The exit time.
     pub at: Timestamp,
-    /// What went wrong around it.
+    /// An error that accompanied the exit.
     pub error: Option<String>,
 }
 
 impl Exit {
-    /// True when it ended by itself with code zero.
+    /// Whether the task exited by itself with code zero.
     pub fn is_success(&self) -> bool {
         self.code == 0 && self.signal == 0 && !self.oom_killed && self.error.is_none()
     }
 }
 
-/// What the driver is to do for a task.
+/// An action for the runner to execute on a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskStep {
     /// Render templates and start it.
     Start,
     /// Send its kill signal.
     Signal,
-    /// End it by force, with everything that it started.
+    /// Kill it and all its child processes.
     Kill,
-    /// Call `tick` again at this moment.
+    /// Call `tick` again at this time.
     WakeAt(Timestamp),
 }
 
@@ -86,9 +86,9 @@ enum Phase {
         kill_at: Timestamp,
         forced: bool,
     },
-    /// `counts` where the restart policy decides what comes after its end.
+    /// With `is_counted`, the restart policy decides what follows the exit.
     Restarting {
-        /// Set during the shutdown delay, which ends then.
+        /// The end of the shutdown delay, while that is in progress.
         signal_at: Option<Timestamp>,
         kill_at: Timestamp,
         forced: bool,
@@ -108,7 +108,7 @@ pub enum RestartScope {
     Group(Nanos),
 }
 
-/// See the module.
+/// The state machine of one task.
 #[derive(Clone, Debug)]
 pub struct TaskMachine {
     phase: Phase,
@@ -116,12 +116,12 @@ pub struct TaskMachine {
     tracker: Tracker,
     kill_timeout: Nanos,
     shutdown_delay: Nanos,
-    /// Its next start waits for its gate as the first one did: the others may have ended, too.
+    /// The next start waits for its gate like the first, because the other tasks may have exited too.
     keeps_order: bool,
 }
 
 impl TaskMachine {
-    /// A task that was just received.
+    /// Creates the machine for a newly received task.
     pub fn new(task: &Task, job_type: JobType, now: Timestamp) -> Self {
         let mut state = TaskState::default();
         state.push_event(events::received(now));
@@ -135,63 +135,63 @@ impl TaskMachine {
         }
     }
 
-    /// Takes over what a newer version of the job says about its restarts and its end. What it was counted so far stays.
+    /// Applies a newer job version's restart policy, kill timeout and shutdown delay. The restart count is kept.
     pub fn retune(&mut self, task: &Task) {
         self.tracker = self.tracker.under(task.restart_policy.as_ref());
         self.kill_timeout = task.kill_timeout();
         self.shutdown_delay = task.shutdown_delay;
     }
 
-    /// Where the task stands, as it is reported.
+    /// The task's state, as it is reported.
     pub fn state(&self) -> &TaskState {
         &self.state
     }
-    /// Notes that something happened to the task.
+    /// Appends a task event.
     pub fn note(&mut self, event: TaskEvent) {
         self.state.push_event(event);
     }
-    /// True while it waits for its gate.
+    /// Whether it is waiting for its gate.
     pub fn is_waiting(&self) -> bool {
         self.phase == Phase::Waiting
     }
-    /// True when it ended for good.
+    /// Whether it has ended permanently.
     pub fn is_dead(&self) -> bool {
         self.phase == Phase::Dead
     }
-    /// True when it ended for good and badly.
+    /// Whether it is dead and has failed.
     pub fn has_failed(&self) -> bool {
         self.is_dead() && self.state.failed
     }
-    /// True when it ran, and ended for good without having failed.
+    /// Whether it ran, and is dead without having failed.
     pub fn ended_well(&self) -> bool {
         self.is_dead() && self.has_run() && !self.state.failed
     }
-    /// True once its process ran, whatever became of it.
+    /// Whether it has ever had a process.
     pub fn has_run(&self) -> bool {
         !self.state.started_at.is_never()
     }
-    /// True while its process runs and nobody asked it to stop.
+    /// Whether it is running and has not been asked to stop.
     pub fn is_running(&self) -> bool {
         self.phase == Phase::Running
     }
-    /// True while it waits for the moment that its restart policy named.
+    /// Whether it is waiting out its restart delay.
     pub fn is_backing_off(&self) -> bool {
         matches!(self.phase, Phase::Backoff { .. })
     }
-    /// True while it ends so that the group can begin again.
+    /// Whether it is stopping as part of a group restart.
     pub fn makes_way(&self) -> bool {
         self.keeps_order && matches!(self.phase, Phase::Restarting { .. })
     }
-    /// True while it is to have a delay before it is asked to stop.
+    /// Whether it has a shutdown delay.
     pub fn has_shutdown_delay(&self) -> bool {
         self.shutdown_delay > Nanos::ZERO
     }
-    /// True when a process of it may exist.
+    /// Whether it may have a process.
     pub fn may_have_process(&self) -> bool {
         matches!(self.phase, Phase::Starting | Phase::Running | Phase::Delaying { .. } | Phase::Stopping { .. } | Phase::Restarting { .. })
     }
 
-    /// Everything around it is ready: it may start.
+    /// Starts a waiting task whose gate has opened.
     pub fn begin(&mut self) -> Vec<TaskStep> {
         if self.phase != Phase::Waiting {
             return Vec::new();
@@ -200,7 +200,7 @@ impl TaskMachine {
         vec![TaskStep::Start]
     }
 
-    /// Its process runs.
+    /// Records that the process has started.
     pub fn started(&mut self, at: Timestamp) -> Vec<TaskStep> {
         match self.phase {
             Phase::Starting => {
@@ -210,7 +210,7 @@ impl TaskMachine {
                 self.state.push_event(events::started(at));
                 Vec::new()
             }
-            // It was asked to stop before it ran: the signal went nowhere, so it is sent (again) now. It did run, and that counts.
+            // The stop came before the process existed, so the signal is sent (again) now. The task still counts as having run.
             Phase::Stopping { forced, .. } => {
                 self.state.state = TaskPhase::Running;
                 self.state.started_at = at;
@@ -220,7 +220,7 @@ impl TaskMachine {
         }
     }
 
-    /// Its driver tells something about its start.
+    /// Records a driver's progress message, if the task has not started yet.
     pub fn told(&mut self, message: &str, now: Timestamp) -> Vec<TaskStep> {
         if matches!(self.phase, Phase::Waiting | Phase::Starting) {
             self.state.push_event(events::driver(now, message));
@@ -228,7 +228,7 @@ impl TaskMachine {
         Vec::new()
     }
 
-    /// It could not be started; `why` is for the events. `fatal` when another try would fail alike.
+    /// Records a failed start with its task event. `fatal` means that a retry would fail the same way.
     pub fn start_failed(&mut self, why: TaskEvent, fatal: bool, now: Timestamp, jitter: u16) -> Vec<TaskStep> {
         match self.phase {
             Phase::Starting if fatal => {
@@ -248,7 +248,7 @@ impl TaskMachine {
         }
     }
 
-    /// Its preparation failed: it never ran and never will.
+    /// Fails a task that never ran because preparation failed.
     pub fn setup_failed(&mut self, error: &str, now: Timestamp) {
         if self.phase == Phase::Waiting {
             self.state.push_event(events::setup_failed(now, error));
@@ -256,7 +256,7 @@ impl TaskMachine {
         }
     }
 
-    /// Its process ended.
+    /// Records that the process has exited.
     pub fn exited(&mut self, exit: &Exit, now: Timestamp, jitter: u16) -> Vec<TaskStep> {
         match self.phase {
             Phase::Running | Phase::Starting => {
@@ -317,8 +317,8 @@ impl TaskMachine {
         if std::mem::take(&mut self.keeps_order) { Vec::new() } else { self.begin() }
     }
 
-    /// Somebody wants it started anew, which its restart policy does not count. One that waits for its next start has it now; one that has not
-    /// begun, is about to start, or is to stop is left alone.
+    /// Restarts the task on request, which does not count against its restart policy. A task in backoff starts at once. One that is
+    /// waiting, starting or stopping is left alone.
     pub fn restart(&mut self, why: &str, scope: RestartScope, now: Timestamp) -> Vec<TaskStep> {
         match self.phase {
             Phase::Running => {
@@ -339,7 +339,7 @@ impl TaskMachine {
                 self.phase = Phase::Restarting { signal_at: Some(signal_at), kill_at, forced: false, counts: false };
                 self.tick(now)
             }
-            // That it starts again was counted and said when it ended.
+            // The restart was already counted and reported at the exit.
             Phase::Backoff { .. } => {
                 self.state.push_event(events::restart_signaled(now, why));
                 self.start_again()
@@ -348,7 +348,7 @@ impl TaskMachine {
         }
     }
 
-    /// As [`TaskMachine::restart`], when the whole group begins again: also one that has ended, and each when its gate opens.
+    /// Like [`TaskMachine::restart`], for a group restart: dead tasks restart too, and each waits for its gate.
     pub fn restart_in_order(&mut self, why: &str, scope: RestartScope, now: Timestamp) -> Vec<TaskStep> {
         self.keeps_order = !matches!(self.phase, Phase::Waiting | Phase::Starting);
         if !self.is_dead() {
@@ -359,7 +359,7 @@ impl TaskMachine {
         self.restart_as_asked(now)
     }
 
-    /// It runs, and is not well: it ends, as if it had failed by itself.
+    /// Stops a running but unhealthy task, and treats the exit as a failure under its restart policy.
     pub fn restart_unhealthy(&mut self, why: &str, now: Timestamp) -> Vec<TaskStep> {
         if self.phase != Phase::Running {
             return Vec::new();
@@ -381,7 +381,7 @@ impl TaskMachine {
         self.state.finished_at = now;
     }
 
-    /// It is to stop, after its delay; `cause` is what happened, for the events, and `why` the same for those that tell of the kill.
+    /// Stops the task after its shutdown delay. `cause` is an event to record first, and `reason` goes into the kill events.
     pub fn stop(&mut self, why: &str, cause: Option<TaskEvent>, now: Timestamp) -> Vec<TaskStep> {
         if matches!(self.phase, Phase::Delaying { .. } | Phase::Stopping { .. } | Phase::Dead) {
             return Vec::new();
@@ -414,7 +414,7 @@ impl TaskMachine {
         }
     }
 
-    /// It is to stop without its delay, also where that has begun.
+    /// Skips the shutdown delay, even if it has started.
     pub fn skip_shutdown_delay(&mut self, now: Timestamp) -> Vec<TaskStep> {
         self.shutdown_delay = Nanos::ZERO;
         if let Phase::Delaying { until, .. } | Phase::Restarting { signal_at: Some(until), .. } = &mut self.phase {
@@ -430,7 +430,7 @@ impl TaskMachine {
         vec![TaskStep::Signal, TaskStep::WakeAt(kill_at)]
     }
 
-    /// Time passed.
+    /// Fires any timer that is due.
     pub fn tick(&mut self, now: Timestamp) -> Vec<TaskStep> {
         match &self.phase {
             Phase::Backoff { until } if *until <= now => self.start_again(),

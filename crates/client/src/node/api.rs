@@ -1,4 +1,4 @@
-//! What the HTTP and RPC layers ask of the node.
+//! The client's implementation of [`NodeApi`], which the HTTP and RPC layers call.
 
 use super::{Client, Inner};
 use crate::{clock, connect, disk, exec, forward, fs, gc, keeper::Entry, logs, metadata, metrics, runner::RunnerHandle, usage, volumes};
@@ -17,7 +17,7 @@ use futures::{
 };
 use std::{collections::BTreeMap, time::Duration};
 
-/// How long a caller waits for an allocation's resources to be released before it is told that the allocation has not ended.
+/// How long a request waits for an allocation's cleanup before failing because the allocation has not ended.
 const TIDIES_WITHIN: Duration = Duration::from_secs(10);
 
 impl NodeApi for Client {
@@ -156,7 +156,7 @@ impl NodeApi for Client {
         let (shared, registry) = (self.inner.shared.clone(), self.inner.registry.clone());
         Box::pin(async move {
             if let Some(entry) = only.as_ref().and_then(|only| registry.get(only)) {
-                // The servers know that its tasks have ended a moment before all that they held is given back.
+                // The servers learn that its tasks have exited shortly before its resources are released.
                 let _ = tokio::time::timeout(TIDIES_WITHIN, entry.runner.tidied()).await;
             }
             forward::finish(&shared.forwarders, &registry, only.as_ref()).await;
@@ -197,7 +197,7 @@ impl NodeApi for Client {
 }
 
 impl Client {
-    /// The runner and the folder of an allocation of this node.
+    /// The runner and the directory of an allocation on this node.
     fn files_of(&self, id: &AllocId) -> Result<(RunnerHandle, std::path::PathBuf), NodeError> {
         let entry = self.inner.registry.get(id).ok_or_else(|| NodeError::UnknownAlloc(id.clone()))?;
         if let Some(why) = self.inner.shared.collected.explain(&entry, &self.inner.shared.paths) {

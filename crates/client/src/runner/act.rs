@@ -1,4 +1,4 @@
-//! What somebody wants of tasks that run: a start anew, or a signal.
+//! Operator requests to restart or signal running tasks.
 
 use super::{Event, Runner, RunnerHandle, task_names};
 use floe_api::node::{ActError, ActRequest, RESTART_WAIT, TaskAction};
@@ -6,11 +6,11 @@ use floe_runtime::Signal;
 use floe_tasks::Input;
 use tokio::sync::oneshot;
 
-/// Why, for the events of the task.
+/// The restart reason in the task's events.
 const REASON: &str = "User requested task to restart";
 
 impl RunnerHandle {
-    /// Asks for something of tasks that run; a restart returns when the old processes have exited.
+    /// Restarts or signals tasks. A restart returns when the old processes have exited.
     pub(crate) async fn act(&self, request: ActRequest) -> Result<(), ActError> {
         let over = ActError::NotRunning(format!("allocation {:?} is terminal", request.alloc.as_str()));
         let (reply, answer) = oneshot::channel();
@@ -22,7 +22,7 @@ impl RunnerHandle {
 }
 
 impl Runner {
-    /// Begins the action without blocking the runner.
+    /// Starts the action without blocking the runner.
     pub(super) fn act_on(&mut self, request: ActRequest, reply: oneshot::Sender<Result<(), ActError>>) {
         let tasks = match self.meant(&request) {
             Ok(tasks) => tasks,
@@ -58,7 +58,7 @@ impl Runner {
         });
     }
 
-    /// The tasks that are meant, of those that run; for a restart also of those that wait for one.
+    /// The requested tasks that are running; for a restart, also those in restart backoff.
     fn meant(&self, request: &ActRequest) -> Result<Vec<String>, ActError> {
         let names = task_names(&self.alloc);
         if let Some(task) = request.task.as_ref().filter(|task| !names.contains(task)) {

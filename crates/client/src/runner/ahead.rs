@@ -1,5 +1,5 @@
-//! Fetching what an allocation runs before the one that it replaces stops: until this is done that one runs on, and is told to stop by the servers
-//! when they hear of it ([`floe_model::Allocation::fetches_first`]).
+//! Prefetches an allocation's images, packages and artifacts while its predecessor keeps running. The servers stop the predecessor once
+//! they learn that prefetching is done ([`floe_model::Allocation::fetches_first`]).
 
 use super::{
     Event, Shared, artifacts, image,
@@ -14,17 +14,17 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// How long after a failure it is tried again. Nobody waits for it: what is to be replaced runs.
+/// The delay before a retry. There is no hurry, because the predecessor is still running.
 const TRY_AGAIN: Duration = Duration::from_secs(30);
-/// How long it is tried where the group has no `progress_deadline`.
+/// How long to retry if the group has no `progress_deadline`.
 const PATIENCE: Nanos = Nanos::from_mins(10);
-/// How much longer than that: a deployment that gives up goes back to the old version first, if it does, and so the old allocation stops for nothing.
+/// Added to the deadline, so that a failing deployment auto-reverts first and the old allocation is not stopped needlessly.
 const MARGIN: Duration = Duration::from_secs(60);
 
-/// Fetches images, packages and artifacts of all tasks, if anybody waits for that, and says when they are there.
+/// Fetches the images, packages and artifacts of all tasks, if the allocation prefetches, then sends [`Event::Prefetched`].
 ///
 /// # Errors
-/// When they could not be fetched for longer than a deployment may take to get on.
+/// If fetching still fails after the deployment's progress deadline.
 pub(super) async fn fetch(shared: &Arc<Shared>, alloc: &Allocation, events: &mpsc::Sender<Event>) -> Result<(), String> {
     let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)).filter(|_| alloc.fetches_first(true));
     let Some(group) = group else { return Ok(()) };
@@ -49,11 +49,11 @@ pub(super) async fn fetch(shared: &Arc<Shared>, alloc: &Allocation, events: &mps
 }
 
 async fn fetch_for(shared: &Arc<Shared>, alloc: &Allocation, task: &Task, events: &mpsc::Sender<Event>) -> Result<(), Failed> {
-    // Its image and artifacts may refer to secrets and tokens, which it gets only when it starts.
+    // Its image and artifacts may refer to secrets and tokens, which the task gets only when it starts.
     if !task.secrets.is_empty() || (task.needs_credentials() && !task.artifacts.is_empty()) {
         return Ok(());
     }
-    // What is wrong with it is told when the task is to start.
+    // Configuration errors are reported when the task starts.
     let Ok(outline) = spec::outline(shared, alloc, &task.name) else { return Ok(()) };
     match task.is_fetched() {
         true if task.driver == NIX => packages::fetch(shared, alloc, &outline, events).await?,

@@ -1,9 +1,11 @@
-//! Artifacts of a task: fetched by a helper, then put in their places.
+//! A task's artifacts: downloaded by a fetcher process, then installed at their destinations.
 //!
-//! The helper runs as an `exec` task does, in a container without rights, and has a folder of its own below the task's `private`. It is given up with the
-//! start that waits for it, and ends by itself when the agent does. An artifact that is in its place is remembered, and not fetched again for this task.
+//! The fetcher runs like an `exec` task, in an unprivileged container, with a staging directory under the task's `private`. It is cancelled
+//! with the launch that waits for it, and exits when the agent does. A marker file records each installed artifact, so that it is not
+//! fetched again for this task.
 //!
-//! What replaces another allocation has no folders yet when its artifacts are fetched ([`fetch`]). They lie beside all allocations until their task starts.
+//! A replacement allocation has no directories yet when it prefetches ([`prefetch`]). Its artifacts stay next to the allocation directories
+//! until their task starts.
 
 use super::{
     Event, Shared,
@@ -34,18 +36,18 @@ use std::{
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// What the helper is, in its container.
+/// The path of the floe executable in the fetcher's container.
 const PROGRAM: &str = "/floe";
-/// As much memory as it may take: for what unpacks, and for git.
+/// The fetcher's memory limit, sized for unpacking and for git.
 const MEMORY_BYTES: u64 = 512 << 20;
-/// Its processes and threads.
+/// The fetcher's limit on processes and threads.
 const PIDS: u64 = 256;
-/// How much longer than all its artifacts it may take.
+/// Added to the sum of the artifacts' timeouts.
 const GRACE: Duration = Duration::from_secs(60);
-/// The largest answer that is read of it.
+/// The maximum size of the fetcher's result file.
 const MAX_OUTCOME_BYTES: usize = 64 << 10;
 
-/// What came before it was its task's turn, by the name of what fetched it. The next agent does not know it, and fetches anew.
+/// Prefetched artifacts, by fetcher ID. This is not persisted, so a restarted agent fetches them again.
 #[derive(Default)]
 pub(crate) struct Fetched(Mutex<BTreeMap<String, (Vec<Artifact>, Outcome)>>);
 
@@ -55,7 +57,7 @@ impl Fetched {
     }
 }
 
-/// Fetches the artifacts of a task before it is its turn.
+/// Downloads a task's artifacts ahead of its start.
 pub(super) async fn fetch(
     shared: &Arc<Shared>,
     alloc: &AllocId,
@@ -77,17 +79,17 @@ pub(super) async fn fetch(
     Ok(())
 }
 
-/// Removes what was fetched for tasks whose turn did not come.
+/// Removes prefetched artifacts that were never installed.
 pub(super) async fn release(shared: &Arc<Shared>, alloc: &AllocId, tasks: &[String]) {
     let ids: Vec<String> = tasks.iter().map(|task| fetcher_id(alloc, task)).collect();
     ids.iter().for_each(|id| drop(shared.fetched.lock().remove(id)));
     let folder = shared.paths.fetched();
-    // Most have nothing there. What cannot be removed goes when the agent starts again.
+    // Most tasks have none. Anything that cannot be removed is deleted at the next agent start.
     let removed = tokio::task::spawn_blocking(move || ids.iter().for_each(|id| drop(fs::remove_dir_all(folder.join(id)))));
     drop(removed.await);
 }
 
-/// Fetches what the task has not got yet.
+/// Downloads and installs the artifacts that the task does not have yet.
 pub(super) async fn bring(
     shared: &Arc<Shared>,
     alloc: &Allocation,
@@ -121,18 +123,18 @@ pub(super) async fn bring(
     put(shared, &task, missing, stage, outcome).await
 }
 
-/// Has a helper fetch these into a folder.
+/// Runs a fetcher that downloads the artifacts into `stage`.
 async fn order(shared: &Arc<Shared>, id: String, stage: PathBuf, artifacts: Vec<Artifact>) -> Result<Outcome, String> {
     let settings = &shared.config.artifacts;
     let folders = settings.file_folders.iter().map(|f| f.to_string_lossy().into_owned()).collect();
     let helper = Helper { id, stage, order: Order { limits: settings.limits.clone(), folders, artifacts }, shared: shared.clone() };
     let given_up = CancellationToken::new();
-    // It is cleaned up after even when nobody waits any more.
+    // The fetcher is spawned, so that it cleans up even if this future is dropped.
     let _given_up = given_up.clone().drop_guard();
     tokio::spawn(helper.run(given_up)).await.unwrap_or_else(|error| Err(error.to_string()))
 }
 
-/// Puts what came into its places, and removes the folder in which it was.
+/// Installs the downloaded artifacts and removes the staging directory.
 async fn put(
     shared: &Arc<Shared>,
     task: &str,
@@ -142,19 +144,19 @@ async fn put(
 ) -> Result<(), LaunchError> {
     let put = move |_: &Shared, _: &str| {
         let taken = take(&missing, &stage, outcome);
-        // What is left of it is in nobody's way, and goes with the allocation at the latest.
+        // Leftovers are harmless, and are removed with the allocation at the latest.
         let _ = fs::remove_dir_all(&stage);
         taken.map_err(|words| LaunchError { words, fatal: false })
     };
     blocking(put, shared, task).await
 }
 
-/// What it is called in errors: its query may hold keys.
+/// The artifact's name in errors. It omits the query string, which may hold credentials.
 fn name_of(artifact: &TaskArtifact) -> String {
     format!("artifact {:?}", without_users(artifact.getter_source.split('?').next().unwrap_or_default()))
 }
 
-/// What the helper is asked for.
+/// Interpolates an artifact block for the fetcher.
 fn ask(number: usize, artifact: &TaskArtifact, env: &TaskEnv) -> Artifact {
     let texts = |map: &StringMap| map.iter().map(|(k, v)| (k.clone(), env.substitute(v))).collect();
     Artifact {
@@ -170,15 +172,15 @@ fn ask(number: usize, artifact: &TaskArtifact, env: &TaskEnv) -> Artifact {
     }
 }
 
-/// An artifact that the task may have or not.
+/// An artifact with its destination, and whether it is already installed.
 struct Missing {
     artifact: Artifact,
-    /// What it is called in errors.
+    /// Its name in errors.
     name: String,
     folder: PathBuf,
     relative: String,
     owner: Owner,
-    /// Is there when the artifact is.
+    /// A file that exists once the artifact is installed.
     mark: PathBuf,
     is_there: bool,
 }
@@ -212,7 +214,7 @@ fn owner(draft: &Draft) -> Result<Owner, String> {
     }
 }
 
-/// Puts in its place what came, and remembers that.
+/// Moves the downloaded artifacts to their destinations and writes their markers.
 fn take(missing: &[Missing], stage: &Path, outcome: Result<Outcome, String>) -> Result<(), String> {
     let outcome = outcome.map_err(not_fetched)?;
     let mut arrived = Vec::new();
@@ -230,7 +232,7 @@ fn take(missing: &[Missing], stage: &Path, outcome: Result<Outcome, String>) -> 
             let name = missing.iter().find(|m| m.artifact.number == number).map_or("an artifact", |m| &m.name);
             Err(format!("{name}: {why}"))
         }
-        // A helper that was taken over may say anything.
+        // A compromised fetcher can report anything.
         None if outcome.fetched.len() < missing.len() => Err("not all artifacts were fetched".to_owned()),
         None => Ok(()),
     }
@@ -240,7 +242,7 @@ fn not_fetched(why: String) -> String {
     format!("failed to fetch artifacts: {why}")
 }
 
-/// Files first: a machine that goes down must not leave a mark without them.
+/// Syncs the files first, so that a power loss cannot leave a marker without its artifact.
 fn remember(marks: &[&PathBuf], stage: &Path) -> std::io::Result<()> {
     if !marks.is_empty() {
         nix::unistd::syncfs(File::open(stage)?)?;
@@ -248,12 +250,12 @@ fn remember(marks: &[&PathBuf], stage: &Path) -> std::io::Result<()> {
     marks.iter().try_for_each(|mark| File::create(mark).map(drop))
 }
 
-/// Where the host sees what the helper knows by this path.
+/// Maps a path in the fetcher's container to the host.
 fn in_stage(stage: &Path, path: &str) -> PathBuf {
     stage.join(path.trim_start_matches('/'))
 }
 
-/// This program's file. One that was replaced while it runs cannot be mounted any more; what is in its place can.
+/// The path of this executable. If it was replaced while running, the deleted file cannot be mounted, so its replacement is used.
 fn program(exe: &Path) -> PathBuf {
     fs::canonicalize(exe).unwrap_or_else(|_| {
         let said = fs::read_link(exe).unwrap_or_else(|_| exe.to_owned());
@@ -263,20 +265,20 @@ fn program(exe: &Path) -> PathBuf {
 
 enum Launched {
     Running(File, Arc<TaskProcess>),
-    /// On a busy node it can finish before the agent looks.
+    /// On a busy node it can exit before the agent attaches.
     Exited(floe_tasks::Exit),
 }
 
 struct Helper {
     id: String,
-    /// A folder of its own.
+    /// The staging directory.
     stage: PathBuf,
     order: Order,
     shared: Arc<Shared>,
 }
 
 impl Helper {
-    /// Runs it to its end, or until it is given up; nothing of it is left then but its folder.
+    /// Runs the fetcher until it exits or is cancelled. Only its staging directory is left afterwards.
     async fn run(self, given_up: CancellationToken) -> Result<Outcome, String> {
         let helper = Arc::new(self);
         let starting = helper.clone();
@@ -322,7 +324,7 @@ impl Helper {
     }
 
     fn start(&self) -> Result<Launched, String> {
-        // Of an agent that was killed.
+        // Removes what a killed agent left behind.
         floe_runtime::destroy(&self.records()).map_err(|e| floe_errors::chain(&e))?;
         let pipe = self.prepare().map_err(|e| format!("prepare {}: {e}", self.stage.display()))?;
         let handle = floe_runtime::spawn(&self.spec(), &self.records(), &self.shared.zygote).map_err(|e| floe_errors::chain(&e))?;
@@ -339,7 +341,7 @@ impl Helper {
         }
     }
 
-    /// Makes its folders, and writes its order into a pipe: headers and keys are on no disk.
+    /// Creates the fetcher's directories and writes its request to a FIFO, so that headers and keys never reach the disk.
     fn prepare(&self) -> std::io::Result<File> {
         match fs::remove_dir_all(&self.stage) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
@@ -350,7 +352,7 @@ impl Helper {
         }
         let path = in_stage(&self.stage, PIPE);
         nix::unistd::mkfifo(&path, Mode::S_IRUSR)?;
-        // Who reads it has another id, and nobody else comes here.
+        // The fetcher has another user ID, and no other user can enter this directory.
         fs::set_permissions(&path, Permissions::from_mode(0o644))?;
         let mut pipe = OpenOptions::new().read(true).write(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(&path)?;
         let order = self.order.to_bytes().ok_or_else(|| std::io::Error::other("sources, options and headers are too long together"))?;
@@ -364,7 +366,7 @@ impl Helper {
         let logs = LogSpec { disabled: true, ..LogSpec::new(at("alloc"), "fetch") };
         let mut spec = TaskSpec::new(&self.id, Driver::Exec, PROGRAM, dirs, logs);
         spec.args = vec!["fetch-artifacts".to_owned()];
-        // For git, which is where the agent finds it, or among the programs of a NixOS machine.
+        // For git, which is on the agent's `PATH` or in the NixOS system profile.
         let path = format!("{}:{EXEC_PATH}:{NIXOS_PATH}", std::env::var("PATH").unwrap_or_default());
         spec.env.insert("PATH".to_owned(), path);
         spec.env.extend(floe_https::Proxies::from_env().child_environment());

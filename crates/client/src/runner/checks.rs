@@ -17,15 +17,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// The shortest interval and timeout. A job that got past validation must not be checked without a pause.
+/// The minimum interval and timeout, so that a job that got past validation cannot cause a busy loop.
 const SHORTEST: Nanos = Nanos::from_secs(1);
 
-/// The checks that are being made. One that is dropped ends.
+/// The running checks, by ID. Dropping an entry stops its probe.
 #[derive(Default)]
 pub(super) struct Probes(BTreeMap<String, (Arc<Check>, DropGuard)>);
 
 impl Runner {
-    /// Begins the checks that are to be made now, and ends those that are not any more.
+    /// Starts the checks that should be running, and stops the others.
     pub(super) fn follow_checks(&mut self) {
         let wanted = self.machine.checks_to_make();
         self.probes.0.retain(|_, (check, _)| wanted.contains(check));
@@ -48,14 +48,14 @@ impl Runner {
         Ok(Target::Task { process: process.clone(), exe: self.shared.config.exe.clone() })
     }
 
-    /// The allocation with the address that it has here, which the servers may not know yet.
+    /// The allocation with its local network status, which the servers may not know yet.
     pub(super) fn alloc_as_seen(&self) -> Allocation {
         let mut alloc = (*self.alloc).clone();
         alloc.network_status = self.network_status().or(alloc.network_status);
         alloc
     }
 
-    /// A check was made. One that was ended meanwhile says nothing.
+    /// Handles a check result. Results of checks that have since been stopped are ignored.
     pub(super) fn checked(&mut self, check: String, result: CheckResult) {
         if self.probes.0.contains_key(&check) {
             self.tell(Input::Checked { check, result });
@@ -103,7 +103,7 @@ fn inside(alloc: &Allocation, check: &Check) -> Option<u16> {
     connect::inside_port(alloc, &check.port_label).filter(|port| connect::private_ports(alloc).contains(port))
 }
 
-/// Where the check goes: to where the service is reached, or to its own port.
+/// The address to check: the service's endpoint, with the check's own port and address mode if it sets them.
 fn address(alloc: &Allocation, node: &Node, check: &Check) -> Result<Target, String> {
     let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group)).ok_or("the allocation has no group")?;
     let mut service: Service = check.service.clone();

@@ -1,4 +1,4 @@
-//! What the `config` of every driver with containers may say about how a task is confined: limits of its processes, and what it shares with its node.
+//! The `config` options common to all container drivers: process limits and host namespaces.
 
 use super::image::map;
 use floe_model::{Node, Value};
@@ -6,16 +6,16 @@ use floe_runtime::{CpuQuota, HostNamespaces, TaskSpec, Ulimit};
 use floe_tasks::env::TaskEnv;
 use std::collections::BTreeMap;
 
-/// Over how long the use of processors is counted where the job does not say, in microseconds.
+/// The default CFS period, in microseconds.
 const CPU_PERIOD_US: u64 = 100_000;
-/// The shortest quota that the kernel takes, in microseconds.
+/// The smallest quota that the kernel accepts, in microseconds.
 const MIN_QUOTA_US: u64 = 1_000;
 
-/// See the module.
+/// A task's process limits and host namespaces.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Confinement {
     pub(super) ulimits: Vec<Ulimit>,
-    /// It never gets more of the processors than it reserves.
+    /// Caps the task's CPU at its reservation.
     cpu_hard_limit: bool,
     cpu_period_us: Option<u64>,
     oom_score_adj: u16,
@@ -23,7 +23,7 @@ pub(super) struct Confinement {
 }
 
 impl Confinement {
-    /// The keys that it reads.
+    /// The `config` keys that it reads.
     pub(super) const KEYS: [&str; 9] =
         ["ulimit", "cpu_hard_limit", "cpu_cfs_period", "oom_score_adj", "pid_mode", "ipc_mode", "uts_mode", "userns", "userns_mode"];
 
@@ -47,7 +47,7 @@ impl Confinement {
         })
     }
 
-    /// Whether the node lets its tasks have that.
+    /// Fails if the task uses host namespaces and the node does not allow that.
     pub(super) fn check(&self, allowed: bool) -> Result<(), String> {
         if self.shared.is_none() || allowed {
             return Ok(());
@@ -75,7 +75,7 @@ fn ulimit(name: &str, text: &str) -> Result<Ulimit, String> {
     Ok(Ulimit { name: name.to_owned(), soft: number(soft)?, hard: number(hard)? })
 }
 
-/// As much of all processors as `cpu_mhz` is of what the node has.
+/// The quota that gives the task the same fraction of all cores as `cpu_mhz` is of the node's total.
 fn cpu_quota(node: &Node, cpu_mhz: u64, period_us: Option<u64>) -> Option<CpuQuota> {
     let cpu = &node.node_resources.cpu;
     let (total, cores) = (u64::try_from(cpu.cpu_shares).ok()?, u64::from(cpu.total_cpu_cores));

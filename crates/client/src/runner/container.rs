@@ -9,7 +9,8 @@ use floe_model::{
 use floe_runtime::{Driver, JournalSpec, TaskSpec};
 use floe_tasks::env::TaskEnv;
 
-/// Completes a task. Placement checked the permissions too, but before interpolation, and the node may have been reconfigured since.
+/// Applies these settings to a task. Placement checked the permissions too, but before interpolation, and the node may have been
+/// reconfigured since.
 pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, node: &Node) -> Result<(), String> {
     let list = |key: &str| strings(task, key).into_iter().map(|text| env.interpolate(text)).collect::<Vec<_>>();
     if spec.driver == Driver::RawExec {
@@ -91,7 +92,7 @@ fn journal(options: &StringMap, spec: &TaskSpec, task: &Task, env: &TaskEnv) -> 
     JournalSpec { socket: JOURNAL_SOCKET.into(), fields }
 }
 
-/// `*` stands for any text.
+/// `*` matches any text.
 fn matches_glob(pattern: &str, name: &str) -> bool {
     let mut parts = pattern.split('*');
     let (Some(head), Some(tail)) = (parts.next(), parts.next_back()) else { return pattern == name };

@@ -26,7 +26,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub(super) struct Credentials {
     task: Task,
     events: mpsc::Sender<Event>,
-    /// The tokens that the process knows of.
+    /// The tokens that the process has been given.
     applied: Tokens,
     current: watch::Receiver<Tokens>,
     /// Keeps the leases of `secret` blocks renewed.
@@ -34,11 +34,11 @@ pub(super) struct Credentials {
     _renewing: DropGuard,
 }
 
-/// The right to write the task's files, and the runner's inbox.
+/// The permit to write the task's files, and the runner's inbox.
 type Context<'a> = (&'a Turn, &'a mpsc::Sender<Event>);
 
 impl Credentials {
-    /// Waits for all that a task needs before it starts. Returns `None` at once for a task that needs nothing.
+    /// Waits for the task's tokens and secrets before it starts. Returns `None` at once if it needs none.
     pub(super) async fn obtain(
         shared: &Arc<Shared>,
         alloc: &Allocation,
@@ -91,7 +91,7 @@ impl Credentials {
     }
 }
 
-/// Mounts the task's storage and loads what is in it.
+/// Mounts the task's credential storage and loads the saved tokens.
 async fn open(
     shared: &Arc<Shared>,
     alloc: &Allocation,
@@ -109,12 +109,12 @@ async fn open(
     Ok(Some((Renewer::load(shared, alloc, declared, storage.clone(), events).await?, storage, env)))
 }
 
-/// What a change of tokens does to the task.
+/// How the task reacts to a change of tokens.
 #[derive(Debug, Default, PartialEq)]
 struct Reaction {
     restart: bool,
     signals: BTreeSet<String>,
-    /// What was replaced, for the task's events.
+    /// The names of the replaced tokens, for the task's events.
     replaced: Vec<String>,
 }
 

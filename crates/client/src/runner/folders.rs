@@ -1,47 +1,48 @@
-//! Where the files of a task's templates are.
+//! Resolves, reads and writes paths in a task's directories.
 
 use crate::files::{self, Attributes, ReadError, WriteError};
 use floe_tasks::env::Paths;
 use std::path::{Path, PathBuf};
 
-/// The folders of a task.
+/// A task's directories.
 #[derive(Clone, Debug)]
 pub(super) struct Folders {
-    /// The allocation's.
+    /// The allocation directory.
     pub(super) root: PathBuf,
-    /// The task's own.
+    /// The task directory.
     pub(super) own: PathBuf,
-    /// Where the task sees them.
+    /// The directories as the task sees them.
     pub(super) seen: Paths,
 }
 
 impl Folders {
-    /// Writes a file as a whole. Nothing that the task put there is followed.
+    /// Replaces a whole file, without following symlinks that the task may have created.
     pub(super) fn write(&self, path: &str, content: &[u8], attributes: Attributes) -> Result<(), WriteError> {
         let (folder, relative) = self.place(path);
         files::write_below(&folder, &relative, content, attributes)
     }
 
-    /// Reads a file of at most so many bytes; `None` when there is none.
+    /// Reads a file of at most `max_bytes`; `None` if it does not exist.
     pub(super) fn read(&self, path: &str, most: usize) -> Result<Option<String>, ReadError> {
         let (folder, relative) = self.place(path);
         files::read_below(&folder, &relative, most)
     }
 
-    /// Whether a path lies in the task's folder for secrets.
+    /// Whether a path is in the task's secrets directory.
     pub(super) fn is_secret(&self, path: &str) -> bool {
         let (folder, relative) = self.place(path);
         folder.join(relative).starts_with(self.own.join("secrets"))
     }
 
-    /// Where a path lies: below the task's folder, or below the shared one when it is written as the task sees that, or as `alloc/`.
+    /// Splits a path into a host directory and a relative path. The directory is the task's, or the shared one if the path starts with the
+    /// task's view of it or with `alloc/`.
     pub(super) fn place(&self, path: &str) -> (PathBuf, String) {
         let below = |prefix: &str| path.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('/')).map(str::to_owned);
         let folder = |name: &str| Path::new(&self.own).join(name);
         let Paths { alloc, local, secrets } = &self.seen;
         let folders = [(local, folder("local")), (secrets, folder("secrets")), (alloc, self.root.join("alloc"))];
         let found = folders.into_iter().find_map(|(prefix, folder)| Some((folder, below(prefix)?)));
-        // What else begins with a slash begins in the task's folder.
+        // Any other absolute path is relative to the task directory.
         let path = path.trim_start_matches('/');
         let shared = || path.strip_prefix("alloc/").map(|shared| (self.root.join("alloc"), shared.to_owned()));
         found.or_else(shared).unwrap_or_else(|| (self.own.clone(), path.to_owned()))

@@ -1,4 +1,4 @@
-//! Who follows the templates of which task, and what the runner does with what they tell.
+//! Tracks each task's template watcher, and handles the watchers' events in the runner.
 
 use super::{
     Event, Runner,
@@ -18,35 +18,35 @@ use std::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// What a runner hears about the templates of a task.
+/// An event from a task's templates or credentials.
 #[derive(Debug)]
 pub(crate) enum News {
-    /// There is something to tell.
+    /// A message for the task's events.
     Told(String),
     /// A token could not be obtained or renewed.
     Token(String),
-    /// What they say is remembered.
+    /// The templates were rendered, with these digests.
     Rendered(Record),
-    /// They say something else, while the task runs.
+    /// The output changed while the task is running.
     Changed {
         restart: bool,
         reads_services: bool,
         signals: BTreeSet<String>,
         scripts: Vec<ChangeScript>,
-        /// What changed, for the events.
+        /// A description of the change, for the task's events.
         reason: String,
-        /// Dropped when all of it is done.
+        /// Dropped when the change has been applied.
         done: DropGuard,
     },
-    /// They were rendered for the first time, and the task runs: these scripts are due. The guard is dropped when they have ended.
+    /// The task is running after the first render, so these scripts are due. The guard is dropped when they have finished.
     First(Vec<ChangeScript>, DropGuard),
-    /// The allocation got its turn, but nothing was left to act on.
+    /// The allocation got a rolling change slot, but no change was left to apply.
     TurnUnused,
-    /// A script that they asked for has ended.
+    /// A `change_script` has finished.
     Script(Ended),
 }
 
-/// What serves one process of a task while it runs.
+/// The template watcher, credentials and API socket that serve one process of a task.
 pub(super) struct Attendants {
     pub(super) templates: Templates,
     pub(super) credentials: Option<Credentials>,
@@ -54,33 +54,33 @@ pub(super) struct Attendants {
 }
 
 impl Attendants {
-    /// Never returns: it is cancelled when the process ends.
+    /// Never returns: it is cancelled when the process exits.
     pub(super) async fn follow(self) {
         let Attendants { templates, mut credentials, api_socket: _listening } = self;
-        // Most tasks have nothing to follow, and keep only the socket.
+        // Most tasks have nothing to watch, and keep only the socket.
         Box::pin(async { tokio::join!(templates.follow(), OptionFuture::from(credentials.as_mut().map(Credentials::follow))) }).await;
         std::future::pending().await
     }
 }
 
-/// See the module.
+/// The template watchers of an allocation's tasks.
 #[derive(Default)]
 pub(super) struct Followers {
-    /// What the templates of each task say.
+    /// The digests of the rendered templates, by task.
     rendered: BTreeMap<String, Record>,
-    /// Each follower ends when it is removed here.
+    /// Removing an entry cancels that task's watcher.
     following: BTreeMap<String, DropGuard>,
-    /// Held by whoever writes files of templates.
+    /// Held while template files are written.
     files: Arc<Mutex<()>>,
 }
 
 impl Followers {
-    /// Those of an allocation for whose tasks an earlier agent rendered this.
+    /// Starts from the digests that a previous agent saved.
     pub(super) fn of(rendered: BTreeMap<String, Record>) -> Followers {
         Followers { rendered, ..Followers::default() }
     }
 
-    /// What the next follower of a task needs; that of an earlier life of the task ends now.
+    /// Cancels the task's current watcher, and returns the record and permit for its next one.
     pub(super) fn next(&mut self, task: &str) -> (Record, Turn) {
         let given_up = CancellationToken::new();
         self.following.insert(task.to_owned(), given_up.clone().drop_guard());
@@ -88,14 +88,14 @@ impl Followers {
         (record, Turn { lock: self.files.clone(), given_up })
     }
 
-    /// The task's process is no more.
+    /// Cancels the watcher of a task whose process has exited.
     pub(super) fn end(&mut self, task: &str) {
         self.following.remove(task);
     }
 }
 
 impl Runner {
-    /// Follows the templates of a task that an earlier agent started.
+    /// Resumes watching the templates of a task that a previous agent started.
     pub(super) fn follow(&mut self, task: String) {
         let (shared, events) = (self.shared.clone(), self.events.clone());
         let (record, turn) = self.followers.next(&task);
@@ -121,7 +121,7 @@ impl Runner {
         }));
     }
 
-    /// Something is new about the templates of a task.
+    /// Handles an event from a task's templates.
     pub(super) fn hear_of_templates(&mut self, task: String, news: News) {
         let may_fail = |script: &ChangeScript| script.fail_on_error == Some(true);
         let acts = matches!(&news, News::Changed { restart, scripts, .. } if *restart || scripts.iter().any(may_fail));
@@ -140,13 +140,13 @@ impl Runner {
             News::Script(Ended { message, failed: None }) => self.tell(Input::ScriptEnded { task, message }),
             News::Script(Ended { message, failed: Some(fatal) }) => self.tell(Input::ScriptFailed { task, message, fatal }),
         }
-        // Only now can it be seen how it fares.
+        // Only from now on does the allocation's health reflect the change.
         if acts {
             self.keep_turn();
         }
     }
 
-    /// One after the other, beside the task.
+    /// Runs the scripts in sequence, inside the task.
     fn run_scripts(&self, task: &str, scripts: Vec<ChangeScript>, done: DropGuard) {
         let Some(process) = self.running.get(task).cloned().filter(|_| !scripts.is_empty()) else { return };
         let (events, exe, task) = (self.events.clone(), self.shared.config.exe.clone(), task.to_owned());
@@ -165,7 +165,7 @@ impl Runner {
             let (signal, process) = (super::parse_signal(name), process.clone());
             self.tell(Input::Signaled { task: task.to_owned(), signal: signal.to_string(), reason: reason.to_owned() });
             tokio::task::spawn_blocking(move || {
-                // One that ended meanwhile needs no signal.
+                // The process may have exited in the meantime.
                 if let Err(error) = process.signal(signal) {
                     tracing::debug!(%error, "failed to send a template's change_signal");
                 }

@@ -1,4 +1,4 @@
-//! Tasks on images: what their `config` says, the image that it names, and both put together for the runtime.
+//! Image tasks: parses their `config`, pulls the image, and combines both into the runtime's task spec.
 
 use super::{
     Event, Shared,
@@ -29,18 +29,18 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// How long an image may take when the job does not say.
+/// The default `image_pull_timeout`.
 const DEFAULT_PULL_TIMEOUT: Duration = Duration::from_secs(300);
-/// The most that the permissions of a file system in memory may be, which is what they are where nothing is said.
+/// The highest permitted tmpfs mode, which is also the default.
 pub(super) const MOST_MODE: u32 = 0o1777;
-/// What asks a task to stop where neither the job nor the image says so.
+/// The stop signal if neither the job nor the image sets one.
 const DEFAULT_STOP_SIGNAL: &str = "SIGTERM";
 
-/// What the driver `wasm` says about an image, and where its tasks see it.
+/// The image-related `config` keys of the `wasm` driver, and the path where its tasks see the image.
 const MODULE_KEYS: [&str; 4] = ["image", "auth", "force_pull", "image_pull_timeout"];
 const MODULES: &str = "/module";
 
-/// What a job says about its container.
+/// The parsed `config` of an image task.
 #[derive(Debug, Default, PartialEq)]
 struct Config {
     image: String,
@@ -57,30 +57,30 @@ struct Config {
     mounts: Vec<Mounted>,
     devices: Vec<DeviceNode>,
     pids: Option<u64>,
-    /// What the task may use where its reservation is less, in MiB.
+    /// The memory limit in MiB, which may exceed the reservation.
     memory_hard_limit_mb: Option<u64>,
     groups: Vec<String>,
     dns: DnsConfig,
     extra_hosts: Vec<String>,
     ports: Vec<String>,
     credentials: Option<Credentials>,
-    /// The registry that they are said to be for.
+    /// The `server_address` of the credentials.
     credentials_for: Option<String>,
-    /// Refused credentials are left out.
+    /// Retry without credentials if the registry refuses them.
     auth_soft_fail: bool,
     pull_timeout: Option<Duration>,
     force_pull: bool,
     privileged: bool,
-    /// Whether a first process of floe's runs the program.
+    /// Whether floe's init process runs the command.
     init: Option<bool>,
 }
 
-/// What the container is labelled with: whoever reads its output elsewhere finds it there.
+/// The container's labels, which are attached to its forwarded logs.
 pub(crate) fn labels(task: &floe_model::Task, env: &TaskEnv) -> BTreeMap<String, String> {
     task.config.get("labels").and_then(|labels| map(labels, env).ok()).unwrap_or_default()
 }
 
-/// The image of a task, and the task complete. What it does is told in events.
+/// Pulls a task's image and returns its complete spec. Progress is reported as task events.
 pub(super) async fn bring(
     shared: &Arc<Shared>,
     alloc: &Allocation,
@@ -107,7 +107,7 @@ pub(super) async fn bring(
     config.complete(draft, &image, shared, alloc).map_err(fatal)
 }
 
-/// A task that runs a module of WebAssembly from a registry, complete: it sees the module's layer at [`MODULES`].
+/// Pulls a WebAssembly module from a registry and returns the task's complete spec, with the module's layer mounted at [`MODULE_DIR`].
 pub(super) async fn bring_module(
     shared: &Arc<Shared>,
     alloc: &AllocId,
@@ -134,8 +134,8 @@ pub(super) async fn bring_module(
     draft.complete().map_err(fatal)
 }
 
-/// Only the image of a task, before it is its turn. What is wrong with the job is found now: what it replaces still runs. Where the job has something put in
-/// that may be known only later, as an address or what a template says, it is left for then.
+/// Pulls a task's image ahead of its start, so that configuration errors surface while the predecessor still runs. Errors in a `config`
+/// with variables are deferred to the start, because addresses and template output are not known yet.
 pub(super) async fn fetch(
     shared: &Shared,
     alloc: &Allocation,
@@ -152,7 +152,7 @@ pub(super) async fn fetch(
         Err(_) if outline.task.config.values().any(|value| value.to_string().contains("${")) => return Ok(()),
         Err(words) => return Err(LaunchError { words, fatal: true }),
     };
-    // An archive to load exists only after the artifacts.
+    // An archive for `load` exists only after the artifacts are downloaded.
     let (Ok(images), None) = (&shared.images, setting(outline.task, "load")) else { return Ok(()) };
     config.acquire(images, &alloc.id, task, events).await.map(drop)
 }
@@ -177,7 +177,7 @@ async fn acquire(images: &Images, pull: &Pull, task: &str, events: &mpsc::Sender
     Ok(image)
 }
 
-/// The tasks of an allocation have ended: what they wrote into their images goes, and the images may.
+/// Removes the writable layers of an allocation's finished tasks, and releases their images for garbage collection.
 pub(super) async fn release(shared: &Arc<Shared>, alloc: &AllocId, tasks: &[String]) {
     let (shared, alloc, tasks) = (shared.clone(), alloc.clone(), tasks.to_vec());
     let released = tokio::task::spawn_blocking(move || {
@@ -191,7 +191,7 @@ pub(super) async fn release(shared: &Arc<Shared>, alloc: &AllocId, tasks: &[Stri
     }
 }
 
-/// Removes what tasks wrote into their images.
+/// Removes the tasks' writable layers.
 pub(crate) fn remove_scratch(paths: &NodePaths, alloc: &AllocId, tasks: &[String]) {
     for task in tasks {
         let path = scratch(paths, alloc, task);
@@ -208,7 +208,7 @@ fn scratch(paths: &NodePaths, alloc: &AllocId, task: &str) -> PathBuf {
     paths.alloc(alloc).task(task).join("image")
 }
 
-/// The ports that a job names must be in the network of its group: there they lead in already.
+/// Checks that the `ports` exist in the group's network, which already maps them.
 fn check_ports(config: &Config, alloc: &Allocation) -> Result<(), String> {
     let known: Vec<&str> = alloc.allocated_resources.shared.ports.iter().map(|p| p.label.as_str()).collect();
     match config.ports.iter().find(|label| !known.contains(&label.as_str())) {
@@ -247,7 +247,7 @@ impl Config {
                 self.mounts.extend(blocks(value).map(|fields| mounts::mount(fields, env)).collect::<Result<Vec<_>, _>>()?)
             }
             "devices" => self.devices = blocks(value).map(|fields| mounts::device(fields, env)).collect::<Result<_, _>>()?,
-            // Zero and less are no limit to others; here every task has one.
+            // Other engines treat zero or less as unlimited. Here every task has a limit.
             "pids_limit" => self.pids = value.as_u64().filter(|n| *n > 0),
             "memory_hard_limit" => self.memory_hard_limit_mb = value.as_u64().filter(|mb| *mb > 0),
             "group_add" => self.groups = texts()?,
@@ -262,9 +262,9 @@ impl Config {
             "force_pull" => self.force_pull = *value == Value::Bool(true),
             "privileged" => self.privileged = *value == Value::Bool(true),
             "init" => self.init = value.as_bool(),
-            // Told with each line of the task's output that goes elsewhere.
+            // Read by [`labels`] for forwarded logs.
             "labels" => {}
-            // These act in `container`, `engine_mounts`, the network or placement.
+            // These are handled in `container`, `engine_mounts`, the network or placement.
             key if VERSION_13_KEYS.contains(&key) => {}
             "cap_add" | "cap_drop" | "interactive" | "tty" | "network_mode" | "healthchecks" | "cgroupns" | "security_opt" => {}
             key if Confinement::KEYS.contains(&key) => {}
@@ -273,7 +273,7 @@ impl Config {
         Ok(())
     }
 
-    /// Whether the task can be had as its job says, as far as that is known without its image.
+    /// Validates everything that can be checked without the image.
     fn check(&self, shared: &Shared, alloc: &Allocation, task: &str) -> Result<(), String> {
         let images = &shared.config.images;
         if let Some(device) = self.devices.first().filter(|_| !images.host_paths) {
@@ -320,7 +320,7 @@ impl Config {
         })
     }
 
-    /// The task as the runtime runs it.
+    /// Builds the runtime's task spec.
     fn complete(self, mut draft: Draft, image: &Image, shared: &Shared, alloc: &Allocation) -> Result<TaskSpec, String> {
         let says = &image.config;
         let command = says.command(&self.run).ok_or("neither the image nor the job specifies what to run: set command")?;
@@ -353,14 +353,14 @@ impl Config {
             groups: self.groups.clone(),
             volumes: says.volumes.iter().map(|volume| Path::new("/").join(volume)).collect(),
             privileged: self.privileged,
-            // That of s6-overlay refuses to be anything else.
+            // The `/init` of s6-overlay refuses to run unless it is PID 1.
             is_init: self.init.map_or_else(|| spec.command == "/init", |init| !init),
         });
         super::engine_mounts::apply(spec, &draft.task, &draft.env, &shared.paths.named_volumes(alloc.namespace.as_str()))?;
         Ok(draft.connected())
     }
 
-    /// File systems in memory that were asked for as mounts.
+    /// The tmpfs mounts from `mount` blocks.
     fn in_memory(&self) -> impl Iterator<Item = Tmpfs> {
         self.mounts.iter().filter_map(|mounted| match mounted {
             Mounted::Memory(tmpfs) => Some(tmpfs.clone()),
@@ -368,7 +368,7 @@ impl Config {
         })
     }
 
-    /// Folders of the task, and of the host where an operator allows that: `source:destination[:ro]`, or mounts.
+    /// The bind mounts from `volumes` (`source:destination[:ro]`) and `mount` blocks. Host paths require `host_paths`.
     fn binds(&self, paths: &NodePaths, alloc: &Allocation, task: &str, host_paths: bool) -> Result<Vec<Bind>, String> {
         let mut binds = Vec::new();
         let bind = |mount: &BindMount| mounts::bind(mount, &paths.alloc(&alloc.id), task, host_paths);
@@ -386,7 +386,7 @@ impl Config {
     }
 }
 
-/// The one block of a value, which may come as a list of one.
+/// Unwraps a single block, which may be encoded as a list of one.
 pub(super) fn block(value: &Value) -> Result<Option<&Value>, String> {
     match value {
         Value::Array(items) if items.len() > 1 => Err("it must be one block".to_owned()),
@@ -406,7 +406,7 @@ pub(super) fn map(value: &Value, env: &TaskEnv) -> Result<BTreeMap<String, Strin
     fields.iter().map(|(k, v)| v.as_str().map(|s| (k.clone(), env.interpolate(s))).ok_or(format!("{k} must be text"))).collect()
 }
 
-/// Credentials, and for which registry they are said to be.
+/// Parses an `auth` block into credentials and their `server_address`.
 fn credentials(value: &Value, env: &TaskEnv) -> Result<(Option<Credentials>, Option<String>), String> {
     let fields = map(value, env)?;
     if let Some(key) = fields.keys().find(|key| !["username", "password", "server_address", "email"].contains(&key.as_str())) {
@@ -418,7 +418,7 @@ fn credentials(value: &Value, env: &TaskEnv) -> Result<(Option<Credentials>, Opt
     Ok((credentials, Some(field("server_address")).filter(|registry| !registry.is_empty())))
 }
 
-/// Bytes, plain or with a unit of 1024: `b`, `k`, `m` or `g`.
+/// Parses a byte count with an optional binary unit: `b`, `k`, `m` or `g`.
 pub(super) fn size(value: &Value) -> Option<u64> {
     let Value::String(text) = value else { return value.as_u64() };
     let text = text.trim().to_ascii_lowercase();
@@ -433,7 +433,7 @@ pub(super) fn size(value: &Value) -> Option<u64> {
     digits.parse::<u64>().ok()?.checked_mul(unit)
 }
 
-/// The image's environment, then the task's. The search path is the image's unless the job has one.
+/// The image's environment, overridden by the task's. `PATH` stays the image's unless the job sets it.
 fn environment(image: &ImageConfig, task: &TaskEnv, has_path: bool) -> BTreeMap<String, String> {
     let mut env = image.env.clone();
     for (key, value) in task.vars() {
@@ -451,7 +451,7 @@ fn stop_signal(job: &str, image: &ImageConfig) -> Signal {
     named.into_iter().find_map(|name| name.parse().ok()).unwrap_or_else(spec::default_kill_signal)
 }
 
-/// Lines for `/etc/hosts` from `name:address`; the address `host-gateway` is that of the node.
+/// Builds `/etc/hosts` lines from `name:address` entries. The address `host-gateway` means the node's.
 fn hosts(extra: &[String], node: &str) -> Result<Option<String>, String> {
     let line = |text: &String| {
         let (name, address) = text.split_once(':').unwrap_or((text, ""));
@@ -467,7 +467,7 @@ fn hosts(extra: &[String], node: &str) -> Result<Option<String>, String> {
     Ok(Some(lines).filter(|lines| !lines.is_empty()))
 }
 
-/// `path`, or `path:size=64m,mode=1777`.
+/// Parses `path` or `path:size=64m,mode=1777`.
 fn tmpfs(text: &str) -> Result<Tmpfs, String> {
     let (path, options) = text.split_once(':').unwrap_or((text, ""));
     let mut tmpfs = Tmpfs { destination: PathBuf::from(path), bytes: None, mode: MOST_MODE };
@@ -480,7 +480,7 @@ fn tmpfs(text: &str) -> Result<Tmpfs, String> {
             Some(("mode", value)) => {
                 tmpfs.mode = u32::from_str_radix(value, 8).ok().filter(|m| *m <= MOST_MODE).ok_or_else(|| bad(option))?
             }
-            // So it is anyway.
+            // These are always in effect.
             None if ["rw", "nosuid", "nodev", "noexec"].contains(&option) => {}
             _ => return Err(bad(option)),
         }

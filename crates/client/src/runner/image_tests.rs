@@ -1,4 +1,4 @@
-//! The `config` of images, field by field.
+//! Tests for the `config` of image tasks.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -1,4 +1,4 @@
-//! Starting a task and waiting for its end.
+//! Starts a task and waits for it to exit.
 
 use super::{
     Event, Runner, Shared, artifacts,
@@ -21,13 +21,13 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// How often is told how far something is that a task waits for.
+/// How often the progress of a slow download is reported.
 const TOLD_EVERY: Duration = Duration::from_secs(30);
 
-/// What a launch came to.
+/// The result of a successful launch.
 enum Launched {
     Running(TaskHandle, Arc<TaskProcess>),
-    /// It ran from this moment on and has ended already.
+    /// The task started at this time and has already exited.
     Ended(Timestamp, Exit),
 }
 
@@ -35,20 +35,20 @@ enum Launched {
 #[derive(Debug)]
 pub(super) struct LaunchError {
     pub(super) words: String,
-    /// Another try would fail alike.
+    /// Whether a retry would fail the same way.
     pub(super) fatal: bool,
 }
 
-/// Where nothing else is said, another try would fail alike.
+/// Errors are fatal by default.
 impl From<String> for LaunchError {
     fn from(words: String) -> Self {
         LaunchError { words, fatal: true }
     }
 }
 
-/// What a launch failed at.
+/// The stage at which a launch failed.
 pub(super) enum Failed {
-    /// What it needs was not downloaded.
+    /// An artifact download failed.
     Download(LaunchError),
     Start(LaunchError),
 }
@@ -59,24 +59,24 @@ impl From<LaunchError> for Failed {
     }
 }
 
-/// Where the records of the other tasks must be before a start.
+/// Whether the other tasks' states must be durable before a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Records {
-    /// The shims know enough: what they remember leads to the same decision again.
+    /// Not needed: the shims' records lead a restarted agent to the same decision.
     MayLag,
-    /// On disk: an agent that finds this task must not judge the ends of the others anew.
+    /// Flush first: an agent that recovers this task must not re-evaluate the other tasks' exits.
     AreWritten,
 }
 
 impl Runner {
-    /// Starts a task beside the runner, and says what came of it.
+    /// Spawns the launch of a task, which reports its result as an event.
     pub(super) fn launch(&mut self, task: String, records: Records) {
         let (shared, events) = (self.shared.clone(), self.events.clone());
         let given_up = CancellationToken::new();
         self.starting.insert(task.clone(), given_up.clone());
         let mut alloc = (*self.alloc).clone();
         alloc.network_status = self.network_status();
-        // Where no start came as far as its process, files may be missing that no task took away.
+        // If no earlier start got as far as a process, files may be missing that the task did not delete.
         let files = Files::of(&alloc, &task, self.machine.restarts(&task) > 0 && self.machine.has_run(&task));
         let (record, turn) = self.followers.next(&task);
         let netns = self.attachment.as_ref().map(|a| a.netns.clone());
@@ -93,7 +93,7 @@ impl Runner {
             let mut attendants = None;
             let result =
                 match given_up.run_until_cancelled(bring(&shared, &alloc, &task, netns, (files, record, turn.clone()), &events)).await {
-                    // From here on it starts; who wants it to stop sends it a signal.
+                    // From here on the launch cannot be cancelled; a stop has to signal the process.
                     Some(Ok((spec, read))) => {
                         let owner = alloc.clone();
                         attendants = Some(read);
@@ -127,7 +127,7 @@ impl Runner {
     }
 }
 
-/// Everything that a task needs before it starts. To give it up is safe at any moment.
+/// Prepares everything that a task needs to start. Cancel-safe.
 async fn bring(
     shared: &Arc<Shared>,
     alloc: &Allocation,
@@ -137,7 +137,7 @@ async fn bring(
     events: &mpsc::Sender<Event>,
 ) -> Result<(TaskSpec, Attendants), Failed> {
     if netns.is_none() && super::prepare::has_own_network(alloc) {
-        // Never in the host's instead.
+        // Never fall back to the host network.
         return Err(LaunchError { words: "the allocation lost its network".to_owned(), fatal: true }.into());
     }
     let fatal = |words| LaunchError { words, fatal: true };
@@ -161,7 +161,7 @@ async fn bring(
         Driver::Exec if draft.task.driver == WASM && draft.task.config.contains_key("image") => {
             image::bring_module(shared, &alloc.id, draft, events).await?
         }
-        // Some look for their program on the disk.
+        // Some drivers search the disk for their executable.
         Driver::Exec | Driver::RawExec | Driver::External => blocking(move |_, _| draft.complete().map_err(fatal), shared, task).await?,
     };
     crash::point("start: what it runs is there");
@@ -175,9 +175,9 @@ async fn bring(
         crate::csi::prepare_plugin(shared, &id, &declared, &mut spec).map_err(fatal)?;
         secrets::filled(&spec.dirs.secrets);
         let held = if selects_gpus { devices::visible_gpus(&spec, &shared.config.cdi_folders) } else { held };
-        // A driver that is just being replaced has its devices again soon.
+        // Retryable: the devices come back soon if their driver is just being replaced.
         devices::give(&held, &shared.config.cdi_folders, &mut spec).map_err(|words| LaunchError { words, fatal: false })?;
-        // So has a disk that is just being mounted again.
+        // Retryable: the disk may just be being remounted.
         volumes::check(&spec.volumes).map_err(|words| LaunchError { words, fatal: false })?;
         let note =
             volumes::choose_user_ids(&mut spec, shared.config.host_namespaces).map_err(|words| LaunchError { words, fatal: false })?;
@@ -191,8 +191,7 @@ async fn bring(
     Ok((spec, Attendants { templates, credentials, api_socket }))
 }
 
-/// Waits for what a task needs, and tells the task's events how far it is: `begun` when there is something to wait for, and then from time to time
-/// what was heard last.
+/// Awaits `work` and reports its progress as task events: `start_message` at the first update, then periodically the latest update.
 pub(super) async fn follow<T>(
     work: impl Future<Output = T>,
     mut heard: watch::Receiver<Option<impl std::fmt::Display>>,
@@ -201,7 +200,7 @@ pub(super) async fn follow<T>(
 ) -> T {
     let tell = |message| send(events, Event::Told(task.to_owned(), message));
     tokio::pin!(work);
-    // What needs no wait is not told.
+    // Work that finishes without an update is not reported.
     tokio::select! {
         done = &mut work => return done,
         _ = heard.changed() => tell(begun.to_owned()).await,
@@ -215,7 +214,7 @@ pub(super) async fn follow<T>(
     }
 }
 
-/// Does what waits for the disk beside the async workers.
+/// Runs disk I/O on a blocking thread.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce(&Shared, &str) -> Result<T, LaunchError> + Send + 'static,
     shared: &Arc<Shared>,
@@ -255,7 +254,7 @@ fn spawn(shared: &Shared, task: &str, alloc: &AllocId, spec: &TaskSpec) -> Resul
     }
 }
 
-/// `spawn` came back, so the task did start, shortly before now.
+/// `spawn` succeeded, so the task did start, shortly before now.
 fn ended(exit: Exit) -> Launched {
     Launched::Ended(clock::now().min(exit.at), exit)
 }
@@ -264,7 +263,7 @@ fn lost(reason: String) -> Exit {
     Exit { code: -1, at: clock::now(), error: Some(reason), ..Exit::default() }
 }
 
-/// Waits until a task's shim has ended, which is when everything of the task is gone.
+/// Waits for a task's shim to exit, at which point all of the task's processes are gone.
 pub(super) async fn wait(process: Arc<TaskProcess>) -> Exit {
     let readable = async {
         #[expect(
@@ -291,7 +290,7 @@ pub(super) async fn wait(process: Arc<TaskProcess>) -> Exit {
     status.await.unwrap_or_else(|e| lost(format!("read the task's exit status: {e}")))
 }
 
-/// Waits a while; false when the shim still runs.
+/// Waits up to five seconds. Returns false if the shim is still running.
 async fn blocking_wait(process: Arc<TaskProcess>) -> Result<bool, ()> {
     let wait = move || process.wait(Duration::from_secs(5)).map_err(|_| ());
     tokio::task::spawn_blocking(wait).await.map_err(|_| ())?

@@ -1,13 +1,13 @@
-//! What a node allows its tasks, whatever their job says.
+//! Node limits that override a job's settings.
 
 use floe_model::{Allocation, Nanos, Task};
 use std::sync::Arc;
 
-/// The allocation as its tasks are to be run here: none has longer than `most` to end after its kill signal.
+/// Returns the allocation with every task's kill timeout capped at `max`.
 pub(super) fn within(alloc: &Allocation, most: Nanos) -> Allocation {
     let mut alloc = alloc.clone();
     let is_longer = |task: &Task| task.kill_timeout() > most;
-    // The job is shared with others; only one that asks for too much is copied.
+    // The job is shared, so it is copied only if a timeout exceeds the limit.
     if let Some(job) = alloc.job.as_mut().filter(|job| job.task_groups.iter().flat_map(|g| &g.tasks).any(is_longer)) {
         let tasks = Arc::make_mut(job).task_groups.iter_mut().flat_map(|g| &mut g.tasks);
         tasks.filter(|task| is_longer(task)).for_each(|task| task.kill_timeout = Some(most));

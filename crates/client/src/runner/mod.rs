@@ -1,7 +1,7 @@
-//! One allocation's task: owns its [`AllocMachine`], tells it what happens, and does what it says.
+//! The allocation runner: an async task that owns an [`AllocMachine`], feeds it events and executes its actions.
 //!
-//! Everything that takes time (networks, processes, disks) is done by short jobs beside it that send back what came of them, so a runner
-//! always hears a stop. It ends when nothing of the allocation is left but its folders.
+//! Slow work (networks, processes, disks) runs in spawned tasks that send their results back as events, so a runner always responds to a
+//! stop. It finishes when only the allocation's directories are left.
 
 mod act;
 mod ahead;
@@ -61,48 +61,48 @@ use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// How many events may wait for a runner; at the bound the sender waits.
+/// The capacity of a runner's inbox. Senders wait when it is full.
 const WAITING: usize = 64;
 
-/// What all runners of a node share.
+/// State shared by all runners on a node.
 pub(crate) struct Shared {
     pub(crate) config: ClientConfig,
-    /// The node as it is told to the servers. It changes with what is found on the machine and with the configuration.
+    /// The node as it is registered with the servers. It changes with fingerprints and configuration reloads.
     pub(crate) node: watch::Sender<Arc<Node>>,
-    /// The volumes that this node offers.
+    /// The host volumes that this node offers.
     pub(crate) host_volumes: watch::Sender<Arc<Offered>>,
-    /// What makes more of them.
+    /// Creates dynamic host volumes.
     pub(crate) volume_maker: Arc<Maker>,
     pub(crate) paths: NodePaths,
     pub(crate) db: Db,
     /// `None` when this machine cannot connect allocations to a bridge.
     pub(crate) network: Option<Network>,
     pub(crate) reporter: Reporter,
-    /// The way to the servers.
+    /// RPC connection to the servers.
     pub(crate) link: Link,
-    /// Images of containers; or why this node has none.
+    /// The image store, or why it is unavailable.
     pub(crate) images: Result<Images, String>,
-    /// The node's nix; or why it has none.
+    /// The Nix package store, or why it is unavailable.
     pub(crate) packages: Result<Packages, String>,
-    /// Artifacts of tasks whose turn has not come.
+    /// Artifacts prefetched for tasks that have not started yet.
     pub(crate) fetched: Fetched,
-    /// What templates read of the cluster.
+    /// The data that templates read.
     pub(crate) values: Values,
-    /// Held by whoever moves folders from one allocation to another, or removes some: who removes must not go on in what was moved.
+    /// Held while allocation directories are moved or removed, so that a removal never continues inside a moved directory.
     pub(crate) folders: Mutex<()>,
-    /// Who sends the tasks' logs elsewhere.
+    /// The log forwarders.
     pub(crate) forwarders: Forwarders,
-    /// What is known of GPUs of NVIDIA.
+    /// NVIDIA GPU state.
     pub(crate) nvidia: crate::devices::Nvidia,
-    /// Which processors tasks run on.
+    /// The tasks' core assignments.
     pub(crate) cores: Cores,
     /// Why directories of allocations were garbage-collected.
     pub(crate) collected: crate::disk_monitor::Collected,
-    /// What the tasks' shims are forked from.
+    /// The process that the tasks' shims are forked from.
     pub(crate) zygote: floe_runtime::Zygote,
     /// CSI plugins and their volumes.
     pub(crate) csi: crate::csi::Csi,
-    /// What jobs see of the node as its meta.
+    /// The node metadata.
     pub(crate) metadata: crate::metadata::Metadata,
     /// The node's DNS server.
     pub(crate) dns: crate::dns::Dns,
@@ -115,51 +115,51 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// The node as it is now.
+    /// A snapshot of the node.
     pub(crate) fn node(&self) -> Arc<Node> {
         self.node.borrow().clone()
     }
 }
 
-/// What a runner hears.
+/// A message to a runner.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// The servers changed the allocation; no new processes are needed.
+    /// The servers updated the allocation in place.
     Updated(Arc<Allocation>),
-    /// It is to stop without waiting for its shutdown delays; a stop follows.
+    /// Skip the shutdown delays of the stop that follows.
     SkipShutdownDelay,
     /// The servers have deregistered its services; a stop follows.
     Deregistered,
-    /// It is to stop.
+    /// Stop the allocation, for this reason.
     Stop(String),
-    /// The node has had no servers for this long, which is as long as it may run without.
+    /// No server has been reachable for this long, the allocation's `stop_on_client_after`.
     CutOff(Nanos),
-    /// It takes more of the disk than it may.
+    /// The allocation exceeds its disk limit.
     DiskExceeded(Excess),
-    /// The node's disk is nearly full, and it is furthest over its reservation.
+    /// The node's disk is nearly full, and this allocation is furthest over its reservation.
     DiskPressure(Excess),
-    /// What it runs is on the node.
+    /// Images, packages and artifacts have been prefetched.
     Fetched,
-    /// What a task runs could not be fetched yet, and why.
+    /// Prefetching for a task failed, and will be retried.
     NotFetched {
         task: String,
         error: String,
-        /// It is artifacts.
+        /// Whether an artifact download failed, rather than an image or package.
         downloads: bool,
     },
-    /// With what there is to tell about it.
+    /// Preparation succeeded, with the network attachment and an optional message for the task events.
     Prepared(Option<Attachment>, Option<String>),
     PrepareFailed(String),
     /// A service could not be registered in Consul.
     RegistrationFailed(String),
-    /// An event for all tasks.
+    /// A setup message for the events of all tasks.
     Noted(String),
-    /// A driver tells how far it is with the start of a task.
+    /// A driver's progress message about a starting task.
     Told(String, String),
-    /// The templates of a task have something to tell.
+    /// An event from a task's templates.
     Templates(String, News),
     Started(String, Arc<TaskProcess>, Timestamp),
-    /// It started at this moment and ended before anybody could look.
+    /// The task started at this time and exited before the runner could attach to it.
     Ran(String, Timestamp, Exit),
     StartFailed {
         task: String,
@@ -174,24 +174,24 @@ pub(crate) enum Event {
         fatal: bool,
     },
     Ended(String, Exit),
-    /// A check of this id was made.
+    /// The result of the check with this ID.
     Checked(String, CheckResult),
     /// The API wants the latest results of the checks.
     AskChecks(oneshot::Sender<floe_api::node::AllocChecks>),
-    /// Somebody wants something of tasks that run.
+    /// A request to restart or signal running tasks.
     Act(ActRequest, oneshot::Sender<Result<(), ActError>>),
-    /// Somebody wants to know what runs.
+    /// A request for the processes of the running tasks.
     Ask(oneshot::Sender<BTreeMap<String, Arc<TaskProcess>>>),
     Cleaned,
 }
 
-/// The way to a runner.
+/// A handle to a runner.
 #[derive(Clone, Debug)]
 pub(crate) struct RunnerHandle {
     pub(crate) events: mpsc::Sender<Event>,
-    /// True once nothing of it runs any more.
+    /// True once the runner has finished.
     pub(crate) ended: watch::Receiver<bool>,
-    /// True once its tasks have ended, and what they held is being given back.
+    /// True once the tasks have exited and cleanup has started.
     tidies: watch::Receiver<bool>,
 }
 
@@ -205,34 +205,34 @@ pub(crate) struct Runner {
     /// Closes the local ports of its upstreams when it is dropped.
     upstreams: Option<DropGuard>,
     stopping: stopping::Stopping,
-    /// The tasks that were started last: each can be given up as long as it does not run.
+    /// Cancels each task's latest launch, as long as its process has not started.
     starting: BTreeMap<String, CancellationToken>,
-    /// The checks that are being made.
+    /// The running checks.
     probes: Probes,
     services: services::ServiceEnv,
     /// By task: cancelled when its process exits, which a restart request waits for.
     awaited_exits: BTreeMap<String, CancellationToken>,
     followers: Followers,
-    /// Whether all is well with it.
+    /// Whether the allocation is currently healthy.
     well: watch::Sender<bool>,
-    /// While it is its turn to act on a change.
+    /// Held while the allocation has a rolling change slot.
     turn: Option<DropGuard>,
     wake: Option<Timestamp>,
     events: mpsc::Sender<Event>,
     inbox: mpsc::Receiver<Event>,
     ended: watch::Sender<bool>,
     tidies: watch::Sender<bool>,
-    /// Others whose ports or data this one waits for.
+    /// The allocations that must finish first, because this one needs their ports or data.
     waits_for: Vec<watch::Receiver<bool>>,
-    /// Those whose place it takes, the newest first. None for one that was taken over from an earlier agent: it has their data.
+    /// The allocations that this one replaces, newest first. Empty after an agent restart, when it already has their data.
     ancestors: Vec<AllocId>,
-    /// While a preparation is under way: ends its wait for others.
+    /// Set during preparation. Cancels the wait for other allocations.
     preparing: Option<CancellationToken>,
-    /// The clean-up waits for the end of the preparation, or what that makes would stay.
+    /// Cleanup is deferred until preparation ends, or the resources that it creates would leak.
     clean_up_due: bool,
 }
 
-/// A task that was found again after the agent started.
+/// An allocation's state as recovered after an agent restart.
 pub(crate) struct Found {
     pub(crate) recovered: BTreeMap<String, Recovered>,
     pub(crate) running: BTreeMap<String, Arc<TaskProcess>>,
@@ -277,7 +277,7 @@ impl Runner {
         (runner, handle)
     }
 
-    /// Starts a new allocation once those of `waits_for` have ended.
+    /// Starts a new allocation once its `blockers` have finished.
     pub(crate) fn start(
         shared: Arc<Shared>,
         alloc: Arc<Allocation>,
@@ -292,7 +292,7 @@ impl Runner {
         handle
     }
 
-    /// Takes over an allocation that an earlier agent ran.
+    /// Resumes an allocation that a previous agent ran.
     pub(crate) fn resume(shared: Arc<Shared>, alloc: Arc<Allocation>, found: Found) -> RunnerHandle {
         let AllocUpdate { task_states: saved, checks, .. } = found.saved.unwrap_or_default();
         let allowed = limits::within(&alloc, shared.config.max_kill_timeout);
@@ -310,7 +310,7 @@ impl Runner {
         }
         runner.interpolate_services();
         runner.machine.restore_checks(&checks);
-        // What it acted on may have ended it, and the servers may still call it healthy.
+        // The change that it applied may have stopped its tasks, while the servers still consider it healthy.
         if had_turn || runner.running.is_empty() {
             runner.keep_turn();
         }
@@ -366,7 +366,7 @@ impl Runner {
                     tokio::task::spawn_blocking(move || crate::disk::quota::limit(&root, &owner));
                 }
                 self.alloc = alloc.clone();
-                // What is remembered counts as prepared. One that is remembered as it was before gets this news again.
+                // A persisted allocation counts as prepared. If preparation persists the older version, the servers send this update again.
                 if self.preparing.is_none() {
                     self.shared.db.write_soon(vec![Change::Allocation(alloc.clone())]);
                 }
@@ -410,7 +410,7 @@ impl Runner {
             Event::Templates(task, news) => self.hear_of_templates(task, news),
             Event::PrepareFailed(error) => {
                 self.prepared(Input::PrepareFailed(error));
-                // Its successor finds the data of the one before through it.
+                // Persist it: its successor follows the chain through it to find the earlier data.
                 self.shared.db.write_soon(vec![Change::Allocation(self.alloc.clone())]);
             }
             Event::Started(task, process, at) => {
@@ -443,7 +443,7 @@ impl Runner {
             Event::Checked(check, result) => self.checked(check, result),
             Event::AskChecks(reply) => drop(reply.send(self.check_results())),
             Event::Act(request, reply) => self.act_on(request, reply),
-            // Who asked may have left.
+            // The caller may have stopped waiting.
             Event::Ask(reply) => drop(reply.send(self.running.clone())),
             Event::Cleaned => {
                 crash::point("stop: tidied up");
@@ -452,7 +452,7 @@ impl Runner {
         }
     }
 
-    /// The preparation came to its end.
+    /// Handles the result of preparation.
     fn prepared(&mut self, how: Input) {
         self.preparing = None;
         self.tell(how);
@@ -467,7 +467,7 @@ impl Runner {
     }
 
     fn act(&mut self, steps: Vec<Step>) {
-        // What is written down must not lag behind what is done.
+        // Report first, so that the saved state does not lag behind the actions.
         if steps.contains(&Step::Report) {
             self.report();
         }
@@ -487,7 +487,7 @@ impl Runner {
         }
     }
 
-    /// Keeps the allocation's network, and tells the DNS server whose address it has.
+    /// Stores the allocation's network attachment, and registers its address with the DNS server.
     fn attach(&mut self, attachment: Option<Attachment>) {
         let address = attachment.as_ref().and_then(|attachment| attachment.link.as_ref()).map(|link| link.address.into());
         self.dns_client = None;
@@ -505,7 +505,7 @@ impl Runner {
         crate::networking::status(&self.shared.config.network, self.attachment.as_ref()?)
     }
 
-    /// Saves the status and tells the servers.
+    /// Saves the status and reports it to the servers.
     fn report(&self) {
         let (client_status, client_description) = self.machine.status();
         let report = AllocUpdate {
@@ -523,7 +523,7 @@ impl Runner {
         self.shared.reporter.report(report);
     }
 
-    /// Gives back the network and the shims' records.
+    /// Releases the network, shim records, images, packages, prefetched artifacts and secrets.
     fn clean_up(&mut self) {
         let (shared, id, events) = (self.shared.clone(), self.alloc.id.clone(), self.events.clone());
         let tasks = task_names(&self.alloc);
@@ -540,7 +540,7 @@ impl Runner {
             }
             crash::point("stop: the network is given back");
             let fetchers = tasks.iter().map(|t| shared.paths.shims().join(fetcher_id(&id, t)));
-            // Until the end is written down, only their records know how the tasks ended. Those that stay are the next agent's.
+            // Until the final status is durable, only the shim records hold the exit statuses. The next agent removes any that are kept.
             let is_written = shared.db.flush().await.is_ok();
             let dirs: Vec<_> = tasks.iter().filter(|_| is_written).map(|t| shared.paths.shim(&id, t)).chain(fetchers).collect();
             let destroyed = tokio::task::spawn_blocking(move || dirs.iter().try_for_each(|d| floe_runtime::destroy(d))).await;
@@ -560,7 +560,7 @@ impl Runner {
                 tracing::error!(alloc = %id, %error, "failed to write the client state");
             }
             crash::point("stop: that is remembered");
-            // The runner may be gone with the agent.
+            // The runner may have gone if the agent is stopping.
             let _ = events.send(Event::Cleaned).await;
         });
     }
@@ -572,64 +572,64 @@ pub(crate) fn task_names(alloc: &Allocation) -> Vec<String> {
     group.map(|g| g.tasks.iter().map(|t| t.name.clone()).collect()).unwrap_or_default()
 }
 
-/// The end of a task as the machine wants it.
+/// Converts a runtime exit status for the state machine.
 pub(crate) fn exit_of(status: &floe_runtime::ExitStatus) -> Exit {
     let at = i64::try_from(status.finished_at_ns).ok().filter(|n| *n > 0).map_or_else(clock::now, Timestamp);
-    // As a shell tells it.
+    // The shell convention.
     let code = if status.signal == 0 { status.exit_code } else { 128 + status.signal };
     Exit { code, signal: status.signal, oom_killed: status.oom_killed, at, error: status.error.clone() }
 }
 
-/// A number from 0 to 1000 that differs from call to call; it only has to keep many tasks from starting in step.
+/// A random number from 0 to 1000. It only has to keep many tasks from starting in lockstep.
 pub(crate) fn jitter() -> u16 {
     let (_, low) = uuid::Uuid::new_v4().as_u64_pair();
     u16::try_from(low % 1001).unwrap_or(0)
 }
 
-/// Sends an event to a runner, unless it is gone.
+/// Sends an event to a runner, unless it has finished.
 async fn send(events: &mpsc::Sender<Event>, event: Event) {
     let _ = events.send(event).await;
 }
 
 impl RunnerHandle {
-    /// A runner that has ended already: what is left of an allocation are its folders.
+    /// A handle for an allocation that has already finished, of which only directories are left.
     pub(crate) fn ended_already() -> Self {
         let (events, _) = mpsc::channel(1);
         let (_, ended) = watch::channel(true);
         RunnerHandle { events, tidies: ended.clone(), ended }
     }
-    /// Waits until it has ended, if its tasks have.
+    /// Waits for the runner to finish if its cleanup has started. Otherwise returns at once.
     pub(crate) async fn tidied(&self) {
         let mut ended = self.ended.clone();
         if *self.tidies.borrow() {
-            // A runner that is gone has ended, too.
+            // A closed channel also means that it has finished.
             let _ = ended.wait_for(|e| *e).await;
         }
     }
-    /// One that runs for as long as what comes with it is kept.
+    /// A handle that counts as running until the returned sender publishes `true`.
     #[cfg(test)]
     pub(crate) fn for_tests() -> (watch::Sender<bool>, Self) {
         let (events, _) = mpsc::channel(1);
         let (ends, ended) = watch::channel(false);
         (ends, RunnerHandle { events, tidies: ended.clone(), ended })
     }
-    /// True once nothing of it runs any more.
+    /// Whether the runner has finished.
     pub(crate) fn has_ended(&self) -> bool {
         *self.ended.borrow()
     }
-    /// The processes of the tasks that run; none of an allocation that is over.
+    /// The processes of the running tasks; empty for a finished allocation.
     pub(crate) async fn processes(&self) -> BTreeMap<String, Arc<TaskProcess>> {
         let (reply, answer) = oneshot::channel();
         send(&self.events, Event::Ask(reply)).await;
         answer.await.unwrap_or_default()
     }
-    /// Asks it to stop. One that is gone needs no asking.
+    /// Asks the runner to stop. Does nothing if it has finished.
     pub(crate) async fn stop(&self, reason: String) {
         send(&self.events, Event::Stop(reason)).await;
     }
 }
 
-/// The id under which the network knows the allocation.
+/// The allocation's ID in the network layer.
 pub(crate) fn attachment_id(id: &AllocId) -> &str {
     id.as_str()
 }
@@ -643,7 +643,7 @@ pub(crate) use render::Record;
 pub(crate) use spec::{default_kill_signal, max_log_file_bytes};
 
 impl Runner {
-    /// Waits for a task's end beside the runner.
+    /// Spawns a task that waits for the process to exit.
     fn watch(&mut self, task: String, process: Arc<TaskProcess>) {
         self.running.insert(task.clone(), process.clone());
         let events = self.events.clone();
@@ -656,7 +656,7 @@ impl Runner {
     }
 }
 
-/// What a signal is called when none is named.
+/// Parses a signal name, falling back to the default kill signal.
 pub(crate) fn parse_signal(name: &str) -> Signal {
     name.parse().unwrap_or_else(|_| default_kill_signal())
 }

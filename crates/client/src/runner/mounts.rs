@@ -1,4 +1,4 @@
-//! Blocks of an image's `config` that name something of the node: mounts and device files.
+//! Parses the mount and device blocks of an image task's `config`.
 
 use super::image::{MOST_MODE, block, size};
 use crate::paths::AllocPaths;
@@ -7,7 +7,7 @@ use floe_runtime::{Bind, DeviceNode, Tmpfs};
 use floe_tasks::env::TaskEnv;
 use std::path::{Component, Path, PathBuf};
 
-/// A `mount` block: a folder, or a file system in memory.
+/// A `mount` block: a bind mount, a tmpfs or a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Mounted {
     Bind(BindMount),
@@ -71,7 +71,7 @@ pub(super) fn bind(mount: &BindMount, paths: &AllocPaths, task: &str, host_paths
     Ok(Bind { source: path, below: Some(paths.task(task)), ..bind })
 }
 
-/// A `devices` block, or a text with the same: `path`, `path:path inside`, `path:path inside:rwm`.
+/// Parses a `devices` block, or its string form `host_path[:container_path[:permissions]]`.
 pub(super) fn device(fields: &Value, env: &TaskEnv) -> Result<DeviceNode, String> {
     let short: Vec<&str> = fields.as_str().map(|text| text.splitn(3, ':').collect()).unwrap_or_default();
     let place = |key: &str| ["host_path", "container_path", "cgroup_permissions"].iter().position(|name| *name == key);

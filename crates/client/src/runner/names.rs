@@ -1,23 +1,23 @@
-//! How a container finds others and itself by name: its `/etc/resolv.conf` and `/etc/hosts`.
+//! Generates a container's `/etc/resolv.conf` and `/etc/hosts`.
 
 use floe_model::network::DnsConfig;
 use std::{fs, net::IpAddr};
 
-/// Where the node's name servers are: those that its programs ask, then those that systemd-resolved and resolvconf's dnsmasq ask for them.
+/// The node's resolver files: its own, then the upstream lists of systemd-resolved and of resolvconf's dnsmasq.
 const RESOLVERS: [&str; 3] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf", "/etc/dnsmasq-resolv.conf"];
-/// The largest file of hosts that is copied for a task; lists of blocked names are larger.
+/// The largest hosts file that is copied for a task. Blocklists are larger.
 const MAX_HOSTS_BYTES: usize = 256 << 10;
 const LOOPBACK: &str = "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n";
 
-/// Whose network a task is in.
+/// The network namespace that a task is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Network {
     OfNode,
-    /// The node's loopback is out of its reach.
+    /// The task cannot reach the node's loopback.
     Own,
 }
 
-/// What a job wants, with the node's settings for what it leaves out.
+/// The job's DNS settings, with the node's as defaults.
 pub(super) fn resolv_conf(wanted: &DnsConfig, network: Network) -> String {
     merge(wanted, network, &RESOLVERS.map(|path| fs::read_to_string(path).unwrap_or_default()))
 }
@@ -38,7 +38,8 @@ pub(crate) fn node_resolvers(own: &[IpAddr]) -> Vec<IpAddr> {
     RESOLVERS.iter().map(of).find(|servers| !servers.is_empty()).unwrap_or_default()
 }
 
-/// With the container's own name at `address`, and `further` lines. `None` where the node's own file is to be shown, for it is too large to copy.
+/// The hosts file, with the container's own name at `address` and the `extra` lines. `None` if the node's file is too large to copy and
+/// should be mounted instead.
 pub(super) fn hosts(network: Network, (address, name): (&str, &str), further: &str) -> Option<String> {
     let of_node = (network == Network::OfNode).then(|| fs::read_to_string("/etc/hosts").ok()).flatten();
     let known = match of_node.as_deref() {
@@ -64,7 +65,7 @@ fn merge(wanted: &DnsConfig, network: Network, files: &[String]) -> String {
         if key == "search" && found.is_empty() {
             found = files.first().map(|file| values(file, "domain")).unwrap_or_default();
         }
-        // That trust was meant for a resolver on the same machine.
+        // `trust-ad` was meant for a resolver on the same machine.
         found.retain(|value| value != "trust-ad");
         let words = or(said, found);
         if !words.is_empty() {
@@ -74,7 +75,7 @@ fn merge(wanted: &DnsConfig, network: Network, files: &[String]) -> String {
     text
 }
 
-/// What the lines with this keyword say (resolv.conf(5)).
+/// The values of all lines with this keyword (resolv.conf(5)).
 fn values(file: &str, key: &str) -> Vec<String> {
     let lines = file.lines().filter_map(|line| line.split(['#', ';']).next()).map(str::split_whitespace);
     lines.filter_map(|mut words| (words.next() == Some(key)).then_some(words)).flatten().map(str::to_owned).collect()

@@ -1,4 +1,4 @@
-//! Tasks on packages of Nix: as with `exec`, but what they see of the node are the store paths that they need.
+//! The `nix` driver: like `exec`, but the task sees only the store paths that it needs.
 
 use super::{
     Event, Shared,
@@ -16,16 +16,16 @@ use floe_tasks::env::TaskEnv;
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 
-/// The keys of `config` that are about packages, and not about how the task is started.
+/// The `config` keys about packages, as opposed to how the task is started.
 const OWN_KEYS: [&str; 2] = ["packages", "fetch_timeout"];
-/// How long packages may take when the job does not say.
+/// The default `fetch_timeout`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
-/// What programs need to know of the node.
+/// Host files that programs commonly need.
 const FILES: [&str; 5] = ["/etc/group", "/etc/localtime", "/etc/passwd", "/etc/protocols", "/etc/services"];
-/// Where programs look for certificates of authorities, and so where the node may have them.
+/// The usual paths of the CA bundle, in the container and on the host.
 const CERTIFICATES: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/ssl/certs/ca-bundle.crt"];
 
-/// The packages of a task, and the task complete. What is done is told in events.
+/// Fetches a task's packages and returns its complete spec. Progress is reported as task events.
 pub(super) async fn bring(
     shared: &Arc<Shared>,
     alloc: &Allocation,
@@ -45,7 +45,8 @@ pub(super) async fn bring(
     Ok(spec)
 }
 
-/// Only the packages of a task, before it is its turn. What is wrong with the job is left for then, and what only its templates name.
+/// Fetches a task's packages ahead of its start. Configuration errors, and packages that only rendered templates name, are left for the
+/// start.
 pub(super) async fn fetch(
     shared: &Shared,
     alloc: &Allocation,
@@ -64,7 +65,7 @@ async fn acquire(nix: &Packages, wanted: &Wanted, task: &str, events: &mpsc::Sen
     closure.map_err(|e| LaunchError { words: format!("fetch packages: {}", floe_errors::chain(&e)), fatal: e.is_fatal() })
 }
 
-/// What the task names: as packages, or anywhere in what it is started with.
+/// The task's `packages`, and the store paths in its command, arguments, environment and templates.
 fn wanted(nix: &Packages, alloc: &Allocation, task: &Task, env: &TaskEnv) -> Result<Wanted, String> {
     let value = |key: &str| task.config.get(key).unwrap_or(&Value::Null);
     let packages = read_packages(value("packages"), env, &nix.store).map_err(|why| format!("config: packages: {why}"))?;
@@ -90,7 +91,7 @@ pub(super) async fn keep_host_view(shared: &Shared, spec: &TaskSpec) {
     }
 }
 
-/// The tasks of an allocation have ended: their packages may go.
+/// Releases the packages of an allocation's finished tasks for garbage collection.
 pub(super) async fn release(shared: &Arc<Shared>, alloc: &AllocId, tasks: &[String]) {
     let (shared, users) = (shared.clone(), tasks.iter().map(|task| shim_id(alloc, task)).collect::<Vec<_>>());
     let released = tokio::task::spawn_blocking(move || {
@@ -123,7 +124,7 @@ fn read_timeout(value: &Value, env: &TaskEnv) -> Result<Duration, String> {
     value.as_str().map_or(Ok(DEFAULT_TIMEOUT), |text| Nanos::parse(&env.interpolate(text)).map(|n| n.to_std()).map_err(|e| e.to_string()))
 }
 
-/// What the task sees beside the store: its programs where scripts look for them, and a few files that programs want.
+/// What the task sees besides the store: its executables in `/bin` and `/usr/bin`, and a few host files.
 fn view(closure: &Closure) -> Vec<ViewEntry> {
     let entry = |host: &Path, container: &str| ViewEntry { host: host.to_owned(), container: container.into() };
     let certificates = closure.certificates.clone().or_else(|| CERTIFICATES.iter().find_map(|file| Path::new(file).canonicalize().ok()));

@@ -1,4 +1,4 @@
-//! Before the first task starts: folders, network, and what must be remembered.
+//! Prepares an allocation before its first task starts: directories, network and persisted state.
 
 use super::{Event, Runner, Shared, ahead, send, task_names};
 use crate::networking::attach;
@@ -14,7 +14,7 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 impl Runner {
-    /// Prepares beside the runner, and says what came of it.
+    /// Spawns the preparation, which reports its result as an event.
     pub(super) fn prepare(&mut self) {
         let (shared, alloc, events) = (self.shared.clone(), self.alloc.clone(), self.events.clone());
         let (waits_for, ancestors) = (std::mem::take(&mut self.waits_for), std::mem::take(&mut self.ancestors));
@@ -24,7 +24,7 @@ impl Runner {
             let turn = async {
                 ahead::fetch(&shared, &alloc, &events).await?;
                 for mut ended in waits_for {
-                    // A sender that is gone has ended too.
+                    // A closed channel also means that the blocker has finished.
                     let _ = ended.wait_for(|e| *e).await;
                 }
                 Ok(())
@@ -41,7 +41,7 @@ impl Runner {
     }
 }
 
-/// Makes the network of an allocation anew, which the machine lost while no agent ran.
+/// Recreates an allocation's network that was lost while no agent was running.
 pub(crate) async fn reconnect(shared: &Arc<Shared>, alloc: &Arc<Allocation>) -> Result<Option<Attachment>, String> {
     let attachment = attach(shared, alloc).await?;
     if let Some(attachment) = &attachment {
@@ -51,13 +51,13 @@ pub(crate) async fn reconnect(shared: &Arc<Shared>, alloc: &Arc<Allocation>) -> 
     Ok(attachment)
 }
 
-/// Whether the allocation has a network of its own.
+/// Whether the allocation has its own network namespace.
 pub(super) fn has_own_network(alloc: &Allocation) -> bool {
     let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group));
     group.is_some_and(|g| namespace_mode(g) != NetworkMode::Host)
 }
 
-/// The network, and what there is to tell.
+/// Returns the network attachment and an optional message for the task events.
 async fn prepare(
     shared: &Arc<Shared>,
     alloc: &Arc<Allocation>,
@@ -86,7 +86,7 @@ async fn prepare(
     };
     let (root, owner) = (shared.paths.alloc(&alloc.id).root, alloc.clone());
     drop(tokio::task::spawn_blocking(move || disk::quota::limit(&root, &owner)).await);
-    // The network is remembered together with the allocation: after a crash in between, both are gone, and both are made anew.
+    // The network is persisted atomically with the allocation: after a crash before that, neither is known and both are recreated.
     let saved = match inherited {
         Ok(told) => shared.db.write(changes).await.map(|()| told).map_err(|e| e.to_string()),
         Err(error) => Err(error),
@@ -102,10 +102,11 @@ async fn prepare(
     saved.map(|told| (attachment, told))
 }
 
-/// Takes over the data of the allocation before, which has ended; tells what came of it. Without it the allocation begins with nothing.
+/// Takes over the finished previous allocation's data, and returns a message about the outcome. If the data is unavailable, the allocation
+/// starts with an empty disk.
 ///
 /// # Errors
-/// When the allocation is not wanted any more.
+/// If the allocation is stopped in the meantime.
 async fn inherit(
     shared: &Arc<Shared>,
     alloc: &Arc<Allocation>,
@@ -133,11 +134,11 @@ async fn inherit(
     }
 }
 
-/// Makes the folders of an allocation; those that are there already stay as they are.
+/// Creates an allocation's directories. Existing ones keep their contents.
 fn make_folders(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocId>) -> std::io::Result<()> {
     let make = |path: &Path, mode: u32| -> std::io::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-        // The umask must not decide.
+        // Set the mode explicitly, regardless of the umask.
         fs::set_permissions(path, fs::Permissions::from_mode(mode))
     };
     let root = paths.alloc(&alloc.id).root;

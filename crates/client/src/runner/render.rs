@@ -1,4 +1,4 @@
-//! One pass over the templates of a task: rendered over what is known, written where that is due.
+//! One render pass over a task's templates: renders them from the known data, and writes the files that are due.
 
 use super::{folders::Folders, launch::LaunchError};
 use crate::{crash, files::Attributes};
@@ -11,10 +11,10 @@ use floe_template::{Delimiters, Dependency, Found, MAX_FILE_BYTES, MAX_SOURCE_BY
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What was rendered last: a digest of the text by the destination.
+/// The digest of each template's last rendered output, by destination.
 pub(crate) type Record = BTreeMap<String, String>;
 
-/// The entry of a [`Record`] that says that the script of a template's first rendering ran. No path has such a byte.
+/// The [`Record`] key that marks a template's first-render script as run. No path contains a NUL byte.
 pub(super) fn script_ran(template: &Template) -> String {
     format!("{}\0ran", template.dest_path)
 }
@@ -22,17 +22,17 @@ pub(super) fn script_ran(template: &Template) -> String {
 /// How many files one template may read.
 const MAX_FILES: usize = 64;
 
-/// What becomes of the files of templates that an earlier start of the task wrote.
+/// What happens to template files that an earlier start of the task wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Files {
-    /// Written anew.
+    /// Write them again.
     Anew,
-    /// Left as they are unless they would say something else now: the task may have changed them.
+    /// Keep them unless the output has changed, because the task may have modified them.
     Keep,
 }
 
 impl Files {
-    /// What a start of this task does, as its policy says.
+    /// The policy for this start, from the task's `restart.render_templates`.
     pub(super) fn of(alloc: &Allocation, task: &str, is_restart: bool) -> Files {
         let task = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group)).and_then(|g| g.task(task));
         let anew = task.and_then(|t| t.restart_policy.as_ref()).and_then(|p| p.render_templates).unwrap_or(false);
@@ -40,16 +40,16 @@ impl Files {
     }
 }
 
-/// When a pass is made.
+/// The situation in which a pass runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum When {
-    /// Before the task starts. Files that were written by an earlier pass of the same start are known, and stay.
+    /// Before the task starts. Files written by an earlier pass of the same start are in the record, and are kept.
     Start(Files),
-    /// While it runs: only what nobody is told of is written.
+    /// While the task runs: only templates with `change_mode = "noop"` are written.
     Running,
-    /// While it runs, without its turn: changes that cannot stop it are written.
+    /// While the task runs without a rolling change slot: changes that cannot stop it are written.
     Reloading,
-    /// While it runs, when it may act on what changed.
+    /// While the task runs and may apply every change.
     Acting,
 }
 
@@ -59,56 +59,56 @@ impl When {
     }
 }
 
-/// Everything that the templates of a task are rendered over, but for what they read of the cluster.
+/// A task's templates and all their inputs, except the data that they read from the cluster.
 #[derive(Clone, Debug)]
 pub(super) struct Stencil {
-    /// The environment without what templates add to it.
+    /// The environment without the variables that templates add.
     pub(super) env: TaskEnv,
     pub(super) templates: Vec<Template>,
     pub(super) folders: Folders,
-    /// The folder for secrets was made anew and not filled since: what an earlier start wrote there is gone.
+    /// The secrets directory was recreated and not populated since, so the files of earlier starts are gone.
     pub(super) secrets_are_new: bool,
     /// Whether the task logs in to Vault.
     pub(super) has_vault_token: bool,
-    /// The folders that it may read of each store outside of the cluster.
+    /// The path prefixes that the task may read in each external store.
     pub(super) stores: BTreeMap<Store, Vec<String>>,
 }
 
-/// What a pass came to.
+/// The result of a render pass.
 #[derive(Debug)]
 pub(super) struct Pass {
-    /// The environment with what templates add to it.
+    /// The environment including the variables that templates add.
     pub(super) env: TaskEnv,
-    /// What the files say now.
+    /// The digests of the files after the pass.
     pub(super) record: Record,
-    /// What was read.
+    /// The dependencies that were read.
     pub(super) reads: BTreeSet<Dependency>,
-    /// What was missing; a template that misses something is left as it is.
+    /// The dependencies that were missing. A template with a missing dependency is left unchanged.
     pub(super) missing: BTreeSet<Dependency>,
-    /// The places of templates whose files changed under a running task.
+    /// The indexes of the templates whose files changed while the task was running.
     pub(super) changed: Vec<usize>,
-    /// The places of templates that would say something else, and are left as they are until the task may act on it.
+    /// The indexes of the templates whose new output is withheld until the task may apply it.
     pub(super) due: Vec<usize>,
-    /// Why templates of a running task were left as they are.
+    /// The errors that left templates of a running task unchanged.
     pub(super) failures: Vec<String>,
 }
 
 impl Stencil {
-    /// The templates at these places.
+    /// The templates at these indexes.
     pub(super) fn of<'a>(&'a self, places: &'a [usize]) -> impl Iterator<Item = &'a Template> {
         places.iter().filter_map(|place| self.templates.get(*place))
     }
 
-    /// A script that a template asks for, with the task's variables filled in.
+    /// Interpolates a `change_script` with the task's variables.
     pub(super) fn script(&self, script: &ChangeScript) -> ChangeScript {
         let fill = |word: &String| self.env.substitute(word);
         ChangeScript { command: fill(&script.command), args: script.args.iter().map(fill).collect(), ..script.clone() }
     }
 
-    /// Renders all of them in their order, so that each may read the files of those before.
+    /// Renders all templates in order, so that each can read the files of earlier ones.
     ///
     /// # Errors
-    /// When one cannot be rendered or written, before the task starts. While it runs that is told by the pass.
+    /// If a template cannot be rendered or written before the task starts. While it runs, errors go into [`Pass::failures`].
     pub(super) fn pass(&self, known: &Record, found: &BTreeMap<Dependency, Found>, when: When) -> Result<Pass, LaunchError> {
         let mut pass = Pass {
             env: self.env.clone(),
@@ -124,7 +124,7 @@ impl Stencil {
             let words = format!("template {:?}: {words}", template.dest_path);
             match when {
                 When::Running | When::Reloading | When::Acting => pass.failures.push(words),
-                // It may lack what one that waits writes, or adds to the environment.
+                // It may depend on the file or the variables of a template that is still waiting.
                 When::Start(_) if !pass.missing.is_empty() => {}
                 When::Start(_) => return Err(LaunchError { words, fatal }),
             }
@@ -151,7 +151,7 @@ impl Stencil {
         let Some(text) = rendered.text else {
             let only_files = rendered.missing.iter().all(|d| matches!(d, Dependency::File(_)));
             if let Some(file) = rendered.missing.first().filter(|_| only_files && pass.missing.is_empty()) {
-                // Nobody else brings it.
+                // Nothing else will create the file.
                 return Err(format!("{file} does not exist").into());
             }
             pass.missing.extend(rendered.missing);
@@ -202,7 +202,7 @@ impl Stencil {
         self.secrets_are_new && self.folders.is_secret(&self.env.substitute(&template.dest_path))
     }
 
-    /// What is known of the files before a start, without those that are gone.
+    /// Removes the entries for lost files from the record before a start.
     pub(super) fn left_of(&self, mut record: Record) -> Record {
         for template in self.templates.iter().filter(|t| self.is_lost(t)) {
             record.remove(&template.dest_path);
@@ -314,7 +314,7 @@ mod tests {
             assert!(gone.changed.is_empty() && gone.missing.len() == 1 && gone.record == second.record);
         }
         assert_eq!(at("a"), "two");
-        // A start anew leaves what the task changed, and writes what would say something else now.
+        // A restart keeps the task's modifications, and writes only output that has changed.
         std::fs::write(dir.path().join("t/local/a"), "the task was here").unwrap();
         stencil.pass(&second.record, &known(Some("two")), When::Start(Files::Keep)).unwrap();
         assert_eq!(at("a"), "the task was here");
@@ -334,7 +334,7 @@ mod tests {
         assert_eq!((of("a"), of("b")), ((4711, 4712, 0o640), (0, 0, 0o644)));
     }
 
-    /// After a restart of the machine, which loses what is in memory.
+    /// Simulates a reboot, which loses the in-memory directory.
     #[test]
     fn secrets_that_are_gone_are_written_again_and_nothing_else_is() {
         let dir = tempfile::tempdir().unwrap();

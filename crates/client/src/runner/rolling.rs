@@ -1,5 +1,6 @@
-//! Turns: on what changed for all of a group, as many allocations act at a time as its `update` allows. The servers say whose turn it is, and
-//! are told how it fares until it is over. A turn is stored on the node before it is used, because a new leader only learns of it from there.
+//! Rolling change slots: when a change affects a whole group, at most `update.max_parallel` allocations apply it at a time. The servers
+//! grant the slots, and the holder reports its health until the slot is released. A slot is persisted on the node before it is used,
+//! because a new leader only learns of it from there.
 
 use super::{Event, Record, Runner, followers::News, send};
 use crate::{
@@ -17,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 const EVERY: Duration = Duration::from_millis(TURN_EVERY_MS);
 
-/// The turn is stored among the allocation's template records under this name, which no task can have. Older builds ignore it.
+/// The slot is stored among the allocation's template records under this name, which no task can have. Older builds ignore it.
 const TURN_RECORD: &str = "";
 
 fn stored_turn(alloc: &AllocId, is_held: bool) -> Vec<Change> {
@@ -25,19 +26,19 @@ fn stored_turn(alloc: &AllocId, is_held: bool) -> Vec<Change> {
     vec![Change::Rendered(alloc.clone(), TURN_RECORD.to_owned(), record)]
 }
 
-/// Durably stores that the allocation has its turn.
+/// Durably records that the allocation holds a slot.
 pub(super) async fn store_turn(db: &Db, alloc: &AllocId) {
     if let Err(error) = db.write(stored_turn(alloc, true)).await {
         tracing::error!(%alloc, %error, "failed to persist a rolling change slot");
     }
 }
 
-/// Whether the previous agent stopped during the allocation's turn.
+/// Whether the previous agent stopped while the allocation held a slot.
 pub(super) fn had_turn(records: &BTreeMap<String, Record>) -> bool {
     records.get(TURN_RECORD).is_some_and(|record| !record.is_empty())
 }
 
-/// Whether a change of this template can stop its task. Reloads never wait for a turn: a proxy would keep dead upstreams meanwhile.
+/// Whether a change of this template can stop its task. Reloads never wait for a slot: a proxy would keep dead upstreams meanwhile.
 pub(super) fn is_disruptive(template: &Template) -> bool {
     match template.change_mode.unwrap_or_default() {
         ChangeMode::Restart => true,
@@ -46,7 +47,7 @@ pub(super) fn is_disruptive(template: &Template) -> bool {
     }
 }
 
-/// Whether the allocation has others to wait for.
+/// Whether the allocation has to coordinate changes with others in its group.
 pub(super) fn takes_turns(alloc: &Allocation) -> bool {
     let Some(job) = alloc.job.as_deref() else { return false };
     let Some(group) = job.group(&alloc.task_group) else { return false };
@@ -54,7 +55,8 @@ pub(super) fn takes_turns(alloc: &Allocation) -> bool {
     most > 0 && (job.job_type == JobType::System || i64::from(group.count()) > most)
 }
 
-/// Waits for the allocation's turn, and tells the task why it has to. Without servers it waits, too: what changed came from them.
+/// Waits for a slot, and reports the reason for the wait as a task event. It also waits while no server is reachable, because the change
+/// came from the servers.
 pub(super) async fn wait(link: Link, alloc: AllocId, task: String, events: mpsc::Sender<Event>) {
     let mut told = false;
     loop {
@@ -66,7 +68,7 @@ pub(super) async fn wait(link: Link, alloc: AllocId, task: String, events: mpsc:
                 send(&events, Event::Templates(task.clone(), News::Told(words))).await;
             }
             Ok(_) => {}
-            // Servers of an older build leave it to each allocation.
+            // Older servers do not coordinate changes.
             Err(LinkError::NotSupportedYet { .. }) => return,
             Err(error) => tracing::debug!(%alloc, %error, "failed to request a rolling change slot"),
         }
@@ -75,14 +77,14 @@ pub(super) async fn wait(link: Link, alloc: AllocId, task: String, events: mpsc:
 }
 
 impl Runner {
-    /// The allocation acts on a change: the servers hear how it fares, until they say that its turn is over.
+    /// Reports the allocation's health to the servers while it applies a change, until they release its slot.
     pub(super) fn keep_turn(&mut self) {
         if !takes_turns(&self.alloc) {
             return;
         }
         let (link, alloc, well) = (self.shared.link.clone(), self.alloc.id.clone(), self.well.subscribe());
         let (db, given_up) = (self.shared.db.clone(), CancellationToken::new());
-        // The end of the previous turn may just have cleared it.
+        // The release of the previous slot may just have cleared the record.
         db.write_soon(stored_turn(&alloc, true));
         tokio::spawn(given_up.clone().run_until_cancelled_owned(async move {
             loop {

@@ -1,20 +1,20 @@
-//! Scripts that a changed template asks for. They run inside the task, as what `floe alloc exec` runs: with its rights, its files and its limits.
+//! Runs a template's `change_script` inside the task, like `floe alloc exec`: with the task's privileges, files and limits.
 
 use crate::exec;
 use floe_model::task::{ChangeScript, DEFAULT_SCRIPT_TIMEOUT};
 use floe_runtime::TaskProcess;
 use std::{path::Path, sync::Arc};
 
-/// How a script ended.
+/// The outcome of a script.
 #[derive(Debug)]
 pub(crate) struct Ended {
-    /// Which, and how, for the events.
+    /// A description for the task's events.
     pub(super) message: String,
-    /// It failed, and whether the task fails with it.
+    /// `None` on success. Otherwise, whether the failure also fails the task.
     pub(super) failed: Option<bool>,
 }
 
-/// Runs a script until it ends or its time is over.
+/// Runs a script until it exits or times out.
 pub(super) async fn run(process: &Arc<TaskProcess>, script: &ChangeScript, exe: &Path) -> Ended {
     let within = script.timeout.unwrap_or(DEFAULT_SCRIPT_TIMEOUT);
     // Arguments may hold secrets.

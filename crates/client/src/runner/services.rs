@@ -38,7 +38,7 @@ impl Runner {
             TaskEnv::new(Source { node: &node, alloc: &alloc, job, group, task: &Task::default(), region, path: "" }, &Paths::default());
         let mut values = ServiceValues::from([(String::new(), interpolate(&mut expanded.services, &env, &mut budget))]);
         for task in expanded.tasks.iter_mut().filter(|task| has_variables(&task.services)) {
-            // A task without an outline fails to start, and reports why.
+            // A task that cannot be resolved fails to start, and reports why.
             let Ok(spec::Outline { mut env, seen, .. }) = spec::outline(&self.shared, &alloc, &task.name) else { continue };
             if self.running.contains_key(&task.name) {
                 let paths = self.shared.paths.alloc(&alloc.id);

@@ -1,4 +1,4 @@
-//! From a job's task to what the runtime runs: environment, limits, driver.
+//! Builds the runtime's task spec from a job's task: environment, limits and driver settings.
 
 use super::{
     Shared,
@@ -22,19 +22,19 @@ use floe_runtime::{Driver, ExternalDriver, ExternalTask, LogSpec, Resources, Sig
 use floe_tasks::env::{Injected, Paths, Source, TaskEnv};
 use std::{collections::BTreeMap, path::PathBuf};
 
-/// The search path inside of containers.
+/// The `PATH` inside containers.
 pub(super) const EXEC_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// Where a NixOS machine has its programs.
+/// The directory of a NixOS system's executables.
 pub(super) const NIXOS_PATH: &str = "/run/current-system/sw/bin";
 /// Bytes in a mebibyte.
 const MIB: u64 = 1 << 20;
 
-/// What a task is sent where nothing else is said.
+/// The kill signal if none is configured.
 pub(crate) fn default_kill_signal() -> Signal {
     Signal::INTERRUPT
 }
 
-/// What a task is sent when it is to stop, where its job says so now.
+/// The task's `kill_signal` in the current version of its job, if set.
 pub(super) fn kill_signal(alloc: &Allocation, task: &str) -> Option<Signal> {
     named_signal(alloc.job.as_deref()?.group(&alloc.task_group)?.task(task)?)
 }
@@ -43,7 +43,7 @@ fn named_signal(task: &Task) -> Option<Signal> {
     Some(task).filter(|t| !t.kill_signal.is_empty()).map(|t| super::parse_signal(&t.kill_signal))
 }
 
-/// A task on its way: templates may add to its environment.
+/// An incomplete task spec. Templates may still add to its environment.
 pub(super) struct Draft {
     pub(super) spec: TaskSpec,
     pub(super) env: TaskEnv,
@@ -51,17 +51,17 @@ pub(super) struct Draft {
     pub(super) stencil: Stencil,
     /// The task API listens until this is dropped.
     pub(super) api_socket: Option<tokio_util::sync::DropGuard>,
-    /// What the task says of name servers, in place of its group.
+    /// The task's DNS settings, which override its group's.
     pub(super) dns: Option<DnsConfig>,
     /// The node's DNS server, if the task can reach it.
     resolver: Option<crate::dns::Resolver>,
-    /// What its own host name stands for.
+    /// The address that the task's own host name resolves to.
     address: String,
     group: TaskGroup,
     netns: Option<PathBuf>,
 }
 
-/// What is known of a task without anything of it on the node.
+/// A task with its driver and environment resolved. Building it creates nothing on the node.
 pub(super) struct Outline<'a> {
     spec: TaskSpec,
     pub(super) env: TaskEnv,
@@ -70,7 +70,7 @@ pub(super) struct Outline<'a> {
     pub(super) seen: Paths,
 }
 
-/// See [`Outline`].
+/// Resolves a task without its tokens and secrets.
 pub(super) fn outline<'a>(shared: &Shared, alloc: &'a Allocation, name: &str) -> Result<Outline<'a>, String> {
     outline_with(shared, alloc, name, Injected::default())
 }
@@ -109,12 +109,12 @@ fn outline_with<'a>(shared: &Shared, alloc: &'a Allocation, name: &str, injected
     Ok(Outline { env: TaskEnv::with_injected(source, &seen, injected), spec, task, group, seen })
 }
 
-/// What is known of a task before its image is.
+/// Builds as much of the task's spec as is known before its image is pulled.
 pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Option<PathBuf>, injected: Injected) -> Result<Draft, String> {
     let Outline { mut spec, env, task, group, seen } = outline_with(shared, alloc, name, injected)?;
     let paths = shared.paths.alloc(&alloc.id);
     let own = paths.task(name);
-    // After a restart of the machine nothing is left of it.
+    // The mount does not survive a reboot.
     let secrets_are_new = secrets::make(&shared.paths, &own.join("secrets"), task)?;
     spec.allocs_mount = Some(shared.paths.allocs().to_owned());
     spec.volumes = volumes::of_task(&shared.host_volumes.borrow().clone(), alloc, (group, task), &env)?;
@@ -163,7 +163,7 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
 }
 
 impl Draft {
-    /// What the runtime runs, for a task without an image.
+    /// Completes the spec of a task without an image.
     pub(super) fn complete(mut self) -> Result<TaskSpec, String> {
         configure(&mut self.spec, &self.task, &self.env)?;
         self.spec.env.clone_from(self.env.vars());
@@ -173,7 +173,7 @@ impl Draft {
         Ok(self.connected())
     }
 
-    /// The same with the network of its group, and what belongs to it.
+    /// Completes the spec with the group's network namespace, host name, DNS settings and hosts file.
     pub(super) fn connected(self) -> TaskSpec {
         let Draft { mut spec, env, group, netns, dns, resolver, address, .. } = self;
         let network = if netns.is_some() { Network::Own } else { Network::OfNode };
@@ -204,12 +204,12 @@ impl Draft {
     }
 }
 
-/// Where a task reaches its node.
+/// The address at which a task reaches its node.
 pub(super) fn node_address(shared: &Shared) -> String {
     shared.node().attributes.get("unique.network.ip-address").cloned().unwrap_or_default()
 }
 
-/// The driver of the operator's that has this name on this node.
+/// The external driver with this name, if the node has one.
 fn external<'a>(shared: &'a Shared, name: &str) -> Option<&'a ExternalDriver> {
     shared.config.external_drivers.iter().find(|driver| driver.name == name)
 }
@@ -218,7 +218,7 @@ fn positive(n: Option<i64>, default: i64) -> u64 {
     u64::try_from(n.filter(|n| *n > 0).unwrap_or(default)).unwrap_or(1)
 }
 
-/// How large a file of a task's output becomes.
+/// The maximum size of one of the task's log files.
 pub(crate) fn max_log_file_bytes(task: &Task) -> u64 {
     positive(task.log_config.as_ref().and_then(|config| config.max_file_size_mb), DEFAULT_LOG_FILE_MB)
         .saturating_mul(MIB)
@@ -235,7 +235,7 @@ fn logs(task: &Task, dir: PathBuf) -> LogSpec {
     }
 }
 
-/// The driver's own block.
+/// Applies the driver's `config` block.
 fn configure(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), String> {
     if let Some(task_of_driver) = &mut spec.external {
         task_of_driver.config = task.config.iter().map(|(key, value)| (key.clone(), interpolate(value, env))).collect();
@@ -274,7 +274,7 @@ fn limits(shared: &Shared, alloc: &Allocation, task: &Task) -> Resources {
     let mebibytes = |n: i64| u64::try_from(n).unwrap_or(0).saturating_mul(MIB);
     let reserved = mebibytes(held.memory.memory_mb).max(MIB);
     let max = match held.memory.memory_max_mb {
-        // All that the node has.
+        // All of the node's memory.
         -1 => Some(mebibytes(shared.node().node_resources.memory.memory_mb).max(reserved)),
         n if mebibytes(n) > reserved => Some(mebibytes(n)),
         _ => None,

@@ -20,13 +20,13 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How long a task is let run on until it is written down that it is to end.
+/// How long the signal waits for the stop to be persisted.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(1);
 /// How long open connections may delay the signal. Pooled ones never close by themselves.
 const MAX_DRAIN: Duration = Duration::from_secs(2);
 const DRAIN_POLL: Duration = Duration::from_millis(50);
 
-/// Resolves when a task may be signalled, to how long that took.
+/// Resolves when a task may be signalled, with the time that it waited.
 type Delay = Shared<BoxFuture<'static, Duration>>;
 
 #[derive(Default)]
@@ -50,14 +50,14 @@ impl Runner {
         let send = move || {
             match guest.as_deref().map(qemu::power_down) {
                 Some(Ok(())) => return,
-                // It may just be starting, or hang: then the machine is ended.
+                // The guest may still be booting, or hang. Fall back to signalling the VM.
                 Some(Err(error)) => tracing::warn!(%error, "failed to request a virtual machine shutdown"),
                 None => {}
             }
-            // An image may say what its program listens to.
+            // The image may define a stop signal.
             let signal = named.or_else(|| process.kill_signal()).unwrap_or_else(default_kill_signal);
             crash::point("stop: before the signal");
-            // One that ended meanwhile needs no signal.
+            // The process may have exited in the meantime.
             if let Err(error) = process.signal(signal) {
                 tracing::debug!(%error, "failed to send the kill signal");
             }
@@ -72,7 +72,7 @@ impl Runner {
         });
     }
 
-    /// Where the virtual machine of a task takes orders, if it is to be shut down.
+    /// The directory of the task's VM control socket, if the VM is to be shut down gracefully.
     fn guest(&self, task: &str) -> Option<PathBuf> {
         let of_job = self.alloc.job.as_deref()?.group(&self.alloc.task_group)?.task(task)?;
         let wanted = of_job.driver == qemu::NAME && qemu::is_shut_down(&of_job.config);

@@ -1,9 +1,9 @@
-//! Templates that read the cluster: a start waits for what they read, and they are rendered again when that changes.
+//! Templates that read cluster data: a start waits for their dependencies, and they are re-rendered when those change.
 //!
-//! While a task runs, one follower renders its templates: after a change it waits until the values rest (`wait`), for a random part of the `splay`,
-//! and, if the change can stop the task, for the allocation's turn ([`rolling`]).
-//! Then it writes what differs, and tells the runner what is to be done. What is missing, fails or cannot
-//! be asked for leaves the last good file, and is told once. What was rendered is remembered after it was acted on: an agent that dies in between acts again.
+//! Each running task has one watcher. After a change it waits for the values to settle (`wait`), for a random part of the `splay`, and, if
+//! the change can stop the task, for a rolling change slot ([`rolling`]). It then writes the changed files and sends the runner the actions
+//! to take. Missing data, errors and unreachable sources leave the last good file in place and are reported once. Digests are persisted
+//! only after the change is applied, so an agent that crashes in between applies it again.
 
 use super::{
     Event, Shared,
@@ -30,13 +30,13 @@ use std::{
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-/// How long values must rest before templates are rendered again, and at most, where the job does not say.
+/// The default minimum and maximum time to wait for values to settle before re-rendering.
 const DEFAULT_WAIT: (Nanos, Nanos) = (Nanos::from_secs(5), Nanos::from_secs(240));
 
-/// When what could not be rendered or written is tried again, though nothing changed.
+/// The delay before a failed render or write is retried without a change.
 const TRY_AGAIN: Duration = Duration::from_secs(30);
 
-/// The templates of a task, with a way to read for them.
+/// A task's templates, with the subscription to their data.
 pub(super) struct Templates {
     shared: Arc<Shared>,
     alloc: AllocId,
@@ -46,23 +46,23 @@ pub(super) struct Templates {
     reading: Reading,
     record: Record,
     turn: Turn,
-    /// Whether others of its group may have to act on a change first.
+    /// Whether disruptive changes need a rolling change slot.
     takes_turns: bool,
 }
 
-/// The right to write the files of a task. One pass is made at a time, and none any more by a follower that was given up: a pass over older values
-/// must not end after one over newer ones.
+/// Permission to write a task's files. Passes run one at a time, and a cancelled watcher runs none, so that a pass over older values never
+/// finishes after one over newer values.
 #[derive(Clone)]
 pub(super) struct Turn {
-    /// Shared by all who write files of the allocation.
+    /// Shared by all writers of the allocation's files.
     pub(super) lock: Arc<Mutex<()>>,
-    /// Given up when the next one begins.
+    /// Cancelled when the task's next watcher starts.
     pub(super) given_up: CancellationToken,
 }
 
 impl Turn {
     pub(super) fn take<T>(&self, pass: impl FnOnce() -> Result<T, LaunchError>) -> Result<T, LaunchError> {
-        // Whoever panicked left at most a temporary file.
+        // Poisoning is harmless: a panic leaves at most a temporary file.
         let _turn = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         if self.given_up.is_cancelled() { Err("the templates are no longer being watched".to_owned().into()) } else { pass() }
     }
@@ -81,10 +81,10 @@ impl Templates {
         Templates { shared, alloc: alloc.id.clone(), task: task.to_owned(), events, stencil, reading, record, turn, takes_turns }
     }
 
-    /// Renders all that the task needs before it starts, and waits for what is missing, which it tells.
+    /// Renders all templates before the task starts. Waits for missing dependencies, and reports them as task events.
     ///
     /// # Errors
-    /// When a template cannot be rendered whatever comes, or the disk has no room for it.
+    /// If a template can never be rendered, or the disk is full.
     pub(super) async fn ready(&mut self, files: super::render::Files) -> Result<Pass, LaunchError> {
         let before = self.record.clone();
         if files == super::render::Files::Anew {
@@ -101,7 +101,7 @@ impl Templates {
                 return Err(format!("{dependency}: {why}").into());
             }
             let kinds = why.iter().map(|(d, why)| ((*d).clone(), why.as_ref().map(Why::is_absent))).collect();
-            // What was only just asked for is no news.
+            // Dependencies that were only just requested are not worth reporting.
             if why.values().any(Option::is_some) && kinds != told {
                 told = kinds;
                 let each = why.iter().map(|(d, why)| why.as_ref().map_or_else(|| d.to_string(), |why| format!("{d} ({why})")));
@@ -116,7 +116,7 @@ impl Templates {
         Ok(pass)
     }
 
-    /// Renders over what is known, again while that shows that more of what is known is read.
+    /// Renders from the known data, and repeats while the new dependencies yield more data.
     async fn look(&mut self, when: When) -> Result<Pass, LaunchError> {
         loop {
             let found = self.reading.found();
@@ -128,7 +128,7 @@ impl Templates {
             if when.is_start() {
                 self.record.clone_from(&pass.record);
             }
-            // In place of a file that changed under a running task the next pass would see no change any more.
+            // Stop once a file has changed under a running task: another pass would no longer see that change.
             if !pass.changed.is_empty() || self.reading.found() == found {
                 return Ok(pass);
             }
@@ -139,7 +139,7 @@ impl Templates {
         send(&self.events, Event::Templates(self.task.clone(), news)).await;
     }
 
-    /// Keeps what was rendered: on disk first where it decides about a start anew.
+    /// Saves the digests. The write is synchronous if the templates have dependencies, because the digests then decide about restarts.
     async fn remember(&self) {
         let change = vec![Change::Rendered(self.alloc.clone(), self.task.clone(), self.record.clone())];
         if !self.reading.wants_anything() {
@@ -150,7 +150,7 @@ impl Templates {
         self.tell(News::Rendered(self.record.clone())).await;
     }
 
-    /// Follows what the templates read, as long as the task runs: it is given up then.
+    /// Watches the templates' dependencies. It is cancelled when the task exits.
     pub(super) async fn follow(mut self) {
         self.act_on_first().await;
         let (mut told, mut due_since) = (BTreeMap::new(), None);
@@ -189,7 +189,7 @@ impl Templates {
             if !self.reading.wants_anything() {
                 return;
             }
-            // A disk that was full takes the file later.
+            // Retry on a timer, because a full disk may have space later.
             let again = if has_failed || awaits_turn { TRY_AGAIN } else { Duration::MAX };
             if tokio::time::timeout(again, self.reading.changed()).await.is_ok() {
                 self.settle().await;
@@ -197,8 +197,8 @@ impl Templates {
         }
     }
 
-    /// Runs the scripts that are due after the first rendering, too. That they ran is remembered beside what was rendered, so neither a start that keeps
-    /// the files nor another agent runs them again.
+    /// Runs the scripts that are also due after the first render. That they ran is saved in the record, so neither a restart that keeps the
+    /// files nor a restarted agent runs them again.
     async fn act_on_first(&mut self) {
         let asks = self.stencil.templates.iter().filter_map(|t| Some((script_ran(t), t.script_at_start()?)));
         let (marks, scripts): (Vec<_>, Vec<_>) = asks.filter(|(mark, _)| !self.record.contains_key(mark)).unzip();
@@ -212,7 +212,7 @@ impl Templates {
         self.remember().await;
     }
 
-    /// Waits for this moment and then for the allocation's turn. False when more changed first.
+    /// Waits until `from`, then for a rolling change slot if one is needed. Returns false if the data changed again first.
     async fn may_act(&mut self, from: Instant, when: When) -> bool {
         let turn = rolling::wait(self.shared.link.clone(), self.alloc.clone(), self.task.clone(), self.events.clone());
         let takes_turns = self.takes_turns && when == When::Acting;
@@ -231,7 +231,7 @@ impl Templates {
         false
     }
 
-    /// Tells what keeps files from being up to date, unless it was told before.
+    /// Reports the problems that keep files out of date, unless they were already reported.
     async fn warn(&self, pass: &Result<Pass, LaunchError>, told: &mut BTreeMap<String, String>) {
         let warnings = match pass {
             Ok(pass) => self.warnings(pass),
@@ -244,7 +244,7 @@ impl Templates {
         *told = warnings;
     }
 
-    /// What keeps files from being up to date, by what each is about.
+    /// The problems that keep files out of date, keyed by their subject.
     fn warnings(&self, pass: &Pass) -> BTreeMap<String, String> {
         let kept = |words: String| format!("{words}; the rendered files are unchanged");
         let mut warnings: BTreeMap<String, String> = pass.failures.iter().map(|why| (why.clone(), kept(why.clone()))).collect();
@@ -253,12 +253,12 @@ impl Templates {
                 warnings.insert(dependency.to_string(), kept(format!("{dependency}: {why}")));
             }
         }
-        // Which server is tried makes no difference.
+        // One key for all servers, so that trying another server is not a new warning.
         warnings.extend(self.reading.away().map(|why| ("servers".to_owned(), kept(why))));
         warnings
     }
 
-    /// Waits until nothing changes for a while.
+    /// Waits until the data has stopped changing for a while.
     async fn settle(&mut self) {
         let (min, max) = waits(&self.stencil.templates);
         let last = Instant::now() + max;
@@ -271,7 +271,7 @@ impl Templates {
         }
     }
 
-    /// Files changed: what is to be done is done once for all of them.
+    /// Applies the `change_mode` of the changed templates, once for all of them.
     async fn act(&mut self, pass: Pass) {
         self.record = pass.record;
         let changed: Vec<&Template> = self.stencil.of(&pass.changed).collect();
@@ -290,10 +290,10 @@ impl Templates {
             let done = CancellationToken::new();
             let reads_services = pass.reads.iter().any(|read| matches!(read, Dependency::Service(_) | Dependency::Services));
             self.tell(News::Changed { restart, reads_services, signals, scripts, reason, done: done.clone().drop_guard() }).await;
-            // Until then another change waits, and an agent that starts anew runs the scripts again.
+            // Until then further changes wait, and a restarted agent runs the scripts again.
             done.cancelled().await;
         }
-        // The start that follows remembers what it rendered, and until then it is not done.
+        // After a restart, the new start saves the digests. Until then the change does not count as applied.
         if !restart {
             self.remember().await;
         }
@@ -305,7 +305,7 @@ fn splay(template: &Template) -> Duration {
     template.splay.unwrap_or_default().to_std() * u32::from(jitter()) / 1_000
 }
 
-/// The longest waits of those templates that may change.
+/// The longest minimum and maximum `wait` among the templates that can be re-rendered.
 fn waits(templates: &[Template]) -> (Duration, Duration) {
     let of = |t: &Template| {
         let wait = t.wait.clone().unwrap_or_default();

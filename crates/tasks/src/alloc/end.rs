@@ -1,10 +1,10 @@
-//! The end of a group: what makes it end, and the steps in which its tasks do.
+//! A group's shutdown: its causes, and the stages in which its tasks stop.
 
 use super::{AllocMachine, Step, lift};
 use crate::{events, task::TaskMachine};
 use floe_model::{Nanos, TaskEvent, Timestamp};
 
-/// Why the group ends.
+/// Why the group shuts down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     Stopped(String),
@@ -43,16 +43,16 @@ impl Cause {
     }
 }
 
-/// The group's end, under way.
+/// A shutdown in progress.
 #[derive(Clone, Debug)]
 pub(super) struct End {
     pub(super) cause: Cause,
-    /// Nobody is asked to stop before.
+    /// The end of the group's shutdown delay. No running task is stopped before then.
     pub(super) from: Timestamp,
 }
 
 impl AllocMachine {
-    /// Why the group is to end, as far as the ends of its tasks say so.
+    /// The shutdown cause that follows from the tasks' exits, if any.
     pub(super) fn cause(&self) -> Option<Cause> {
         let dead = || self.tasks.iter().filter(|(n, t)| t.is_dead() && !self.order.is_poststop(n));
         if let Some((leader, _)) = dead().find(|(n, _)| self.order.is_leader(n)) {
@@ -68,14 +68,14 @@ impl AllocMachine {
         self.max_run.filter(|most| self.began.is_some_and(|b| b.plus(*most) <= now)).map(Cause::TooLong)
     }
 
-    /// Begins the end of a group that ran for as long as it may.
+    /// Starts the shutdown of a group that has reached its `max_run_duration`.
     pub(super) fn end_in_time(&mut self, now: Timestamp) -> Vec<Step> {
         let Some(cause) = self.too_long(now).filter(|_| self.end.is_none()) else { return Vec::new() };
         self.begin_end(cause, now);
         self.go_on_ending(now)
     }
 
-    /// The first cause stays.
+    /// Starts the shutdown, unless it has already started: the first cause wins.
     pub(super) fn begin_end(&mut self, cause: Cause, now: Timestamp) {
         if self.end.is_none() {
             if let Cause::TooLong(most) = cause {
@@ -89,7 +89,7 @@ impl AllocMachine {
         }
     }
 
-    /// Nobody waits for a delay any more, neither that of the group nor those of its tasks.
+    /// Skips the shutdown delays of the group and of its tasks.
     pub(super) fn skip_shutdown_delay(&mut self, now: Timestamp) -> Vec<Step> {
         if let Some(end) = &mut self.end {
             end.from = end.from.min(now);
@@ -105,7 +105,7 @@ impl AllocMachine {
         steps
     }
 
-    /// Asks those to stop whose turn it is. When none is left, poststop tasks begin, if anything ran before them.
+    /// Stops the tasks of the current stage. When none are left, starts the poststop tasks, if any other task ran.
     pub(super) fn go_on_ending(&mut self, now: Timestamp) -> Vec<Step> {
         let Some(End { cause, from }) = self.end.clone() else { return Vec::new() };
         let mut steps = Vec::new();

@@ -1,36 +1,36 @@
-//! An allocation's health, in its deployment or without one: decided once, healthy when all was well for `min_healthy_time` on end.
+//! An allocation's health, inside or outside a deployment. It is decided once: healthy after `min_healthy_time` of uninterrupted health.
 
 use floe_model::{Allocation, DeploymentId, Nanos, Timestamp, alloc::AllocDeploymentStatus, group::HealthCheck};
 
-/// The watch over an allocation, of its deployment if it has one.
+/// Tracks an allocation's health, for its deployment if it has one.
 #[derive(Clone, Debug)]
 pub(super) struct Watch {
     deployment: DeploymentId,
     min_healthy: Nanos,
     deadline: Timestamp,
-    /// Whether the checks of services count.
+    /// Whether service checks count.
     asks_checks: bool,
-    /// Since when all is well.
+    /// The start of the current healthy period.
     since: Option<Timestamp>,
     verdict: Option<(bool, Timestamp)>,
 }
 
-/// What is seen of the allocation.
+/// The allocation's health at one instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sight {
-    /// All that should run runs, what should have ended ended well, and the checks of services pass.
+    /// All tasks are running or have succeeded, as their roles require, and the service checks pass.
     Well,
-    /// Not yet, or not at present.
+    /// Not healthy yet, or not at present.
     NotYet,
-    /// It failed, or ends by itself.
+    /// It failed, or is shutting down by itself.
     Failed,
-    /// The servers stop it: that is not its fault, and says nothing.
+    /// The servers are stopping it, which says nothing about its health.
     Unwanted,
 }
 
 impl Watch {
-    /// The watch over an allocation whose verdict is not known yet: by the rules of its deployment, or, outside of one, by those for allocations that
-    /// take the place of others on a node that drains.
+    /// A tracker for an allocation without a verdict. It uses the group's `update` block in a deployment, and otherwise its `migrate`
+    /// block, which governs replacements for allocations on draining nodes.
     pub(super) fn over(alloc: &Allocation, now: Timestamp) -> Option<Watch> {
         if alloc.is_healthy() || alloc.is_unhealthy() {
             return None;
@@ -55,7 +55,7 @@ impl Watch {
         })
     }
 
-    /// True when this is the watch of the deployment that the allocation belongs to now.
+    /// Whether this tracker is for the allocation's current deployment.
     pub(super) fn is_of(&self, alloc: &Allocation) -> bool {
         self.deployment == alloc.deployment_id
     }
@@ -69,7 +69,7 @@ impl Watch {
         Some(AllocDeploymentStatus { healthy: Some(healthy), timestamp, ..AllocDeploymentStatus::default() })
     }
 
-    /// Looks; returns when to look again if nothing happens until then.
+    /// Records the current state. Returns when to call it again if nothing changes.
     pub(super) fn look(&mut self, sight: Sight, now: Timestamp) -> Option<Timestamp> {
         if self.verdict.is_some() {
             return None;

@@ -1,4 +1,4 @@
-//! The order of a group's tasks: who waits for whom to start, and whose turn it is to end. It knows where tasks are, and changes nothing.
+//! The start and stop order of a group's tasks. It reads task states and changes nothing.
 
 use crate::{checks::Checks, task::TaskMachine};
 use floe_model::{
@@ -10,19 +10,19 @@ use std::collections::BTreeMap;
 /// The tasks of an allocation, by name.
 pub(super) type Tasks = BTreeMap<String, TaskMachine>;
 
-/// What a task is for its group.
+/// A task's lifecycle role in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// Ends well before any main task starts.
+    /// Must succeed before any main task starts.
     Prestart,
     /// Runs before any main task starts, and as long as they do.
     PrestartSidecar,
     Main,
-    /// Starts once all main tasks run, and ends by itself.
+    /// Starts once all main tasks run, and exits by itself.
     Poststart,
     /// Starts once all main tasks run, and runs as long as they do.
     PoststartSidecar,
-    /// Starts when all others have ended.
+    /// Starts when all other tasks are dead.
     Poststop,
 }
 
@@ -42,7 +42,7 @@ impl Role {
     }
 }
 
-/// A task's place in the order.
+/// A task's ordering rules.
 #[derive(Clone, Debug)]
 struct Place {
     role: Role,
@@ -54,7 +54,7 @@ struct Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Gate {
     Open,
-    /// Closed; it may open at this moment, when nothing happens until then.
+    /// Closed, but may open at this time if nothing changes.
     Until(Timestamp),
     Closed,
 }
@@ -73,11 +73,11 @@ impl Gate {
     }
 }
 
-/// See the module.
+/// The ordering rules of a group's tasks.
 #[derive(Clone, Debug)]
 pub(super) struct Order {
     places: BTreeMap<String, Place>,
-    /// How long a task must run on end to count as healthy.
+    /// How long a task must run without interruption to count as healthy.
     min_healthy: Nanos,
 }
 
@@ -86,7 +86,7 @@ impl Order {
         let tasks = group.into_iter().flat_map(|g| &g.tasks);
         let place = |t: &Task| Place { role: Role::of(t), leader: t.leader, after: t.after.clone() };
         let update = group.and_then(|g| g.update.as_ref()).and_then(|u| u.min_healthy_time);
-        // A job that is not rolled out (a batch) says nothing of health.
+        // A job without rollouts (batch) has no `min_healthy_time`.
         let min_healthy = update.or(floe_model::canonical::default_update().min_healthy_time).unwrap_or_default();
         Order { places: tasks.map(|t| (t.name.clone(), place(t))).collect(), min_healthy }
     }
@@ -97,12 +97,12 @@ impl Order {
     pub(super) fn is_poststop(&self, name: &str) -> bool {
         self.role(name) == Role::Poststop
     }
-    /// Whether the group ends with this task.
+    /// Whether the group shuts down when this task exits.
     pub(super) fn is_leader(&self, name: &str) -> bool {
         self.places.get(name).is_some_and(|p| p.leader)
     }
 
-    /// Whether a task that has not begun yet may start. Poststop tasks are let go by the end of all others, never from here.
+    /// Whether a waiting task may start. The gate of a poststop task never opens: the shutdown starts it.
     pub(super) fn gate(&self, name: &str, tasks: &Tasks, checks: &Checks, now: Timestamp) -> Gate {
         let Some(place) = self.places.get(name) else { return Gate::Closed };
         let all = |of: &[Role], is: fn(&TaskMachine) -> bool| tasks.iter().filter(|(n, _)| of.contains(&self.role(n))).all(|(_, t)| is(t));
@@ -120,7 +120,7 @@ impl Order {
         match after.state {
             AfterState::Started => Gate::when(task.is_running() || task.ended_well()),
             AfterState::Exited => Gate::when(task.ended_well()),
-            // What ended well before its time had nothing more to do.
+            // A task that succeeded before `min_healthy_time` elapsed had nothing more to do.
             AfterState::Healthy if task.ended_well() => Gate::Open,
             AfterState::Healthy if !task.is_running() => Gate::Closed,
             AfterState::Healthy => {
@@ -133,7 +133,7 @@ impl Order {
         }
     }
 
-    /// What a task waits for before it starts, in words; `None` when it starts at once.
+    /// Describes what a task waits for before it starts; `None` if it starts at once.
     pub(super) fn waits_for(&self, name: &str) -> Option<String> {
         let place = self.places.get(name)?;
         let has = |roles: &[Role]| self.places.values().any(|p| roles.contains(&p.role));
@@ -148,8 +148,8 @@ impl Order {
         (!parts.is_empty()).then(|| parts.join(" and "))
     }
 
-    /// Whose turn it is to end, when the group ends: of those that have not, the leader; then main tasks and those that end by themselves; then
-    /// sidecars. Empty when only poststop tasks are left.
+    /// The live tasks of the current shutdown stage: first the leader, then the other non-sidecar tasks, then the sidecars. Empty when only
+    /// poststop tasks are left.
     pub(super) fn next_to_end(&self, tasks: &Tasks) -> Vec<String> {
         let live = || tasks.iter().filter(|(n, t)| !t.is_dead() && !self.is_poststop(n)).map(|(n, _)| n);
         let step = |n: &str| if self.is_leader(n) { 0 } else { 1 + u8::from(self.role(n).is_sidecar()) };
@@ -157,7 +157,7 @@ impl Order {
         live().filter(|n| Some(step(n)) == first).cloned().collect()
     }
 
-    /// True when nothing is left of the group's work but sidecars and what runs after all: main tasks ran, and all ended.
+    /// Whether all tasks except sidecars and poststop tasks are dead.
     pub(super) fn is_work_over(&self, tasks: &Tasks) -> bool {
         let mut work = tasks.iter().filter(|(n, _)| !self.role(n).is_sidecar() && !self.is_poststop(n));
         work.all(|(_, t)| t.is_dead())
@@ -168,18 +168,18 @@ impl Order {
         tasks.iter().filter(|(n, _)| self.role(n) == Role::Main)
     }
 
-    /// True while every main task runs.
+    /// Whether every main task is running.
     pub(super) fn is_all_work_running(&self, tasks: &Tasks) -> bool {
         let mut main = self.work(tasks).peekable();
         main.peek().is_some() && main.all(|(_, t)| t.is_running())
     }
 
-    /// True while a main task has a process: somebody may be talking to it.
+    /// Whether a main task may have a process, and so may be serving clients.
     pub(super) fn is_work_running(&self, tasks: &Tasks) -> bool {
         self.work(tasks).any(|(_, t)| t.may_have_process())
     }
 
-    /// True when every task is as it should be while the group does its work.
+    /// Whether every task is in the state that its role requires of a healthy group.
     pub(super) fn is_well(&self, tasks: &Tasks) -> bool {
         !tasks.is_empty()
             && tasks.iter().all(|(name, t)| match self.role(name) {

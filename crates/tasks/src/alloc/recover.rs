@@ -1,4 +1,4 @@
-//! An allocation of which an earlier agent kept records.
+//! Recovers an allocation from a previous agent's records.
 
 use super::{
     AllocMachine, Phase, Step,
@@ -10,8 +10,8 @@ use floe_model::{Allocation, TaskState, Timestamp, alloc::event};
 use std::collections::BTreeMap;
 
 impl AllocMachine {
-    /// An allocation that was known before the agent started. `saved` are its task states as reported last, `recovered` what became of
-    /// each task; a task that is not named was never started. Returns the steps to take at once.
+    /// Rebuilds the machine after an agent restart. `saved` holds the last reported task states, and `recovered` what happened to each task
+    /// since; a task without an entry was never started. Also returns the actions to execute at once.
     pub fn recover(
         alloc: &Allocation,
         saved: &BTreeMap<String, TaskState>,
@@ -50,18 +50,19 @@ impl AllocMachine {
         (machine, steps)
     }
 
-    /// Why the group was ending already when its records were written, or is to end whatever became of its tasks since.
+    /// The cause of a shutdown that had started when the records were written, or that is due regardless of what happened to the tasks
+    /// since.
     fn known_cause(&self, alloc: &Allocation, recovered: &BTreeMap<String, Recovered>) -> Option<Cause> {
         if alloc.is_server_terminal() {
             return Some(Cause::Stopped(alloc.desired_description.clone()));
         }
-        // A poststop task that began proves that all others had ended, also where that was not written down any more.
+        // A started poststop task proves that all other tasks were dead, even if that was not persisted.
         let after_all = |(n, t): (&String, &TaskMachine)| self.order.is_poststop(n) && (t.has_run() || recovered.contains_key(n));
         self.cause().or_else(|| self.tasks.iter().any(after_all).then_some(Cause::WorkOver))
     }
 }
 
-/// The moments at which a task is known to have started.
+/// The known start times of a task.
 fn known_starts(state: &TaskState) -> Vec<Timestamp> {
     let events = state.events.iter().filter(|e| e.event_type == event::STARTED).map(|e| Timestamp(e.time));
     events.chain([state.started_at]).filter(|t| !t.is_never()).collect()

@@ -1,4 +1,4 @@
-//! A task of which an earlier agent kept records: what was reported last, and what its shim left.
+//! Recovers a task from a previous agent's records: its last reported state and its shim's records.
 
 use super::{Exit, Phase, TaskMachine, TaskStep};
 use crate::events;
@@ -7,21 +7,22 @@ use floe_model::{
     alloc::{TaskPhase, event},
 };
 
-/// What became of a task while the agent was away.
+/// What happened to a task while no agent was running.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Recovered {
-    /// It runs on under the same process.
+    /// Its process is still running.
     Running,
-    /// It ended, and how is known.
+    /// It exited, with a known status.
     Exited(Exit),
-    /// Nobody knows: the machine was restarted, or its supervisor died.
+    /// Its fate is unknown: the machine rebooted, or its shim died.
     Lost(String),
     /// It was never started.
     NotStarted,
 }
 
 impl TaskMachine {
-    /// A task as it was reported last; [`TaskMachine::recover`] says what became of it since. The restart count starts over.
+    /// Restores a task's last reported state; [`TaskMachine::recover`] then applies what happened since. The restart policy's attempt count
+    /// starts over.
     pub fn restore(task: &Task, job_type: JobType, saved: Option<TaskState>, now: Timestamp) -> Self {
         let mut machine = TaskMachine::new(task, job_type, now);
         if let Some(saved) = saved {
@@ -33,13 +34,13 @@ impl TaskMachine {
         machine
     }
 
-    /// Takes note of what was found. `unwanted` says why it is to end, when it is: then its end is what was asked for, and it is not started
-    /// again. One that runs on is left running: its allocation knows whose turn it is to stop.
+    /// Applies the recovered outcome. With a `stop_reason`, an exit counts as requested and the task does not restart. A running task is
+    /// left running, because its allocation decides the stop order.
     pub fn recover(&mut self, found: Recovered, unwanted: Option<&str>, now: Timestamp, jitter: u16) -> Vec<TaskStep> {
         if self.is_dead() {
             return Vec::new();
         }
-        // Of a task that ran there is a record; where it is gone, nobody knows how the task ended.
+        // A task that ran has a shim record. If that is gone, its exit status is unknown.
         let found = match found {
             Recovered::NotStarted if self.has_run() => Recovered::Lost("its records are missing".to_owned()),
             found => found,
@@ -53,12 +54,12 @@ impl TaskMachine {
             self.phase = self.restart_asked().map_or(Phase::Running, restarting);
         }
         match found {
-            // Not before all tasks were looked at: the group may be ending.
+            // Do not start before all tasks are recovered: the group may be shutting down.
             _ if waits_until.is_some() => waits_until.map(TaskStep::WakeAt).into_iter().collect(),
             Recovered::Running => {
                 self.has_started(now);
                 match self.phase {
-                    // Whether the signal was sent is not known.
+                    // The signal may not have been sent.
                     Phase::Restarting { kill_at, .. } => vec![TaskStep::Signal, TaskStep::WakeAt(kill_at)],
                     _ => Vec::new(),
                 }
@@ -79,12 +80,12 @@ impl TaskMachine {
         }
     }
 
-    /// If it is to start again, it waits for its gate then.
+    /// Makes a pending restart wait for the task's gate.
     pub fn keep_order(&mut self) {
         self.keeps_order = matches!(self.phase, Phase::Backoff { .. });
     }
 
-    /// A start waits until all tasks were looked at: the group may be ending.
+    /// Defers a start until all tasks are recovered, because the group may be shutting down.
     fn not_at_once(&mut self, steps: Vec<TaskStep>, now: Timestamp) -> Vec<TaskStep> {
         if steps != [TaskStep::Start] {
             return steps;
@@ -93,17 +94,18 @@ impl TaskMachine {
         vec![TaskStep::WakeAt(now)]
     }
 
-    /// Its process has ended already: nothing is signalled, but the end that follows is an end that was wanted.
+    /// With a `stop_reason`, marks the exit that is about to be recorded as requested. The process has already exited, so nothing is
+    /// signalled.
     pub fn was_asked(&mut self, unwanted: Option<&str>, now: Timestamp) {
         if let Some(why) = unwanted.filter(|_| matches!(self.phase, Phase::Starting | Phase::Running | Phase::Restarting { .. })) {
             self.kill(why, now);
         }
     }
 
-    /// Until when the task waited for its next start when it was saved: nothing of it ran then, and what was found is its last life, which
-    /// was judged already.
+    /// The end of the restart backoff that the task was in when it was saved. No process ran then, so `found` describes the previous run,
+    /// whose exit was already handled.
     fn restart_at(&self, found: &Recovered) -> Option<Timestamp> {
-        // Not by its last event: a start that is under way tells of downloads and templates, so much that older events are dropped.
+        // Do not rely on the last event: a start in progress can add so many download and template events that older ones are dropped.
         let TaskState { state: TaskPhase::Pending, restarts: 1.., last_restart, events, .. } = &self.state else { return None };
         let delay = events.iter().rfind(|e| e.event_type == event::RESTARTING).map_or(0, |e| e.start_delay);
         let until = last_restart.plus(Nanos(delay));
@@ -114,17 +116,17 @@ impl TaskMachine {
         }
     }
 
-    /// Whether somebody had asked for a restart that had not come about when the task was saved, and whether the restart policy counts it.
+    /// `Some` if a requested restart was still pending when the task was saved, with whether the restart policy counts it.
     fn restart_asked(&self) -> Option<bool> {
         const DECIDE: [&str; 3] = [event::STARTED, event::RESTARTING, event::RESTART_SIGNALED];
         let mut decisive = self.state.events.iter().rev().filter(|e| DECIDE.contains(&e.event_type.as_str()));
         let last = decisive.next().filter(|e| e.event_type == event::RESTART_SIGNALED)?;
-        // One that waited for its next start began at once.
+        // A task in backoff restarted at once.
         let waited = decisive.next().is_some_and(|e| e.event_type == event::RESTARTING);
         (!waited).then(|| events::is_counted(last))
     }
 
-    /// Notes a start that was not saved: the agent died between it and the news of it.
+    /// Records a start that was not saved because the agent crashed right after it.
     fn has_started(&mut self, at: Timestamp) {
         self.state.state = TaskPhase::Running;
         let last = self.state.events.iter().rev().find(|e| [event::STARTED, event::RESTARTING].contains(&e.event_type.as_str()));
@@ -134,7 +136,7 @@ impl TaskMachine {
         }
     }
 
-    /// It ended, and nobody knows how.
+    /// Handles an exit with an unknown status.
     fn gone(&mut self, now: Timestamp, jitter: u16) -> Vec<TaskStep> {
         if matches!(self.phase, Phase::Stopping { .. }) {
             self.state.push_event(events::killed(now));

@@ -1,4 +1,4 @@
-//! Checks of services: when they are made, what they mean for health and for what waits, and what their failures lead to.
+//! Service checks: when they are active, how they affect health and `after` gates, and what their failures trigger.
 
 use floe_model::{
     AllocClientStatus, Allocation, Job, Nanos, Task, TaskGroup, Timestamp,
@@ -47,7 +47,7 @@ fn at(s: i64) -> Timestamp {
     Timestamp(1).plus(Nanos::from_secs(s))
 }
 
-/// An allocation whose tasks run since the first second.
+/// An allocation whose tasks started at time zero.
 struct Life(AllocMachine);
 
 impl Life {
@@ -65,7 +65,7 @@ impl Life {
     fn tell(&mut self, second: i64, input: Input) -> Vec<Step> {
         self.0.handle(input, at(second), 0)
     }
-    /// Every check that is to be made comes to this.
+    /// Reports this result for every active check.
     fn all(&mut self, second: i64, is_passing: bool) -> Vec<Step> {
         self.results(second, if is_passing { CheckStatus::Passing } else { CheckStatus::Critical })
     }
@@ -103,7 +103,7 @@ fn an_allocation_is_healthy_when_its_checks_pass_for_the_time_on_end() {
     assert_eq!(life.healthy(), None);
     life.tell(40, Input::Tick);
     assert_eq!(life.healthy(), Some(true));
-    // What comes later is no news for the deployment.
+    // Later results do not change the verdict.
     life.all(50, false);
     assert_eq!(life.healthy(), Some(true));
 }
@@ -132,7 +132,7 @@ fn what_a_check_said_of_a_process_that_is_gone_does_not_count() {
     life.tell(2, exited("web", 2));
     assert!(life.0.checks_to_make().is_empty());
     assert!(life.0.check_results().all(|(_, result)| result.is_none()));
-    // One that was under way when it ended.
+    // A check that was in flight when the task exited.
     let late = CheckResult { status: CheckStatus::Passing, output: String::new(), status_code: 0, at: at(3) };
     let id = life.0.check_results().next().unwrap().0.id.clone();
     life.tell(3, Input::Checked { check: id, result: late });
@@ -173,7 +173,7 @@ fn failures_in_a_row_restart_the_task_as_its_policy_says() {
     assert!(life.tell(25, Input::Tick).contains(&Step::Start("web".to_owned())));
     life.tell(25, Input::Started { task: "web".to_owned(), at: at(25) });
     assert_eq!(life.0.restarts("web"), 1);
-    // The policy allows one.
+    // The policy allows one restart.
     (36..39).for_each(|second| drop(life.all(second, false)));
     life.tell(39, exited("web", 39));
     assert_eq!(life.0.status().0, AllocClientStatus::Failed);

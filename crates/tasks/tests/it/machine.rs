@@ -1,4 +1,4 @@
-//! An allocation's life as a transcript: what happened, what the machine said to do, where it stood then.
+//! Allocation state machine scenarios: inputs, the resulting actions and the status after them.
 
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobType, Nanos, Task, TaskGroup, Timestamp,
@@ -136,7 +136,7 @@ fn restart(task: &str) -> Input {
 
 #[test]
 fn a_restart_that_was_asked_for_is_not_counted_by_the_policy() {
-    // It allows none.
+    // The policy allows no restarts.
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 0), at(0));
     m.handle(Input::Prepared, at(0), 0);
     assert_eq!(m.handle(restart("t"), at(0), 0), vec![], "it is starting anyhow");
@@ -151,13 +151,13 @@ fn a_restart_that_was_asked_for_is_not_counted_by_the_policy() {
     m.handle(started("t", 7), at(7), 0);
     assert_eq!(m.task_states()["t"].restarts, 1);
     assert_eq!(kinds(&m, "t")[3..], [event::RESTART_SIGNALED, event::TERMINATED, event::RESTARTING, event::STARTED]);
-    // Its own failure is counted as before.
+    // The task's own failure still counts.
     m.handle(exited("t", 1, 8), at(8), 0);
     assert_eq!(m.status().0, AllocClientStatus::Failed);
     assert_eq!(m.handle(restart("t"), at(9), 0), vec![], "what is over is over");
 }
 
-/// Its policy allows none, and the agent dies while the task ends.
+/// The policy allows no restarts, and the agent crashes while the task is stopping.
 #[test]
 fn a_restart_that_was_asked_for_comes_about_though_the_agent_dies() {
     let a = alloc(&["t"], JobType::Service, 0);
@@ -177,7 +177,7 @@ fn a_restart_that_was_asked_for_comes_about_though_the_agent_dies() {
     assert!(m.handle(exited("t", 143, 5), at(5), 0).contains(&start("t")));
 }
 
-/// The wish for a restart ends the wait for one, and the agent dies before it hears of the start.
+/// A restart request ends the backoff, and the agent crashes before it learns of the start.
 #[test]
 fn a_restart_that_has_begun_is_not_asked_for_again() {
     let a = alloc(&["t"], JobType::Service, 1);
@@ -408,7 +408,7 @@ fn a_wait_for_a_restart_goes_on_after_the_agents_death() {
         assert!(matches!(steps.as_slice(), [Step::WakeAt(_)]), "{steps:?}");
         assert_eq!((m.task_states()["t"].events.len(), m.task_states()["t"].restarts), (saved["t"].events.len(), restarts));
     }
-    // It did start again, and the agent died before it could say so.
+    // The task did restart, and the agent crashed before reporting it.
     for found in [Recovered::Exited(exit(1, 50)), Recovered::Running] {
         let judged = found != Recovered::Running;
         let (m, _) = AllocMachine::recover(&a, &saved, BTreeMap::from([("t".to_owned(), found)]), at(60), 0);
@@ -425,8 +425,8 @@ fn what_was_received_but_never_prepared_is_prepared_after_the_agents_death() {
 }
 
 proptest! {
-    /// Whatever happens in whatever order: no panic; nothing starts after the end; clean-up is asked for at most once; and once stopped,
-    /// with processes that obey a kill, it is gone.
+    /// For any sequence of inputs: no panic, nothing starts after cleanup, and cleanup is requested at most once. Once stopped, with
+    /// processes that obey a kill, the allocation finishes.
     #[test]
     fn every_life_ends(inputs in proptest::collection::vec((0u8..8, 0usize..2, 0i64..20), 0..60)) {
         let names = ["a", "b"];
@@ -485,7 +485,7 @@ fn what_a_driver_tells_is_an_event_of_a_start_and_no_more() {
     machine.handle(exited("t", 1, 4), at(4), 0);
     machine.handle(Input::Tick, at(9), 0);
     machine.handle(told(), at(10), 0);
-    // The agent dies during the second pull. Its last life was judged already, and is not judged again.
+    // The agent crashes during the second pull. The previous exit was already handled, and is not handled again.
     let saved = machine.task_states();
     let recovered = BTreeMap::from([("t".to_owned(), Recovered::Exited(exit(1, 4)))]);
     let (mut again, steps) = AllocMachine::recover(&alloc, &saved, recovered, at(11), 0);

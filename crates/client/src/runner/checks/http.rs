@@ -15,7 +15,7 @@ const OUTPUT_BYTES: usize = 3 << 10;
 /// How much of a response is read, and for how long. A larger or slower one still counts.
 const RESPONSE_BYTES: usize = 64 << 10;
 const BODY_TIME: Duration = Duration::from_millis(500);
-/// The most requests of one attempt, as in Nomad and Consul.
+/// The maximum number of requests per attempt, as in Nomad and Consul.
 pub(super) const MAX_REQUESTS: usize = 10;
 /// Sent unless the check sets them. Some servers refuse requests without.
 const DEFAULT_HEADERS: [(&str, &str); 2] = [("user-agent", "floe health check"), ("accept", "*/*")];
@@ -23,14 +23,14 @@ const DEFAULT_HEADERS: [(&str, &str); 2] = [("user-agent", "floe health check"),
 /// One request of an attempt: the check's own, or one that a redirect leads to.
 pub(super) struct Call<'a> {
     check: &'a ServiceCheck,
-    /// The host and port that are connected to.
+    /// The host and port to connect to.
     to: &'a str,
     method: &'a str,
     path: String,
     body: &'a str,
 }
 
-/// What follows from a response.
+/// The result of one request.
 pub(super) enum Next<'a> {
     Done(Outcome),
     Redirect(Call<'a>),
@@ -66,7 +66,8 @@ impl<'a> Call<'a> {
         drive(connection, exchange).await
     }
 
-    /// `None` if the location is on another server. That one says nothing about this instance, and a task must not steer the agent there.
+    /// The redirected request, or `None` if the location is on another server. That server says nothing about this instance, and a task
+    /// must not steer the agent there.
     fn redirected(&self, status_code: u16, location: &str) -> Option<Self> {
         let scheme = if self.check.protocol == "https" { "https" } else { "http" };
         let url_at = |host: &str| Url::parse(&format!("{scheme}://{host}{}", self.path)).ok();
@@ -106,7 +107,7 @@ pub(super) async fn drive<T>(connection: impl Future, exchange: impl Future<Outp
     }
 }
 
-/// What arrives of a body until `end`.
+/// Reads the start of a body until `deadline`.
 async fn beginning(mut body: Incoming, end: Instant) -> String {
     let mut bytes = Vec::new();
     while bytes.len() < RESPONSE_BYTES

@@ -31,7 +31,7 @@ pub(super) enum Target {
     },
 }
 
-/// A result without its time.
+/// A check result without its timestamp.
 pub(super) struct Outcome {
     pub(super) status: CheckStatus,
     pub(super) status_code: u16,

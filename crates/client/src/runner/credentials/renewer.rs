@@ -45,11 +45,11 @@ pub(super) struct Renewer {
     events: mpsc::Sender<Event>,
     session: Option<Session>,
     saved: Saved,
-    /// What the record holds.
+    /// The contents of the record file.
     stored: Saved,
-    /// What the token files hold.
+    /// The contents of the token files.
     written: StringMap,
-    /// Whether the present series of failures is in the task's events.
+    /// Whether the current run of failures has been reported in the task's events.
     has_reported: bool,
 }
 
@@ -115,7 +115,7 @@ impl Renewer {
         loop {
             match self.renew_tokens().await {
                 Err(Failure::Away(why)) if !self.has_valid_tokens() => {
-                    // A first failure may be no more than an election.
+                    // The first failure may just be a leader election.
                     if pause > FIRST_RETRY {
                         self.report(format!("Waiting for a token: {why}")).await;
                     }
@@ -140,7 +140,7 @@ impl Renewer {
         loop {
             let began = clock::now();
             let renewed = self.renew_tokens().await.map_err(|failure| failure.why().to_string());
-            // The task hears of a token only once it is in its file.
+            // The task is notified of a token only once it is in its file.
             let stored = self.store().await.map_err(|error| error.words);
             if stored.is_ok() && *tokens.borrow() != self.tokens() {
                 tokens.send_replace(self.tokens());

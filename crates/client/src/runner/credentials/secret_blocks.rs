@@ -26,7 +26,7 @@ fn dependencies(task: &Task, env: &TaskEnv) -> Result<Vec<Dependency>, String> {
     task.secrets.iter().map(dependency).collect()
 }
 
-/// Keeps wanting the Vault secrets, so that their leases are renewed while the task runs.
+/// Stays subscribed to the Vault secrets, so that their leases are renewed while the task runs.
 pub(super) fn keep_leases(task: &Task, env: &TaskEnv, reading: &mut Reading) -> Result<(), String> {
     reading.want(dependencies(task, env)?.into_iter().filter(|dependency| matches!(dependency, Dependency::Vault(_))).collect())
 }

@@ -1,4 +1,4 @@
-//! The order of a group's tasks: single lives as transcripts, and properties of random groups with random ends, kills and deaths of the agent.
+//! Task lifecycle ordering: scripted scenarios, and property tests of random groups with random exits, kills and agent crashes.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 use floe_model::{
@@ -64,7 +64,7 @@ fn at(s: i64) -> Timestamp {
     Timestamp(1).plus(Nanos::from_secs(s))
 }
 
-/// A machine with a clock, told in one line and answering in one line.
+/// A machine with a clock. Each input returns its actions as one line of text.
 struct Life {
     machine: AllocMachine,
     now: i64,
@@ -75,7 +75,7 @@ impl Life {
         Life { machine: AllocMachine::new(alloc, at(0)), now: 0 }
     }
 
-    /// What it says to do but for reports: `start a, signal b, clean up`.
+    /// Returns the actions except reports and wake-ups, such as `start a, signal b, clean up`.
     fn tell(&mut self, input: Input) -> String {
         words(&self.machine.handle(input, at(self.now), 0))
     }
@@ -91,7 +91,7 @@ impl Life {
     fn stop(&mut self) -> String {
         self.tell(Input::Stop { reason: "the job was stopped".to_owned() })
     }
-    /// Lets seconds pass, and says that they did.
+    /// Advances the clock and sends a tick.
     fn pass(&mut self, seconds: i64) -> String {
         self.now += seconds;
         self.tell(Input::Tick)
@@ -118,7 +118,7 @@ fn words(steps: &[Step]) -> String {
     steps.iter().filter_map(word).collect::<Vec<_>>().join(", ")
 }
 
-/// Every hook, in a batch whose main task leads nobody.
+/// A group with every kind of lifecycle hook and no leader.
 fn every_hook(job_type: JobType) -> Allocation {
     let tasks = vec![
         task("init", PRE, 0),
@@ -273,7 +273,7 @@ fn shutdown_delays_pass_before_anybody_is_asked() {
     assert_eq!(life.pass(4), "signal web", "then the task's own");
     assert_eq!(life.exited("web", 0), "signal proxy");
     assert_eq!(life.exited("proxy", 0), "clean up");
-    // What ends by itself meanwhile did what was wanted.
+    // An exit during the delay counts as the requested stop.
     let group = TaskGroup { tasks: vec![task("web", None, 0)], shutdown_delay: Some(Nanos::from_secs(10)), ..TaskGroup::default() };
     let mut life = Life::of(&with_group(JobType::Service, group));
     life.prepared();
@@ -306,7 +306,7 @@ fn nobody_waits_for_shutdown_delays_once_that_is_said() {
     life.stop();
     assert_eq!(life.pass(10), "signal other");
     assert_eq!(life.tell(Input::SkipShutdownDelay), "signal web", "its own has begun");
-    // An agent that starts again meanwhile knows it from the allocation.
+    // A restarted agent learns of the skip from the allocation.
     let mut stopped = alloc.clone();
     stopped.desired_status = floe_model::AllocDesiredStatus::Stop;
     stopped.desired_transition.no_shutdown_delay = Some(true);
@@ -364,7 +364,7 @@ fn a_group_whose_node_is_cut_off_fails_and_is_known_to_have_failed() {
     assert_eq!(life.tell(Input::CutOff { after: Nanos::from_secs(60) }), "signal web");
     assert_eq!(life.tell(Input::CutOff { after: Nanos::from_secs(60) }), "", "said once more");
     assert_eq!(life.exited("web", 0), "signal proxy");
-    // The next agent goes on with it, whatever the servers say by then.
+    // The next agent continues the shutdown, regardless of the servers' view by then.
     let found = BTreeMap::from([("proxy".to_owned(), Recovered::Running)]);
     let (machine, steps) = AllocMachine::recover(&alloc, &life.machine.task_states(), found, at(2), 0);
     assert_eq!(words(&steps), "signal proxy");
@@ -510,13 +510,13 @@ fn what_was_ending_goes_on_ending_after_the_agents_death() {
     assert_eq!(life.exited("web", 1), "signal warm");
     let saved = life.machine.task_states();
     let gone = |t: &str, code| (t.to_owned(), Recovered::Exited(Exit { code, at: at(1), ..Exit::default() }));
-    // The sidecar that ended meanwhile is not started again, and the one that runs is asked when the step before is over.
+    // The sidecar that exited in the meantime is not restarted, and the running one is signalled once the previous stage is done.
     let found = BTreeMap::from([gone("warm", 143), gone("proxy", 2), ("logs".to_owned(), Recovered::Running)]);
     let (machine, steps) = AllocMachine::recover(&alloc, &saved, found, at(2), 0);
     assert_eq!(words(&steps), "signal logs");
     let mut life = Life { machine, now: 3 };
     assert_eq!(life.exited("logs", 0), "start bye");
-    // The agent dies once more before it could say that the poststop task runs.
+    // The agent crashes again before it can report that the poststop task is running.
     let (machine, steps) =
         AllocMachine::recover(&alloc, &life.machine.task_states(), BTreeMap::from([("bye".to_owned(), Recovered::Running)]), at(4), 0);
     assert_eq!(words(&steps), "");

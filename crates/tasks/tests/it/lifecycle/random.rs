@@ -1,9 +1,10 @@
-//! Random groups whose processes start, fail, end and are killed at random, under agents that die at random with records that may lag.
+//! Property test: random groups whose processes start, fail, exit and are killed at random, under agents that crash with possibly stale
+//! records.
 
 use super::*;
 use floe_model::alloc::TaskPhase;
 
-/// One task of a group: hook, whether it leads, restart attempts, and for whom it waits.
+/// A generated task: its hook, restart attempts and `after` dependency.
 #[derive(Clone, Debug)]
 struct Shape {
     hook: u8,
@@ -19,7 +20,7 @@ fn group(job_type: JobType, shapes: &[Shape], leads: Option<usize>) -> Allocatio
     let mut tasks = vec![task("t0", None, 1)];
     for (i, s) in shapes.iter().enumerate() {
         let hook = [None, None, None, PRE, PRE_SIDECAR, POST, POST_SIDECAR, STOP, STOP][usize::from(s.hook)];
-        // A poststop task without restarts: then each of its starts is one too many but the first.
+        // Poststop tasks get no restarts, so that any start after the first is a bug.
         let mut t = task(&format!("t{}", i + 1), hook, if hook == STOP { 0 } else { s.attempts });
         if let Some((other, state)) = s.waits
             && t.lifecycle.is_none()
@@ -33,14 +34,14 @@ fn group(job_type: JobType, shapes: &[Shape], leads: Option<usize>) -> Allocatio
     }
     if let Some(leader) = leads.and_then(|l| tasks.get_mut(l)).filter(|t| t.lifecycle.is_none()) {
         leader.leader = true;
-        // What waits for the leader's end would never start; the rules refuse it.
+        // A task that waits for the leader to exit would never start; validation rejects that.
         let name = leader.name.clone();
         tasks.iter_mut().for_each(|t| t.after.retain(|a| a.task != name || a.state != AfterState::Exited));
     }
     alloc(job_type, tasks)
 }
 
-/// What there really is of a task: the shim's record of its last life.
+/// The real state of a task: its shim's record of the latest run.
 #[derive(Clone, Debug, Default)]
 struct Process {
     running: bool,
@@ -54,10 +55,10 @@ struct Node {
     machine: AllocMachine,
     now: i64,
     processes: BTreeMap<String, Process>,
-    /// Starts that were asked for and have not come to anything.
+    /// Starts that were requested and have no result yet.
     pending: BTreeSet<String>,
     after_all: BTreeSet<String>,
-    /// Every status that was reported; what is on disk lags behind, but not behind `flushed`.
+    /// Every reported status. The persisted one may lag behind, but not behind `flushed`.
     reports: Vec<BTreeMap<String, floe_model::TaskState>>,
     flushed: usize,
     ended: bool,
@@ -94,7 +95,7 @@ impl Node {
         let is = |t: &Task| t.lifecycle.as_ref().map(|l| (l.hook, l.sidecar)) == hook;
         self.names().into_iter().filter(|n| is(self.spec(n))).collect()
     }
-    /// There is, or may come to be, a process.
+    /// Whether the task has a process or a pending start.
     fn lives(&self, name: &str) -> bool {
         self.processes[name].running || self.pending.contains(name)
     }
@@ -172,7 +173,7 @@ impl Node {
         assert!(others().any(|n| self.processes[&n].starts > 0), "{name} runs after nothing");
     }
 
-    /// The leader first, then what works, then sidecars.
+    /// Checks the stop order: the leader, then the other non-sidecar tasks, then the sidecars.
     fn check_turn(&self, name: &str) {
         let step = |n: &str| if self.spec(n).leader { 0 } else { 1 + u8::from(self.spec(n).is_sidecar()) };
         assert_ne!(self.spec(name).hook(), Some(LifecycleHook::Poststop), "a poststop task is asked to stop");
@@ -210,7 +211,7 @@ impl Node {
         self.tell(Input::Exited { task: name.to_owned(), exit });
     }
 
-    /// The agent dies: starts that were under way came to something or not, processes end unseen, and the newest reports may be lost.
+    /// Crashes the agent: pending starts may or may not complete, processes exit unobserved, and the newest reports may be lost.
     fn crash(&mut self, bits: u64, lag: usize) {
         for (i, name) in self.names().iter().enumerate() {
             let bits = bits >> (3 * i);
@@ -223,11 +224,11 @@ impl Node {
         }
         self.pending.clear();
         self.after_all.clear();
-        // Whom the next agent asks is for its machine to say: with records that lag it may not know that the group was ending.
+        // The next agent's machine decides which tasks to signal: with stale records it may not know that the group was shutting down.
         self.processes.values_mut().for_each(|p| p.signalled = false);
         self.now += 1;
         let newest = (self.reports.len() - 1).saturating_sub(lag).max(self.flushed);
-        // What was lost never comes back.
+        // Lost reports never come back.
         self.reports.truncate(newest + 1);
         let saved = self.reports[newest].clone();
         let (machine, steps) = AllocMachine::recover(&self.alloc, &saved, self.found(), at(self.now), 0);
@@ -245,7 +246,7 @@ impl Node {
         self.processes.iter().filter_map(|(n, p)| Some((n.clone(), record(p)?))).collect()
     }
 
-    /// From its records the machine comes to where it is.
+    /// Checks that recovering from the records reproduces the machine's state.
     fn check_replay(&self) {
         if !self.pending.is_empty() || self.ended {
             return;
@@ -261,7 +262,7 @@ impl Node {
         assert_eq!(signals, self.names().iter().filter(asked).map(String::as_str).collect(), "those that it had asked to stop");
     }
 
-    /// What was asked for is done, until all is over.
+    /// Stops the allocation and executes the requested actions until it is cleaned up.
     fn finish(&mut self) {
         self.alloc.desired_status = floe_model::AllocDesiredStatus::Stop;
         self.tell(Input::Stop { reason: "the test ends".to_owned() });
@@ -323,7 +324,7 @@ proptest! {
             node.processes.keys().filter(is).map(|n| node.processes[n].starts).collect::<Vec<_>>()
         };
         let anything = ran(false).iter().any(|starts| *starts > 0);
-        // A start that failed is none; it was tried.
+        // A failed start is an attempt, but does not count as a start.
         let tried = |n: &String| node.machine.task_states()[n].events.iter().any(|e| e.event_type == event::DRIVER_FAILURE);
         for name in node.hooked(STOP) {
             let wanted = usize::from(anything && !tried(&name));
