@@ -1,66 +1,66 @@
-//! What a forwarder is told.
+//! Log forwarder configuration.
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-/// A forwarder.
+/// Configuration of one forwarder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Where lines go.
+    /// Destination of the lines.
     pub sink: Sink,
-    /// What is said of each line besides whose it is.
+    /// Static labels added to every line, besides the fields that identify its task.
     pub labels: BTreeMap<String, String>,
 }
 
-/// Where lines go.
+/// Destination of forwarded lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sink {
-    /// The machine's journal.
+    /// The host's systemd journal.
     Journald {
-        /// Where it listens.
+        /// Path of the journal socket.
         socket: PathBuf,
     },
-    /// A file with one line of JSON each, and those that it was before, with numbers behind their names.
+    /// A JSON Lines file. Rotated files get a numeric suffix.
     File {
-        /// The newest.
+        /// Path of the current file.
         path: PathBuf,
-        /// How many there may be.
+        /// Maximum number of files.
         max_files: u32,
-        /// How large each may become.
+        /// Maximum size of each file.
         max_file_bytes: u64,
     },
-    /// Loki, by its push API.
+    /// Loki's push API.
     Loki(Http),
-    /// Whatever speaks OTLP over HTTP, in its JSON form.
+    /// An OTLP/HTTP endpoint, using the JSON encoding.
     Otlp(Http),
 }
 
-/// A server that takes lines.
+/// Settings of an HTTP sink.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http {
-    /// Where it is, with the whole path.
+    /// Endpoint URL, including the full path.
     pub url: String,
-    /// A PEM file of the authorities that count; the system's when there is none.
+    /// PEM file of trusted CAs. Defaults to the system's trust store.
     pub ca_cert: Option<PathBuf>,
-    /// Headers of each request that are no secrets.
+    /// Non-secret headers sent with every request.
     pub headers: BTreeMap<String, String>,
-    /// Who asks.
+    /// Authentication credentials.
     pub credentials: Option<Credentials>,
-    /// How many bytes of lines are sent at once.
+    /// Maximum batch size in bytes.
     pub batch_bytes: usize,
-    /// How long lines wait for others.
+    /// How long to wait for more lines between batches.
     pub batch_wait: Duration,
 }
 
-/// Who asks. The files are read for each request: whoever renews a secret writes it there.
+/// HTTP credentials. The files are read for every request, so a secret can be renewed by rewriting its file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credentials {
-    /// `Authorization: Bearer`, with what is in a file.
+    /// `Authorization: Bearer`, with a token from a file.
     Token(PathBuf),
     /// `Authorization: Basic`, with a password from a file.
     Password {
-        /// The user.
+        /// User name.
         username: String,
-        /// The file.
+        /// Path of the password file.
         file: PathBuf,
     },
 }

@@ -1,4 +1,4 @@
-//! The folder of an allocation's logs. A task may have put something else into its place, and the agent is root: no link on the way there is followed.
+//! Opens an allocation's log directory without following symlinks, because a task may have replaced it and the agent runs as root.
 
 use nix::{
     errno::Errno,
@@ -11,15 +11,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A folder that is open: what it is called from now on does not matter.
+/// An open log directory. Later renames do not affect it.
 #[derive(Debug)]
 pub struct Folder(OwnedFd);
 
 impl Folder {
-    /// Opens `path` below `root`. `None` when there is no such folder, or a link is on the way.
+    /// Opens `path` beneath `root`. Returns `None` if the directory does not exist or the path contains a symlink.
     ///
     /// # Errors
-    /// When it may go better later.
+    /// On any other failure, which may be transient.
     pub fn open(root: &Path, path: &Path) -> io::Result<Option<Self>> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
@@ -30,15 +30,15 @@ impl Folder {
         }
     }
 
-    /// Where something in it is reached as long as it is open.
+    /// Path of the entry `name`, valid while the directory is open.
     pub fn path(&self, name: &str) -> PathBuf {
         PathBuf::from(format!("/proc/self/fd/{}/{name}", self.0.as_raw_fd()))
     }
 
-    /// The names in it.
+    /// Lists the directory's entries.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// If the directory cannot be read.
     pub fn names(&self) -> io::Result<Vec<String>> {
         fs::read_dir(self.path(""))?.filter_map(|entry| entry.map(|entry| entry.file_name().into_string().ok()).transpose()).collect()
     }

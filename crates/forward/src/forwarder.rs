@@ -1,5 +1,5 @@
-//! A forwarder: looks, gathers, sends, and begins again. It looks also while it waits for its sink: what is lost meanwhile is counted when it happens, and
-//! lines are remembered with the time at which they were written.
+//! The forwarding loop: scan the files, gather a batch, send it. Scanning continues while the sink is busy or unavailable, so that losses
+//! are counted when they happen and lines keep the time at which they were written.
 
 use crate::{
     Batch, Config, count,
@@ -20,15 +20,14 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// How often is looked at the files.
+/// How often the log files are scanned.
 const LOOK: Duration = Duration::from_millis(500);
-/// How long what is on its way may take when the agent stops.
+/// How long an in-flight batch may take once the forwarder is stopped.
 const LAST_BATCH: Duration = Duration::from_secs(3);
-/// The first pause after a batch that was not taken; each further one is twice as long.
+/// Delay before the first retry of a batch; doubles with each further retry.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// The longest.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// How often losses are told.
+/// Minimum interval between warnings about lost output.
 const TELL: Duration = Duration::from_secs(60);
 
 pub(crate) struct Forwarder {
@@ -43,7 +42,7 @@ impl Forwarder {
         Self { watcher, sink: Sink::new(&config.sink), labels: config.labels }
     }
 
-    /// Forwards until it is stopped.
+    /// Forwards logs until stopped.
     pub(crate) async fn run(mut self) {
         let (max_bytes, wait) = self.sink.pace();
         while !self.watcher.stop.is_cancelled() {
@@ -53,7 +52,7 @@ impl Forwarder {
             if !batch.is_empty() {
                 self.deliver(&batch).await;
             }
-            // Who has fallen behind goes on at once.
+            // A forwarder with a backlog continues immediately.
             let is_behind = self.watcher.progress.borrow().status.behind_bytes >= max_bytes as u64;
             if batch.is_empty() || !is_behind {
                 self.watcher.rest(wait.max(LOOK)).await;
@@ -61,7 +60,7 @@ impl Forwarder {
         }
     }
 
-    /// Sends a batch until somebody took it, or never will, or the agent stops.
+    /// Retries a batch until the sink accepts or permanently rejects it, or the forwarder is stopped.
     async fn deliver(&mut self, batch: &Batch) {
         let (all, mut pause) = (count(batch), FIRST_PAUSE);
         while !self.watcher.stop.is_cancelled() {
@@ -80,7 +79,7 @@ impl Forwarder {
         }
     }
 
-    /// The sink's answer; none when the agent stops before there is one.
+    /// Sends a batch once. Returns `None` if the forwarder is stopped before the sink responds.
     async fn send(&mut self, batch: &Batch) -> Option<Answer> {
         let stop = self.watcher.stop.clone();
         let too_late = async move {
@@ -98,14 +97,14 @@ impl Forwarder {
     }
 }
 
-/// Looks at the files, and tells how the forwarder does.
+/// Scans the log files and publishes the forwarder's progress.
 struct Watcher {
     name: String,
-    /// Nobody else uses it. It is on threads that may block.
+    /// Never contended; the mutex lets the table be used on blocking threads.
     table: Arc<Mutex<Table>>,
     progress: watch::Sender<Progress>,
     stop: CancellationToken,
-    /// The losses that were told, and when.
+    /// Lost bytes as of the last warning, and the time of that warning.
     told: (u64, Option<Instant>),
 }
 
@@ -127,7 +126,7 @@ impl Watcher {
         }
     }
 
-    /// Waits, and looks meanwhile.
+    /// Sleeps for `duration` while continuing to scan.
     async fn rest(&mut self, time: Duration) {
         let end = Instant::now() + time;
         while self.stop.run_until_cancelled(sleep_until(end.min(Instant::now() + LOOK))).await.is_some() && Instant::now() < end {
@@ -135,7 +134,7 @@ impl Watcher {
         }
     }
 
-    /// What was sent is done with.
+    /// Commits the in-flight batch and updates the counters.
     async fn settle(&self, sent: u64, refused: u64) {
         self.with_table(Table::settle).await;
         if self.progress.borrow().status.problem.is_some() {
@@ -155,10 +154,10 @@ impl Watcher {
         self.progress.send_modify(|progress| progress.status.problem = Some(why));
     }
 
-    /// Does something that reads and writes files. `None` when it panicked.
+    /// Runs `operation`, which does file I/O, on a blocking thread. Returns `None` if it panicked.
     async fn with_table<T: Send + 'static>(&self, act: impl FnOnce(&mut Table) -> T + Send + 'static) -> Option<T> {
         let table = self.table.clone();
-        // Every look begins with what the files are now, so it mends what a panic left half done.
+        // Every scan starts from the current state of the files, so it repairs whatever a panic left incomplete.
         tokio::task::spawn_blocking(move || act(&mut table.lock().unwrap_or_else(PoisonError::into_inner))).await.ok()
     }
 }

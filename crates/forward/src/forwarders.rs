@@ -1,4 +1,4 @@
-//! All forwarders of a node: started, changed and stopped as the configuration says.
+//! Starts, reconfigures and stops a node's forwarders to match the configuration.
 
 use crate::{About, Config, forwarder::Forwarder, table::Table};
 use floe_model::AllocId;
@@ -12,58 +12,58 @@ use std::{
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 
-/// The allocations of a node.
+/// Gives forwarders access to a node's allocations.
 pub trait Allocations: Send + Sync + 'static {
-    /// All that have folders, each with whether nothing of it runs any more.
+    /// All allocations that have a directory, each with whether it has stopped running.
     fn all(&self) -> BTreeMap<AllocId, bool>;
-    /// The outputs of one of them.
+    /// The log outputs of one allocation.
     fn outputs(&self, alloc: &AllocId) -> Option<Outputs>;
 }
 
-/// The outputs of an allocation.
+/// Location of an allocation's log files.
 #[derive(Clone, Debug)]
 pub struct Outputs {
-    /// The allocation's folder, which nobody but the agent can change.
+    /// The allocation directory, which only the agent can modify.
     pub root: PathBuf,
-    /// Where the files are in it.
+    /// The log directory, relative to `root`.
     pub folder: PathBuf,
-    /// Whose they are.
+    /// The tasks that log there.
     pub tasks: Vec<TaskOutput>,
 }
 
-/// The outputs of a task.
+/// A task's log files.
 #[derive(Clone, Debug)]
 pub struct TaskOutput {
-    /// What the names of its files begin with; `.stdout.0` and so on come behind it.
+    /// File name prefix, followed by `.stdout.0` and so on.
     pub stem: String,
-    /// How large a file becomes.
+    /// Size at which a file is rotated.
     pub max_file_bytes: u64,
-    /// Whose lines they are.
+    /// Identifies the task.
     pub about: Arc<About>,
 }
 
-/// How a forwarder does, since the agent started or its configuration changed.
+/// A forwarder's counters and state since the agent started or its configuration changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// What the configuration calls it.
+    /// The forwarder's configured name.
     pub name: String,
-    /// Lines that were taken.
+    /// Lines accepted by the sink.
     pub sent_lines: u64,
-    /// Lines that the sink will never take.
+    /// Lines permanently rejected by the sink.
     pub refused_lines: u64,
-    /// Bytes that were removed before they were read.
+    /// Bytes removed before they were read.
     pub lost_bytes: u64,
-    /// Bytes that are still to be read.
+    /// Bytes not yet read.
     pub behind_bytes: u64,
-    /// Why nothing is taken at present.
+    /// Why delivery is currently failing, if it is.
     pub problem: Option<String>,
 }
 
-/// What a forwarder tells.
+/// State published by a running forwarder.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     pub(crate) status: Status,
-    /// Allocations that have ended, and of which everything was sent.
+    /// Terminal allocations whose logs have been sent completely.
     pub(crate) over: BTreeSet<AllocId>,
 }
 
@@ -83,17 +83,17 @@ pub struct Forwarders {
 }
 
 impl Forwarders {
-    /// None yet. How far they come is remembered in `folder`.
+    /// Creates an empty set. Checkpoints are stored in `checkpoint_dir`.
     pub fn new(allocations: Arc<dyn Allocations>, folder: PathBuf) -> Self {
         Self { allocations, folder, running: Arc::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Running>> {
-        // Each use leaves it whole, whatever panics.
+        // No user of the map leaves it inconsistent on a panic.
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has these from now on, by their names. One whose configuration has changed goes on where it was.
+    /// Replaces the set of forwarders, keyed by name. A forwarder whose configuration changed resumes from its checkpoint.
     pub fn configure(&self, wanted: &BTreeMap<String, Config>) {
         self.forget_all_but(wanted);
         let mut running = self.lock();
@@ -116,11 +116,11 @@ impl Forwarders {
         }
     }
 
-    /// Who is not wanted any more begins anew when he is wanted again.
+    /// Removes the checkpoints of forwarders that are no longer configured, so that they start fresh if they are added again.
     fn forget_all_but(&self, wanted: &BTreeMap<String, Config>) {
         for file in fs::read_dir(&self.folder).into_iter().flatten().flatten() {
             if !file.path().file_stem().and_then(|name| name.to_str()).is_some_and(|name| wanted.contains_key(name)) {
-                // What stays takes a few bytes, and is tried again with the next change.
+                // A leftover file is only a few bytes, and removal is retried at the next change.
                 let _ = fs::remove_file(file.path());
             }
         }
@@ -132,7 +132,7 @@ impl Forwarders {
         let (allocations, path, stop) = (self.allocations.clone(), self.folder.join(format!("{name}.json")), CancellationToken::new());
         let (name, owned, stopped) = (name.to_owned(), config.clone(), stop.clone());
         let task = tokio::spawn(async move {
-            // Two at once would both write down how far they are.
+            // Two concurrent instances would write the same checkpoint file.
             if let Some(before) = before {
                 let _ = before.await;
             }
@@ -143,24 +143,24 @@ impl Forwarders {
         Running { config: config.clone(), progress, stop, task }
     }
 
-    /// How each does.
+    /// The status of each forwarder.
     pub fn status(&self) -> Vec<Status> {
         self.lock().values().map(|forwarder| forwarder.progress.borrow().status.clone()).collect()
     }
 
-    /// Waits until everything of allocations that have ended was sent by all, but not for longer than `limit`. Says whether it was.
+    /// Waits up to `limit` until every forwarder has sent all logs of the given terminal allocations. Returns `false` on timeout.
     pub async fn finish(&self, allocs: &[AllocId], limit: Duration) -> bool {
         let all: Vec<_> = self.lock().values().map(|forwarder| forwarder.progress.clone()).collect();
         let sent = async {
             for mut progress in all {
-                // One that was stopped sends nothing any more.
+                // A stopped forwarder sends nothing more, so there is nothing to wait for.
                 let _ = progress.wait_for(|progress| allocs.iter().all(|id| progress.over.contains(id))).await;
             }
         };
         timeout(limit, sent).await.is_ok()
     }
 
-    /// Ends all. What is on its way has a moment to arrive.
+    /// Stops all forwarders. In-flight batches get a short grace period.
     pub async fn stop(&self) {
         let running = std::mem::take(&mut *self.lock());
         running.values().for_each(|forwarder| forwarder.stop.cancel());

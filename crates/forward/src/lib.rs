@@ -1,13 +1,13 @@
-//! Logs of tasks, sent elsewhere as they are written: to journald, to a file, to Loki, or by OTLP.
+//! Forwards task logs, as they are written, to journald, a file, Loki or an OTLP endpoint.
 //!
-//! | part | in | out |
+//! | part | input | output |
 //! |---|---|---|
-//! | forwarder ([`forwarder`]), one task for each that is configured | the tasks' log files, every half second | batches of lines, each until somebody took it |
-//! | table ([`table`]) of a forwarder | what files there are | what is new in them; how much was lost; a file with the places that were reached |
-//! | sink ([`sink`]) of a forwarder | a batch | whether it was taken, refused, or is to be sent again |
+//! | [`forwarder`], one async task per configured forwarder | task log files, polled every half second | batches of lines, each retried until the sink accepts or rejects it |
+//! | a forwarder's log [`table`] | the current log files | new lines; the number of lost bytes; a checkpoint file with the positions reached |
+//! | a forwarder's [`sink`] | a batch | whether the batch was accepted, was rejected or must be retried |
 //!
-//! A forwarder only reads what is on disk anyway, so no task ever waits for one. When nobody takes the lines, it falls behind; what rotation removes
-//! meanwhile is lost, and counted.
+//! A forwarder only reads files that are already on disk, so it never blocks a task. While its sink is unavailable it falls behind; output
+//! that rotation removes in the meantime is lost and counted.
 #![forbid(unsafe_code)]
 
 mod config;
@@ -32,27 +32,27 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-/// Whose lines they are.
+/// Identifies the task that wrote a log line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
-    /// The name of the node.
+    /// Node name.
     pub node: String,
-    /// The job's namespace.
+    /// Job namespace.
     pub namespace: String,
-    /// The job.
+    /// Job name.
     pub job: String,
-    /// The group.
+    /// Task group name.
     pub group: String,
-    /// The task.
+    /// Task name.
     pub task: String,
-    /// The allocation.
+    /// Allocation ID.
     pub alloc: AllocId,
-    /// What its container is labelled with.
+    /// Labels of the task's container.
     pub labels: BTreeMap<String, String>,
 }
 
 impl About {
-    /// All of it, by the names that every sink has for it.
+    /// The identifying fields, under the names that the sinks share.
     fn fields(&self) -> [(&'static str, &str); 6] {
         [
             ("node", &self.node),
@@ -64,17 +64,18 @@ impl About {
         ]
     }
 
-    /// The container's labels for sinks whose names are letters, digits and `_`: `label_` and the name, with `_` for everything else.
+    /// Container labels for sinks that allow only letters, digits and `_` in names. Each name gets the prefix `label_`, and other
+    /// characters become `_`.
     fn plain_labels(&self) -> impl Iterator<Item = (String, &str)> {
         let plain = |name: &str| name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect::<String>();
         self.labels.iter().map(move |(name, value)| (format!("label_{}", plain(name)), value.as_str()))
     }
 }
 
-/// The names of what is said of each line: no label may have one of them.
+/// Field names that are attached to every line, and so cannot be used as label names.
 pub const RESERVED_LABELS: [&str; 10] = ["node", "namespace", "job", "group", "task", "alloc", "stream", "time", "message", "labels"];
 
-/// Which output of a task.
+/// A task's output stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stream {
     Stdout,
@@ -90,15 +91,15 @@ impl Stream {
     }
 }
 
-/// A line, without its end.
+/// A log line without its terminator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Line {
-    /// When it was written, as far as that is known.
+    /// Estimated time at which the line was written.
     time: Timestamp,
     text: Vec<u8>,
 }
 
-/// Lines of one output.
+/// The lines of a batch that come from one stream of one task.
 #[derive(Clone, Debug)]
 struct Part {
     about: Arc<About>,

@@ -1,30 +1,30 @@
-//! Lines from bytes: pieces of files go in, whole lines come out, with the places at which they end.
+//! Splits chunks of log files into complete lines, each with its end position.
 
 use serde::{Deserialize, Serialize};
 
-/// The longest line that is sent in one piece. What is longer becomes several lines.
+/// Maximum length of a forwarded line. Longer lines are split.
 pub const MAX_LINE_BYTES: usize = 32 << 10;
 
-/// A place in a log: everything before it is done.
+/// A position in a log. Everything before it has been processed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// The number of the file.
+    /// File number.
     pub(crate) file: u64,
     pub(crate) offset: u64,
 }
 
-/// Puts lines together. A line may begin in one file and end in the next.
+/// Assembles lines. A line may start in one file and end in the next.
 #[derive(Debug)]
 pub(crate) struct Framer {
     lines: Vec<(Position, Vec<u8>)>,
     max_lines: usize,
-    /// What has no end yet.
+    /// The current, unterminated line.
     open: Vec<u8>,
-    /// How much of that is from earlier files.
+    /// Number of bytes of `partial` that came from earlier files.
     earlier: usize,
-    /// Where it begins.
+    /// Where `partial` starts.
     begin: Position,
-    /// Up to where everything was taken.
+    /// Position up to which input has been consumed.
     at: Position,
 }
 
@@ -37,7 +37,7 @@ impl Framer {
         self.lines.len() >= self.max_lines
     }
 
-    /// Takes what is in a file from a place on. Stops when there are enough lines.
+    /// Consumes `bytes`, which were read at `from`. Stops once `max_lines` is reached.
     pub(crate) fn push(&mut self, from: Position, bytes: &[u8]) {
         self.at = from;
         self.earlier = self.open.len();
@@ -56,7 +56,7 @@ impl Framer {
         }
     }
 
-    /// Ends lines that are too long, between two characters where there are any.
+    /// Splits overlong lines, at a UTF-8 character boundary if possible.
     fn cut(&mut self) {
         while self.open.len() > MAX_LINE_BYTES {
             let is_inside = |at: usize| self.open.get(at).is_some_and(|byte| byte & 0b1100_0000 == 0b1000_0000);
@@ -74,7 +74,7 @@ impl Framer {
         (self.begin, self.earlier) = (self.at, 0);
     }
 
-    /// The lines, and where to go on. What has no end yet is left for the next time, or is a line, too, when nothing more is expected.
+    /// Returns the lines and the position to resume from. An unterminated line is left for the next read, unless `flush` is set.
     pub(crate) fn finish(mut self, ends_here: bool) -> (Vec<(Position, Vec<u8>)>, Position) {
         if !self.open.is_empty() && ends_here {
             self.end_line();

@@ -1,4 +1,4 @@
-//! One output of a task as a forwarder sees it: files with rising numbers, of which the oldest disappear.
+//! Tails one output stream of a task: a series of numbered files, of which rotation removes the oldest.
 
 use crate::{
     About, Line, Stream,
@@ -18,35 +18,35 @@ use std::{
     sync::Arc,
 };
 
-/// How long a line may be without its end before it is sent all the same: a prompt has none.
+/// How long an unterminated line, such as a prompt, is held back before it is sent anyway.
 const UNFINISHED: Nanos = Nanos::from_secs(5);
 
-/// A log.
+/// Read state of one output stream.
 #[derive(Debug)]
 pub(crate) struct Log {
     pub(crate) about: Arc<About>,
     pub(crate) stream: Stream,
-    /// What the files' names begin with.
+    /// File name prefix.
     stem: String,
-    /// How large a file becomes, for those that were never seen.
+    /// Size assumed for files that were removed before any scan saw them.
     max_file_bytes: u64,
-    /// The files from `read` on.
+    /// The files from `read` onwards.
     files: BTreeMap<u64, Seen>,
-    /// Where the next read begins.
+    /// Where the next read starts.
     read: Position,
-    /// Up to where everything was taken by somebody, or is lost.
+    /// Everything before this position has been delivered or lost.
     pub(crate) done: Position,
-    /// Whether what lies between the two is on its way.
+    /// Whether the lines between `committed` and `read` are being sent.
     pub(crate) is_under_way: bool,
-    /// Nothing more is written to it.
+    /// The log will not be written to again.
     pub(crate) has_ended: bool,
-    /// The end of the log when nothing but the beginning of a line was there.
+    /// The end of the log at the last read, if only an unterminated line remained.
     unfinished: Option<Position>,
-    /// Lost bytes of which the readers were not told yet.
+    /// Lost bytes not yet announced by a marker line.
     untold: u64,
 }
 
-/// The numbers of a log's files among the names of a folder.
+/// The numbers of a log's files, given the entries of its directory.
 pub(crate) fn numbers<'a>(names: &'a [String], stem: &'a str) -> impl Iterator<Item = u64> + 'a {
     names.iter().filter_map(move |name| name.strip_prefix(stem)?.strip_prefix('.')?.parse().ok())
 }
@@ -72,11 +72,11 @@ impl Log {
         folder.path(&format!("{}.{number}", self.stem))
     }
 
-    /// Takes down how its files are now, with the names in their folder. Returns how many bytes went before they were read.
+    /// Records the current state of the log's files, given the directory listing. Returns the number of bytes that were removed unread.
     pub(crate) fn look(&mut self, folder: &Folder, names: &[String]) -> u64 {
         let mut found = BTreeMap::new();
         for number in numbers(names, &self.stem).filter(|n| *n >= self.read.file) {
-            // One that was removed just now is not there any more; no link is followed.
+            // Skips files that were just removed. Symlinks are not followed.
             if let Ok(about) = fs::symlink_metadata(self.path(folder, number))
                 && about.is_file()
             {
@@ -98,7 +98,7 @@ impl Log {
         lost
     }
 
-    /// Goes on with file `first`, since those before it are gone.
+    /// Skips ahead to file `first` because the earlier files are gone. Returns the number of lost bytes.
     fn skip_to(&mut self, first: u64) -> u64 {
         if first <= self.read.file {
             return 0;
@@ -110,7 +110,7 @@ impl Log {
         self.lose(lost, Position { file: first, offset: 0 })
     }
 
-    /// Gives up what was not read. Returns how many bytes that are.
+    /// Discards all unread output. Returns the number of lost bytes.
     pub(crate) fn skip_all(&mut self) -> u64 {
         let (unread, end) = (self.unread(), self.end());
         self.files.clear();
@@ -126,7 +126,7 @@ impl Log {
         bytes
     }
 
-    /// What was on its way has arrived, or never will.
+    /// Marks the in-flight lines as delivered or permanently rejected.
     pub(crate) fn settle(&mut self) {
         self.is_under_way = false;
         self.done = self.read;
@@ -136,43 +136,43 @@ impl Log {
         self.files.last_key_value().map_or(self.read, |(file, seen)| Position { file: *file, offset: seen.size() }.max(self.read))
     }
 
-    /// How many bytes are to be read.
+    /// Number of unread bytes.
     pub(crate) fn unread(&self) -> u64 {
         self.files.values().map(Seen::size).sum::<u64>().saturating_sub(self.read.offset)
     }
 
-    /// Whether nothing more is expected of a line that has begun.
+    /// Whether an unterminated last line should be sent as it is.
     fn ends_here(&self, now: Timestamp) -> bool {
         let written = self.files.last_key_value().map_or(now, |(_, seen)| seen.written());
         self.has_ended || now.since(written) >= UNFINISHED
     }
 
-    /// Whether a read would give something.
+    /// Whether a read would return anything.
     pub(crate) fn has_news(&self, now: Timestamp) -> bool {
         let end = self.end();
         end > self.read && (self.unfinished != Some(end) || self.ends_here(now))
     }
 
-    /// Whether everything was sent that there will ever be.
+    /// Whether the log has ended and has been sent completely.
     pub(crate) fn is_over(&self) -> bool {
         self.has_ended && !self.is_under_way && self.end() == self.read
     }
 
-    /// The next lines, of at most so many bytes.
+    /// Reads the next lines, up to `max_bytes` and `max_lines`.
     ///
     /// # Errors
-    /// When a file cannot be read that is there.
+    /// If an existing file cannot be read.
     pub(crate) fn read(&mut self, folder: &Folder, max_bytes: usize, max_lines: usize, now: Timestamp) -> io::Result<Vec<Line>> {
         let (end, ends_here) = (self.end(), self.ends_here(now));
         let mut framer = Framer::new(self.read, max_lines);
         let mut left = max_bytes;
         for (number, seen) in &self.files {
             let (number, offset) = (*number, if *number == self.read.file { self.read.offset } else { 0 });
-            // No more than was seen: whether a line is unfinished was decided by that.
+            // Read no more than the last scan saw: the decision to flush was based on that size.
             let there = usize::try_from(seen.size().saturating_sub(offset)).unwrap_or(usize::MAX);
             let bytes = match read(&self.path(folder, number), offset, there.min(left)) {
                 Ok(bytes) => bytes,
-                // Rotation was faster; the next look finds out what is lost.
+                // The file was rotated out; the next scan accounts for the loss.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
                 Err(error) => return Err(error),
             };
@@ -194,7 +194,7 @@ impl Log {
         Ok(lines)
     }
 
-    /// A line in the place of what is lost, as a task's own log has one where the disk was full.
+    /// Returns a marker line for lost output, if there is any, like the one in a task's own log after a full disk.
     fn tell_of_loss(&mut self, now: Timestamp) -> Vec<Line> {
         let time = self.files.first_key_value().map_or(now, |(_, seen)| seen.when(0));
         let text = format!("[floe: {} bytes of output were lost here: rotation removed them before they were forwarded]", self.untold);
@@ -203,7 +203,7 @@ impl Log {
     }
 }
 
-/// What is in a file from a place on.
+/// Reads up to `max_bytes` of a file, starting at `offset`.
 fn read(path: &Path, offset: u64, max_bytes: usize) -> io::Result<Vec<u8>> {
     let mut file: File = OpenOptions::new().read(true).custom_flags(O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK).open(path)?;
     if !file.metadata()?.is_file() {
@@ -215,5 +215,5 @@ fn read(path: &Path, offset: u64, max_bytes: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-// Whatever a read is allowed, it must get on with a line that is too long.
+// Even the smallest read must make progress on an overlong line.
 const _: () = assert!(crate::table::MIN_SHARE_BYTES > MAX_LINE_BYTES);

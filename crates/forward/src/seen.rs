@@ -1,16 +1,16 @@
-//! What was seen of a file while it grew: how long it is, and when what was written. Lines have no time of their own, and when a sink was away they are
+//! Records a log file's size over time, to estimate when each line was written. Lines carry no timestamp, and after a sink outage they are
 //! read long after they were written.
 
 use floe_model::Timestamp;
 
-/// How many moments are remembered of a file. When there are more, every other is forgotten, and times between them are less exact.
+/// Maximum number of samples per file. At the limit every other sample is dropped, which makes the estimates coarser.
 const MAX_MARKS: usize = 32;
 
-/// A file of a log.
+/// Growth history of one log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Seen {
     begun: Timestamp,
-    /// How long it was, and when it was written to last.
+    /// Pairs of file size and modification time.
     marks: Vec<(u64, Timestamp)>,
 }
 
@@ -19,10 +19,10 @@ impl Seen {
         Self { begun, marks: Vec::new() }
     }
 
-    /// Takes down how the file is now.
+    /// Records the file's current size and modification time.
     pub(crate) fn look(&mut self, size: u64, written: Timestamp) {
         if size < self.size() {
-            // Somebody cut it off.
+            // The file was truncated.
             self.marks.clear();
         }
         if size == self.size() {
@@ -42,13 +42,13 @@ impl Seen {
         self.marks.last().map_or(0, |(size, _)| *size)
     }
 
-    /// When it was written to last.
+    /// Time of the last write.
     pub(crate) fn written(&self) -> Timestamp {
         self.marks.last().map_or(self.begun, |(_, written)| *written)
     }
 
-    /// When what ends at `offset` was written: at most at the first moment at which it was there, and after what was there before. Later offsets have later
-    /// times, so nothing is taken for a repetition of what it follows.
+    /// Estimates when the data ending at `offset` was written, by interpolating between the surrounding samples. Later offsets get later
+    /// times, so that a sink does not mistake a line for a duplicate of its predecessor.
     pub(crate) fn when(&self, offset: u64) -> Timestamp {
         let after = self.marks.partition_point(|(size, _)| *size < offset);
         let before = after.checked_sub(1).and_then(|i| self.marks.get(i)).copied();

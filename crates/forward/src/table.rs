@@ -1,4 +1,4 @@
-//! The logs of a node as one forwarder knows them: what is new, what is lost, and how far it has come, which a file remembers.
+//! One forwarder's view of a node's logs: new output, lost output, and the positions reached, which are saved in a checkpoint file.
 
 use crate::{
     Batch, Part, Stream,
@@ -16,40 +16,40 @@ use std::{
     sync::Arc,
 };
 
-/// The most lines of a batch: short ones take more memory than their bytes.
+/// Maximum lines per batch, because short lines use more memory than their length suggests.
 const MAX_LINES: usize = 10_000;
-/// What a log may take of a batch at least.
+/// Minimum share of a batch that one log may use.
 pub(crate) const MIN_SHARE_BYTES: usize = 2 * MAX_LINE_BYTES;
 
-/// What the file remembers.
+/// Contents of the checkpoint file.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Saved {
-    /// Allocations of which there is nothing more to send.
+    /// Finished allocations, which have nothing left to send.
     over: BTreeSet<AllocId>,
-    /// How far the logs of the others were sent.
+    /// Committed position of each log of the other allocations.
     logs: BTreeMap<AllocId, BTreeMap<String, Position>>,
 }
 
-/// All logs.
+/// Read state of all logs on the node.
 pub(crate) struct Table {
     allocations: Arc<dyn Allocations>,
     logs: BTreeMap<(AllocId, String), Log>,
-    /// Allocations of which there is nothing more to send.
+    /// Allocations with nothing left to send.
     pub(crate) over: BTreeSet<AllocId>,
     path: PathBuf,
     saved: Saved,
-    /// It has never looked, and nothing is remembered.
+    /// There was no checkpoint, and no scan has run yet.
     is_new: bool,
-    /// Whose turn is next: no log keeps the others waiting.
+    /// The log to read first in the next batch, so that no log starves the others.
     next: Option<(AllocId, String)>,
-    /// Bytes that went before they were read.
+    /// Bytes removed before they were read.
     pub(crate) lost_bytes: u64,
-    /// It was said that the file cannot be written.
+    /// A failure to write the checkpoint has been logged.
     told_of_file: bool,
 }
 
 impl Table {
-    /// With what an earlier forwarder of this name remembered in the file.
+    /// Opens the table, resuming from the checkpoint at `path` if there is one.
     pub(crate) fn open(allocations: Arc<dyn Allocations>, path: PathBuf) -> Self {
         if let Some(folder) = path.parent()
             && let Err(error) = fs::create_dir_all(folder)
@@ -78,12 +78,12 @@ impl Table {
         }
     }
 
-    /// Looks at all files.
+    /// Scans all log files.
     pub(crate) fn look(&mut self) {
         let all = self.allocations.all();
         self.forget_all_but(&all);
         if std::mem::take(&mut self.is_new) {
-            // Who begins to forward wants what is written from now on, and how it came to that; not what is over.
+            // A new forwarder sends the existing and future output of running allocations, but skips terminal ones.
             self.over.extend(all.iter().filter(|(_, has_ended)| **has_ended).map(|(id, _)| id.clone()));
             self.begin_at_what_is_there(&all);
         }
@@ -100,7 +100,7 @@ impl Table {
         self.save();
     }
 
-    /// What rotation removed before there was a forwarder is not lost.
+    /// Starts each log at its oldest file, so that output rotated out before the forwarder existed does not count as lost.
     fn begin_at_what_is_there(&mut self, all: &BTreeMap<AllocId, bool>) {
         for id in all.keys().filter(|id| !self.over.contains(*id)) {
             let Some(outputs) = self.allocations.outputs(id) else { continue };
@@ -139,7 +139,7 @@ impl Table {
         }
     }
 
-    /// What the node does not know any more has no files either.
+    /// Drops allocations that the node no longer knows; their files are gone too.
     fn forget_all_but(&mut self, all: &BTreeMap<AllocId, bool>) {
         self.over.retain(|id| all.contains_key(id));
         self.saved.logs.retain(|id, _| all.contains_key(id));
@@ -153,12 +153,12 @@ impl Table {
         });
     }
 
-    /// How many bytes are to be sent, without those that are on their way.
+    /// Number of bytes left to send, excluding those in flight.
     pub(crate) fn behind(&self) -> u64 {
         self.logs.values().map(Log::unread).sum()
     }
 
-    /// The next lines, of at most so many bytes. They are on their way until [`Table::settle`].
+    /// Gathers the next batch of at most `max_bytes`. Its lines are in flight until [`LogTable::commit`].
     pub(crate) fn gather(&mut self, max_bytes: usize, now: Timestamp) -> Batch {
         let mut keys: Vec<_> = self.logs.iter().filter(|(_, log)| log.has_news(now)).map(|(key, _)| key.clone()).collect();
         let first = keys.partition_point(|key| self.next.as_ref().is_some_and(|next| key < next));
@@ -171,10 +171,10 @@ impl Table {
             }
             let outputs = self.allocations.outputs(&key.0);
             let folder = outputs.and_then(|outputs| Folder::open(&outputs.root, &outputs.folder).ok().flatten());
-            // What is not there any more is found out by the next look.
+            // The next scan accounts for anything that has disappeared.
             let (Some(folder), Some(log)) = (folder, self.logs.get_mut(&key)) else { continue };
             let share = (max_bytes / 4).max(MIN_SHARE_BYTES).min(bytes);
-            // It is read again with the next batch; until then it counts as behind, and as lost when it goes before that.
+            // The read is retried with the next batch. Until then the output counts as backlog, or as lost if it is removed first.
             let found = log.read(&folder, share, lines, now).unwrap_or_else(|error| {
                 tracing::debug!(alloc = %key.0, log = key.1, %error, "a log cannot be read");
                 Vec::new()
@@ -190,13 +190,14 @@ impl Table {
         batch
     }
 
-    /// What was on its way has arrived, or never will.
+    /// Marks the in-flight lines as delivered or permanently rejected.
     pub(crate) fn settle(&mut self) {
         self.logs.values_mut().filter(|log| log.is_under_way).for_each(Log::settle);
         self.save();
     }
 
-    /// Writes down how far it has come, if that is new. Not synced: that an agent ends loses nothing of it, and after a power cut a little is sent again.
+    /// Writes the checkpoint if it changed. There is no fsync: an agent exit loses nothing, and a power loss only causes some lines to be
+    /// resent.
     fn save(&mut self) {
         let mut saved = Saved { over: self.over.clone(), logs: self.saved.logs.clone() };
         saved.logs.retain(|id, _| !self.over.contains(id));
@@ -224,7 +225,7 @@ fn stem(task: &str, stream: Stream) -> String {
     format!("{task}.{}", stream.as_str())
 }
 
-/// What is in the folder of an allocation's logs; `None` when there is none.
+/// Opens and lists an allocation's log directory. Returns `None` if it does not exist.
 fn open(outputs: &Outputs) -> io::Result<Option<(Folder, Vec<String>)>> {
     let Some(folder) = Folder::open(&outputs.root, &outputs.folder)? else { return Ok(None) };
     let names = folder.names()?;

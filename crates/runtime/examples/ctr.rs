@@ -1,9 +1,9 @@
-//! Measures what a container costs: create, start, wait and delete of `/bin/true` through the shim, side by side with crun and runc, which
-//! get the very configuration that the shim generates. Run as root:
+//! Measures container overhead: create, start, wait and delete of `/bin/true` through the shim, compared with crun and runc on the
+//! configuration that the shim generates. Run as root:
 //!
 //! `cargo build --release -p floe-runtime --example ctr && target/release/examples/ctr bench 50`
 //!
-//! The example is its own shim executable, as the agent's binary is.
+//! Like the agent binary, the example is its own shim executable.
 #![allow(clippy::print_stdout)]
 
 use std::fs;
@@ -43,19 +43,20 @@ fn main() -> ExitCode {
 fn bench(runs: usize, only: &str) -> Result<()> {
     hide_hybrid_cgroups()?;
     let root = tempfile::Builder::new().prefix("ctr").tempdir_in("/run")?;
-    // The container's root of crun and runc is nobody on the host and must be able to enter.
+    // With crun and runc, the container's root is unprivileged on the host and must be able to enter.
     fs::set_permissions(root.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
     for dir in ["alloc/logs", "t/local", "t/secrets", "t/tmp", "bundle/rootfs"] {
         fs::create_dir_all(root.path().join(dir))?;
     }
     write_bundle(root.path())?;
-    // As an agent has it: one for all tasks.
+    // One zygote for all tasks, as in the agent.
     let zygote = Zygote::new("/proc/self/exe", root.path());
     let contestants = ["floe exec", "floe raw_exec", "crun run", "runc run"].into_iter().filter(|name| name.contains(only));
     let mut times: Vec<(&str, Vec<Duration>)> = contestants.map(|name| (name, Vec::new())).collect();
     for run in 0..=runs {
         for (name, samples) in &mut times {
-            // A move between cgroups waits for all processors, but not shortly after another one: each contestant finds the machine quiet.
+            // A move between cgroups synchronizes all CPUs, unless it closely follows another one. The pause gives each runtime an idle
+            // host.
             std::thread::sleep(PAUSE);
             let start = Instant::now();
             match *name {
@@ -73,7 +74,7 @@ fn bench(runs: usize, only: &str) -> Result<()> {
     Ok(())
 }
 
-/// Plays an agent: starts a task and then does nothing, until it is stopped or killed. The task goes on.
+/// Acts as an agent: starts a task and then idles until it is stopped or killed. The task keeps running.
 fn start(root: &Path, command: &str, args: &[&str]) -> Result<()> {
     for dir in ["alloc/logs", "t/local", "t/secrets", "t/tmp"] {
         fs::create_dir_all(root.join(dir))?;
@@ -85,8 +86,8 @@ fn start(root: &Path, command: &str, args: &[&str]) -> Result<()> {
     }
 }
 
-/// crun refuses a hybrid machine whose v2 tree has a controller: in a mount namespace of our own that tree is not there. All contestants
-/// run in it.
+/// crun rejects a hybrid host whose v2 hierarchy has a controller, so this unmounts that hierarchy in a private mount namespace. All
+/// runtimes run in that namespace.
 fn hide_hybrid_cgroups() -> Result<()> {
     unshare(CloneFlags::CLONE_NEWNS).context("create a mount namespace (run as root)")?;
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
@@ -118,11 +119,11 @@ fn run_floe(root: &Path, driver: Driver, zygote: &Zygote) -> Result<()> {
     }
 }
 
-/// Takes the configuration that the shim makes for a task and gives it the file system that the shim builds otherwise.
+/// Writes an OCI bundle from the configuration that the shim generates, with a file system equivalent to the one that the shim builds.
 fn write_bundle(root: &Path) -> Result<()> {
     let dir = root.join("shim");
     let handle = spawn(&spec(root, Driver::Exec, "/bin/sleep", &["1000"]), &dir, &Zygote::new("/proc/self/exe", root))?;
-    // It is in the shim's own mount namespace.
+    // The file is in the shim's mount namespace.
     let config = format!("/proc/{}/root/run/floe/shim/bundle/config.json", handle.shim.pid);
     let mut config: Value = serde_json::from_slice(&fs::read(&config).with_context(|| format!("read {config}"))?)?;
     destroy(&dir)?;

@@ -1,4 +1,4 @@
-//! Finds a task's program before anything is started, so that the answer to a typing error is a sentence and not a stack of causes.
+//! Resolves a task's executable before anything is started, so that a typo produces one clear message instead of a chain of causes.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::mount::{Root, path_of};
 use crate::spec::{Driver, TaskSpec};
 
-/// Where names are looked up when the task's environment has no `PATH`.
+/// Search path used if the task's environment has no `PATH`.
 pub(crate) const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/run/current-system/sw/bin";
 
 /// A program that cannot be started.
@@ -31,7 +31,7 @@ pub(crate) enum CommandError {
     },
 }
 
-/// A working directory that a program cannot start in.
+/// An unusable working directory.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WorkDirError {
     #[error("work_dir {path} does not exist in the task's file system", path = .0.display())]
@@ -42,8 +42,8 @@ pub(crate) enum WorkDirError {
     Lookup(PathBuf, #[source] io::Error),
 }
 
-/// The places to look, in order. A path with a slash is relative to the task's directory, as job files have always written it
-/// (`local/app`); a bare name is first looked for in the task's own directory, then in `PATH`.
+/// The paths to try, in order. A relative path with a slash (`local/app`) is resolved against the task directory, as job files expect. A
+/// bare name is searched in the task's own directories, then in `PATH`.
 pub(crate) fn candidates(spec: &TaskSpec) -> Vec<PathBuf> {
     let command = Path::new(&spec.command);
     if command.is_absolute() {
@@ -53,12 +53,12 @@ pub(crate) fn candidates(spec: &TaskSpec) -> Vec<PathBuf> {
     if spec.command.contains('/') {
         return vec![root.join(command)];
     }
-    // An image brings its programs itself.
+    // An image provides its own executables.
     let own = match spec.driver {
         Driver::Image => Vec::new(),
         Driver::Exec | Driver::RawExec | Driver::External => vec![spec.seen_dirs().local.join(command), root.join(command)],
     };
-    // An empty element of PATH means the working directory to a shell; here it would be the shim's, so it is left out.
+    // To a shell, an empty PATH element means the working directory. Here that would be the shim's, so it is skipped.
     let listed = search_path(spec).split(':').filter(|dir| dir.starts_with('/')).map(|dir| Path::new(dir).join(command));
     own.into_iter().chain(listed).collect()
 }
@@ -67,7 +67,7 @@ fn search_path(spec: &TaskSpec) -> &str {
     spec.env.get("PATH").map_or(DEFAULT_PATH, String::as_str)
 }
 
-/// The first candidate that is a file. `probe` looks a path up in the task's file system.
+/// Returns the first candidate that is an executable file. `probe` looks up a path in the task's file system.
 pub(crate) fn resolve(spec: &TaskSpec, probe: impl Fn(&Path) -> io::Result<Option<Metadata>>) -> Result<PathBuf, CommandError> {
     let command = || spec.command.clone();
     let mut refused = None;
@@ -108,7 +108,7 @@ fn make_executable(spec: &TaskSpec, path: &Path) -> Option<()> {
     fs::set_permissions(path_of(&file), fs::Permissions::from_mode((metadata.mode() & 0o777) | 0o555)).ok()
 }
 
-/// Whether `dir` is a directory. `probe` looks a path up in the task's file system.
+/// Checks that `dir` is a directory. `probe` looks up a path in the task's file system.
 pub(crate) fn check_work_dir(dir: &Path, probe: impl Fn(&Path) -> io::Result<Option<Metadata>>) -> Result<(), WorkDirError> {
     match probe(dir) {
         Ok(Some(metadata)) if metadata.is_dir() => Ok(()),
@@ -128,7 +128,7 @@ fn searched(spec: &TaskSpec) -> String {
     format!("{}, {}, PATH={}", spec.seen_dirs().local.display(), spec.task_root().display(), search_path(spec))
 }
 
-/// What the kernel's refusal to start a file that exists and is executable means.
+/// Explains why `execve` failed for a file that exists and is executable.
 pub(crate) fn explain_exec_failure(command: &str, path: &Path, errno: i32) -> String {
     let path = path.display();
     match errno {

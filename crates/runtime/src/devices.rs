@@ -1,4 +1,4 @@
-//! What devices bring along for a container: plain data, a part of the `TaskSpec`.
+//! The container edits that devices require. Plain data, part of the `TaskSpec`.
 
 use std::path::{Path, PathBuf};
 
@@ -6,21 +6,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::spec::ID_RANGE_SIZE;
 
-/// What a container gets so that it can use the devices that were given to it (`exec` only).
+/// Edits that let a container use its assigned devices (`exec` and `image`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DeviceEdits {
-    /// Device files. The container has none but these and the harmless ones that every container has.
+    /// Device nodes. The container has only these and the standard ones.
     pub nodes: Vec<DeviceNode>,
-    /// Files and directories of the host, wherever in the container: mount points are made in the view of the host, too.
+    /// Host files and directories to mount anywhere in the container. Mount points are created inside the host view too.
     pub mounts: Vec<DeviceMount>,
-    /// Programs of the host that are run as root, in order, once the container's file system is there and before the task starts.
+    /// Host programs run as root, in order, after the container's file system is built and before the task starts.
     pub hooks: Vec<Hook>,
-    /// Further groups of the task, as ids in the container.
+    /// Supplementary groups of the task, as container IDs.
     pub groups: Vec<u32>,
 }
 
-/// Block or character.
+/// Type of a device node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeType {
@@ -30,24 +30,24 @@ pub enum NodeType {
     Character,
 }
 
-/// A device file in the container.
+/// A device node in the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeviceNode {
-    /// Inside; below `/dev`.
+    /// Path in the container, below `/dev`.
     pub path: PathBuf,
-    /// On the host: says what the fields below leave open.
+    /// Path on the host. Supplies the type and numbers if they are unset.
     pub host_path: PathBuf,
-    /// What it is.
+    /// Block or character device.
     pub node_type: Option<NodeType>,
-    /// Its major and minor number.
+    /// Major and minor number.
     pub numbers: Option<(u32, u32)>,
-    /// Permission bits. Default: all may do what `read` and `write` allow.
+    /// Permission bits. By default, everyone has the access that `read` and `write` allow.
     pub mode: Option<u32>,
-    /// Its owner, as an id in the container. Default: nobody there, so that a task cannot change the permissions; who is not the owner may
-    /// then do what the owner could.
+    /// Owner, as a container ID. By default the owner is unmapped, so the task cannot change the permissions, and other users get the
+    /// owner's permissions.
     pub uid: Option<u32>,
-    /// Its group, as an id in the container.
+    /// Group, as a container ID.
     pub gid: Option<u32>,
     /// May be opened for reading.
     pub read: bool,
@@ -55,37 +55,37 @@ pub struct DeviceNode {
     pub write: bool,
 }
 
-/// A file or directory of the host in the container.
+/// A host file or directory mounted into the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeviceMount {
-    /// On the host.
+    /// Path on the host.
     pub source: PathBuf,
-    /// Inside; absolute.
+    /// Absolute path in the container.
     pub destination: PathBuf,
-    /// Whether writes are refused.
+    /// Whether the mount is read-only.
     pub read_only: bool,
-    /// Whether programs in it cannot be run.
+    /// Whether the mount is `noexec`.
     pub no_exec: bool,
 }
 
-/// A program that is run by the shim, as OCI's `createContainer` hooks are: it is told of the container as JSON on its standard input.
+/// A program that the shim runs like an OCI `createContainer` hook, with the container state as JSON on standard input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Hook {
-    /// On the host.
+    /// Path on the host.
     pub path: PathBuf,
-    /// Its arguments, the first of which is its name. Default: the path.
+    /// Arguments, starting with `argv[0]`. Defaults to the path.
     pub args: Vec<String>,
-    /// Its environment, as `NAME=value`; nothing is added.
+    /// The complete environment, as `NAME=value`.
     pub env: Vec<String>,
-    /// How long it may take, in seconds. Default, and the most: what is left for all hooks of a task.
+    /// Timeout in seconds. Defaults to, and is capped at, the time left for all of the task's hooks.
     pub timeout_s: Option<u64>,
 }
 
-/// What libcontainer puts into every `/dev`. A node in such a place must be the same one.
+/// Devices that libcontainer creates in every `/dev`. A node at one of these paths must be the same device.
 const EVERYWHERE: &[&str] = &["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty"];
-/// Taken by file systems and links of every container.
+/// Paths used by every container's own mounts and symlinks.
 const TAKEN: &[&str] = &[
     "/dev/pts",
     "/dev/shm",
@@ -101,12 +101,12 @@ const TAKEN: &[&str] = &[
 ];
 
 impl DeviceEdits {
-    /// True when there is nothing to do.
+    /// Whether there are no edits.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// What cannot be honoured, in words.
+    /// Describes the first invalid edit, if any.
     pub(crate) fn problem(&self, is_plain: fn(&Path) -> bool) -> Option<String> {
         let of_node = |node: &DeviceNode| {
             let (path, host) = (&node.path, &node.host_path);
@@ -142,17 +142,17 @@ impl DeviceEdits {
 }
 
 impl DeviceNode {
-    /// Whether libcontainer puts this very node into every container.
+    /// Whether libcontainer creates this node in every container.
     pub(crate) fn is_everywhere(&self) -> bool {
         EVERYWHERE.iter().any(|p| self.path == Path::new(p))
     }
 
-    /// Whether every container has something else in its place.
+    /// Whether every container uses this path for something else.
     pub(crate) fn is_taken(&self) -> bool {
         TAKEN.iter().any(|taken| self.path.starts_with(taken))
     }
 
-    /// Its permission bits in the container.
+    /// The node's permission bits in the container.
     pub(crate) fn bits(&self) -> u32 {
         let allowed = if self.read { 0o444 } else { 0 } | if self.write { 0o222 } else { 0 };
         let mode = self.mode.unwrap_or(0o666);

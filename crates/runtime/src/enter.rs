@@ -1,17 +1,17 @@
-//! The agent's side of a further process in a task: what somebody runs to look around in it.
+//! Agent side of running an additional process inside a task (an exec session).
 //!
-//! As a task is started by its shim, such a process is started by a helper: `<exe> shim <dir>` with [`MARK`] in its environment. The helper has
-//! one thread, goes where the task is, and ends with everything that it started when the agent lets go of it. Helper and agent speak over one
+//! The process is started by a helper: `<exe> shim <dir>` with [`HELPER_ENV`] in its environment. The helper is single-threaded, starts the
+//! program inside the task, and exits together with everything it started when the agent disconnects. Helper and agent communicate over one
 //! socket, which is the helper's standard input:
 //!
 //! | from | message | meaning |
 //! |---|---|---|
-//! | agent | four bytes of length, [`Request`] as JSON, with a descriptor for the program's standard input | what is to run |
-//! | program, before exec | `T` with a descriptor | the other end of its terminal |
-//! | helper | `S` | it runs |
-//! | helper | `F` and words until the end | it does not, and why |
-//! | helper | `X` and four bytes | its wait status; everything that it started has ended |
-//! | agent | end | nobody wants it any more |
+//! | agent | 4-byte length and [`EnterRequest`] as JSON, with a descriptor for the program's standard input | the command to run |
+//! | program, before exec | `T` with a descriptor | the master of its terminal |
+//! | helper | `S` | the program is running |
+//! | helper | `F` and an error message until EOF | the program failed to start |
+//! | helper | `X` and 4 bytes | the program's wait status; all its descendants have exited |
+//! | agent | EOF | terminate the session |
 
 use std::io::{self, Read, Write};
 use std::mem::MaybeUninit;
@@ -25,9 +25,9 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Doing, SystemError};
 use crate::task::TaskProcess;
 
-/// Tells a shim that it is a helper. Its value is of no matter.
+/// Environment variable that selects helper mode. Its value is ignored.
 pub(crate) const MARK: &str = "FLOE_ENTER";
-/// The most bytes that a command and its arguments may have together.
+/// Maximum combined size of a command and its arguments.
 pub const MAX_ENTER_COMMAND_BYTES: usize = 64 * 1024;
 
 pub(crate) const TERMINAL: u8 = b'T';
@@ -35,71 +35,71 @@ pub(crate) const STARTED: u8 = b'S';
 pub(crate) const FAILED: u8 = b'F';
 pub(crate) const EXITED: u8 = b'X';
 
-/// What is to run beside a task's program.
+/// A command to run inside a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EnterRequest {
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// Whether it gets a terminal.
+    /// Whether to allocate a terminal.
     pub terminal: bool,
 }
 
-/// Why nothing runs.
+/// Why an exec session could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum EnterError {
-    /// The command is none.
+    /// The command is invalid.
     #[error("{0}")]
     Command(String),
-    /// The helper says why: a text for the user.
+    /// The helper failed, with a message for the user.
     #[error("{0}")]
     Refused(String),
-    /// The machine refused.
+    /// A system call failed.
     #[error(transparent)]
     System(#[from] SystemError),
 }
 
-/// The streams of a program that runs beside a task's.
+/// The standard streams of an exec session.
 #[derive(Debug)]
 pub enum Streams {
-    /// One for each.
+    /// One pipe per stream.
     Pipes {
-        /// Its standard input.
+        /// Standard input.
         stdin: OwnedFd,
-        /// Its standard output.
+        /// Standard output.
         stdout: OwnedFd,
-        /// Its standard error.
+        /// Standard error.
         stderr: OwnedFd,
     },
-    /// The other end of its terminal.
+    /// The master of the program's terminal.
     Terminal(OwnedFd),
 }
 
-/// A program that runs beside a task's. It ends when [`Entered::control`] is closed.
+/// A program running inside a task. It is killed when [`EnterSession::control`] is closed.
 #[derive(Debug)]
 pub struct Entered {
-    /// What it reads and writes.
+    /// The program's standard streams.
     pub streams: Streams,
-    /// Where its end is told, see [`EXIT_BYTES`]; closing it ends it.
+    /// Receives the exit message (see [`EXIT_MESSAGE_BYTES`]). Closing it kills the program.
     pub control: UnixStream,
-    /// The helper, to be waited for.
+    /// The helper process, which the caller must reap.
     pub helper: Child,
 }
 
-/// As many bytes tell the end of a program: see [`exit_status`].
+/// Length of the exit message; see [`exit_status`].
 pub const EXIT_BYTES: usize = 5;
 
-/// What an end that was told says, as a shell tells it: the code that the program returned, or 128 and the signal. `None` for nonsense.
+/// Decodes an exit message the way a shell would: the exit code, or 128 plus the signal number. Returns `None` if it is malformed.
 pub fn exit_status(told: [u8; EXIT_BYTES]) -> Option<i32> {
     let [EXITED, status @ ..] = told else { return None };
     let status = i32::from_ne_bytes(status);
     Some(if libc::WIFSIGNALED(status) { 128 + libc::WTERMSIG(status) } else { libc::WEXITSTATUS(status) })
 }
 
-/// Says how large a terminal is.
+/// Sets a terminal's window size.
 ///
 /// # Errors
-/// When it is gone, or no terminal.
+/// If the descriptor is not a terminal, or the terminal is gone.
 pub fn resize(terminal: BorrowedFd<'_>, rows: u16, columns: u16) -> io::Result<()> {
     let size = libc::winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
     // SAFETY: the descriptor is open and the structure lives during the call, which only reads it.
@@ -108,11 +108,11 @@ pub fn resize(terminal: BorrowedFd<'_>, rows: u16, columns: u16) -> io::Result<(
 }
 
 impl TaskProcess {
-    /// Runs a program beside the task's: in its namespaces and its cgroup, as its user, with its rights and no more. Returns when it runs;
-    /// blocks until then.
+    /// Runs a program inside the task: in its namespaces and cgroup, as its user, and with exactly its privileges. Blocks until the program
+    /// is running.
     ///
     /// # Errors
-    /// When the task has ended, or the program cannot be started; then nothing of it is left.
+    /// If the task has exited or the program cannot be started. Nothing is left behind then.
     pub fn enter(&self, request: &EnterRequest, exe: &Path) -> Result<Entered, EnterError> {
         check(request)?;
         let what = || "start a helper";
@@ -122,7 +122,7 @@ impl TaskProcess {
         let mut command = Command::new(exe);
         command.arg("shim").arg(&self.handle().dir).env_clear().env(MARK, "1").current_dir("/");
         let helper = command.stdin(Stdio::from(OwnedFd::from(theirs))).stdout(stdout_write).stderr(stderr_write).spawn().doing(what)?;
-        // It holds the other ends, which must not stay open here.
+        // `command` holds the child's ends, which must not stay open in this process.
         drop(command);
         let mut started = Entering { control, helper: Some(helper) };
         let (stdin_read, stdin) = pipe()?;
@@ -152,7 +152,7 @@ fn check(request: &EnterRequest) -> Result<(), EnterError> {
     Err(EnterError::Command(problem))
 }
 
-/// A helper that has not said yet what came of it. Dropped, it is let go of, ends, and is waited for.
+/// A helper that has not reported its result yet. Dropping it disconnects and reaps the helper.
 struct Entering {
     control: UnixStream,
     helper: Option<Child>,
@@ -167,7 +167,7 @@ impl Entering {
         self.control.write_all(&json).doing(what)
     }
 
-    /// Waits until the program runs; gives the other end of its terminal, if it has one.
+    /// Waits until the program is running. Returns the master of its terminal, if it has one.
     fn wait(&mut self) -> Result<Option<OwnedFd>, EnterError> {
         let what = || "wait for a helper";
         let mut terminal = None;
@@ -183,7 +183,7 @@ impl Entering {
                     return Err(EnterError::Refused(words));
                 }
                 _ => {
-                    // It was killed, most likely with the task that it was about to join.
+                    // The helper was killed, most likely along with the task that it was entering.
                     return Err(EnterError::Refused("the task has ended".to_owned()));
                 }
             }
@@ -194,17 +194,17 @@ impl Entering {
 impl Drop for Entering {
     fn drop(&mut self) {
         if let Some(mut helper) = self.helper.take() {
-            // It ends when it is let go of.
+            // The helper exits when the socket is closed.
             let _ = self.control.shutdown(std::net::Shutdown::Both);
             let _ = helper.wait();
         }
     }
 }
 
-/// Sends bytes with a descriptor.
+/// Sends bytes together with a file descriptor.
 ///
 /// # Errors
-/// When the socket fails.
+/// If the send fails.
 pub fn send_descriptor(socket: &UnixStream, bytes: &[u8], descriptor: BorrowedFd<'_>) -> io::Result<()> {
     use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
     let descriptors = [descriptor.as_raw_fd()];
@@ -218,22 +218,22 @@ pub fn send_descriptor(socket: &UnixStream, bytes: &[u8], descriptor: BorrowedFd
     if sent == bytes.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
 }
 
-/// Receives bytes, and the descriptor that came with them.
+/// Receives bytes and the accompanying file descriptor, if any.
 ///
 /// # Errors
-/// When the socket fails.
+/// If the receive fails.
 pub fn receive_descriptor(socket: &UnixStream, bytes: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
     let mut part = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
-    // Room for one descriptor, aligned as the kernel wants it.
+    // Suitably aligned control buffer for one descriptor.
     let mut space = [0u64; 8];
-    // SAFETY: a header of zeroes is a valid empty one.
+    // SAFETY: an all-zero `msghdr` is valid and empty.
     let mut header: libc::msghdr = unsafe { MaybeUninit::zeroed().assume_init() };
     header.msg_iov = &raw mut part;
     header.msg_iovlen = 1;
     header.msg_control = space.as_mut_ptr().cast();
     header.msg_controllen = size_of_val(&space);
     let received = loop {
-        // SAFETY: the header points at buffers of the lengths it says, which live during the call.
+        // SAFETY: the header points to buffers of the stated lengths, which outlive the call.
         let received = unsafe { libc::recvmsg(socket.as_raw_fd(), &raw mut header, libc::MSG_CMSG_CLOEXEC) };
         match usize::try_from(received) {
             Ok(received) => break received,
@@ -241,7 +241,7 @@ pub fn receive_descriptor(socket: &UnixStream, bytes: &mut [u8]) -> io::Result<(
             Err(_) => return Err(io::Error::last_os_error()),
         }
     };
-    // SAFETY: the kernel filled the header in; the macros stay within its control buffer, and a descriptor in it is ours alone.
+    // SAFETY: the kernel filled in the header, the macros stay within its control buffer, and nothing else owns a received descriptor.
     let descriptor = unsafe {
         let first = libc::CMSG_FIRSTHDR(&raw const header);
         let is_descriptor = !first.is_null() && (*first).cmsg_level == libc::SOL_SOCKET && (*first).cmsg_type == libc::SCM_RIGHTS;

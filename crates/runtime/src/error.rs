@@ -1,9 +1,9 @@
-//! The one error that every system call in this crate turns into: what was attempted, on what, and the cause as its source.
+//! The error type for all system calls in this crate: the attempted operation, with the cause as its source.
 
 pub use floe_errors::chain;
 use std::io;
 
-/// A failed system call: the operation and its object in words, and the kernel's answer as the source.
+/// A failed system call: a description of the operation, with the OS error as the source.
 #[derive(Debug, thiserror::Error)]
 #[error("{operation}")]
 pub struct SystemError {
@@ -18,18 +18,18 @@ impl SystemError {
         Self { operation: operation.into(), source: source.into() }
     }
 
-    /// The kernel's answer.
+    /// The underlying I/O error.
     pub fn io(&self) -> &io::Error {
         &self.source
     }
 
-    /// Whether the object was not there, which an idempotent clean-up takes for success.
+    /// Whether the object was missing, which idempotent cleanup treats as success.
     pub fn is_not_found(&self) -> bool {
         self.source.kind() == io::ErrorKind::NotFound
     }
 }
 
-/// Adds the operation to an error of the standard library or of nix.
+/// Attaches the attempted operation to a standard library or nix error.
 pub(crate) trait Doing<T> {
     /// Names the operation; `operation` is only called on failure.
     fn doing<S: Into<String>>(self, operation: impl FnOnce() -> S) -> Result<T, SystemError>;

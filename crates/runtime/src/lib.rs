@@ -1,9 +1,9 @@
-//! Runs tasks: the drivers `exec` (a container), `image` (a container of an image's layers), `raw_exec` (a plain process) and `external` (whatever a
-//! service of the operator's makes of it), one small shim process per task, cgroups and log files.
+//! Runs tasks. Provides the drivers `exec` (a container), `image` (a container on an image's layers), `raw_exec` (a plain process) and
+//! `external` (delegated to an operator-provided service), along with one small shim process per task, cgroups and log files.
 //!
-//! The agent is multi-threaded and asynchronous, and creating a container forks in ways that only a single-threaded process survives. So
-//! the agent never does it: its own executable runs once more as `<exe> shim <dir>`, which must call `shim::main` before any thread exists, and `spawn`
-//! has a shim forked from that ([`Zygote`]). The shim is the task's parent, outlives the agent, and leaves what it knows in files:
+//! Creating a container forks in ways that are only safe in a single-threaded process, so the multi-threaded agent never does it. Instead
+//! it re-executes itself as `<exe> shim <dir>`, which must call `shim::main` before any thread exists, and `spawn` forks each shim from
+//! that process ([`Zygote`]). The shim is the task's parent, outlives the agent, and records its state in files:
 //!
 //! | file | writer | content |
 //! |---|---|---|
@@ -11,11 +11,11 @@
 //! | `handle.json` | shim | the `TaskHandle` |
 //! | `started.json` | shim | `Started`: the task's process |
 //! | `exit.json` | shim | `ExitStatus` |
-//! | `driver.json` | shim | the external driver that may have something of the task |
+//! | `driver.json` | shim | the external driver that may hold resources for the task |
 //!
-//! Invariants: no function of this crate but `shim::main` forks; no process is signalled by a bare pid; every mount lives in a mount
-//! namespace that dies with the shim and its container, but the folders in memory that the agent asks for; this crate knows no jobs, servers or
-//! clocks of the cluster.
+//! Invariants: only `shim::main` forks; no process is signalled by a bare PID; every mount lives in a mount namespace that is destroyed
+//! with the shim and its container, except the tmpfs directories that the agent requests; this crate knows nothing about jobs, servers or
+//! cluster time.
 
 mod cgroup;
 mod command;

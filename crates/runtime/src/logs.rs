@@ -1,6 +1,7 @@
-//! Log files with a bounded size: `<prefix>.0`, `<prefix>.1`, ... where the highest number is written to and the oldest are deleted.
+//! Size-limited rotating log files: `<prefix>.0`, `<prefix>.1`, ... The highest number is the current file, and the oldest files are
+//! deleted.
 //!
-//! A task may own the directory's parent, so files are opened relative to the directory and never through a symbolic link.
+//! A task may own the directory's parent, so files are opened relative to the directory and never through a symlink.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -13,7 +14,7 @@ use nix::unistd::UnlinkatFlags;
 
 use crate::error::{Doing, SystemError};
 
-/// One stream's files.
+/// The log files of one stream.
 #[derive(Debug)]
 pub(crate) struct RotatingLog {
     dir: OwnedFd,
@@ -29,7 +30,7 @@ pub(crate) struct RotatingLog {
 }
 
 impl RotatingLog {
-    /// Opens the highest existing file to append, or starts with number 0. Creates the directory when it is missing.
+    /// Opens the highest-numbered file for appending, or starts at 0. Creates the directory if it is missing.
     pub(crate) fn open(dir_path: &Path, prefix: &str, max_files: u32, max_file_bytes: u64) -> Result<Self, SystemError> {
         fs::create_dir_all(dir_path).doing(|| format!("create log directory {}", dir_path.display()))?;
         let dir = nix::fcntl::open(dir_path, OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty())
@@ -52,8 +53,8 @@ impl RotatingLog {
         Ok(log)
     }
 
-    /// Writes; what the disk does not take is dropped, counted and noted in the log as soon as there is room again. Never fails: a full
-    /// disk must not stop a task.
+    /// Appends `bytes`. Output that cannot be written is dropped and counted, and the loss is noted in the log once writes succeed again.
+    /// Never fails, because a full disk must not stop a task.
     pub(crate) fn write(&mut self, bytes: &[u8]) {
         if self.lost_bytes > 0 {
             let note = format!(
@@ -73,7 +74,7 @@ impl RotatingLog {
         }
     }
 
-    /// Writes all, over as many files as needed. The error says how much was written before it.
+    /// Writes all of `bytes`, rotating as needed. The error includes the number of bytes already written.
     fn write_rotating(&mut self, bytes: &[u8]) -> Result<(), (usize, io::Error)> {
         let mut rest = bytes;
         while !rest.is_empty() {
@@ -109,15 +110,15 @@ impl RotatingLog {
         for number in numbers(&self.dir_path, &self.prefix) {
             if number + self.max_files <= self.index {
                 let name = format!("{}.{number}", self.prefix);
-                // A file that cannot be deleted is tried again at the next rotation.
+                // A failed deletion is retried at the next rotation.
                 let _ = nix::unistd::unlinkat(self.dir.as_fd(), name.as_str(), UnlinkatFlags::NoRemoveDir);
             }
         }
     }
 }
 
-/// How much of `rest` goes into a file with `room` left: up to the last line's end if the rest does not fit, so that lines stay whole
-/// where they can. A line longer than a whole file is cut.
+/// How much of `rest` to write to a file with `available` bytes left. If it does not all fit, stops at the last newline so that lines stay
+/// whole. A line longer than a whole file is split.
 fn piece_len(rest: &[u8], room: usize, file_has_content: bool) -> usize {
     if rest.len() <= room {
         return rest.len();

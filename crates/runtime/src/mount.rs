@@ -1,4 +1,4 @@
-//! Mounts by file descriptor, so that no path is looked up twice and nothing a task put on disk can redirect one.
+//! Mounts by file descriptor, so that no path is resolved twice and files created by a task cannot redirect a mount.
 
 use std::ffi::{CString, OsStr};
 use std::io;
@@ -14,12 +14,12 @@ use nix::unistd::fchownat;
 
 use crate::error::{Doing, SystemError};
 
-/// A path to what is open: nobody can put anything else in its place.
+/// A path to an open descriptor. Unlike the original path, its target cannot be swapped.
 pub(crate) fn path_of(held: &OwnedFd) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", held.as_raw_fd()))
 }
 
-/// What a mounted tree allows. Set-user-id programs and device files are never honoured.
+/// Mount restrictions. `nosuid` and `nodev` always apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Access {
     pub(crate) read_only: bool,
@@ -43,7 +43,7 @@ impl Access {
     }
 }
 
-/// A copy of a mounted tree that is not attached anywhere yet.
+/// A cloned mount tree that is not attached anywhere yet.
 #[derive(Debug)]
 pub(crate) struct DetachedTree {
     fd: OwnedFd,
@@ -51,7 +51,7 @@ pub(crate) struct DetachedTree {
 }
 
 impl DetachedTree {
-    /// Copies the mounts at and below a path.
+    /// Clones the mounts at and below `source`.
     pub(crate) fn clone_of(source: &Path) -> Result<Self, SystemError> {
         Self::open(source, libc::AT_RECURSIVE as u32)
     }
@@ -70,18 +70,19 @@ impl DetachedTree {
         Ok(Self { fd: new_fd(fd).doing(what)?, source: source.to_owned() })
     }
 
-    /// Restricts the whole tree.
+    /// Applies `access` to the whole tree.
     pub(crate) fn restrict(&self, access: Access) -> Result<(), SystemError> {
         set_attributes(self.fd.as_fd(), libc::AT_RECURSIVE, access.attributes(), None)
             .doing(|| format!("restrict the mount of {}", self.source.display()))
     }
 
-    /// Shows files of id N on disk as id N inside the container of that user namespace. `false`: the file system cannot do that.
+    /// ID-maps the tree, so that on-disk ID N appears as ID N in the user namespace. Returns `false` if the file system does not support
+    /// that.
     pub(crate) fn map_ids(&self, user_namespace: BorrowedFd<'_>) -> Result<bool, SystemError> {
         self.map(libc::AT_RECURSIVE, user_namespace)
     }
 
-    /// As [`Self::map_ids`], without the mounts below the tree's root.
+    /// Like [`Self::map_ids`], but only for the tree's root mount.
     pub(crate) fn map_top(&self, user_namespace: BorrowedFd<'_>) -> Result<bool, SystemError> {
         self.map(0, user_namespace)
     }
@@ -94,7 +95,7 @@ impl DetachedTree {
         }
     }
 
-    /// Attaches the tree on the file or directory behind `target`.
+    /// Attaches the tree on top of the file or directory `target`.
     pub(crate) fn attach(self, target: BorrowedFd<'_>) -> Result<(), SystemError> {
         // SAFETY: both paths are empty NUL-terminated strings and both descriptors are open during the call.
         let result = unsafe {
@@ -148,15 +149,15 @@ fn new_fd(result: libc::c_long) -> io::Result<OwnedFd> {
         return Err(io::Error::last_os_error());
     }
     let fd = i32::try_from(result).map_err(io::Error::other)?;
-    // SAFETY: the kernel just returned this descriptor, and nobody else knows it.
+    // SAFETY: the kernel just returned this descriptor, and nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// A directory that paths are resolved in as if it were `/`: neither `..` nor a symbolic link leads out of it.
+/// A directory in which paths are resolved as if it were `/`: neither `..` nor a symlink can escape it.
 #[derive(Debug)]
 pub(crate) struct Root {
     fd: OwnedFd,
-    /// To whom belongs what is made in it, if not to the caller.
+    /// Owner of newly created entries, if not the caller.
     owner: Option<u32>,
 }
 
@@ -168,7 +169,7 @@ impl Root {
         Ok(Self { fd, owner: None })
     }
 
-    /// The same, where what is made belongs to a user and group of this id.
+    /// Makes `id` the user and group of newly created entries.
     pub(crate) fn owned_by(self, id: u32) -> Self {
         Self { owner: Some(id), ..self }
     }
@@ -181,7 +182,7 @@ impl Root {
         }
     }
 
-    /// Opens a path inside the root without opening the file for reading or writing.
+    /// Opens a path inside the root with `O_PATH`.
     pub(crate) fn find(&self, path: &Path) -> nix::Result<OwnedFd> {
         self.resolve(path, ResolveFlag::RESOLVE_NO_MAGICLINKS)
     }
@@ -197,14 +198,14 @@ impl Root {
         let inside = if inside.as_os_str().is_empty() { Path::new(".") } else { inside };
         loop {
             match openat2(self.fd.as_fd(), inside, how) {
-                // Something was renamed or mounted, anywhere on the node, while the kernel went up.
+                // A rename or mount anywhere on the node raced with the resolution of `..`.
                 Err(Errno::EAGAIN) => {}
                 found => return found,
             }
         }
     }
 
-    /// Finds a directory, creating what is missing on the way.
+    /// Opens a directory, creating it and its parents if they are missing.
     pub(crate) fn directory(&self, path: &Path) -> Result<OwnedFd, SystemError> {
         let what = || {
             format!(
@@ -229,7 +230,7 @@ impl Root {
         Ok(current)
     }
 
-    /// Finds a regular file, creating it empty when it is missing.
+    /// Opens a regular file, creating an empty one if it is missing.
     pub(crate) fn file(&self, path: &Path) -> Result<OwnedFd, SystemError> {
         if let Ok(found) = self.find(path) {
             return Ok(found);
@@ -244,12 +245,12 @@ impl Root {
     }
 }
 
-/// Mounts a file system of its own type.
+/// Mounts a new file system of type `kind`.
 pub(crate) fn mount_new(kind: &str, target: &Path, flags: MsFlags, options: &str) -> Result<(), SystemError> {
     mount(Some(kind), target, Some(kind), flags, Some(options)).doing(|| format!("mount a new {kind} at {}", target.display()))
 }
 
-/// Changes how later mounts travel between this tree and others.
+/// Recursively sets the mount propagation type.
 pub(crate) fn set_propagation(target: &Path, flags: MsFlags) -> Result<(), SystemError> {
     mount(None::<&str>, target, None::<&str>, flags | MsFlags::MS_REC, None::<&str>)
         .doing(|| format!("change the propagation of {}", target.display()))
@@ -290,13 +291,13 @@ mod tests {
         for folder in ["task/root/own", "task/root/other", "other"] {
             fs::create_dir_all(at(folder)).unwrap();
         }
-        // From the node's root this would lead out, from the task's it does not.
+        // This link escapes when resolved from the host's root, but not from the task's.
         symlink("../../other", at("task/root/link")).unwrap();
         let inode = |path: &str| fs::metadata(at(path)).unwrap().ino();
         let (own, other) = (inode("task/root/own"), inode("task/root/other"));
         let root = Root::open(&at("task/root")).unwrap();
         while_swapped(&at("task/root/own"), &at("task/root/link"), || {
-            // What was made just now may be elsewhere already.
+            // The new directory may already have been swapped away.
             drop(root.directory(Path::new("/own/made")));
             let found = fstat(root.find(Path::new("/own")).unwrap()).unwrap().st_ino;
             assert!(found == own || found == other);

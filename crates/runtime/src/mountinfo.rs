@@ -1,37 +1,37 @@
-//! What is mounted where in the present mount namespace, as the kernel tells it.
+//! Parses the mount table of the current mount namespace.
 
 use crate::error::{Doing, SystemError};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-/// A mount.
+/// One line of `mountinfo`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MountInfo {
     pub(crate) id: String,
-    /// The id of the mount that it is on.
+    /// ID of the parent mount.
     pub(crate) parent: String,
     /// The file system's device.
     pub(crate) device: String,
-    /// What of the file system is shown.
+    /// The directory of the file system that forms the mount's root.
     pub(crate) root: PathBuf,
-    /// Where.
+    /// The mount point.
     pub(crate) point: PathBuf,
-    /// How it hears of mounts elsewhere, and others of those on it: `shared:N`, `master:N`.
+    /// Propagation fields, such as `shared:N` and `master:N`.
     pub(crate) propagation: Vec<String>,
     /// The file system's type, such as `ext4` or `fuse.sshfs`.
     pub(crate) fs_type: String,
 }
 
 impl MountInfo {
-    /// All mounts, in the order in which they were made.
+    /// All mounts, in creation order.
     pub(crate) fn all() -> Result<Vec<Self>, SystemError> {
         let path = "/proc/thread-self/mountinfo";
         let text = std::fs::read_to_string(path).doing(|| format!("read {path}"))?;
         Ok(text.lines().filter_map(Self::parse).collect())
     }
 
-    /// Whether mounts elsewhere reach it.
+    /// Whether it receives mount events from a master.
     pub(crate) fn hears_of_others(&self) -> bool {
         self.propagation.iter().any(|p| p.starts_with("master:"))
     }
@@ -46,14 +46,14 @@ impl MountInfo {
         let mut next = || fields.next().map(str::to_owned);
         let (id, parent, device) = (next()?, next()?, next()?);
         let (root, point) = (unescape(&next()?), unescape(&next()?));
-        // The mount's options; optional fields come then, up to a dash.
+        // Skip the mount options. The optional fields follow, up to a dash.
         next()?;
         let propagation = std::iter::from_fn(&mut next).take_while(|field| field != "-").collect();
         Some(Self { id, parent, device, root, point, propagation, fs_type: next()? })
     }
 }
 
-/// Spaces and the like stand there as their octal numbers.
+/// Decodes the octal escapes used for spaces and other special characters.
 fn unescape(text: &str) -> PathBuf {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -1,23 +1,23 @@
-//! What of a container is not its own but the node's.
+//! The namespaces that a container shares with the host.
 
 use serde::{Deserialize, Serialize};
 
-/// Namespaces of the node that a container is in, where it has its own otherwise.
+/// Host namespaces that a container joins instead of getting its own.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HostNamespaces {
-    /// Its user ids are the node's: root inside is the node's root, with the capabilities of the task.
+    /// Uses the host's user IDs: root in the container is host root, limited to the task's capabilities.
     pub user: bool,
-    /// It sees the node's processes.
+    /// Sees the host's processes.
     pub pid: bool,
-    /// It shares memory, semaphores and queues with the node's processes.
+    /// Shares memory, semaphores and message queues with host processes.
     pub ipc: bool,
-    /// It has the node's name.
+    /// Uses the host's host name.
     pub uts: bool,
 }
 
 impl HostNamespaces {
-    /// Whether everything is the container's own.
+    /// Whether no namespace is shared.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }

@@ -1,4 +1,4 @@
-//! What this machine lacks to run tasks, found out before the first task fails.
+//! Checks that the host can run tasks, before the first task fails.
 
 use std::fs;
 use std::path::Path;
@@ -10,19 +10,19 @@ use crate::cgroup::Layout;
 use crate::error::{Doing, SystemError};
 use crate::mount::{mount_new, set_propagation};
 
-/// Mounts by descriptor with attributes, which both this crate and libcontainer use, came with this kernel.
+/// First kernel with descriptor-based mount attributes, which both this crate and libcontainer use.
 const OLDEST_KERNEL: (u32, u32) = (5, 12);
 
-/// Something that is missing.
+/// An unmet requirement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// What is missing.
     pub what: String,
-    /// What to do about it.
+    /// How to fix it.
     pub how_to_fix: String,
 }
 
-/// Everything that is missing; empty when tasks can run.
+/// Returns all unmet requirements; empty if tasks can run.
 pub fn preflight() -> Vec<Problem> {
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let user_namespaces = fs::read_to_string("/proc/sys/user/max_user_namespaces").unwrap_or_default();
@@ -33,24 +33,24 @@ pub fn preflight() -> Vec<Problem> {
         .collect()
 }
 
-/// overlayfs takes layers that show other owners since this kernel.
+/// First kernel whose overlayfs accepts ID-mapped layers.
 const OLDEST_KERNEL_FOR_IMAGES: (u32, u32) = (5, 19);
 
-/// What is missing to run images; `None` when they can run wherever [`preflight`] finds nothing.
+/// Returns the unmet requirement for running images, if any, beyond those of [`preflight`].
 pub fn image_preflight() -> Option<Problem> {
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     older_than(&kernel, OLDEST_KERNEL_FOR_IMAGES, "for images").or_else(no_overlay)
 }
 
-/// Mounts an overlay where nobody sees it: a kernel that has it as a module loads it for that.
+/// Mounts an overlay in a private namespace, which also loads the kernel module if needed.
 fn no_overlay() -> Option<Problem> {
-    // Another agent may look at the same time.
+    // Another agent may be probing at the same time.
     let place = format!("/run/floe/probe-{}", std::process::id());
     let path = place.clone();
     let try_it = move || -> Result<(), SystemError> {
         let at = Path::new(&path);
         fs::create_dir_all(at).doing(|| format!("create {path}"))?;
-        // Of this thread alone, and gone with it.
+        // The namespace belongs to this thread alone and is destroyed with it.
         unshare(CloneFlags::CLONE_NEWNS).doing(|| "create a mount namespace")?;
         set_propagation(Path::new("/"), MsFlags::MS_PRIVATE)?;
         mount_new("tmpfs", at, MsFlags::empty(), "mode=0700,size=64k")?;

@@ -1,5 +1,5 @@
-//! Processes that are named safely: a pid alone may belong to somebody else tomorrow, so a process is its pid, its start time
-//! and the boot it belongs to, and signals go through a pidfd that was checked against them.
+//! Process identity that is safe against PID reuse. A process is identified by its PID, start time and boot ID, and signals go through a
+//! pidfd verified against them.
 
 use std::fs;
 use std::io;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Doing, SystemError};
 use crate::signal::Signal;
 
-/// A process of this boot, told apart from a later one with the same pid.
+/// Identifies a process, distinguishing it from later ones with the same PID.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ProcessId {
     /// The pid in the host's namespace.
@@ -24,19 +24,19 @@ pub struct ProcessId {
 }
 
 impl ProcessId {
-    /// Reads what identifies the process that has this pid now.
+    /// Reads the identity of the process that currently has `pid`.
     ///
     /// # Errors
-    /// When there is no such process.
+    /// If there is no such process.
     pub fn of(pid: i32) -> Result<Self, SystemError> {
         let stat = read_stat(pid).doing(|| format!("read the start time of process {pid}"))?;
         Ok(Self { pid, start_time: stat.start_time, boot_id: boot_id()? })
     }
 
-    /// A checked handle, or nothing when that process has ended (or is a zombie, or belongs to an earlier boot).
+    /// Opens a verified pidfd. Returns `None` if the process has exited, is a zombie or belongs to an earlier boot.
     ///
     /// # Errors
-    /// Only when the machine cannot tell.
+    /// Only if the process's state cannot be determined.
     pub fn open(&self) -> Result<Option<OwnedFd>, SystemError> {
         if self.boot_id != boot_id()? {
             return Ok(None);
@@ -44,23 +44,23 @@ impl ProcessId {
         let Some(fd) = pidfd_open(self.pid).doing(|| format!("open a pidfd for process {}", self.pid))? else {
             return Ok(None);
         };
-        // The pidfd pins whoever has the pid now; reading the start time afterwards tells whether that is the one meant.
+        // The pidfd pins the PID's current process; reading the start time afterwards verifies that it is the right one.
         match read_stat(self.pid) {
             Ok(stat) if stat.start_time == self.start_time && !stat.is_dead => Ok(Some(fd)),
             _ => Ok(None),
         }
     }
 
-    /// Whether the process runs.
+    /// Whether the process is running.
     pub fn is_running(&self) -> bool {
         matches!(self.open(), Ok(Some(_)))
     }
 }
 
-/// The identity of this boot.
+/// The ID of the current boot.
 ///
 /// # Errors
-/// When `/proc` is not mounted.
+/// If `/proc` is not mounted.
 pub fn boot_id() -> Result<String, SystemError> {
     const PATH: &str = "/proc/sys/kernel/random/boot_id";
     Ok(fs::read_to_string(PATH).doing(|| format!("read {PATH}"))?.trim().to_owned())
@@ -72,7 +72,7 @@ struct Stat {
     is_dead: bool,
 }
 
-/// The parent of the process that has this pid now.
+/// The parent of the process that currently has `pid`.
 pub(crate) fn parent_of(pid: i32) -> io::Result<i32> {
     Ok(read_stat(pid)?.parent)
 }
@@ -92,7 +92,7 @@ fn parse_stat(text: &str) -> Option<Stat> {
     Some(Stat { parent, start_time, is_dead: matches!(state, "Z" | "X" | "x") })
 }
 
-/// A pidfd, or nothing when no process has the pid.
+/// Opens a pidfd, or returns `None` if no process has the PID.
 pub(crate) fn pidfd_open(pid: i32) -> io::Result<Option<OwnedFd>> {
     // SAFETY: pidfd_open takes two integers and returns a new descriptor or -1.
     let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
@@ -105,13 +105,13 @@ pub(crate) fn pidfd_open(pid: i32) -> io::Result<Option<OwnedFd>> {
         };
     }
     let fd = i32::try_from(fd).map_err(io::Error::other)?;
-    // SAFETY: the kernel just gave us this descriptor, and nobody else knows it.
+    // SAFETY: the kernel just returned this descriptor, and nothing else owns it.
     Ok(Some(unsafe { OwnedFd::from_raw_fd(fd) }))
 }
 
-/// Sends a signal through a pidfd. `false`: the process had ended.
+/// Sends a signal through a pidfd. Returns `false` if the process had already exited.
 pub(crate) fn send_signal(pidfd: BorrowedFd<'_>, signal: Signal) -> Result<bool, SystemError> {
-    // SAFETY: the descriptor is open for the length of the call; a null siginfo asks for the default one.
+    // SAFETY: the descriptor is open during the call, and a null siginfo selects the default.
     let result =
         unsafe { libc::syscall(libc::SYS_pidfd_send_signal, pidfd.as_raw_fd(), signal.number(), std::ptr::null::<libc::siginfo_t>(), 0) };
     if result == 0 {
@@ -124,7 +124,7 @@ pub(crate) fn send_signal(pidfd: BorrowedFd<'_>, signal: Signal) -> Result<bool,
     }
 }
 
-/// Waits until the process behind a pidfd has ended. `false`: it had not when the time was over.
+/// Waits for the process behind a pidfd to exit. Returns `false` on timeout.
 pub(crate) fn wait_ended(pidfd: BorrowedFd<'_>, timeout: Duration) -> Result<bool, SystemError> {
     let deadline = std::time::Instant::now() + timeout;
     loop {
@@ -138,7 +138,8 @@ pub(crate) fn wait_ended(pidfd: BorrowedFd<'_>, timeout: Duration) -> Result<boo
     }
 }
 
-/// A pipe for a standard stream of a task, which may open it again by a name (`/dev/stdout`) whoever it is. Only who can look into a process that has it finds it.
+/// Creates a pipe for a task's standard stream. Mode 0666 lets the task reopen it by name (`/dev/stdout`) as any user. It can only be
+/// reached by inspecting a process that holds it.
 pub(crate) fn standard_pipe() -> nix::Result<(OwnedFd, OwnedFd)> {
     let (read, write) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
     nix::sys::stat::fchmod(&read, nix::sys::stat::Mode::from_bits_truncate(0o666))?;

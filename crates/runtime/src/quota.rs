@@ -1,7 +1,9 @@
-//! Project quotas of ext4 and xfs (quotactl(2), ioctl_xfs_fsgetxattr(2)): the kernel counts what is below a folder, and refuses the write that would be too much.
+//! Project quotas on ext4 and XFS (quotactl(2), ioctl_xfs_fsgetxattr(2)): the kernel accounts for everything below a directory and fails
+//! writes that exceed the limit.
 //!
-//! Each file has one project: that of the folder in which it was made. No process in a user namespace can change it, and nothing is renamed into a folder of
-//! another project. Projects and their limits are on the disk, so nobody has to remember them.
+//! Each file belongs to the project of the directory in which it was created. A process in a user namespace cannot change that, and files
+//! cannot be renamed into a directory of another project. Projects and their limits are stored on disk, so floe does not need to persist
+//! them.
 
 use crate::error::{Doing, SystemError};
 use nix::errno::Errno;
@@ -10,9 +12,9 @@ use std::{
     os::fd::{AsFd, AsRawFd},
 };
 
-/// The ids that floe takes: far above what people and other engines count to.
+/// Project IDs used by floe, far above those that operators and other container engines assign.
 const IDS: Range<u32> = 1 << 30..1 << 31;
-/// So many ids are tried for one that nobody has.
+/// Number of IDs to probe when searching for an unused one.
 const TRIES: usize = 64;
 
 // linux/quota.h, linux/dqblk_xfs.h, linux/fs.h
@@ -56,15 +58,16 @@ struct Quota {
     valid: u32,
 }
 
-/// Files that are counted together. Descriptors that its functions take must not be of `O_PATH`.
+/// A quota project: files that are accounted together. Descriptors passed to its functions must not be `O_PATH`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Project(u32);
 
 impl Project {
-    /// That of all files which were given none.
+    /// The default project, for files that were not assigned one.
     pub const NONE: Project = Project(0);
 
-    /// Whether folders below this one can have limits: its file system enforces them, and it is in no project itself, whose limit they would escape.
+    /// Whether subdirectories of `dir` can have quotas: the file system must enforce them, and `dir` must not be in a project itself, whose
+    /// limit they would escape.
     pub fn can_be_below(folder: impl AsFd) -> bool {
         let mut state = QuotaStat::default();
         // SAFETY: this command takes a `fs_quota_stat`.
@@ -72,15 +75,16 @@ impl Project {
         asked.is_ok() && state.flags & FS_QUOTA_PDQ_ENFD != 0 && attributes(folder).is_ok_and(|a| a.project == Project::NONE.0)
     }
 
-    /// The project that floe gave to a file or folder, if any.
+    /// The project that floe assigned to a file or directory, if any.
     pub fn of(file: impl AsFd) -> Option<Project> {
         attributes(file).ok().map(|a| a.project).filter(|id| IDS.contains(id)).map(Project)
     }
 
-    /// One that has no file on the file system of `folder`. The search begins where `random` says, so that those who search at once find different ones.
+    /// Finds a project that has no files on the file system of `dir`. `random` picks the starting point, so that concurrent searches find
+    /// different projects.
     ///
     /// # Errors
-    /// When the file system counts no projects.
+    /// If the file system has no project accounting.
     pub fn unused(folder: impl AsFd, random: u32) -> Result<Project, SystemError> {
         let first = IDS.start + random % (IDS.end - IDS.start);
         let tried = (first..IDS.end).chain(IDS).take(TRIES).map(Project).find_map(|project| {
@@ -88,7 +92,7 @@ impl Project {
             // SAFETY: this command takes an `if_dqblk`.
             match unsafe { project.control(&folder, libc::Q_GETQUOTA, &mut quota) } {
                 Ok(()) if quota.inodes > 0 => None,
-                // xfs says so of one that it has never heard of.
+                // XFS returns ENOENT for a project that was never used.
                 Ok(()) | Err(Errno::ENOENT) => Some(Ok(project)),
                 Err(errno) => Some(Err(errno)),
             }
@@ -96,10 +100,10 @@ impl Project {
         tried.unwrap_or(Err(Errno::EUSERS)).doing(|| "find an unused project for a quota")
     }
 
-    /// Counts a file or folder for this project, and all that is made in the folder from now on.
+    /// Assigns a file or directory to this project, along with everything created in the directory later.
     ///
     /// # Errors
-    /// When the file system has no projects, or this one has no room for the file.
+    /// If the file system does not support projects, or the file would exceed this project's quota.
     pub fn assign(self, file: impl AsFd) -> Result<(), SystemError> {
         let assigned = attributes(&file).and_then(|mut wanted| {
             wanted.project = self.0;
@@ -112,10 +116,10 @@ impl Project {
         assigned.map(drop).doing(|| format!("count a file for the quota of project {}", self.0))
     }
 
-    /// Lets it have so many bytes on the file system of `folder`, rounded up to KiB, and one file for each KiB; with `None` as many as there are.
+    /// Limits the project to `bytes`, rounded up to KiB, and one inode per KiB on the file system of `dir`. `None` removes the limits.
     ///
     /// # Errors
-    /// When the file system counts no projects, or has no room to note it.
+    /// If the file system has no project accounting, or no space to record the limit.
     pub fn limit(self, folder: impl AsFd, bytes: Option<u64>) -> Result<(), SystemError> {
         let hard_blocks = bytes.map_or(0, |bytes| bytes.div_ceil(QIF_DQBLKSIZE).max(1));
         let mut quota = Quota { hard_blocks, inode_limits: [hard_blocks, 0], valid: libc::QIF_LIMITS, ..Quota::default() };
@@ -127,7 +131,7 @@ impl Project {
     /// `T` must be the structure that `command` reads or writes.
     unsafe fn control<T>(self, folder: impl AsFd, command: libc::c_int, data: &mut T) -> nix::Result<()> {
         let (folder, command) = (folder.as_fd().as_raw_fd(), libc::QCMD(command, PRJQUOTA));
-        // SAFETY: the descriptor is open, and the caller vouches for the size of `data`.
+        // SAFETY: the descriptor is open, and the caller guarantees the size of `data`.
         Errno::result(unsafe { libc::syscall(libc::SYS_quotactl_fd, folder, command, self.0, std::ptr::from_mut(data)) }).map(drop)
     }
 }

@@ -1,4 +1,4 @@
-//! The files through which a shim and the agents that come and go tell each other things. Each one appears complete or not at all.
+//! The files through which a shim and successive agents communicate. Each is written atomically.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -13,28 +13,29 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Doing, SystemError};
 use crate::process::ProcessId;
 
-/// Written by the agent: the task.
+/// The task spec, written by the agent.
 pub(crate) const TASK: &str = "task.json";
-/// Written by the shim before anything else exists: how to find the shim again.
+/// The handle for reattaching, written by the shim before it creates anything else.
 pub(crate) const HANDLE: &str = "handle.json";
-/// Written by the shim when the task's program runs.
+/// Written by the shim once the task's program is running.
 pub(crate) const STARTED: &str = "started.json";
-/// Where a shim complains when it cannot write the others.
+/// The shim's error log, for when it cannot write the other files.
 pub(crate) const SHIM_LOG: &str = "shim.log";
-/// Written by the shim when the task has ended, or could not be started.
+/// Written by the shim when the task has exited or failed to start.
 pub(crate) const EXIT: &str = "exit.json";
 
 /// The space that [`reserve`] allocates.
 const RESERVED_BYTES: i64 = 4096;
-/// How often [`write_exit`] tries a full disk.
+/// How often [`write_exit`] retries on a full disk.
 const RETRY_FULL_DISK: Duration = Duration::from_secs(1);
 
-/// How to find a task's shim again, now or after the agent was restarted. The agent keeps it; the shim keeps a copy in its directory.
+/// Identifies a task's shim, so that the agent can reattach, even after a restart. The agent stores it, and the shim keeps a copy in its
+/// directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskHandle {
-    /// The task's id.
+    /// Task ID.
     pub id: String,
-    /// The shim.
+    /// The shim process.
     pub shim: ProcessId,
     /// The shim's directory.
     pub dir: PathBuf,
@@ -43,62 +44,62 @@ pub struct TaskHandle {
 }
 
 impl TaskHandle {
-    /// The copy that the shim keeps in its directory: for an agent that was killed before it could keep the handle itself.
+    /// Loads the shim's copy of the handle, for an agent that was killed before it stored its own. Returns `None` if there is none.
     ///
     /// # Errors
-    /// When the file is there but cannot be read. Nothing there is `None`.
+    /// If the file exists but cannot be read.
     pub fn load(dir: &Path) -> Result<Option<Self>, SystemError> {
         read(&dir.join(HANDLE))
     }
 }
 
-/// A task that runs or ran.
+/// Record of a started task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Started {
     /// The task's main process, in the host's pid namespace.
     pub task: ProcessId,
-    /// The shim.
+    /// The shim process.
     pub shim: ProcessId,
-    /// Nanoseconds since 1970.
+    /// Start time, in nanoseconds since the Unix epoch.
     pub started_at_ns: u64,
 }
 
 /// How a task ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitStatus {
-    /// What the program returned; 0 when a signal ended it.
+    /// The program's exit code; 0 if a signal killed it.
     pub exit_code: i32,
-    /// The signal that ended it, or 0.
+    /// The signal that killed it, or 0.
     pub signal: i32,
-    /// Whether the kernel killed one of its processes because the memory limit was reached.
+    /// Whether the OOM killer killed one of the task's processes.
     pub oom_killed: bool,
-    /// Nanoseconds since 1970.
+    /// Exit time, in nanoseconds since the Unix epoch.
     pub finished_at_ns: u64,
-    /// Why the task could not be started or be cleaned up, in words for the user.
+    /// User-facing reason why the task could not be started or cleaned up.
     pub error: Option<String>,
-    /// Of a task that could not be started: whether another try may go better.
+    /// Whether a failure to start is retryable.
     #[serde(default)]
     pub may_pass: bool,
 }
 
 impl ExitStatus {
-    /// Whether the program ran and returned 0.
+    /// Whether the program ran and exited with code 0.
     pub fn is_success(&self) -> bool {
         self.exit_code == 0 && self.signal == 0 && self.error.is_none()
     }
 
-    /// A task that never ran.
+    /// The status of a task that never ran.
     pub(crate) fn failed_to_start(error: String) -> Self {
         Self { exit_code: -1, finished_at_ns: now_ns(), error: Some(error), ..Self::default() }
     }
 }
 
-/// Nanoseconds since 1970; 0 on a machine whose clock is before that.
+/// Nanoseconds since the Unix epoch; 0 if the clock is earlier than that.
 pub(crate) fn now_ns() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).ok().and_then(|since| u64::try_from(since.as_nanos()).ok()).unwrap_or(0)
 }
 
-/// Reads a record; `None` when it is not there.
+/// Reads a record. Returns `None` if it does not exist.
 pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, SystemError> {
     match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -107,10 +108,10 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, System
     }
 }
 
-/// Writes a record so that a reader sees the old one, or the new one, or none. Only root may read it: it may hold secrets.
+/// Atomically writes a record. Only root can read it, because it may contain secrets.
 ///
-/// Nothing is synced: a record describes processes of this boot, which a power cut ends as well. An exit status that a power cut takes
-/// away makes its task lost, exactly as if it had still been running.
+/// There is no fsync: a record describes processes of this boot, which a power loss ends as well. If a power loss discards an exit status,
+/// the task counts as lost, exactly as if it had still been running.
 pub(crate) fn write<T: Serialize>(path: &Path, record: &T) -> Result<(), SystemError> {
     let attempt = || -> io::Result<()> {
         let (mut file, temporary) = open_temporary(path)?;

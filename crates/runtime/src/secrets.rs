@@ -1,8 +1,8 @@
-//! Folders in memory for what must not come to rest on a disk.
+//! tmpfs directories for data that must never reach a disk.
 //!
-//! They are all below one folder, which is a private mount of its own (a bind mount on itself): what is mounted below it does not travel into
-//! the namespaces of the shims that are there already, and a new shim drops all of it with one call. Without it each of a thousand tasks would
-//! carry the mounts of all others.
+//! They all live below one directory that is a private bind mount of itself. Mounts below it do not propagate into the namespaces of
+//! existing shims, and a new shim drops them all with one call. Otherwise each of a thousand tasks would carry the mounts of all the
+//! others.
 
 use crate::error::{Doing, SystemError};
 use crate::mountinfo::MountInfo;
@@ -13,19 +13,19 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-/// Files and folders in one such folder: they cost memory of the kernel's, which its size does not bound.
+/// Inode limit per tmpfs. Inodes use kernel memory, which the size limit does not cover.
 const MAX_INODES: u32 = 1_024;
 
-/// Held by whoever looks whether a folder is a mount and makes it one: two at a time would make two.
+/// Serializes checking for a mount and creating it, so that concurrent callers do not stack two mounts.
 static MAKING: Mutex<()> = Mutex::new(());
 
-/// Makes `folder` a private mount of its own, unless it is one.
+/// Makes `dir` a private bind mount of itself, unless it already is one.
 ///
 /// # Errors
-/// When the kernel refuses.
+/// If the mount fails.
 pub fn own_mount(folder: &Path) -> Result<(), SystemError> {
     let folder = folder.canonicalize().doing(|| format!("find {}", folder.display()))?;
-    // A panic of another one leaves nothing half made.
+    // A panic in another holder leaves no partial state.
     let _alone = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
     if is_own_mount(&folder)? {
         return Ok(());
@@ -35,10 +35,10 @@ pub fn own_mount(folder: &Path) -> Result<(), SystemError> {
     mount(None::<&str>, &folder, None::<&str>, MsFlags::MS_PRIVATE, None::<&str>).doing(what)
 }
 
-/// Puts `directory` on a shared mount, so that a task's mounts below it can reach the host. Under systemd it is on one already.
+/// Puts `directory` on a shared mount, so that a task's mounts below it can reach the host. Under systemd it is already on one.
 ///
 /// # Errors
-/// When the kernel refuses.
+/// If the mount fails.
 pub fn share_mount(directory: &Path) -> Result<(), SystemError> {
     let _alone = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
     let mounts = MountInfo::all()?;
@@ -51,17 +51,17 @@ pub fn share_mount(directory: &Path) -> Result<(), SystemError> {
     mount(None::<&str>, directory, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>).doing(what)
 }
 
-/// Takes the mount of [`own_mount`] away, with everything that is mounted below it. What uses it keeps it until it ends.
+/// Lazily unmounts the mount created by [`make_private_mount`] and everything below it. Current users keep it until they exit.
 ///
 /// # Errors
-/// When the kernel refuses; that nothing is there is none.
+/// If the unmount fails. A missing mount is not an error.
 pub fn give_up_mount(folder: &Path) -> Result<(), SystemError> {
-    // A folder that is gone is no mount.
+    // A missing directory is not mounted.
     let Ok(folder) = folder.canonicalize() else { return Ok(()) };
     if is_own_mount(&folder)? { unmount(&folder) } else { Ok(()) }
 }
 
-/// Whether the topmost mount at `folder` shows what lies there anyway. One that an operator made shows something else.
+/// Whether the topmost mount at `dir` is a private bind mount of itself. A mount made by an operator has a different source.
 fn is_own_mount(folder: &Path) -> Result<bool, SystemError> {
     let all = MountInfo::all()?;
     let Some(top) = all.iter().rfind(|m| m.point == folder) else { return Ok(false) };
@@ -73,11 +73,11 @@ fn is_own_mount(folder: &Path) -> Result<bool, SystemError> {
     Ok(top.propagation.is_empty() && parent.is_some_and(|p| p.device == top.device && shown_anyway(p).as_ref() == Some(&top.root)))
 }
 
-/// Makes an existing folder a file system in memory of at most `bytes`, closed to everybody but its owner, without programs; unless it is
-/// one. Tells whether it was made now, and so is empty.
+/// Mounts an owner-only, `noexec` tmpfs of at most `bytes` on an existing directory, unless it is already mounted. Returns whether the
+/// mount is new, and so empty.
 ///
 /// # Errors
-/// When the kernel refuses, or the folder is not there.
+/// If the mount fails or the directory does not exist.
 pub fn mount_secrets(folder: &Path, bytes: u64) -> Result<bool, SystemError> {
     if is_mounted(folder)? {
         return Ok(false);
@@ -86,7 +86,7 @@ pub fn mount_secrets(folder: &Path, bytes: u64) -> Result<bool, SystemError> {
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     let options = format!("mode=0700,size={bytes},nr_inodes={MAX_INODES}");
     let try_mount = |options: &str| mount(Some("floe-secrets"), folder, Some("tmpfs"), flags, Some(options));
-    // Linux keeps it out of the swap since 6.4.
+    // `noswap` requires Linux 6.4.
     match try_mount(&format!("{options},noswap")) {
         Err(Errno::EINVAL) => try_mount(&options),
         result => result,
@@ -95,10 +95,10 @@ pub fn mount_secrets(folder: &Path, bytes: u64) -> Result<bool, SystemError> {
     Ok(true)
 }
 
-/// Takes what [`mount_secrets`] made away, with its content. What uses it keeps it until it ends.
+/// Lazily unmounts the tmpfs created by [`mount_secrets`], discarding its content. Current users keep it until they exit.
 ///
 /// # Errors
-/// When the kernel refuses; that nothing is mounted there is none.
+/// If the unmount fails. A missing mount is not an error.
 pub fn unmount_secrets(folder: &Path) -> Result<(), SystemError> {
     match is_mounted(folder) {
         Ok(true) => unmount(folder),
@@ -108,13 +108,13 @@ pub fn unmount_secrets(folder: &Path) -> Result<(), SystemError> {
     }
 }
 
-/// Whether something of its own is mounted at a folder.
+/// Whether a separate file system is mounted at `dir`.
 fn is_mounted(folder: &Path) -> Result<bool, SystemError> {
     let device = |path: &Path| fs::symlink_metadata(path).map(|m| m.dev()).doing(|| format!("inspect {}", path.display()));
     Ok(device(folder)? != device(folder.parent().unwrap_or(folder))?)
 }
 
-/// Lazily: a task's own copy of the mount must not be in the way.
+/// Unmounts lazily, so that a task's own copy of the mount cannot block it.
 pub(crate) fn unmount(folder: &Path) -> Result<(), SystemError> {
     match umount2(folder, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
         Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => Ok(()),

@@ -14,22 +14,22 @@ pub(crate) const RTMAX: i32 = 64;
 pub struct Signal(i32);
 
 impl Signal {
-    /// SIGINT, which a task gets first when the job names no `kill_signal`.
+    /// SIGINT, the default `kill_signal`.
     pub const INTERRUPT: Self = Self(libc::SIGINT);
     /// SIGKILL.
     pub const KILL: Self = Self(libc::SIGKILL);
-    /// SIGSTOP, which no process hears of.
+    /// SIGSTOP, which a process cannot catch.
     pub(crate) const STOP: Self = Self(libc::SIGSTOP);
     /// SIGTERM.
     pub const TERMINATE: Self = Self(libc::SIGTERM);
 
-    /// The number that the kernel uses.
+    /// The kernel's signal number.
     pub fn number(self) -> i32 {
         self.0
     }
 }
 
-/// The name is not one of this machine's signals.
+/// An unrecognized signal name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown signal {0:?}: use a name such as SIGTERM, SIGINT, SIGHUP or SIGUSR1")]
 pub struct UnknownSignal(String);

@@ -1,4 +1,4 @@
-//! Connections to Unix sockets of programs that may be stuck.
+//! Connects to Unix sockets whose server may be stuck.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -9,14 +9,13 @@ use std::time::Duration;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, UnixAddr, connect as connect_to, setsockopt, socket, sockopt};
 use nix::sys::time::{TimeVal, TimeValLike};
 
-/// Connects to a socket, and gives up when nobody takes the connection in time: the standard library would wait for ever. Each write has the same
-/// time.
+/// Connects with a timeout; the standard library would block forever on a full backlog. The timeout also applies to each write.
 ///
 /// # Errors
-/// When nobody listens, or nobody answers in time.
+/// If nothing is listening, or the connection is not accepted in time.
 pub fn connect(path: &Path, within: Duration) -> io::Result<UnixStream> {
     let socket = socket(AddressFamily::Unix, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
-    // At least a millisecond: zero is for ever.
+    // At least one millisecond, because zero disables the timeout.
     let timeout = TimeVal::milliseconds(i64::try_from(within.as_millis()).unwrap_or(i64::MAX).max(1));
     setsockopt(&socket, sockopt::SendTimeout, &timeout)?;
     match connect_to(socket.as_raw_fd(), &UnixAddr::new(path)?) {
@@ -40,7 +39,7 @@ mod tests {
         let within = Duration::from_millis(20);
         assert_eq!(connect(&path, within).unwrap_err().kind(), io::ErrorKind::NotFound);
         let listener = UnixListener::bind(&path).unwrap();
-        // As many as wait otherwise are more than a process may have open.
+        // The default backlog exceeds the process's open file limit.
         listen(&listener, Backlog::new(1).unwrap()).unwrap();
         let mut waiting = Vec::new();
         let full = loop {

@@ -1,6 +1,6 @@
-//! What a task is, as the drivers see it: plain data that the agent writes to `task.json` and the shim reads.
+//! The task specification used by the drivers: plain data that the agent writes to `task.json` and the shim reads.
 //!
-//! Nothing here touches the machine; `TaskSpec::validate` refuses what a driver cannot honour instead of ignoring it.
+//! Nothing here touches the host. `TaskSpec::validate` rejects settings that a driver cannot honour instead of ignoring them.
 
 mod validate;
 
@@ -16,121 +16,121 @@ use crate::options::ContainerOptions;
 use crate::signal::Signal;
 use crate::volumes::Volume;
 
-/// The longest task id: it names a cgroup, and file names end at 255 bytes.
+/// Maximum length of a task ID. It names a cgroup, and file names are limited to 255 bytes.
 pub const MAX_ID_BYTES: usize = 128;
-/// The longest host name that the kernel takes.
+/// The kernel's maximum host name length.
 pub const MAX_HOSTNAME_BYTES: usize = 64;
-/// Processes and threads that a task may have when the job does not say.
+/// Default limit on a task's processes and threads.
 pub const DEFAULT_PIDS: u64 = 4096;
-/// The cgroup under which all tasks live when the agent does not say.
+/// Default parent cgroup of all tasks.
 pub const DEFAULT_CGROUP_PARENT: &str = "floe.slice";
-/// The cgroup of the shims themselves, beside the tasks' cgroups. No task may have this id.
+/// The shims' own cgroup, a sibling of the task cgroups. No task may have this ID.
 pub const SHIMS_CGROUP: &str = "shims";
-/// The user of an `exec` task that names none.
+/// Default user of an `exec` task.
 pub const DEFAULT_EXEC_USER: &str = "nobody";
-/// Rotated files that may be kept per stream.
+/// Maximum number of rotated files per stream.
 pub const MAX_LOG_FILES: u32 = 1000;
-/// The first host id of the range that containers get when the agent does not say.
+/// Default first host ID of the containers' ID range.
 pub const DEFAULT_ID_RANGE_START: u32 = 100_000;
-/// Ids in a range: 0 to 65535 exist inside every container.
+/// Size of an ID range: IDs 0 to 65535 exist in every container.
 pub const ID_RANGE_SIZE: u32 = 65_536;
-/// The most layers of an image: their mount options have to fit into a page.
+/// Maximum number of image layers. Their mount options must fit into one page.
 pub const MAX_IMAGE_LAYERS: usize = 127;
 /// The user of an `image` task when neither the job nor the image names one.
 pub const DEFAULT_IMAGE_USER: &str = "0";
-/// The most paths of a Nix store that a task may see: each is a mount, and has its place in the small file system below the task's.
+/// Maximum number of Nix store paths per task. Each is a mount and needs a mount point in the task's small root tmpfs.
 pub const MAX_STORE_PATHS: usize = 3000;
-/// The most that a task's inclination to be ended for want of memory can be.
+/// Maximum `oom_score_adj`.
 pub const MAX_OOM_SCORE_ADJ: u16 = 1000;
-/// The size of `/dev/shm` when nobody says another.
+/// Default size of `/dev/shm`.
 pub const DEFAULT_SHM_BYTES: u64 = 64 << 20;
 
 /// Which driver runs the task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Driver {
-    /// An isolated process: own namespaces, a read-only view of the host's programs, limits.
+    /// An isolated process with its own namespaces, resource limits and a read-only view of the host's programs.
     Exec,
-    /// A plain host process, with a cgroup so that it can be counted and killed as a whole.
+    /// A plain host process, with a cgroup for accounting and for killing it as a whole.
     RawExec,
-    /// As `exec`, on the file system of a container image instead of the host's programs.
+    /// Like `exec`, but on a container image's file system instead of the host's programs.
     Image,
-    /// Whatever a driver of the operator's makes of it: a service that the shim speaks with.
+    /// Delegated to an operator-provided driver service, which the shim calls.
     External,
 }
 
-/// A task, complete: everything that the shim needs to run it without asking anybody.
+/// Everything the shim needs to run a task on its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TaskSpec {
-    /// Unique on this machine, for instance allocation id and task name. Letters, digits, `.`, `_`, `-`; at most [`MAX_ID_BYTES`].
+    /// Unique on this host, for instance the allocation ID and task name. Letters, digits, `.`, `_` and `-`; at most [`MAX_ID_BYTES`].
     pub id: String,
     /// The driver.
     pub driver: Driver,
     /// The program: an absolute path, a path relative to the task's directory (`local/app`), or a name that is looked up in `PATH`.
     pub command: String,
-    /// Its arguments, without the program's name.
+    /// Arguments, without the program's name.
     pub args: Vec<String>,
-    /// The environment, exactly: nothing is added, not even `PATH` or `HOME`.
+    /// The complete environment: not even `PATH` is added. Only `image` tasks get defaults, for `HOME` and `HOSTNAME`.
     pub env: BTreeMap<String, String>,
-    /// Where the program starts. `exec`: a path inside the container, default `/`. `raw_exec`: a host path, default the task's directory.
+    /// Working directory. For `exec`, a path in the container, default `/`. For `raw_exec`, a host path, default the task directory.
     pub work_dir: Option<PathBuf>,
     /// `name`, `uid`, `name:group` or `uid:gid`. Default: [`DEFAULT_EXEC_USER`] for `exec`, the agent's user for `raw_exec`.
     pub user: Option<String>,
-    /// The host name inside the container (`exec` only). Default: the id, cut to [`MAX_HOSTNAME_BYTES`].
+    /// The host name inside the container (not for `raw_exec`). Default: the ID, truncated to [`MAX_HOSTNAME_BYTES`].
     pub hostname: Option<String>,
     /// A network namespace to join, for instance `/run/netns/x`. Default: the host's network.
     pub netns: Option<PathBuf>,
     /// The task's directories on the host.
     pub dirs: TaskDirs,
-    /// The folder of [`crate::own_mount`] that `dirs` are in, if it is one: with it, the shim drops all that is mounted there for other tasks.
+    /// The [`crate::make_private_mount`] directory that contains `dirs`, if any. The shim unmounts it to drop the mounts of other tasks.
     #[serde(default)]
     pub allocs_mount: Option<PathBuf>,
-    /// Further files and directories to show inside the container (`exec` only).
+    /// Additional files and directories to mount in the container (`exec` and `image`).
     pub binds: Vec<Bind>,
-    /// Folders of the node (not for `raw_exec`). One whose destination is below another's comes after it.
+    /// Host volumes (not for `raw_exec`). A volume whose destination is below another's is mounted after it.
     #[serde(default)]
     pub volumes: Vec<Volume>,
-    /// What devices bring along (`exec` only).
+    /// Container edits that the task's devices require (`exec` and `image`).
     #[serde(default)]
     pub devices: DeviceEdits,
-    /// Content of `/etc/resolv.conf` inside the container (`exec` only). Default: the host's file.
+    /// Content of `/etc/resolv.conf` inside the container (not for `raw_exec`). Default: the host's file.
     pub resolv_conf: Option<String>,
-    /// Content of `/etc/hosts` inside the container (`exec` only). Default: the host's file.
+    /// Content of `/etc/hosts` inside the container (not for `raw_exec`). Default: the host's file.
     pub hosts: Option<String>,
-    /// Limits.
+    /// Resource limits.
     pub resources: Resources,
-    /// Limits of each process (`exec` and `image`).
+    /// Per-process limits (`exec` and `image`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ulimits: Vec<Ulimit>,
     /// Ports below 1024 that a container in the node's network may bind (`exec` and `image`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub low_ports: Vec<u16>,
-    /// The cgroup that holds the task's own one; one path component.
+    /// Parent of the task's cgroup; a single path component.
     pub cgroup_parent: String,
-    /// Where the output goes.
+    /// Log file settings.
     pub logs: LogSpec,
-    /// What the task gets when its shim is told to end (SIGTERM to the shim, as at machine shutdown).
+    /// Signal sent to the task when its shim receives SIGTERM, as at host shutdown.
     pub kill_signal: Signal,
-    /// Capabilities such as `CAP_NET_BIND_SERVICE` (`exec` only). Default: none.
+    /// Capabilities such as `CAP_NET_BIND_SERVICE` (`exec` and `image`). Default: none.
     pub capabilities: Vec<String>,
-    /// Whether set-user-id programs are without effect. Always true in a container that is not privileged; default false for `raw_exec`.
+    /// Whether setuid programs have no effect. Always true in an unprivileged container; default false for `raw_exec`.
     pub no_new_privs: bool,
-    /// The read-only view of the host that an `exec` task gets; entries missing on the host are left out.
+    /// The read-only view of the host that an `exec` task gets. Entries missing on the host are skipped.
     pub host_view: Vec<ViewEntry>,
-    /// Paths of a Nix store, which the task sees read-only where they are on the host (`exec` only); at most [`MAX_STORE_PATHS`]. One that is a
-    /// link stays one, and leads nowhere if what it names is not here.
+    /// Nix store paths, mounted read-only at their host paths (`exec` only); at most [`MAX_STORE_PATHS`]. A symlink stays a symlink, and
+    /// dangles unless its target is listed too.
     #[serde(default)]
     pub store_paths: Vec<PathBuf>,
-    /// The host ids that the container's ids 0 to 65535 stand for (`exec` and `image`).
+    /// First host ID of the range that container IDs 0 to 65535 map to (`exec` and `image`).
     pub id_range_start: u32,
-    /// What the container shares with the node (`exec` and `image`).
+    /// Namespaces shared with the host (`exec` and `image`).
     #[serde(default, skip_serializing_if = "HostNamespaces::is_none")]
     pub host_namespaces: HostNamespaces,
-    /// What an `image` task stands on; only such a task has it, and no `host_view`.
+    /// The root file system. Only `image` tasks have this, and they have no `host_view`.
     #[serde(default)]
     pub image: Option<ImageRoot>,
-    /// Who runs an `external` task, and with what; only such a task has it, and no `command`.
+    /// The driver and its configuration. Only `external` tasks have this, and they have no `command`.
     #[serde(default)]
     pub external: Option<ExternalTask>,
     /// Less common settings of a container.
@@ -138,58 +138,59 @@ pub struct TaskSpec {
     pub options: ContainerOptions,
 }
 
-/// The file system of an `image` task: layers of its image, which nobody changes, and above them what the task writes.
+/// The file system of an `image` task: immutable image layers below a writable layer.
 ///
-/// What older builds wrote beside these fields is passed over: their tasks run on.
+/// Unknown fields are ignored, so that tasks started by older builds keep running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageRoot {
-    /// Folders as overlayfs wants them, the lowest first; at most [`MAX_IMAGE_LAYERS`]. Their owners are those that the task sees.
+    /// Layer directories in overlayfs format, lowest first; at most [`MAX_IMAGE_LAYERS`]. Their on-disk owners are the ones that the task
+    /// sees.
     pub layers: Vec<PathBuf>,
-    /// A folder for what the task writes. It is emptied when the task starts.
+    /// Directory for the writable layer. It is emptied when the task starts.
     pub scratch: PathBuf,
-    /// Whether the task may write nowhere but in its directories and tmpfs.
+    /// Whether the root is read-only, leaving only the task's directories and tmpfs mounts writable.
     pub read_only: bool,
     /// The size of `/dev/shm` in bytes.
     pub shm_bytes: u64,
-    /// File systems in memory.
+    /// tmpfs mounts.
     pub tmpfs: Vec<Tmpfs>,
-    /// Kernel parameters of the task's own namespaces, as in `net.core.somaxconn`.
+    /// Sysctls of the task's own namespaces, such as `net.core.somaxconn`.
     pub sysctls: BTreeMap<String, String>,
-    /// Groups that the user belongs to beside its own: names of the image, or numbers.
+    /// Supplementary groups, as numbers or as names defined in the image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
-    /// Whether the task may do what the node's root may: user ids are the node's, it has all capabilities and devices, and no system call is refused.
+    /// Whether the task has full host root privileges: host user IDs, all capabilities and devices, and no seccomp filter.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub privileged: bool,
-    /// Whether the program is process 1 itself: it collects orphans, and gets only the signals that it handles.
+    /// Whether the program itself runs as PID 1. It then reaps orphans, and receives only the signals that it handles.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_init: bool,
-    /// The directories that the image declares as volumes. They exist and are writable, also with `read_only`.
+    /// The directories that the image declares as volumes. They exist and are writable, even with `read_only`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<PathBuf>,
 }
 
-/// A file system in memory, whose content counts as the task's memory.
+/// A tmpfs mount. Its content counts towards the task's memory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tmpfs {
-    /// Where; absolute.
+    /// Absolute path in the container.
     pub destination: PathBuf,
-    /// How large it may become, in bytes; as much as the task's memory allows when it is `None`.
+    /// Size limit in bytes. With `None`, only the task's memory limit applies.
     pub bytes: Option<u64>,
-    /// Its permissions.
+    /// Permission bits.
     pub mode: u32,
 }
 
-/// A limit of each process, as `ulimit` sets it.
+/// A per-process resource limit, as set by `ulimit`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ulimit {
-    /// Such as `nofile`.
+    /// Resource name, such as `nofile`.
     pub name: String,
-    /// Where the process stops.
+    /// Soft limit.
     pub soft: u64,
-    /// As far as it may raise that itself.
+    /// Hard limit.
     pub hard: u64,
 }
 
@@ -199,7 +200,7 @@ pub struct Ulimit {
 pub struct TaskDirs {
     /// Shared by all tasks of the allocation.
     pub alloc: PathBuf,
-    /// The task's own.
+    /// Private to the task.
     pub local: PathBuf,
     /// The task's secrets; a tmpfs that the agent mounted.
     pub secrets: PathBuf,
@@ -214,21 +215,21 @@ impl TaskDirs {
     }
 }
 
-/// A host file or directory inside the container.
+/// A bind mount of a host file or directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bind {
-    /// On the host.
+    /// Path on the host.
     pub source: PathBuf,
-    /// A folder that the source is looked for in as if it were `/`, and made in if it is missing: for folders of the task itself, in which
-    /// it may have put links that lead elsewhere.
+    /// A directory in which `source` is resolved as if it were `/`, and created if it is missing. Used for the task's own directories,
+    /// where it may have placed escaping symlinks.
     #[serde(default)]
     pub below: Option<PathBuf>,
-    /// Inside; absolute.
+    /// Absolute path in the container.
     pub destination: PathBuf,
-    /// Whether writes are refused.
+    /// Whether the mount is read-only.
     pub read_only: bool,
-    /// Whether programs in it cannot be executed.
+    /// Whether the mount is `noexec`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_exec: bool,
     /// Whether later host mounts below the source appear in the task (`rslave`). `read_only` does not apply to them.
@@ -239,43 +240,43 @@ pub struct Bind {
     pub create: bool,
 }
 
-/// One piece of the read-only view of the host.
+/// One entry of the read-only host view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ViewEntry {
-    /// On the host.
+    /// Path on the host.
     pub host: PathBuf,
-    /// Inside; absolute.
+    /// Absolute path in the container.
     pub container: PathBuf,
 }
 
-/// Limits of a task. `raw_exec` tasks are only counted, as the driver has always worked, and kept to their processors.
+/// A task's resource limits. `raw_exec` tasks only get accounting and CPU pinning, as is traditional for that driver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Resources {
-    /// The share of the processor in MHz: what the task gets when all want more than there is.
+    /// CPU share in MHz, which applies under contention.
     pub cpu_shares: u64,
-    /// A hard limit. Default: none.
+    /// Hard CPU limit. Default: none.
     pub cpu_quota: Option<CpuQuota>,
-    /// What is reserved, and the hard limit unless `memory_max_bytes` is set.
+    /// Reserved memory, which is also the hard limit unless `memory_max_bytes` is set.
     pub memory_bytes: u64,
     /// The hard limit, not below `memory_bytes`.
     pub memory_max_bytes: Option<u64>,
-    /// Processes and threads.
+    /// Maximum number of processes and threads.
     pub pids: u64,
-    /// The processors on which it runs, by the kernel's numbers. Default: all.
+    /// The CPUs that the task may run on, by kernel number. Default: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cpus: Vec<u16>,
-    /// How much sooner than others the task is ended when the node has no memory left: 0, as others, to [`MAX_OOM_SCORE_ADJ`], first of all.
+    /// OOM killer preference when the host runs out of memory, from 0 (neutral) to [`MAX_OOM_SCORE_ADJ`] (killed first).
     #[serde(default, skip_serializing_if = "is_zero")]
     pub oom_score_adj: u16,
 }
 
-/// Processor time per period.
+/// CPU time allowed per period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CpuQuota {
-    /// Microseconds of processor time per period.
+    /// Microseconds of CPU time per period.
     pub quota_us: u64,
     /// The period in microseconds, 1,000 to 1,000,000.
     pub period_us: u64,
@@ -305,9 +306,9 @@ pub struct LogSpec {
     pub stem: String,
     /// Files kept per stream, 1 to [`MAX_LOG_FILES`].
     pub max_files: u32,
-    /// A file ends before this size in bytes is passed.
+    /// Maximum size of a file, in bytes.
     pub max_file_bytes: u64,
-    /// Whether the output is thrown away.
+    /// Whether the output is discarded.
     pub disabled: bool,
 }
 
@@ -318,7 +319,7 @@ impl LogSpec {
     }
 }
 
-/// Where the task finds its directories: the values of `NOMAD_ALLOC_DIR`, `NOMAD_TASK_DIR` and `NOMAD_SECRETS_DIR`.
+/// The task's directories as it sees them: the values of `NOMAD_ALLOC_DIR`, `NOMAD_TASK_DIR` and `NOMAD_SECRETS_DIR`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SeenDirs {
     /// `NOMAD_ALLOC_DIR`.
@@ -329,31 +330,31 @@ pub struct SeenDirs {
     pub secrets: PathBuf,
 }
 
-/// A specification that no driver can honour.
+/// An invalid task specification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
     /// A field's value is outside its bounds.
     #[error("task {id:?}: {field} {problem}")]
     Invalid {
-        /// The task, cut to a printable length.
+        /// Task ID, truncated for display.
         id: String,
-        /// The field.
+        /// Field name.
         field: &'static str,
-        /// What is wrong, and what would be right.
+        /// What is wrong, and what is allowed.
         problem: String,
     },
-    /// A field that this driver cannot honour.
+    /// A field that `raw_exec` does not support.
     #[error("task {id:?}: {field} is not supported by the raw_exec driver: remove it or use the exec driver")]
     NotForRawExec {
-        /// The task.
+        /// Task ID.
         id: String,
-        /// The field.
+        /// Field name.
         field: &'static str,
     },
 }
 
 impl TaskSpec {
-    /// A task with every default; the caller changes the public fields it cares about.
+    /// Creates a spec with default settings, which the caller adjusts through the public fields.
     pub fn new(id: impl Into<String>, driver: Driver, command: impl Into<String>, dirs: TaskDirs, logs: LogSpec) -> Self {
         Self {
             id: id.into(),
@@ -390,17 +391,17 @@ impl TaskSpec {
         }
     }
 
-    /// Whether the task may do what the node's root may, in a container nevertheless.
+    /// Whether the container has full host root privileges.
     pub fn is_privileged(&self) -> bool {
         self.image.as_ref().is_some_and(|image| image.privileged)
     }
 
-    /// Whether the container's user ids are others than the node's.
+    /// Whether the container has its own user namespace.
     pub(crate) fn has_own_users(&self) -> bool {
         !self.is_privileged() && !self.host_namespaces.user
     }
 
-    /// The node's id that the container's root has.
+    /// The host ID of the container's root user.
     pub(crate) fn first_id(&self) -> u32 {
         if self.has_own_users() { self.id_range_start } else { 0 }
     }
@@ -415,7 +416,7 @@ impl TaskSpec {
         }
     }
 
-    /// The directory that relative paths start from, as the task sees it.
+    /// The base directory for relative paths, as the task sees it.
     pub fn task_root(&self) -> PathBuf {
         match self.driver {
             Driver::Exec => PathBuf::from("/"),
@@ -430,8 +431,8 @@ impl TaskSpec {
     }
 }
 
-/// What an `exec` task sees of the host: programs and libraries, and the few files of `/etc` that programs need to start.
-/// Never `/etc` as a whole, so that keys and configuration of the host stay out of sight.
+/// The default host view of an `exec` task: programs, libraries, and the few files in `/etc` that programs need to start. It never includes
+/// all of `/etc`, so the host's keys and configuration stay hidden.
 pub fn default_host_view() -> Vec<ViewEntry> {
     const PATHS: &[&str] = &[
         "/bin",

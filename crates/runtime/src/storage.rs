@@ -1,6 +1,6 @@
-//! What the file system of a host path means for tasks: whether other nodes have its data, and whether it can be ID-mapped.
+//! Classifies the file system of a host path: whether other nodes can see its data, and whether it can be ID-mapped.
 //!
-//! These answers come from the file system's type. Only the shim can try a mapping, and it has the last word.
+//! The classification is based on the file system type. Only the shim can attempt a mapping, and its result is authoritative.
 
 use crate::{
     error::{Doing, SystemError},
@@ -80,7 +80,7 @@ impl MountTable {
         found
     }
 
-    /// Whether an open volume holds data that only this node has. In doubt, it does.
+    /// Whether an open volume holds data that only this node has. Returns `true` if in doubt.
     pub fn holds_local_data(&self, volume: OwnedFd) -> bool {
         let file = File::from(volume);
         let is_channel = file.metadata().is_ok_and(|found| found.file_type().is_socket() || found.file_type().is_fifo());

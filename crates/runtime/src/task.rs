@@ -1,6 +1,6 @@
-//! The agent's side: start a task's shim, find it again, ask and signal its task, and remove what is left.
+//! The agent's API for tasks: spawn a shim, reattach to it, query and signal its task, and clean up.
 //!
-//! Everything here blocks, briefly; an async agent calls it on a blocking thread. To wait for a task without blocking, wait until
+//! All functions block briefly, so an async agent calls them on a blocking thread. To wait for a task without blocking, wait until
 //! `TaskProcess::shim_pidfd` is readable, then call `TaskProcess::try_exit`.
 
 use std::collections::BTreeSet;
@@ -22,57 +22,57 @@ use crate::signal::Signal;
 use crate::spec::{SpecError, TaskSpec};
 use crate::zygote::Zygote;
 
-/// The end of that file, as far as it is quoted in an error.
+/// How much of the end of the shim's log is quoted in an error.
 const SHIM_LOG_QUOTE_BYTES: usize = 2_000;
-/// How long a shim that was sent SIGKILL may take to be gone.
+/// How long a shim may take to exit after SIGKILL.
 const SHIM_KILL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Why a task could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum SpawnError {
-    /// The specification cannot be honoured.
+    /// The specification is invalid.
     #[error(transparent)]
     Spec(#[from] SpecError),
-    /// The directory's task still runs.
+    /// A task is already running in the directory.
     #[error("task {id:?} already runs in {dir}: stop it first, or attach to it")]
     AlreadyRuns {
-        /// The task.
+        /// Task ID.
         id: String,
         /// The shim's directory.
         dir: String,
     },
-    /// The shim said why: a text for the user.
+    /// The shim reported a failure, with a message for the user.
     #[error("{0}")]
     Task(String),
-    /// The task's driver could not start it, and may at another try.
+    /// The start failed, but a retry may succeed.
     #[error("{0}")]
     Driver(String),
-    /// The shim ended without a word.
+    /// The shim exited without recording a result.
     #[error("the shim of task {id:?} failed: {log}")]
     Shim {
-        /// The task.
+        /// Task ID.
         id: String,
-        /// What it wrote to its log.
+        /// The end of the shim's log.
         log: String,
     },
     /// The task did not start in time.
     #[error("task {id:?} did not start within {seconds} s: look for a volume or network file system that does not respond", seconds = START_TIMEOUT.as_secs())]
     TimedOut {
-        /// The task.
+        /// Task ID.
         id: String,
     },
-    /// The machine refused.
+    /// A system call failed.
     #[error(transparent)]
     System(#[from] SystemError),
 }
 
-/// Starts a task: writes `task.json` to `dir`, has a shim forked for it, and returns when the task's program runs.
+/// Starts a task: writes `task.json` to `dir`, forks a shim from the zygote, and returns once the task's program is running.
 ///
-/// `dir` belongs to the shim from now until `destroy`. It may be used again for the same task after that task has ended; what the previous
-/// run left there is removed. Neither it nor the task's directories may lie below `/run/floe/shim`, where the shim mounts.
+/// `dir` belongs to the shim until `destroy`. It may be reused for the same task after that has exited; the previous run's files are
+/// removed. Neither `dir` nor the task's directories may be below `/run/floe/shim`, where the shim mounts.
 ///
 /// # Errors
-/// When the task could not be started; then nothing of it is left but `dir`, and the error says what to do.
+/// If the task could not be started. Only `dir` is left behind then, and the error says what to do.
 pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle, SpawnError> {
     spec.validate()?;
     if let Ok(Some(old)) = TaskHandle::load(dir)
@@ -93,7 +93,7 @@ pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle,
     match (started, TaskHandle::load(dir)?) {
         (Some(_), Some(handle)) => Ok(handle),
         (_, handle) => {
-            // It has cleaned up by now and only ends; the caller may start again at once.
+            // The shim has cleaned up and is exiting. Wait for it, so that the caller can retry immediately.
             if let Some(shim) = handle.map(|handle| handle.shim.open()).transpose()?.flatten() {
                 process::wait_ended(shim.as_fd(), SHIM_KILL_TIMEOUT)?;
             }
@@ -102,7 +102,7 @@ pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle,
     }
 }
 
-/// The shim closes its end when the task runs, or by ending. `false` when neither came in time.
+/// Waits for the shim to close its end, which it does when the task is running or by exiting. Returns `false` on timeout.
 fn wait_ready(ready: &OwnedFd) -> Result<bool, SystemError> {
     let timeout = PollTimeout::try_from(START_TIMEOUT).unwrap_or(PollTimeout::MAX);
     loop {
@@ -125,32 +125,32 @@ fn start_failure(spec: &TaskSpec, dir: &Path) -> SpawnError {
     }
 }
 
-/// What became of a task while nobody looked.
+/// The state of a task found by `reattach`.
 #[derive(Debug)]
 pub enum Attached {
-    /// It runs.
+    /// The task is running.
     Running(TaskProcess),
-    /// It has ended, and everything of it is cleaned up but `dir`.
+    /// The task has exited, and everything except `dir` is cleaned up.
     Exited(ExitStatus),
-    /// Nobody can tell how it ended; everything of it is cleaned up but `dir`.
+    /// The task's exit status is unknown, and everything except `dir` is cleaned up.
     Lost {
-        /// Why, in words for the user.
+        /// User-facing reason.
         reason: String,
     },
 }
 
-/// Finds a task again. A task whose shim was killed is ended too (by the kernel at once, unless an image's own init has changed its user; else here): nobody could
-/// tell how it ends, and its output would go nowhere.
+/// Reattaches to a task. If its shim was killed, the task is killed too, because its exit status and output would be lost. The kernel
+/// normally does that immediately; it happens here if an image's own init has changed its user.
 ///
 /// # Errors
-/// When the machine cannot tell, or a dead task's processes cannot be killed.
+/// If the task's state cannot be determined, or a dead task's processes cannot be killed.
 pub fn reattach(handle: &TaskHandle) -> Result<Attached, SystemError> {
     let cgroup = Cgroup::new(&handle.cgroup)?;
     if let Some(shim) = handle.shim.open()? {
         return Ok(Attached::Running(TaskProcess { handle: handle.clone(), shim, cgroup }));
     }
     let exit = records::read::<ExitStatus>(&handle.dir.join(EXIT));
-    // A directory that was used again has the cgroup of the task that runs there now.
+    // If the directory was reused, the cgroup belongs to the task that runs there now.
     let is_current = TaskHandle::load(&handle.dir).ok().flatten().is_none_or(|current| current.shim == handle.shim);
     if is_current {
         cgroup.kill_all(Seen::default(), || ())?;
@@ -173,7 +173,7 @@ fn lost_reason(TaskHandle { shim, dir, .. }: &TaskHandle) -> Result<String, Syst
     Ok(format!("the task's shim (process {}) was killed, so the task was ended and its exit status is unknown", shim.pid))
 }
 
-/// A task whose shim runs.
+/// A task whose shim is running.
 #[derive(Debug)]
 pub struct TaskProcess {
     handle: TaskHandle,
@@ -184,29 +184,29 @@ pub struct TaskProcess {
 /// Why a signal could not be sent.
 #[derive(Debug, thiserror::Error)]
 pub enum SignalError {
-    /// The task has ended.
+    /// The task has exited.
     #[error("task {id:?} has ended: {signal} was not sent")]
     Ended {
-        /// The task.
+        /// Task ID.
         id: String,
         /// The signal.
         signal: Signal,
     },
-    /// It would stop the task's stand-in, and not the task.
+    /// The signal would stop an external task's proxy process instead of the task.
     #[error("{0} cannot be forwarded to the task's driver: use a signal that a process can catch")]
     NotForDrivers(Signal),
-    /// The machine refused.
+    /// A system call failed.
     #[error(transparent)]
     System(#[from] SystemError),
 }
 
 impl TaskProcess {
-    /// How to find the task again.
+    /// The handle for reattaching to the task.
     pub fn handle(&self) -> &TaskHandle {
         &self.handle
     }
 
-    /// Readable when the shim has ended, and with it the task and all that belonged to it.
+    /// Becomes readable when the shim has exited, and with it all of the task's processes.
     pub fn shim_pidfd(&self) -> BorrowedFd<'_> {
         self.shim.as_fd()
     }
@@ -216,23 +216,23 @@ impl TaskProcess {
         records::read(&self.handle.dir.join(STARTED)).ok().flatten()
     }
 
-    /// How the task ended; `None` while it runs, and for ever if the shim was killed (then `reattach` says `Lost`).
+    /// The task's exit status. `None` while it runs, and permanently if the shim was killed (`reattach` then returns `Lost`).
     pub fn try_exit(&self) -> Option<ExitStatus> {
         records::read(&self.handle.dir.join(EXIT)).ok().flatten()
     }
 
-    /// Waits until the shim has ended; `false` when `timeout` passed before.
+    /// Waits for the shim to exit. Returns `false` on timeout.
     ///
     /// # Errors
-    /// When the machine refuses to wait.
+    /// If polling fails.
     pub fn wait(&self, timeout: std::time::Duration) -> Result<bool, SystemError> {
         process::wait_ended(self.shim.as_fd(), timeout)
     }
 
-    /// Sends a signal to the task's main process, and to no other process that might have its pid by now.
+    /// Sends a signal to the task's main process, never to another process that has reused its PID.
     ///
     /// # Errors
-    /// When the task has ended.
+    /// If the task has exited.
     pub fn signal(&self, signal: Signal) -> Result<(), SignalError> {
         let ended = || SignalError::Ended { id: self.handle.id.clone(), signal };
         if signal == Signal::STOP && self.handle.dir.join(external::RECORD).exists() {
@@ -243,45 +243,45 @@ impl TaskProcess {
         if process::send_signal(pidfd.as_fd(), signal)? { Ok(()) } else { Err(ended()) }
     }
 
-    /// What asks it to stop, as its specification says; `None` when that cannot be read any more.
+    /// The task's configured kill signal, or `None` if its spec can no longer be read.
     pub fn kill_signal(&self) -> Option<Signal> {
         records::read::<TaskSpec>(&self.handle.dir.join(TASK)).ok().flatten().map(|spec| spec.kill_signal)
     }
 
-    /// Sends SIGKILL to every process of the task. The shim then records the end and cleans up.
+    /// Sends SIGKILL to every process of the task. The shim then records the exit and cleans up.
     pub fn kill_all(&self) {
         self.cgroup.kill_once();
     }
 
-    /// Keeps the task to these processors from now on; to none in particular when none are named.
+    /// Pins the task to `cpus`. An empty list removes the pinning.
     ///
     /// # Errors
-    /// When the machine refuses, as it does where it lacks the `cpuset` controller.
+    /// If the cgroup cannot be updated, for instance without the `cpuset` controller.
     pub fn confine(&self, cpus: &[u16]) -> Result<(), SystemError> {
         self.cgroup.confine(cpus)
     }
 
-    /// What the task uses now.
+    /// The task's current resource usage.
     pub fn stats(&self) -> TaskStats {
         self.cgroup.stats()
     }
 }
 
-/// Ends whatever of a task still runs and removes everything: processes, cgroup, records, `dir` itself. Nothing to do is success.
+/// Kills whatever is left of a task and removes its cgroup, its records and `dir` itself. Idempotent.
 ///
 /// # Errors
-/// When processes cannot be killed or `dir` cannot be removed; calling it again continues.
+/// If processes cannot be killed or `dir` cannot be removed. Calling it again resumes the cleanup.
 pub fn destroy(dir: &Path) -> Result<(), SystemError> {
     let handle = TaskHandle::load(dir).ok().flatten();
-    // A shim that was killed early has left no handle; then the task says where its cgroup is.
+    // A shim that was killed early left no handle, so fall back to the spec for the cgroup path.
     let from_task =
         || records::read::<TaskSpec>(&dir.join(TASK)).ok().flatten().filter(|spec| spec.validate().is_ok()).map(|spec| spec.cgroup());
     let cgroup = handle.as_ref().map(|handle| handle.cgroup.clone()).or_else(from_task).map(Cgroup::new).transpose()?;
-    // What the shim watches may begin to die with it.
+    // The task's processes may start to exit as soon as the shim dies, so track them first.
     let mut seen = Seen::default();
     cgroup.iter().for_each(|cgroup| cgroup.see(&mut seen));
     if let Some(shim) = handle.as_ref().map(|handle| handle.shim.open()).transpose()?.flatten() {
-        // The shim first: it could be about to start something.
+        // Kill the shim first, because it could be about to start a process.
         process::send_signal(shim.as_fd(), Signal::KILL)?;
         process::wait_ended(shim.as_fd(), SHIM_KILL_TIMEOUT)?;
     }
@@ -296,7 +296,7 @@ pub fn destroy(dir: &Path) -> Result<(), SystemError> {
     }
 }
 
-/// The task's description goes last: an agent that dies meanwhile leaves what [`reap_leftovers`] knows by it.
+/// Removes `task.json` last, so that [`reap_leftovers`] still recognizes the directory if the agent dies midway.
 fn remove_records(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)?.flatten().filter(|entry| entry.file_name() != TASK) {
         if entry.file_type()?.is_dir() {
@@ -308,11 +308,10 @@ fn remove_records(dir: &Path) -> io::Result<()> {
     fs::remove_dir_all(dir)
 }
 
-/// Destroys every task below `root` (one shim directory each) whose id the agent does not know. Returns the ids of what was there, and
-/// what could not be removed, in words.
+/// Destroys every task below `root` (one shim directory each) whose ID is not in `known_ids`. Returns the destroyed IDs and the failures.
 ///
 /// # Errors
-/// When `root` cannot be read; not being there is nothing to do.
+/// If `root` cannot be read. A missing `root` is not an error.
 pub fn reap_leftovers(root: &Path, known_ids: &BTreeSet<String>) -> Result<Leftovers, SystemError> {
     let mut leftovers = Leftovers::default();
     let entries = match fs::read_dir(root) {
@@ -321,9 +320,9 @@ pub fn reap_leftovers(root: &Path, known_ids: &BTreeSet<String>) -> Result<Lefto
     };
     for entry in entries.flatten() {
         let dir = entry.path();
-        // Only what a shim made: somebody else's directory stays.
+        // Only shim directories are destroyed; foreign ones are kept.
         if !dir.join(TASK).is_file() {
-            // Nothing is left to know it by where an agent died right before it was gone.
+            // An empty directory is left if an agent died just before removing it.
             let _ = fs::remove_dir(&dir);
             continue;
         }
@@ -342,11 +341,11 @@ pub fn reap_leftovers(root: &Path, known_ids: &BTreeSet<String>) -> Result<Lefto
     Ok(leftovers)
 }
 
-/// What `reap_leftovers` found.
+/// Result of `reap_leftovers`.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Leftovers {
-    /// Ids of tasks that are gone now.
+    /// IDs of the destroyed tasks.
     pub destroyed: Vec<String>,
-    /// Ids of tasks of which something is still there, and why.
+    /// IDs of tasks that could not be fully removed, each with the error.
     pub failed: Vec<(String, String)>,
 }

@@ -1,4 +1,4 @@
-//! Who a task runs as: names from the host's user database, or plain numbers.
+//! Resolves a task's user and groups from names or numeric IDs.
 
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -11,10 +11,10 @@ use nix::unistd::{Gid, Group, User, getgrouplist};
 use crate::mount::Root;
 use crate::spec::DEFAULT_EXEC_USER;
 
-/// The largest user database of an image, in bytes.
+/// Maximum size of an image's passwd or group file.
 const MAX_DATABASE_BYTES: u64 = 1 << 20;
 
-/// The overflow ids, which every kernel has and which own nothing.
+/// The overflow ID, which every kernel has and which owns nothing.
 const NOBODY: u32 = 65_534;
 
 /// Numeric identity of a task.
@@ -23,7 +23,7 @@ pub(crate) struct Identity {
     pub(crate) uid: u32,
     pub(crate) gid: u32,
     pub(crate) groups: Vec<u32>,
-    /// Their home directory, as far as it is known.
+    /// Home directory, if known.
     pub(crate) home: String,
 }
 
@@ -42,10 +42,10 @@ pub(crate) enum UserError {
     Image(#[source] std::io::Error),
 }
 
-/// The user and group that a task's `user` means on this node; without one, that of `exec` tasks.
+/// Resolves a task's `user` to a UID and GID on this node. Defaults to the user of `exec` tasks.
 ///
 /// # Errors
-/// In words, when there is no such user.
+/// A message, if there is no such user.
 pub fn ids_of(user: Option<&str>) -> Result<(u32, u32), String> {
     resolve(user.unwrap_or(DEFAULT_EXEC_USER)).map(|identity| (identity.uid, identity.gid)).map_err(|e| e.to_string())
 }
@@ -89,19 +89,19 @@ fn resolve_group(text: &str) -> Result<u32, UserError> {
     Group::from_name(text).ok().flatten().map(|group| group.gid.as_raw()).ok_or_else(|| UserError::NoGroup(text.to_owned()))
 }
 
-/// Resolves the same by the files of an image. A number needs none of them.
+/// Like `resolve`, but uses an image's passwd and group files. Numeric IDs need no entry there.
 pub(crate) fn resolve_in(root: &Root, text: &str) -> Result<Identity, UserError> {
     let read = |path: &str| read_small(root, Path::new(path)).map_err(UserError::Image);
     resolve_by(text, &read("/etc/passwd")?, &read("/etc/group")?)
 }
 
-/// The groups of these names or numbers, by the same files.
+/// Resolves group names or numbers using an image's group file.
 pub(crate) fn groups_in(root: &Root, names: &[String]) -> Result<Vec<u32>, UserError> {
     let file = read_small(root, Path::new("/etc/group")).map_err(UserError::Image)?;
     names.iter().map(|name| group_by(name, &groups_of(&file))).collect()
 }
 
-/// A user database; one that is missing is empty, and one that is no file or too large is as good as missing.
+/// Reads a passwd or group file. One that is missing, too large or not a regular file counts as empty.
 fn read_small(root: &Root, path: &Path) -> io::Result<String> {
     let file = match root.find(path) {
         Ok(fd) => File::from(fd),
@@ -111,7 +111,7 @@ fn read_small(root: &Root, path: &Path) -> io::Result<String> {
     if !about.is_file() || about.len() > MAX_DATABASE_BYTES {
         return Ok(String::new());
     }
-    // What was found is open as a place only; this opens the very same file for reading.
+    // The descriptor is `O_PATH`, so reopen the same file for reading.
     let bytes = fs::read(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
@@ -126,7 +126,7 @@ fn resolve_by(text: &str, passwd: &str, group: &str) -> Result<Identity, UserErr
     let field = |n: usize| line.as_ref().and_then(|fields| fields.get(n).copied());
     let uid = match number.or_else(|| field(2)?.parse().ok()) {
         Some(uid) => uid,
-        // Every image has this one, even if it does not say so.
+        // Every image has root, even without an entry.
         None if user_part == "root" || user_part.is_empty() => 0,
         None => return Err(UserError::NoUserInImage(user_part.to_owned())),
     };
@@ -141,7 +141,7 @@ fn resolve_by(text: &str, passwd: &str, group: &str) -> Result<Identity, UserErr
     Ok(Identity { uid, gid, groups: further.collect(), home })
 }
 
-/// Name, number and members of each group.
+/// Parses a group file into names, GIDs and member lists.
 fn groups_of(file: &str) -> Vec<(&str, u32, &str)> {
     let lines = file.lines().map(|line| line.split(':').collect::<Vec<_>>());
     lines.filter_map(|fields| Some((*fields.first()?, fields.get(2)?.parse().ok()?, fields.get(3).copied().unwrap_or_default()))).collect()

@@ -1,7 +1,7 @@
-//! Folders of the node that tasks see: what one is, and whether a path can be one.
+//! Host volumes, and validation of their source paths.
 //!
-//! A path with a symbolic link in it is none: a task that may write a folder above it could make the link lead elsewhere, and the next task
-//! would be given that.
+//! A path that contains a symlink is rejected: a task with write access to a parent directory could redirect the link, and the next task
+//! would get its target.
 
 use crate::error::{Doing, SystemError};
 use nix::{
@@ -14,41 +14,41 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A directory, file or socket of the node inside the container.
+/// A host directory, file or socket mounted into the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Volume {
-    /// On the host; absolute, without symbolic links.
+    /// Absolute path on the host, without symlinks.
     pub source: PathBuf,
-    /// Inside; absolute.
+    /// Absolute path in the container.
     pub destination: PathBuf,
-    /// Whether writes are refused.
+    /// Whether the mount is read-only.
     pub read_only: bool,
-    /// Whether the task sees what is mounted below it on the node later. That is not made read-only.
+    /// Whether later host mounts below the source propagate to the task. They are not made read-only.
     pub follows_node: bool,
 }
 
 /// A path that cannot be a volume.
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
-    /// Nothing is there.
+    /// The path does not exist.
     #[error("{0} does not exist: create the directory, or mount its file system")]
     Missing(PathBuf),
-    /// It is something else.
+    /// The path is not a directory.
     #[error("{0} is not a directory")]
     NoFolder(PathBuf),
-    /// It is a device file, which volumes never honour.
+    /// The path is a device node, which volumes never allow.
     #[error("{0} is a device: use a device block, or devices in the task's config")]
     Device(PathBuf),
-    /// It goes through a link.
+    /// The path contains a symlink.
     #[error("{path} goes through a symbolic link: use the resolved directory{}", leads_to(.target.as_deref()))]
     Link {
         /// The path.
         path: PathBuf,
-        /// Where it leads to now.
+        /// The path's current target.
         target: Option<PathBuf>,
     },
-    /// The kernel refused.
+    /// A system call failed.
     #[error(transparent)]
     System(#[from] SystemError),
 }
@@ -57,18 +57,18 @@ fn leads_to(target: Option<&Path>) -> String {
     target.map(|t| format!(", {}", t.display())).unwrap_or_default()
 }
 
-/// Opens the folder of a volume: itself, not to read it.
+/// Opens a volume's directory with `O_PATH`.
 ///
 /// # Errors
-/// What is wrong with the path, and what to do.
+/// If the path is unsuitable. The error says how to fix it.
 pub fn open_volume(path: &Path) -> Result<OwnedFd, VolumeError> {
     open(path, OFlag::O_DIRECTORY)
 }
 
-/// As [`open_volume`], but also accepts a file, a socket or a pipe.
+/// Like [`open_volume`], but also accepts a file, a socket or a pipe.
 ///
 /// # Errors
-/// What is wrong with the path, and what to do.
+/// If the path is unsuitable. The error says how to fix it.
 pub fn open_volume_source(path: &Path) -> Result<OwnedFd, VolumeError> {
     // Only opening it as a directory triggers an automount.
     let held = match open_volume(path) {

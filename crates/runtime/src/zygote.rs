@@ -1,7 +1,7 @@
-//! The agent's side of the process that shims are forked from.
+//! Agent side of the zygote, the process that shims are forked from.
 //!
-//! A program as large as the agent's holds many addresses, which the loader writes into each new process of it: time for every task, and memory that none
-//! shares. So it is started once, waits, and each shim is a copy of it that shares those pages until it writes them.
+//! A binary as large as the agent has many relocations, which the loader applies in every new process. That costs time and unshared memory
+//! per task. So the binary is started once, and each shim is a fork that shares those pages copy-on-write.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -18,7 +18,8 @@ use nix::unistd::pipe2;
 use crate::enter::send_descriptor;
 use crate::error::{Doing, SystemError};
 
-/// What shims are forked from: started with the first one, and again when it was killed. It ends with whoever owns this; the shims stay.
+/// Handle to the zygote. The process starts with the first shim and is restarted if it was killed. It exits when this is dropped; the shims
+/// keep running.
 #[derive(Debug)]
 pub struct Zygote {
     exe: PathBuf,
@@ -28,23 +29,24 @@ pub struct Zygote {
 
 #[derive(Debug)]
 struct Running {
-    /// One message for each shim.
+    /// Carries one message per shim.
     socket: UnixStream,
     process: Child,
 }
 
 impl Zygote {
-    /// Of this executable, which calls [`crate::shim::main`] when it is run as `<exe> shim <folder>`. The folder only says to people whose shims they are.
+    /// `exe` must call [`crate::shim::main`] when run as `<exe> shim <dir>`. `dir` only marks the command line with the agent that owns the
+    /// shims.
     pub fn new(exe: impl Into<PathBuf>, folder: impl Into<PathBuf>) -> Self {
         Self { exe: exe.into(), folder: folder.into(), running: Mutex::default() }
     }
 
-    /// Ends it until another shim is wanted. Those that there are stay.
+    /// Stops the zygote until another shim is needed. Existing shims keep running.
     pub fn end(&self) {
         *self.running.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Has a shim made for the task in `dir`. What comes back is closed when the task's program runs, or the shim has ended.
+    /// Forks a shim for the task in `dir`. The returned pipe is closed when the task's program is running or the shim has exited.
     pub(crate) fn fork_shim(&self, dir: &Path) -> Result<OwnedFd, SystemError> {
         let (ready, theirs) = pipe2(OFlag::O_CLOEXEC).doing(|| "create a pipe")?;
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
@@ -72,7 +74,7 @@ impl Zygote {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It ends when nobody can ask any more.
+        // The zygote exits when its socket is closed.
         let _ = self.socket.shutdown(std::net::Shutdown::Both);
         let _ = self.process.wait();
     }

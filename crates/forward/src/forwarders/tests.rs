@@ -1,4 +1,4 @@
-//! Tests of forwarders as they run: a journal that is away and comes back, changes of the configuration, and the end.
+//! Tests of running forwarders: journal outages, reconfiguration and shutdown.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 

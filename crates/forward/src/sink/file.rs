@@ -1,4 +1,4 @@
-//! A file with one line of JSON for each line, and its predecessors: `NAME`, `NAME.1`, `NAME.2`, ..., the oldest with the highest number.
+//! JSON Lines file sink with rotation: `NAME`, `NAME.1`, `NAME.2`, ..., where the highest number is the oldest.
 
 use super::Answer;
 use crate::{Batch, config::Sink};
@@ -45,7 +45,7 @@ fn encode(batch: &Batch, labels: &BTreeMap<String, String>) -> Vec<u8> {
     text
 }
 
-/// Writes all of it or nothing. A file is over when the next batch would make it too large.
+/// Appends all of `text` or nothing. Rotates first if the file would become too large.
 fn write(path: &Path, max_files: u32, max_file_bytes: u64, text: &[u8]) -> io::Result<()> {
     let is_full = fs::symlink_metadata(path).is_ok_and(|file| file.len() > 0 && file.len() + text.len() as u64 > max_file_bytes);
     if is_full {
@@ -59,7 +59,7 @@ fn write(path: &Path, max_files: u32, max_file_bytes: u64, text: &[u8]) -> io::R
         return Err(io::Error::other("it is not a regular file"));
     }
     file.write_all(text).inspect_err(|_| {
-        // What is there of it would be there twice after the next try.
+        // Undo a partial write, which the retry would duplicate.
         let _ = file.set_len(about.len());
     })
 }

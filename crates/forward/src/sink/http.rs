@@ -1,4 +1,4 @@
-//! Servers that take lines by a POST: who asks, for how long, and what an answer means.
+//! HTTP sinks: authentication, timeouts and classification of responses.
 
 use super::{Answer, loki, otlp, requests::Requests};
 use crate::{
@@ -15,17 +15,14 @@ use hyper::{
 };
 use std::{collections::BTreeMap, fs, io::Read, os::unix::fs::MetadataExt, path::Path, time::Duration};
 
-/// How long a request may take, with everything from the connection to the last byte.
+/// Timeout for a whole request, from connecting to the last byte.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// How long a connection may take to be made.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
-/// The most bytes of an answer.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
-/// The most bytes of a secret.
 const MAX_SECRET_BYTES: u64 = 16 << 10;
-/// The most characters of an answer that are repeated.
+/// Maximum length of the response excerpt in an error message.
 const MAX_SAID_CHARS: usize = 300;
-/// The longest pause that a server can ask for.
+/// Upper bound on a server's `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,7 +39,7 @@ pub(crate) struct Http {
     is_throttled: bool,
     /// The server's `Retry-After`; otherwise zero if the last attempt made progress.
     pub(super) retry_after: Option<Duration>,
-    /// Made when it is needed, and anew after a failure: the file of the authorities may have changed.
+    /// Created lazily, and again after a failure because the CA file may have changed.
     client: Option<Client>,
 }
 
@@ -114,7 +111,7 @@ impl Http {
         let status = response.status();
         let asked = response.headers().get(RETRY_AFTER).and_then(|value| retry_after(value.to_str().ok()?, jiff::Timestamp::now()));
         self.retry_after = asked.or(self.retry_after);
-        // What is too long is no answer of such a server; its status is.
+        // An oversized body is not a valid response from such a server and is ignored; the status still counts.
         let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
         Ok((status, body))
     }
@@ -139,7 +136,7 @@ fn retry_after(value: &str, now: jiff::Timestamp) -> Option<Duration> {
     value.parse().ok().map(Duration::from_secs).or_else(until_date).map(|pause| pause.min(MAX_RETRY_AFTER))
 }
 
-/// What an answer means that is no success. What is wrong with the lines stays wrong; what is wrong with the request can be mended by somebody.
+/// Classifies an unsuccessful response. Invalid lines stay invalid and are dropped; a request that an operator can fix is retried.
 fn refusal(protocol: Protocol, status: StatusCode, body: &[u8], lines: u64) -> Answer {
     let said: String =
         String::from_utf8_lossy(body).trim().chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_SAID_CHARS).collect();
@@ -170,7 +167,7 @@ fn authorization(credentials: &Credentials) -> Result<HeaderValue, String> {
     Ok(value)
 }
 
-/// What is in a file, without the line break that editors leave.
+/// Reads a secret from a file, without the trailing newline that editors add.
 fn secret(path: &Path) -> Result<String, String> {
     let failed = |why: String| format!("{}: {why}", path.display());
     let file = fs::File::open(path).map_err(|e| failed(e.to_string()))?;
@@ -202,7 +199,7 @@ mod tests {
         net::TcpListener,
     };
 
-    /// Answers requests one after the other, each on a connection of its own; gives back what they were.
+    /// Serves the given responses in order, one per connection. The task returns the requests it received.
     async fn server(answers: &'static [&'static str]) -> (String, tokio::task::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/loki/api/v1/push", listener.local_addr().unwrap());
@@ -211,7 +208,7 @@ mod tests {
             for answer in answers {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let mut request = Vec::new();
-                // The body of every request here ends so.
+                // Every request body in these tests ends with these bytes.
                 while !request.ends_with(b"]}") {
                     let mut piece = vec![0; 4096];
                     let read = stream.read(&mut piece).await.unwrap();

@@ -1,4 +1,4 @@
-//! The machine's journal, by its own protocol: a datagram for each line. Lines are short enough for one.
+//! journald sink. Uses the native protocol with one datagram per line; lines are short enough to fit.
 
 use super::Answer;
 use crate::{Batch, Line, Part, Stream};
@@ -9,13 +9,13 @@ use std::{
 };
 use tokio::{net::UnixDatagram, time::timeout};
 
-/// How long the journal may take for a line.
+/// Timeout for sending one line.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Journald {
     path: PathBuf,
     socket: Option<UnixDatagram>,
-    /// How many lines of the present batch were taken.
+    /// Number of lines of the current batch that were already sent.
     taken: usize,
 }
 
@@ -52,7 +52,7 @@ fn datagram(part: &Part, line: &Line, labels: &BTreeMap<String, String>) -> Vec<
     let about = &part.about;
     let mut text = Vec::with_capacity(512 + line.text.len());
     field(&mut text, "MESSAGE", &line.text);
-    // As in Docker's journald log driver: 6 is information, 3 is an error.
+    // As in Docker's journald log driver: 6 is info, 3 is error.
     field(&mut text, "PRIORITY", if part.stream == Stream::Stdout { b"6" } else { b"3" });
     field(&mut text, "SYSLOG_IDENTIFIER", format!("{}/{}", about.job, about.task).as_bytes());
     field(&mut text, "FLOE_STREAM", part.stream.as_str().as_bytes());
@@ -67,7 +67,7 @@ fn datagram(part: &Part, line: &Line, labels: &BTreeMap<String, String>) -> Vec<
     text
 }
 
-/// A name, the length of the value in 8 bytes, and the value, whatever is in it.
+/// Appends a field in the binary-safe format: name, 8-byte value length, value.
 fn field(text: &mut Vec<u8>, name: &str, value: &[u8]) {
     text.extend_from_slice(name.as_bytes());
     text.push(b'\n');
@@ -100,7 +100,7 @@ mod tests {
         let (mut sink, labels) = (Journald::new(&path), BTreeMap::from([("site".to_owned(), "a\nb".to_owned())]));
         assert!(matches!(sink.send(&batch(), &labels).await, Answer::Away(why) if why.contains("No such file")));
         let journal = UnixDatagram::bind(&path).unwrap();
-        // As if it had gone after the first line.
+        // Simulates an outage after the first line.
         sink.taken = 1;
         assert_eq!(sink.send(&batch(), &labels).await, Answer::Taken);
         assert_eq!(sink.send(&batch(), &labels).await, Answer::Taken);

@@ -1,11 +1,11 @@
-//! Loki's push API, in its JSON form. What has few values is a label of the stream. The allocation is metadata of the line: each set of labels is a stream
-//! of its own, and Loki bears only so many.
+//! JSON encoding for Loki's push API. Low-cardinality fields become stream labels. The allocation ID is per-line metadata, because each
+//! label set is a separate stream and Loki limits the number of streams.
 
 use crate::{Batch, Part};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// When, what, and what is said of this line alone.
+/// Timestamp, text and structured metadata of a line.
 type Entry<'a> = (i64, String, Value);
 
 pub(super) fn encode(batch: &Batch, labels: &BTreeMap<String, String>) -> Value {

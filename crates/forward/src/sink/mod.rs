@@ -1,4 +1,4 @@
-//! Where lines go. Each sink turns a batch into what its reader understands, and says what became of it.
+//! Log sinks. Each encodes a batch for its destination, sends it and reports the result.
 
 mod file;
 mod http;
@@ -12,18 +12,18 @@ use http::{Http, Protocol};
 use journald::Journald;
 use std::{collections::BTreeMap, time::Duration};
 
-/// What became of a batch.
+/// Result of sending a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// All of it was taken.
+    /// All lines were accepted.
     Taken,
-    /// So many lines will never be taken, however often they are sent.
+    /// This many lines were permanently rejected, for the given reason.
     Refused(u64, String),
-    /// Nothing is known to be taken; it may go better in a while.
+    /// Delivery could not be confirmed; a later retry may succeed.
     Away(String),
 }
 
-/// A sink that is in use.
+/// An active sink.
 pub(crate) enum Sink {
     Journald(Journald),
     File(config::Sink),
@@ -40,7 +40,7 @@ impl Sink {
         }
     }
 
-    /// How many bytes of lines it takes at once, and how long they may wait for others.
+    /// The maximum batch size in bytes, and how long to wait for more lines between batches.
     pub(crate) fn pace(&self) -> (usize, Duration) {
         match self {
             Self::Http(http) => http.pace(),
@@ -56,7 +56,7 @@ impl Sink {
         }
     }
 
-    /// Sends a batch. When it is away, the same batch comes again.
+    /// Sends a batch. After `SendResult::Unavailable` the caller retries with the same batch.
     pub(crate) async fn send(&mut self, batch: &Batch, labels: &BTreeMap<String, String>) -> Answer {
         match self {
             Self::Journald(journald) => journald.send(batch, labels).await,
@@ -72,7 +72,7 @@ pub(crate) mod tests {
     use floe_model::Timestamp;
     use std::sync::Arc;
 
-    /// The moment of the first line of each part.
+    /// Timestamp of the first line of each part.
     pub(crate) const NOON: i64 = 1_700_000_000_000_000_000;
 
     pub(crate) fn part(alloc: &str, stream: Stream, lines: &[&[u8]]) -> Part {

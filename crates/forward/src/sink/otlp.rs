@@ -1,4 +1,4 @@
-//! OTLP over HTTP, in its JSON form. Names are those of OpenTelemetry's semantic conventions where there are some.
+//! JSON encoding for OTLP/HTTP. Attribute names follow OpenTelemetry's semantic conventions where they exist.
 
 use super::Answer;
 use crate::{Batch, Stream};
@@ -21,7 +21,7 @@ pub(super) fn encode(batch: &Batch, labels: &BTreeMap<String, String>) -> Value 
         let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let own = about.labels.iter().map(|(name, value)| attribute((&format!("container.label.{name}"), value)));
         let resource: Vec<Value> = known.into_iter().chain(labels).map(attribute).chain(own).collect();
-        // Neither says how grave a line is, so neither claims to: only the stream is known.
+        // The stream says nothing about a line's severity, so no severity is set.
         let stream = attribute(("log.iostream", if part.stream == Stream::Stdout { "stdout" } else { "stderr" }));
         let lines = part.lines.iter().map(|line| {
             let time = line.time.0.to_string();
@@ -47,12 +47,12 @@ struct Response {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Partial {
-    /// A number, or its text: JSON's numbers are too small for all that it may be.
+    /// A number or a string, because JSON numbers cannot hold the full range.
     rejected_log_records: Value,
     error_message: String,
 }
 
-/// What an answer says that took the batch: there may be lines that it did not take.
+/// Parses a successful response, which may still report rejected lines.
 pub(super) fn read(body: &[u8]) -> Answer {
     let partial = serde_json::from_slice::<Response>(body).unwrap_or_default().partial_success;
     let rejected = partial.rejected_log_records;

@@ -9,7 +9,7 @@ const MIN_REQUEST_BYTES: usize = 4 << 10;
 const REQUESTS_BEFORE_GROWTH: u32 = 100;
 
 pub(super) struct Requests {
-    /// What is left of the batch, the next request last.
+    /// Unsent parts of the batch, in reverse order.
     pending: Vec<Batch>,
     configured_bytes: usize,
     limit_bytes: usize,
@@ -53,7 +53,7 @@ impl Requests {
         is_divisible
     }
 
-    /// The current request was accepted, or refused for good.
+    /// Completes the current request, which was accepted or permanently rejected.
     pub(super) fn complete(&mut self, answer: Answer) {
         self.pending.pop();
         if let Answer::Refused(lines, why) = answer {

@@ -1,4 +1,4 @@
-//! Tests of the table: files that grow, rotate and go, and forwarders that come back.
+//! Tests of the log table: growing, rotated and removed files, and forwarder restarts.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -13,12 +13,12 @@ use std::{
     },
 };
 
-/// Allocations as a test wants them.
+/// Allocations controlled by a test.
 #[derive(Clone)]
 pub(crate) struct Fake {
     pub(crate) dir: Arc<tempfile::TempDir>,
     allocs: Arc<Mutex<BTreeMap<AllocId, bool>>>,
-    /// No folder can be opened at present.
+    /// Makes opening any log directory fail.
     is_broken: Arc<AtomicBool>,
 }
 
@@ -61,7 +61,7 @@ fn soon() -> Timestamp {
     crate::timestamp(std::time::SystemTime::now())
 }
 
-/// What a look and a read give, as text.
+/// Scans, gathers a batch and returns its lines as text.
 fn next(table: &mut Table) -> Vec<String> {
     table.look();
     let batch = table.gather(1 << 20, soon());
@@ -81,7 +81,7 @@ fn lines_are_read_once_across_rotation_and_restarts() {
     fake.write("a", 0, "o\n");
     fake.write("a", 1, "three\n");
     assert_eq!(next(&mut table), ["two", "three"]);
-    // It ended before anybody took them.
+    // The forwarder stopped before the lines were committed.
     let mut table = fake.table();
     assert_eq!(next(&mut table), ["two", "three"]);
     table.settle();
@@ -116,7 +116,7 @@ fn what_is_removed_unread_is_counted_and_told() {
     assert_eq!(table.behind(), 15);
     fake.write("a", 3, "there\n");
     [0, 1].iter().for_each(|file| fs::remove_file(fake.path("a", *file)).unwrap());
-    // Nobody has seen the third file: it counts as full.
+    // No scan saw the third file, so it counts as full.
     let told = "[floe: 1015 bytes of output were lost here: rotation removed them before they were forwarded]";
     assert_eq!(next(&mut table), [told, "there"]);
     assert_eq!(table.lost_bytes, 1_015);
@@ -170,7 +170,7 @@ fn a_new_forwarder_begins_with_what_is_there_of_what_runs() {
     fake.write("over", 0, "old\n");
     let mut table = fake.table();
     assert_eq!((next(&mut table), table.lost_bytes), (vec!["seven".to_owned()], 0));
-    // A file that cannot be read counts as none.
+    // An unreadable checkpoint is treated as missing.
     fs::write(fake.dir.path().join("positions/x.json"), "{").unwrap();
     assert_eq!(next(&mut fake.table()), ["seven"]);
 }
@@ -212,7 +212,7 @@ fn hostile_files_do_no_harm() {
     assert_eq!(next(&mut table).last().map(String::as_str), Some("far"));
     assert!(table.lost_bytes > u64::MAX / 2, "nobody counts up to there");
     table.settle();
-    // Cut off by the task, and begun anew.
+    // The task truncates the file and writes again.
     fs::write(fake.path("a", u64::MAX), "a\n").unwrap();
     assert_eq!(next(&mut table), ["a"]);
 }

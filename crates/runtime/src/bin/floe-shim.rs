@@ -1,4 +1,4 @@
-//! The shim as an executable of its own, for this crate's tests and benchmark. In the product it is a mode of the agent's binary.
+//! Standalone shim executable for this crate's tests and benchmark. In production the shim is a mode of the agent binary.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! Which processors a cgroup may use.
+//! Pins a cgroup to a set of CPUs.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,22 +11,22 @@ use super::{Cgroup, Layout, collect_processes, missing_controller, write_procs};
 
 const CPUS: &str = "cpuset.cpus";
 const MEMORY: &str = "cpuset.mems";
-/// How often processes are moved until none is outside: each look misses those that were forked since.
+/// Maximum passes when moving processes; each pass misses those forked during it.
 const LOOKS: usize = 20;
 
 impl Cgroup {
-    /// Keeps what is in it to these processors; to those of its parent when none are named.
+    /// Restricts the cgroup to `cpus`, or to its parent's CPUs if `cpus` is empty.
     pub(crate) fn confine(&self, cpus: &[u16]) -> Result<(), SystemError> {
         let Some(dir) = self.dir("cpuset") else {
             return if cpus.is_empty() { Ok(()) } else { Err(missing_controller("cpuset")) };
         };
         let list = cpus.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         match self.layout {
-            // The file is there where the controller is.
+            // The file exists only if the controller is enabled.
             Layout::V2 { .. } if cpus.is_empty() && !dir.join(CPUS).exists() => Ok(()),
             Layout::V2 { .. } => fs::write(dir.join(CPUS), format!("{list}\n"))
                 .doing(|| format!("write {list:?} to {} (is the cpuset controller enabled?)", dir.join(CPUS).display())),
-            // It never was kept to any.
+            // The cgroup was never pinned.
             Layout::V1 { .. } if cpus.is_empty() && !dir.is_dir() => Ok(()),
             Layout::V1 { .. } => {
                 let of_parent = self.make_cpuset()?;
@@ -37,8 +37,8 @@ impl Cgroup {
         }
     }
 
-    /// Version 1 has it in a tree of its own, where a folder is of no use before it says which processors and memory it may use: what its parent may.
-    /// Returns the parent's processors.
+    /// Creates the cgroup in v1's separate cpuset hierarchy. A directory there is unusable until its CPUs and memory nodes are set, so each
+    /// level inherits its parent's. Returns the parent's CPUs.
     fn make_cpuset(&self) -> Result<String, SystemError> {
         let mut dir = self.layout.v1_root("cpuset").map(Path::to_owned).ok_or_else(|| missing_controller("cpuset"))?;
         let mut of_parent = String::new();
@@ -66,7 +66,7 @@ impl Cgroup {
             }
             for pid in outside.into_iter().filter_map(|pid| u32::try_from(pid).ok()) {
                 match write_procs(dir, pid) {
-                    // It has ended.
+                    // The process has exited.
                     Err(error) if error.io().raw_os_error() == Some(libc::ESRCH) => {}
                     result => result?,
                 }
@@ -76,7 +76,7 @@ impl Cgroup {
     }
 }
 
-/// Gives a folder what its parent has, unless it has something. Returns the parent's.
+/// Copies `file` from the parent unless it is already set. Returns the parent's value.
 fn inherit(parent: &Path, dir: &Path, file: &str) -> Result<String, SystemError> {
     let read = |dir: &Path| fs::read_to_string(dir.join(file)).doing(|| format!("read {}", dir.join(file).display()));
     let theirs = read(parent)?;

@@ -1,4 +1,4 @@
-//! Which cgroup hierarchies this machine has and where: all controllers in one tree (v2), each in its own (v1), or both (hybrid).
+//! Detects the host's cgroup layout: one unified hierarchy (v2), one hierarchy per controller (v1), or both (hybrid).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,38 +6,38 @@ use std::sync::OnceLock;
 
 use crate::error::{Doing, SystemError};
 
-/// Controllers without which limits could not be kept.
+/// Controllers required to enforce limits.
 pub const NEEDED_CONTROLLERS: &[&str] = &["cpu", "memory", "pids"];
 
-/// The machine's cgroup trees.
+/// The host's cgroup hierarchies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Layout {
-    /// One tree with every controller, mounted here.
+    /// One unified hierarchy with every controller.
     V2 {
         /// The mount point.
         root: PathBuf,
     },
-    /// One tree per controller. On a hybrid machine a v2 tree without controllers is among them.
+    /// One hierarchy per controller. On a hybrid host this includes a v2 hierarchy without controllers.
     V1 {
-        /// Every tree.
+        /// All mounted hierarchies.
         trees: Vec<Tree>,
     },
 }
 
-/// One v1 tree, or the v2 tree of a hybrid machine.
+/// A v1 hierarchy, or the v2 hierarchy of a hybrid host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tree {
     /// The mount point.
     pub root: PathBuf,
-    /// What it controls: `memory`, or `cpu` and `cpuacct`. Empty for the trees that only keep track of processes.
+    /// Its controllers, such as `memory`, or `cpu` and `cpuacct`. Empty for hierarchies that only track processes.
     pub controllers: Vec<String>,
 }
 
 impl Layout {
-    /// Looks at this machine.
+    /// Detects the host's layout.
     ///
     /// # Errors
-    /// When `/proc` cannot be read or no cgroup tree is mounted.
+    /// If `/proc` cannot be read or no cgroup hierarchy is mounted.
     pub fn detect() -> Result<Self, SystemError> {
         const PATH: &str = "/proc/self/mountinfo";
         let mounts = fs::read_to_string(PATH).doing(|| format!("read {PATH}"))?;
@@ -49,10 +49,10 @@ impl Layout {
         })
     }
 
-    /// The layout, looked up once: it does not change while the machine runs, and its text is long and slow to make for the kernel.
+    /// The cached layout. It does not change while the host runs, and `mountinfo` is large and slow for the kernel to generate.
     ///
     /// # Errors
-    /// As `detect`, and then the next call tries again.
+    /// As for `detect`. A failure is not cached.
     pub(crate) fn of_this_machine() -> Result<&'static Self, SystemError> {
         static LAYOUT: OnceLock<Layout> = OnceLock::new();
         match LAYOUT.get() {
@@ -61,7 +61,7 @@ impl Layout {
         }
     }
 
-    /// Reads the layout from the text of `mountinfo`. The v2 tree counts as the layout only when no controller lives in a v1 tree.
+    /// Parses the layout from `mountinfo`. The layout is v2 only if no controller is attached to a v1 hierarchy.
     fn from_mounts(text: &str) -> Option<Self> {
         let mut trees = Vec::new();
         let mut unified = None;
@@ -71,7 +71,7 @@ impl Layout {
             let (kind, options) = (right.next(), right.nth(1).unwrap_or(""));
             let mut left = left.split(' ').skip(3);
             let (Some(mounted_part), Some(point)) = (left.next(), left.next()) else { continue };
-            // A bind mount of a part of a tree (inside of containers) is not the tree.
+            // Skip bind mounts of a subtree, as found inside containers.
             if mounted_part != "/" || !point.starts_with("/sys/fs/cgroup") {
                 continue;
             }
@@ -88,7 +88,7 @@ impl Layout {
         unified.map(|root| Self::V2 { root })
     }
 
-    /// Controllers that a task needs and this machine lacks.
+    /// Required controllers that this host lacks.
     pub fn missing_controllers(&self) -> Vec<&'static str> {
         let present: Vec<String> = match self {
             Self::V2 { root } => fs::read_to_string(root.join("cgroup.controllers"))
@@ -101,7 +101,7 @@ impl Layout {
         NEEDED_CONTROLLERS.iter().copied().filter(|needed| !present.iter().any(|have| have == needed)).collect()
     }
 
-    /// Whether tasks can be kept to some of the processors.
+    /// Whether tasks can be pinned to specific CPUs.
     pub fn confines(&self) -> bool {
         match self {
             Self::V2 { root } => fs::read_to_string(root.join("cgroup.controllers"))
@@ -110,7 +110,7 @@ impl Layout {
         }
     }
 
-    /// Every tree's root.
+    /// The root of every hierarchy.
     pub(crate) fn roots(&self) -> Vec<&Path> {
         match self {
             Self::V2 { root } => vec![root],
@@ -118,7 +118,7 @@ impl Layout {
         }
     }
 
-    /// The v1 tree of one controller.
+    /// The root of a controller's v1 hierarchy.
     pub(crate) fn v1_root(&self, controller: &str) -> Option<&Path> {
         match self {
             Self::V2 { .. } => None,
@@ -129,7 +129,7 @@ impl Layout {
     }
 }
 
-/// The super block's options name the controllers among other words; `name=systemd` is a tree without one.
+/// Extracts the controllers from the superblock options. `name=systemd` is a hierarchy without any.
 fn v1_controllers(options: &str) -> Vec<String> {
     const KNOWN: &[&str] = &[
         "cpu",

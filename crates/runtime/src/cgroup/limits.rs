@@ -1,17 +1,17 @@
-//! Limits as the files that keep them, for both versions of cgroups: a pure function from `Resources` to writes.
+//! Translates `Resources` into cgroup file writes, for v1 and v2. Does no I/O.
 
 use crate::spec::Resources;
 
-/// One write into a cgroup.
+/// One write to a cgroup file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Setting {
     /// The controller that owns the file.
     pub controller: &'static str,
     /// The file in the cgroup's directory.
     pub file: &'static str,
-    /// What to write.
+    /// The value to write.
     pub value: String,
-    /// Whether the task must not start without it. The others exist only on some kernels.
+    /// Whether a failed write prevents the task from starting. Optional files exist only on some kernels.
     pub required: bool,
 }
 
@@ -23,10 +23,10 @@ fn optional(controller: &'static str, file: &'static str, value: impl ToString) 
     Setting { required: false, ..required(controller, file, value) }
 }
 
-/// The smallest and largest `cpu.shares` that the kernel takes.
+/// The range of `cpu.shares` that the kernel accepts.
 const V1_SHARES: (u64, u64) = (2, 262_144);
 
-/// Limits for v1. The hard limit goes before memory+swap, which must not be lower.
+/// Limits for v1. The hard limit is written before memory+swap, which must not be lower.
 pub(super) fn v1(resources: &Resources) -> Vec<Setting> {
     let hard = hard_limit(resources);
     let mut settings = vec![
@@ -53,7 +53,7 @@ pub(super) fn v2(resources: &Resources) -> Vec<Setting> {
         required("pids", "pids.max", resources.pids),
     ];
     if resources.memory_max_bytes.is_some() {
-        // Below the reservation the kernel takes memory from others first.
+        // While usage is below the reservation, the kernel reclaims from other cgroups first.
         settings.push(required("memory", "memory.low", resources.memory_bytes));
     }
     if let Some(quota) = resources.cpu_quota {
@@ -66,8 +66,8 @@ fn hard_limit(resources: &Resources) -> u64 {
     resources.memory_max_bytes.unwrap_or(resources.memory_bytes)
 }
 
-/// Maps v1 shares (2 to 262144) to a v2 weight (1 to 10000) linearly (runc's mapping is not), so that a job has the same
-/// share on machines of both kinds.
+/// Maps v1 shares (2 to 262144) to a v2 weight (1 to 10000). Unlike runc's, the mapping is linear, so that a job gets the same share on
+/// both kinds of host.
 fn weight(shares: u64) -> u64 {
     1 + (shares.clamp(V1_SHARES.0, V1_SHARES.1) - V1_SHARES.0) * 9_999 / (V1_SHARES.1 - V1_SHARES.0)
 }

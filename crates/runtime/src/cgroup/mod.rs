@@ -1,7 +1,7 @@
-//! A task's cgroup: create it, put a process in, kill all that is in it, remove it. Works on v1, hybrid and v2 machines.
+//! Creates, joins, kills and removes a task's cgroup. Supports cgroup v1, hybrid and v2 hosts.
 //!
-//! Written here and not left to libcontainer because a cgroup outlives its shim when the shim is killed: another process must be able
-//! to count, kill and remove what is in it, and `raw_exec` tasks need one without a container.
+//! This is not left to libcontainer because a cgroup outlives a killed shim, so another process must be able to list, kill and remove its
+//! contents, and because `raw_exec` tasks need a cgroup without a container.
 
 mod cpuset;
 mod layout;
@@ -26,18 +26,19 @@ use crate::error::{Doing, SystemError};
 use crate::process;
 use crate::spec::Resources;
 
-/// How long killed processes may take to disappear before a clean-up gives up: a process in an uninterruptible system call cannot be killed.
+/// How long cleanup waits for killed processes to disappear. A process in an uninterruptible system call cannot be killed.
 pub(crate) const KILL_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a process that was killed and left its cgroup may take to be gone.
+/// How long a killed process may take to exit after it has left its cgroup's process list.
 const DYING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause between looks at a cgroup whose processes are ending: v1 has no event that tells when the last one is gone.
+/// Poll interval while a cgroup empties: v1 has no event for the exit of the last process.
 const KILL_POLL: Duration = Duration::from_millis(2);
 
-/// Processes of a cgroup. Version 2 does not name those any more that begin to die: who wants to wait for them must have seen them before.
+/// Pidfds of a cgroup's processes. Cgroup v2 stops listing a process once it starts to exit, so waiting for one requires a pidfd opened
+/// earlier.
 #[derive(Default)]
 pub(crate) struct Seen(BTreeMap<i32, OwnedFd>);
 
-/// One cgroup: the same relative path in every tree of the machine.
+/// A cgroup, with the same relative path in every hierarchy.
 #[derive(Debug, Clone)]
 pub struct Cgroup {
     layout: &'static Layout,
@@ -45,20 +46,20 @@ pub struct Cgroup {
 }
 
 impl Cgroup {
-    /// Names a cgroup; nothing is created. `path` is relative to the trees' roots.
+    /// Refers to a cgroup without creating it. `path` is relative to the hierarchy roots.
     ///
     /// # Errors
-    /// When this machine's cgroup trees cannot be found.
+    /// If the host's cgroup hierarchies cannot be found.
     pub fn new(path: impl Into<PathBuf>) -> Result<Self, SystemError> {
         Ok(Self { layout: Layout::of_this_machine()?, path: path.into() })
     }
 
-    /// The machine's trees.
+    /// The host's cgroup layout.
     pub fn layout(&self) -> &Layout {
         self.layout
     }
 
-    /// The path in every tree.
+    /// The path relative to each hierarchy's root.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -75,7 +76,7 @@ impl Cgroup {
         }
     }
 
-    /// Creates the cgroup in the trees of the controllers that matter.
+    /// Creates the cgroup in the hierarchies of the relevant controllers.
     pub(crate) fn create(&self) -> Result<(), SystemError> {
         match self.layout {
             Layout::V2 { root } => create_v2(root, &self.path),
@@ -88,8 +89,8 @@ impl Cgroup {
         }
     }
 
-    /// Creates it below a cgroup that has processes. Version 2 must not hand any controller down there: it would make a cgroup of threads of the one
-    /// above, below which no process can be.
+    /// Creates the cgroup below a parent that contains processes. On v2 no controller may be delegated here: that would turn the parent
+    /// into a threaded cgroup, whose children cannot hold processes.
     pub(crate) fn create_below_processes(&self) -> Result<(), SystemError> {
         match self.layout {
             Layout::V2 { root } => {
@@ -100,17 +101,18 @@ impl Cgroup {
         }
     }
 
-    /// The v1 trees that a plain process joins: those that count, limit or freeze. The others stay the parent's.
+    /// The v1 directories that a plain process joins: those for accounting, limits and freezing. In the other hierarchies it stays in its
+    /// parent's cgroup.
     fn tracked_v1_dirs(&self) -> Vec<PathBuf> {
         let mut dirs: Vec<PathBuf> =
             ["cpu", "cpuacct", "memory", "pids", "freezer"].iter().filter_map(|controller| self.dir(controller)).collect();
         dirs.dedup();
-        // It is there when the task is kept to some processors.
+        // Exists only if the task is pinned to specific CPUs.
         dirs.extend(self.dir("cpuset").filter(|dir| dir.is_dir()));
         dirs
     }
 
-    /// Writes the limits.
+    /// Writes the resource limits.
     pub(crate) fn limit(&self, resources: &Resources) -> Result<(), SystemError> {
         let settings = match self.layout {
             Layout::V2 { .. } => limits::v2(resources),
@@ -141,12 +143,12 @@ impl Cgroup {
         (protection::protected_bytes(&root.join(&self.path)) > 0).then(|| root.join(parent))
     }
 
-    /// Moves a process in. Its later children follow.
+    /// Moves a process into the cgroup. Children that it forks later inherit the cgroup.
     pub(crate) fn join(&self, pid: u32) -> Result<(), SystemError> {
         self.joined().iter().try_for_each(|dir| write_procs(dir, pid))
     }
 
-    /// The folders in which a process of it is listed.
+    /// The directories whose `cgroup.procs` list a member process.
     pub(crate) fn joined(&self) -> Vec<PathBuf> {
         match self.layout {
             Layout::V2 { root } => vec![root.join(&self.path)],
@@ -154,7 +156,7 @@ impl Cgroup {
         }
     }
 
-    /// Moves a process, in the trees where this cgroup was not made, to where its parent is: what limits devices, for instance.
+    /// In the v1 hierarchies where this cgroup was not created, such as `devices`, moves a process into the parent cgroup.
     pub(crate) fn join_parents_beside(&self, pid: u32) -> Result<(), SystemError> {
         let (Layout::V1 { .. }, Some(parent)) = (self.layout, self.path.parent()) else { return Ok(()) };
         let made = self.tracked_v1_dirs();
@@ -162,8 +164,9 @@ impl Cgroup {
         beside.filter(|dir| dir.is_dir()).try_for_each(|dir| write_procs(&dir, pid))
     }
 
-    /// Moves this process, in the trees by which a service manager finds the processes of a unit, out of the agent's unit: stopping the
-    /// agent must not end it. Does nothing when it is in none, or out already, because every move waits for all processors (milliseconds).
+    /// Moves this process out of the agent's service unit, in the hierarchies that the service manager uses for tracking, so that stopping
+    /// the agent does not kill it. Does nothing if the process is in no unit or has already left, because every move synchronizes all CPUs
+    /// (milliseconds).
     pub(crate) fn leave_unit(&self) -> Result<(), SystemError> {
         const PATH: &str = "/proc/self/cgroup";
         if !is_in_unit(&fs::read_to_string(PATH).doing(|| format!("read {PATH}"))?, &self.path) {
@@ -183,8 +186,8 @@ impl Cgroup {
         }
     }
 
-    /// Every process in the cgroup and the cgroups below it. On v1 two trees are asked, because a process that is root on the host could
-    /// leave one of them; all would only take longer.
+    /// All processes in the cgroup and its descendants. On v1 two hierarchies are read, because a process with host root could leave one of
+    /// them; reading all would only be slower.
     pub fn processes(&self) -> Vec<i32> {
         let mut pids = Vec::new();
         for dir in ["pids", "freezer"].iter().filter_map(|controller| self.dir(controller)).collect::<std::collections::BTreeSet<_>>() {
@@ -195,7 +198,7 @@ impl Cgroup {
         pids
     }
 
-    /// Sends SIGKILL to everything in the cgroup, once. Returns whether something was there.
+    /// Sends SIGKILL once to every process in the cgroup. Returns whether there were any.
     pub(crate) fn kill_once(&self) -> bool {
         if let Layout::V2 { root } = self.layout {
             let dir = root.join(&self.path);
@@ -208,7 +211,7 @@ impl Cgroup {
         if self.processes().is_empty() {
             return false;
         }
-        // Frozen processes cannot fork away from the list that is being worked through.
+        // Freeze first, so that no process can fork while the list is being processed.
         let freezer = self.dir("freezer").map(|dir| dir.join("freezer.state"));
         let set_state = |state: &str| freezer.as_ref().is_some_and(|file| fs::write(file, state).is_ok());
         set_state("FROZEN");
@@ -218,7 +221,7 @@ impl Cgroup {
         !pids.is_empty()
     }
 
-    /// Adds what is in it now.
+    /// Adds the cgroup's current processes to `tracked`.
     pub(crate) fn see(&self, seen: &mut Seen) {
         for pid in self.processes() {
             if let Entry::Vacant(new) = seen.0.entry(pid)
@@ -229,10 +232,11 @@ impl Cgroup {
         }
     }
 
-    /// Kills until nothing is left of what is in it or was `seen` in it; `reap` is called between two looks, for a caller that is the parent.
+    /// Kills until all processes in the cgroup and in `tracked` are gone. `reap` is called between rounds, for callers that are the parent
+    /// process.
     ///
     /// # Errors
-    /// When processes are still there after [`KILL_TIMEOUT`].
+    /// If processes remain after [`KILL_TIMEOUT`].
     pub(crate) fn kill_all(&self, mut seen: Seen, mut reap: impl FnMut()) -> Result<(), SystemError> {
         let deadline = Instant::now() + KILL_TIMEOUT;
         loop {
@@ -253,7 +257,7 @@ impl Cgroup {
             }
             std::thread::sleep(KILL_POLL);
         }
-        // Version 2 takes a process off the list when it begins to die, a moment before its memory and files are gone.
+        // Cgroup v2 unlists a process when it starts to exit, shortly before its memory and files are released.
         let deadline = Instant::now() + DYING_TIMEOUT;
         for pidfd in seen.0.values() {
             process::wait_ended(pidfd.as_fd(), deadline.saturating_duration_since(Instant::now()))?;
@@ -262,15 +266,15 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Removes the cgroup from every tree; not being there is success.
+    /// Removes the cgroup from every hierarchy. A missing cgroup is not an error.
     ///
     /// # Errors
-    /// When processes are still in it.
+    /// If it still contains processes.
     pub fn remove(&self) -> Result<(), SystemError> {
         let deadline = Instant::now() + KILL_TIMEOUT;
         let parent = self.protecting_parent();
         for dir in self.dirs() {
-            // The kernel answers EBUSY for a moment after the last process is gone.
+            // The kernel briefly returns EBUSY after the last process has exited.
             while let Err(error) = remove_tree(&dir) {
                 if error.raw_os_error() != Some(libc::EBUSY) || Instant::now() >= deadline {
                     return Err(SystemError::new(format!("remove cgroup {}", dir.display()), error));
@@ -283,21 +287,22 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Removes the cgroup where nothing is in it: neither processes nor other cgroups. What is in use stays as it is.
+    /// Removes the cgroup from each hierarchy in which it has neither processes nor children.
     pub fn remove_if_empty(&self) {
         for dir in self.dirs() {
-            // One that is busy belongs to somebody; one that is not there needs no removal.
+            // A busy cgroup is still in use, and a missing one needs no removal.
             let _ = std::fs::remove_dir(dir);
         }
     }
 
-    /// Whether the cgroup exists in any tree.
+    /// Whether the cgroup exists in any hierarchy.
     pub fn exists(&self) -> bool {
         self.dirs().any(|dir| dir.exists())
     }
 }
 
-/// Whether one of the trees without controllers places the process below its root, and not at `own`. Lines are `number:controllers:path`.
+/// Whether a hierarchy without controllers places the process somewhere other than its root or `own`. Lines have the form
+/// `number:controllers:path`.
 fn is_in_unit(cgroups: &str, own: &Path) -> bool {
     cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':')).any(|(controllers, path)| {
         (controllers.is_empty() || controllers.starts_with("name=")) && path != "/" && Path::new(path) != Path::new("/").join(own)
@@ -316,7 +321,7 @@ fn write_procs(dir: &Path, pid: u32) -> Result<(), SystemError> {
     fs::write(&file, pid.to_string()).doing(|| format!("move process {pid} into {}", file.display()))
 }
 
-/// Creates every level and hands the controllers down to the leaf. A controller that cannot be handed down shows when a limit is written.
+/// Creates every level and delegates the controllers down to the leaf. A failed delegation surfaces when a limit is written.
 fn create_v2(root: &Path, path: &Path) -> Result<(), SystemError> {
     let mut dir = root.to_owned();
     for part in path {
@@ -333,7 +338,7 @@ fn create_v2(root: &Path, path: &Path) -> Result<(), SystemError> {
 }
 
 fn kill_pid(pid: i32) {
-    // A pid of 0 means a process of another pid namespace, and kill(0) would be our own group.
+    // PID 0 stands for a process in another PID namespace, and kill(0) would signal our own process group.
     if pid > 0 {
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
     }

@@ -1,4 +1,4 @@
-//! What a task uses, read from its cgroup.
+//! Reads a task's resource usage from its cgroup.
 
 use std::fs;
 use std::path::Path;
@@ -7,40 +7,40 @@ use serde::{Deserialize, Serialize};
 
 use super::{Cgroup, Layout};
 
-/// What a task uses now. A number that this machine's kernel does not count is 0.
+/// A task's current resource usage. Counters that the kernel does not provide are 0.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskStats {
-    /// All memory charged to the task, with the page cache.
+    /// All memory charged to the task, including the page cache.
     pub memory_bytes: u64,
-    /// The part that is not backed by files.
+    /// Anonymous memory.
     pub memory_rss_bytes: u64,
-    /// The part that is page cache.
+    /// Page cache.
     pub memory_cache_bytes: u64,
     /// The highest value of `memory_bytes` so far.
     pub memory_peak_bytes: u64,
-    /// Swap.
+    /// Swap usage.
     pub swap_bytes: u64,
-    /// Processor time since the start.
+    /// Total CPU time.
     pub cpu_ns: u64,
-    /// The part spent in programs.
+    /// CPU time in user mode.
     pub cpu_user_ns: u64,
-    /// The part spent in the kernel.
+    /// CPU time in kernel mode.
     pub cpu_system_ns: u64,
-    /// Periods in which the hard limit stopped the task.
+    /// Number of periods in which the CPU quota throttled the task.
     pub throttled_periods: u64,
-    /// Time for which the hard limit stopped the task.
+    /// Total time for which the CPU quota throttled the task.
     pub throttled_ns: u64,
-    /// Processes and threads.
+    /// Number of processes and threads.
     pub pids: u64,
-    /// Processes that the kernel killed because the memory limit was reached.
+    /// Number of processes killed by the OOM killer.
     pub oom_kills: u64,
 }
 
-/// Clock ticks per second in `cpuacct.stat`: fixed by the kernel's interface to programs.
+/// Length of a clock tick in `cpuacct.stat`, which is fixed by the kernel ABI.
 const NS_PER_TICK: u64 = 10_000_000;
 
 impl Cgroup {
-    /// Reads what the task uses. All zero when the cgroup is gone.
+    /// Reads the task's resource usage. All zero if the cgroup is gone.
     pub fn stats(&self) -> TaskStats {
         match self.layout {
             Layout::V2 { .. } => self.dir("").map(|dir| v2_stats(&dir)).unwrap_or_default(),
@@ -48,7 +48,7 @@ impl Cgroup {
         }
     }
 
-    /// How many processes of the task the kernel killed for memory.
+    /// Number of the task's processes killed by the OOM killer.
     pub(crate) fn oom_kills(&self) -> u64 {
         let file = match self.layout {
             Layout::V2 { .. } => "memory.events",
@@ -99,7 +99,7 @@ fn number(path: &Path) -> u64 {
     fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }
 
-/// The value behind a key in a file of `key value` lines.
+/// Looks up `key` in a file of `key value` lines.
 fn keyed(path: &Path, key: &str) -> u64 {
     let text = fs::read_to_string(path).unwrap_or_default();
     text.lines()

@@ -1,5 +1,5 @@
-//! HTTP/1.1 over a Unix socket: one request a connection, an answer with a bound and a deadline. As much of it as a driver needs, and blocking, because
-//! a shim has one thread and no runtime.
+//! Minimal HTTP/1.1 client over a Unix socket: one request per connection, with a response size limit and a deadline. It blocks because a
+//! shim has one thread and no async runtime.
 
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -8,19 +8,18 @@ use std::time::{Duration, Instant};
 
 use httparse::{EMPTY_HEADER, Response, Status};
 
-/// The largest answer, with its headers, in bytes.
+/// Maximum response size, including headers.
 pub(super) const MAX_ANSWER_BYTES: usize = 256 << 10;
-/// The most headers of an answer.
+/// Maximum number of response headers.
 const MAX_HEADERS: usize = 64;
 
-/// What came back.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) status: u16,
     pub(super) body: Vec<u8>,
 }
 
-/// Why nothing came back that could be read.
+/// Failure to receive a valid response.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HttpError {
     #[error("no response before the timeout")]
@@ -33,30 +32,30 @@ pub(super) enum HttpError {
     Io(#[from] io::Error),
 }
 
-/// A request that was sent.
+/// A sent request whose response has not been read yet.
 pub(super) struct Asked {
     stream: UnixStream,
 }
 
-/// Sends a request. Writing waits no longer than the stream allows.
+/// Sends a request. The write is bounded by the stream's send timeout.
 pub(super) fn ask(mut stream: UnixStream, method: &str, path: &str, body: Option<&[u8]>) -> io::Result<Asked> {
     let mut request = format!("{method} {path} HTTP/1.1\r\nHost: driver\r\nConnection: close\r\nAccept: application/json\r\n");
     if let Some(body) = body {
         request.push_str(&format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len()));
     }
     request.push_str("\r\n");
-    // In one piece: small servers read it so.
+    // A single write, because simple servers read the request only once.
     stream.write_all(&[request.as_bytes(), body.unwrap_or_default()].concat())?;
     Ok(Asked { stream })
 }
 
 impl Asked {
-    /// Readable when the answer begins, or the other side is gone.
+    /// Becomes readable when the response starts or the peer disconnects.
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.stream.as_fd()
     }
 
-    /// Waits for the whole answer.
+    /// Waits for the complete response.
     pub(super) fn answer(mut self, within: Duration) -> Result<Answer, HttpError> {
         let deadline = Instant::now() + within;
         let (mut received, mut buffer) = (Vec::new(), [0; 8192]);
@@ -69,7 +68,7 @@ impl Asked {
             let length = match self.stream.read(&mut buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(HttpError::TimedOut),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                // How a connection ends whose other side did not read all that it was asked.
+                // This is how the connection ends if the peer did not read the whole request.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionReset => 0,
                 result => result?,
             };
@@ -86,7 +85,7 @@ impl Asked {
     }
 }
 
-/// The answer, once all of it is there; `at_end`: no more will come.
+/// Parses the response, or returns `None` if it is incomplete. `at_end` means that no more data will arrive.
 fn read(received: &[u8], at_end: bool) -> Result<Option<Answer>, HttpError> {
     let mut headers = [EMPTY_HEADER; MAX_HEADERS];
     let mut response = Response::new(&mut headers);
@@ -116,7 +115,7 @@ fn read(received: &[u8], at_end: bool) -> Result<Option<Answer>, HttpError> {
     }
 }
 
-/// A body in chunks; `None` when its last is not there yet.
+/// Decodes a chunked body, or returns `None` if the last chunk is still missing.
 fn chunks(mut rest: &[u8]) -> Result<Option<Vec<u8>>, HttpError> {
     let mut body = Vec::new();
     loop {
@@ -129,7 +128,7 @@ fn chunks(mut rest: &[u8]) -> Result<Option<Vec<u8>>, HttpError> {
             return Ok(Some(body));
         }
         let end = start.saturating_add(length);
-        // Behind each there is an end of line.
+        // Each chunk is followed by CRLF.
         let (Some(chunk), Some(after)) = (rest.get(start..end), rest.get(end.saturating_add(2)..)) else { return Ok(None) };
         body.extend_from_slice(chunk);
         rest = after;

@@ -1,13 +1,13 @@
-//! External drivers: services of the operator's that run tasks, asked over a Unix socket by HTTP with JSON. docs/reference/drivers.md says what they
-//! are asked and what they may answer.
+//! Client for external drivers: operator-provided services that run tasks, called with JSON over HTTP on a Unix socket. The protocol is
+//! specified in docs/reference/drivers.md.
 //!
-//! | who | asks | when |
+//! | caller | request | when |
 //! |---|---|---|
-//! | the agent | [`ExternalDriver::look`] | every ten seconds |
-//! | a task's shim (`shim::external`) | start, wait, signal, remove | in the life of the task |
-//! | whoever clears up after a shim that has ended without that | remove | as long as [`RECORD`] is there |
+//! | the agent | [`ExternalDriver::fingerprint`] | every ten seconds |
+//! | a task's shim (`shim::external`) | start, wait, signal, remove | over the task's lifetime |
+//! | cleanup after a shim that exited without removing its task | remove | while [`RECORD`] exists |
 //!
-//! A driver is as mighty as root, so it has to be root that answers.
+//! A driver is as powerful as root, so the listening process must run as root.
 
 mod http;
 
@@ -32,103 +32,102 @@ use crate::spec::TaskSpec;
 use crate::volumes::Volume;
 use http::{Answer, Asked, HttpError};
 
-/// Written by a shim before a driver hears of its task, removed when the driver has nothing of it any more.
+/// Written by the shim before it first sends a task to a driver, and deleted once the driver has removed the task.
 pub(crate) const RECORD: &str = "driver.json";
-/// How long a driver may take to answer what needs no work.
+/// Timeout for requests that involve little work.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
-/// How long it may take to start a task: the agent waits a minute for all that belongs to a start.
+/// Timeout for starting a task. The agent allows one minute for the entire start.
 const STARTS_WITHIN: Duration = Duration::from_secs(40);
-/// How much of what a driver says is shown, in characters.
+/// Maximum length of a driver's error message, in characters.
 const MAX_WORDS: usize = 1000;
 
-/// The body of a request that has none.
 const NOTHING: Option<&Value> = None;
 
-/// Where a driver is.
+/// An external driver's name and address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExternalDriver {
-    /// What jobs call it.
+    /// The driver name used in jobs.
     pub name: String,
-    /// The socket at which it listens; absolute.
+    /// Absolute path of the driver's socket.
     pub socket: PathBuf,
 }
 
-/// What an `external` task needs beside what all tasks have.
+/// Settings specific to an `external` task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExternalTask {
-    /// Who runs it.
+    /// The driver that runs the task.
     pub driver: ExternalDriver,
-    /// The task's `config`, which the driver alone understands.
+    /// The task's `config`, which only the driver interprets.
     pub config: BTreeMap<String, Value>,
 }
 
-/// What a driver says of itself.
+/// A driver's self-reported state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct DriverState {
-    /// Its version.
+    /// The driver's version.
     pub version: String,
-    /// Why it cannot run tasks at present; empty when it can.
+    /// Why the driver cannot run tasks at present; empty if it is healthy.
     pub problem: String,
-    /// Further attributes, for the constraints of jobs.
+    /// Additional attributes for job constraints.
     pub attributes: BTreeMap<String, String>,
 }
 
-/// Why a driver did not do what it was asked for.
+/// A failed request to a driver.
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
-    /// Nobody listens, or nobody answers.
+    /// The driver is not listening or does not respond.
     #[error("driver {name:?} does not respond at {socket}: {why}; check its service")]
     Silent {
-        /// The driver.
+        /// Driver name.
         name: String,
-        /// Its socket.
+        /// Socket path.
         socket: String,
-        /// What happened.
+        /// The underlying error.
         why: String,
     },
-    /// Somebody else could be the driver, or command it.
+    /// A non-root user could impersonate or control the driver.
     #[error("driver {name:?} is not trusted: {why}")]
     Untrusted {
-        /// The driver.
+        /// Driver name.
         name: String,
-        /// What is wrong, and what to do.
+        /// The problem and how to fix it.
         why: String,
     },
-    /// It speaks another version of the protocol, or another protocol.
+    /// The driver speaks a different protocol or protocol version.
     #[error("driver {name:?} does not serve /v1/driver: use a driver that implements version 1 of the driver protocol")]
     Version {
-        /// The driver.
+        /// Driver name.
         name: String,
     },
-    /// It refused what the job asks for. Another try ends alike.
+    /// The driver rejected the request. A retry would fail the same way.
     #[error("driver {name:?}: {words}")]
     Refused {
-        /// The driver.
+        /// Driver name.
         name: String,
-        /// What it said.
+        /// The driver's error message.
         words: String,
     },
-    /// It could not do it this time.
+    /// The request failed, possibly temporarily.
     #[error("driver {name:?} failed: {words}")]
     Failed {
-        /// The driver.
+        /// Driver name.
         name: String,
-        /// What it said.
+        /// The driver's error message.
         words: String,
     },
 }
 
 impl DriverError {
-    /// Whether another try may end otherwise.
+    /// Whether a retry may succeed.
     pub(crate) fn may_pass(&self) -> bool {
         !matches!(self, DriverError::Refused { .. })
     }
 }
 
-/// A task, as a driver is told to start it.
+/// Body of the request that starts a task.
 #[derive(Serialize)]
 struct Start<'a> {
     config: &'a BTreeMap<String, Value>,
@@ -161,55 +160,55 @@ struct Limits {
     memory_max_bytes: u64,
 }
 
-/// What became of a task.
+/// A task's state as reported by its driver.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub(crate) enum TaskState {
-    /// It runs.
+    /// The task is running.
     Running,
-    /// It has ended.
+    /// The task has exited.
     Exited {
-        /// What it returned.
+        /// Exit code.
         #[serde(default)]
         exit_code: i32,
-        /// The signal that ended it, or 0.
+        /// The signal that killed it, or 0.
         #[serde(default)]
         signal: i32,
-        /// Whether it was killed because it took too much memory.
+        /// Whether it was killed for exceeding its memory limit.
         #[serde(default)]
         oom_killed: bool,
-        /// What the driver has to say about that.
+        /// The driver's error message, if any.
         #[serde(default)]
         error: Option<String>,
     },
-    /// The driver does not know it.
+    /// The driver does not know the task.
     #[serde(skip)]
     Unknown,
 }
 
-/// Where a task writes, and the cgroups that it belongs to.
+/// A task's output pipes and cgroup directories.
 pub(crate) struct Places<'a> {
     pub(crate) stdout: &'a Path,
     pub(crate) stderr: &'a Path,
     pub(crate) cgroups: &'a [PathBuf],
 }
 
-/// A question that is answered when the task has ended, or after a while.
+/// A pending long-poll request, which completes when the task exits or the wait time elapses.
 pub(crate) struct Waiting<'a> {
     driver: &'a ExternalDriver,
     asked: Asked,
 }
 
 impl ExternalDriver {
-    /// Asks the driver for itself; blocks for at most ten seconds, or so.
+    /// Queries the driver's state. Blocks for up to about ten seconds.
     ///
     /// # Errors
-    /// When it does not answer as it should.
+    /// If the driver does not return a valid response.
     pub fn look(&self) -> Result<DriverState, DriverError> {
         self.read(self.call("GET", "/v1/driver", NOTHING, ANSWERS_WITHIN)?)
     }
 
-    /// Starts a task; one that runs already stays as it is.
+    /// Starts a task. Has no effect if the task is already running.
     pub(crate) fn start(&self, spec: &TaskSpec, task: &ExternalTask, places: &Places<'_>) -> Result<(), DriverError> {
         let (dirs, resources) = (&spec.dirs, &spec.resources);
         let start = Start {
@@ -234,7 +233,7 @@ impl ExternalDriver {
         self.done(self.call("PUT", &path_of(&spec.id), Some(&start), STARTS_WITHIN)?)
     }
 
-    /// Asks what became of a task, as soon as it has ended or `seconds` have passed.
+    /// Sends a long-poll request for a task's state, which completes when the task exits or after `seconds`.
     pub(crate) fn wait(&self, id: &str, seconds: u64) -> Result<Waiting<'_>, DriverError> {
         let path = format!("{}?wait={seconds}", path_of(id));
         let asked = http::ask(self.connect()?, "GET", &path, None).map_err(|error| self.silent(&error.into()))?;
@@ -247,7 +246,7 @@ impl ExternalDriver {
         self.done(self.call("POST", &format!("{}/signal", path_of(id)), Some(&body), ANSWERS_WITHIN)?)
     }
 
-    /// Has a task ended and forgotten. One that the driver does not know is no error.
+    /// Stops and removes a task. An unknown task is not an error.
     pub(crate) fn remove(&self, id: &str) -> Result<(), DriverError> {
         match self.call("DELETE", &path_of(id), NOTHING, ANSWERS_WITHIN)? {
             Answer { status: 404, .. } => Ok(()),
@@ -265,7 +264,7 @@ impl ExternalDriver {
         DriverError::Silent { name: self.name.clone(), socket: self.socket.display().to_string(), why: error.to_string() }
     }
 
-    /// Connects to the driver, and makes sure that it is root who listens, and that nobody else can speak to it.
+    /// Connects to the driver, and verifies that the listener runs as root and that only root can access the socket.
     fn connect(&self) -> Result<UnixStream, DriverError> {
         let untrusted = |why: String| DriverError::Untrusted { name: self.name.clone(), why };
         let stream = crate::socket::connect(&self.socket, ANSWERS_WITHIN).map_err(|error| self.silent(&error.into()))?;
@@ -304,12 +303,12 @@ impl ExternalDriver {
 }
 
 impl Waiting<'_> {
-    /// Readable when there is an answer.
+    /// Becomes readable when the response arrives.
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
         self.asked.fd()
     }
 
-    /// What became of the task.
+    /// Reads the task's state from the response.
     pub(crate) fn state(self) -> Result<TaskState, DriverError> {
         let answer = self.asked.answer(ANSWERS_WITHIN).map_err(|error| self.driver.silent(&error))?;
         if answer.status == 404 { Ok(TaskState::Unknown) } else { self.driver.read(answer) }
@@ -317,19 +316,19 @@ impl Waiting<'_> {
 }
 
 fn path_of(id: &str) -> String {
-    // Ids are letters, digits, dots, dashes and underscores.
+    // IDs need no escaping: they contain only letters, digits, dots, dashes and underscores.
     format!("/v1/tasks/{id}")
 }
 
-/// `{"error": "..."}`, cut to a length that fits a message.
+/// Extracts the message from `{"error": "..."}`, truncated for display.
 fn words(body: &[u8]) -> Option<String> {
     let answer: Value = serde_json::from_slice(body).ok()?;
     let text = answer.get("error")?.as_str()?.trim();
     Some(text.chars().take(MAX_WORDS).collect()).filter(|text: &String| !text.is_empty())
 }
 
-/// Asks drivers once more to remove what they may have of tasks below `root` (one shim directory each) whose shims have ended. What they do not confirm
-/// stays written down.
+/// Retries driver-side removal for tasks below `root` (one shim directory each) whose shims have exited. Records of unconfirmed removals
+/// are kept.
 pub fn clear_leftovers(root: &Path) {
     for dir in fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path()).filter(|dir| dir.join(RECORD).exists()) {
         let is_over = TaskHandle::load(&dir).ok().flatten().is_some_and(|handle| !handle.shim.is_running());
@@ -339,10 +338,10 @@ pub fn clear_leftovers(root: &Path) {
     }
 }
 
-/// Has the driver forget the task whose records are in `dir`, if it may have something of it.
+/// Tells the driver to remove the task recorded in `dir`, if the driver may still hold it.
 ///
 /// # Errors
-/// When the driver does not say that nothing is left. The record stays, so that the next try asks again.
+/// If the driver does not confirm the removal. The record is kept for the next attempt.
 pub(crate) fn clear(dir: &Path) -> Result<(), SystemError> {
     let path = dir.join(RECORD);
     let Some((driver, id)) = records::read::<(ExternalDriver, String)>(&path)? else { return Ok(()) };

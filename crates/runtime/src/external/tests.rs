@@ -1,4 +1,4 @@
-//! Against a server that answers as it is told.
+//! Tests of the driver client against a stub server with canned responses.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::*;
@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixListener;
 use std::thread::{JoinHandle, spawn};
 
-/// A driver that gives these answers, one a connection, and then is gone. Its thread returns what it was asked.
+/// Starts a stub driver that serves `responses`, one per connection, and then exits. Its thread returns the requests it received.
 fn driver(answers: &'static [&'static str]) -> (tempfile::TempDir, ExternalDriver, JoinHandle<Vec<String>>) {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("s");

@@ -1,16 +1,16 @@
-//! The system call filter of `exec` tasks, as a program for the kernel. What is not on the list fails with EPERM.
+//! Builds the seccomp BPF filter for `exec` tasks. System calls that are not on the allowlist fail with EPERM.
 //!
-//! Compiled here and not by libseccomp: that takes several milliseconds for every container, needs a C library, and libcontainer 0.7
-//! passes it the mask and the value of a masked comparison the wrong way round, which leaves `clone` open. The kernel remembers which
-//! calls a filter always allows, so the order of the list costs a task nothing.
+//! The filter is compiled here because libseccomp takes several milliseconds per container and needs a C library, and because libcontainer
+//! 0.7 swaps the mask and the value of a masked comparison, which leaves `clone` unrestricted. The kernel caches which calls a filter
+//! always allows, so the order of the list has no runtime cost.
 //!
-//! Programs for another architecture than the host's (32-bit x86 ones) are ended by SIGSYS: their calls have other numbers.
+//! Programs for a foreign architecture (32-bit x86) are killed by SIGSYS, because their system call numbers differ.
 
 mod profile;
 
 use nix::errno::Errno;
 
-/// Flags of `clone` that make a new namespace.
+/// `clone` flags that create a namespace.
 const NAMESPACE_FLAGS: u32 = (libc::CLONE_NEWNS
     | libc::CLONE_NEWCGROUP
     | libc::CLONE_NEWUTS
@@ -19,7 +19,7 @@ const NAMESPACE_FLAGS: u32 = (libc::CLONE_NEWNS
     | libc::CLONE_NEWPID
     | libc::CLONE_NEWNET)
     .unsigned_abs();
-/// Execution domains that ordinary programs ask for: plain, 32-bit, without address randomisation, both, and "which one is it".
+/// Allowed `personality` arguments: default, 32-bit, `UNAME26`, no address randomisation, 32-bit with `UNAME26`, and the query value.
 const PERSONALITIES: &[u32] = &[0x0, 0x8, 0x2_0000, 0x4_0000, 0x2_0008, 0xffff_ffff];
 
 #[cfg(target_arch = "x86_64")]
@@ -27,7 +27,7 @@ const ARCHITECTURE: u32 = 0xc000_003e;
 #[cfg(target_arch = "aarch64")]
 const ARCHITECTURE: u32 = 0xc000_00b7;
 
-/// Offsets in what the kernel shows a filter: the call's number, the architecture, and the low half of the first argument.
+/// Offsets in `seccomp_data`: the call number, the architecture, and the low half of the first argument.
 const OFFSET_NUMBER: u32 = 0;
 const OFFSET_ARCHITECTURE: u32 = 4;
 const OFFSET_FIRST_ARGUMENT: u32 = 16;
@@ -58,7 +58,7 @@ impl Filter {
         for call in capabilities.iter().flat_map(|name| profile::opened_by(name)) {
             builder.if_equal(number(*call), &[(Test::Always, ALLOW)]);
         }
-        // A filter cannot look into the structure that clone3 takes. C libraries use clone when it is not there.
+        // A filter cannot inspect clone3's argument struct. C libraries fall back to clone on ENOSYS.
         builder.if_equal(number(libc::SYS_clone3), &[(Test::Always, NOT_IMPLEMENTED)]);
         builder.if_equal(number(libc::SYS_clone), &[(Test::AnyBit(NAMESPACE_FLAGS), NOT_PERMITTED), (Test::Always, ALLOW)]);
         // vsock reaches a hypervisor past the network namespace. AF_ALG has let processes modify the page cache of read-only files
@@ -76,7 +76,7 @@ impl Filter {
         Self { program: builder.program }
     }
 
-    /// Restricts this process and its future children, for ever. It must have given up new privileges.
+    /// Irreversibly applies the filter to this process and its future children. Requires `no_new_privs`.
     pub(crate) fn load(&self) -> nix::Result<()> {
         let program = libc::sock_fprog {
             len: u16::try_from(self.program.len()).map_err(|_| Errno::E2BIG)?,
@@ -88,12 +88,12 @@ impl Filter {
     }
 }
 
-/// A call's number as the filter sees it. The constants are small and not negative.
+/// Converts a system call number for the filter. The constants are small and non-negative.
 fn number(call: libc::c_long) -> u32 {
     u32::try_from(call).unwrap_or(u32::MAX)
 }
 
-/// Runs of consecutive numbers, so that the program is short.
+/// Merges consecutive numbers into ranges, to keep the program short.
 fn ranges(sorted: &[libc::c_long]) -> Vec<(u32, u32)> {
     let mut ranges: Vec<(u32, u32)> = Vec::new();
     for call in sorted.iter().map(|call| number(*call)) {
@@ -105,7 +105,7 @@ fn ranges(sorted: &[libc::c_long]) -> Vec<(u32, u32)> {
     ranges
 }
 
-/// What is asked about a call's first argument.
+/// A condition on a call's first argument.
 #[derive(Debug, Clone, Copy)]
 enum Test {
     Always,
@@ -113,7 +113,7 @@ enum Test {
     AnyBit(u32),
 }
 
-/// Writes instructions. Every jump leads over at most one block that ends in a return, so no jump is ever too far.
+/// Emits BPF instructions. Every jump skips at most one block that ends in a return, so jump offsets never overflow.
 #[derive(Debug, Default)]
 struct Builder {
     program: Vec<libc::sock_filter>,
@@ -157,7 +157,8 @@ impl Builder {
         self.finish(verdict);
     }
 
-    /// For one call: the first test that holds decides. The last one must be `Always`, since the number is no longer loaded afterwards.
+    /// Emits the rules for one call; the first matching test decides. The last test must be `Always`, because the call number is no longer
+    /// loaded afterwards.
     fn if_equal(&mut self, call: u32, tests: &[(Test, u32)]) {
         let mut block = Self::default();
         block.load(OFFSET_FIRST_ARGUMENT);
@@ -180,7 +181,7 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
     use super::*;
 
-    /// What the kernel would answer: an interpreter of the few instructions that are used.
+    /// Evaluates the filter as the kernel would, by interpreting the few instructions that it uses.
     fn verdict(architecture: u32, call: u32, argument: u32) -> u32 {
         let program = Filter::new(&[]).program;
         let (mut at, mut value) = (0usize, 0u32);

@@ -1,12 +1,12 @@
-//! The system calls that an `exec` task may make, by their numbers on this architecture.
+//! The system call allowlist for `exec` tasks, by number on this architecture.
 //!
-//! Closed on purpose: mounting and namespaces (`mount`, `unshare`, `setns`, `pivot_root`, the new mount calls, and the namespace flags of
-//! `clone`), loading code into the kernel (modules, `bpf`, `kexec_*`), the machine (`reboot`, `swapon`, clocks, `syslog`, ports), the keyring,
-//! `perf_event_open`, `userfaultfd`, `io_uring_*` (it bypasses this very filter), `ptrace` and reading other processes' memory, and
-//! file handles (`open_by_handle_at` walks out of a container).
+//! Deliberately denied: mounts and namespaces (`mount`, `unshare`, `setns`, `pivot_root`, the new mount API, and the namespace flags of
+//! `clone`), loading kernel code (modules, `bpf`, `kexec_*`), host control (`reboot`, `swapon`, setting clocks, `syslog`, I/O ports), the
+//! keyring, `perf_event_open`, `userfaultfd`, `io_uring_*` (which bypasses this filter), `ptrace` and reading other processes' memory, and
+//! file handles (`open_by_handle_at` can escape a container).
 
-/// The newest call that this list knows (`file_setattr` of Linux 6.17). A call that is newer is answered "not implemented", so that C
-/// libraries fall back to what they did before it existed; an older one that is not listed is answered "not permitted".
+/// The newest call known to this list (`file_setattr`, Linux 6.17). Newer calls fail with ENOSYS, so that C libraries use their fallbacks;
+/// older calls that are not listed fail with EPERM.
 pub(super) const NEWEST_KNOWN: libc::c_long = 469;
 
 macro_rules! numbers {
@@ -28,28 +28,28 @@ const PROCESSES: &[libc::c_long] = numbers! {
     SYS_capget SYS_capset SYS_execve SYS_execveat SYS_exit SYS_exit_group SYS_futex SYS_futex_waitv SYS_get_robust_list SYS_getcpu SYS_getegid SYS_geteuid SYS_getgid SYS_getgroups SYS_getitimer SYS_getpgid SYS_getpid SYS_getppid SYS_getpriority SYS_getrandom SYS_getresgid SYS_getresuid SYS_getrusage SYS_getsid SYS_gettid SYS_getuid SYS_ioprio_get SYS_ioprio_set SYS_kill SYS_nanosleep SYS_pidfd_open SYS_pidfd_send_signal SYS_prctl SYS_prlimit64 SYS_restart_syscall SYS_rseq SYS_rt_sigaction SYS_rt_sigpending SYS_rt_sigprocmask SYS_rt_sigqueueinfo SYS_rt_sigreturn SYS_rt_sigsuspend SYS_rt_sigtimedwait SYS_rt_tgsigqueueinfo SYS_sched_get_priority_max SYS_sched_get_priority_min SYS_sched_getaffinity SYS_sched_getattr SYS_sched_getparam SYS_sched_getscheduler SYS_sched_rr_get_interval SYS_sched_setaffinity SYS_sched_setattr SYS_sched_setparam SYS_sched_setscheduler SYS_sched_yield SYS_seccomp SYS_set_robust_list SYS_set_tid_address SYS_setfsgid SYS_setfsuid SYS_setgid SYS_setgroups SYS_setitimer SYS_setpgid SYS_setpriority SYS_setregid SYS_setresgid SYS_setresuid SYS_setreuid SYS_setsid SYS_setuid SYS_sigaltstack SYS_signalfd4 SYS_sysinfo SYS_tgkill SYS_times SYS_tkill SYS_uname SYS_wait4 SYS_waitid
 };
 
-/// Clocks that are read and timers. Without `CAP_SYS_TIME`, `adjtimex` only reads the system clock.
+/// Reading clocks, and timers. Without `CAP_SYS_TIME`, `adjtimex` only reads the system clock.
 const TIME: &[libc::c_long] = numbers! {
     SYS_adjtimex SYS_clock_adjtime SYS_clock_getres SYS_clock_gettime SYS_clock_nanosleep SYS_gettimeofday SYS_timer_create SYS_timer_delete SYS_timer_getoverrun SYS_timer_gettime SYS_timer_settime SYS_timerfd_create SYS_timerfd_gettime SYS_timerfd_settime
 };
 
-/// Waiting, pipes, sockets and System V IPC (which has a namespace of its own here).
+/// Polling, pipes, sockets and System V IPC (which has its own namespace here).
 const COMMUNICATION: &[libc::c_long] = numbers! {
     SYS_accept SYS_accept4 SYS_bind SYS_connect SYS_epoll_create1 SYS_epoll_ctl SYS_epoll_pwait SYS_epoll_pwait2 SYS_eventfd2 SYS_getpeername SYS_getsockname SYS_getsockopt SYS_io_cancel SYS_io_destroy SYS_io_getevents SYS_io_setup SYS_io_submit SYS_listen SYS_mq_getsetattr SYS_mq_notify SYS_mq_open SYS_mq_timedreceive SYS_mq_timedsend SYS_mq_unlink SYS_msgctl SYS_msgget SYS_msgrcv SYS_msgsnd SYS_pipe2 SYS_ppoll SYS_pselect6 SYS_recvfrom SYS_recvmmsg SYS_recvmsg SYS_semctl SYS_semget SYS_semop SYS_semtimedop SYS_sendmmsg SYS_sendmsg SYS_sendto SYS_setsockopt SYS_shmat SYS_shmctl SYS_shmdt SYS_shmget SYS_shutdown SYS_socketpair
 };
 
-/// Calls that newer architectures have dropped for a more general one.
+/// Legacy calls that newer architectures replaced with more general ones.
 #[cfg(target_arch = "x86_64")]
 const OLD: &[libc::c_long] = numbers! {
     SYS_access SYS_chmod SYS_chown SYS_creat SYS_dup2 SYS_futimesat SYS_getdents SYS_inotify_init SYS_lchown SYS_link SYS_lstat SYS_mkdir SYS_mknod SYS_open SYS_readlink SYS_rename SYS_renameat SYS_rmdir SYS_stat SYS_symlink SYS_sync_file_range SYS_unlink SYS_utime SYS_utimes SYS_alarm SYS_arch_prctl SYS_fork SYS_get_thread_area SYS_getpgrp SYS_getrlimit SYS_modify_ldt SYS_pause SYS_set_thread_area SYS_setrlimit SYS_signalfd SYS_time SYS_vfork SYS_epoll_create SYS_epoll_ctl_old SYS_epoll_wait SYS_epoll_wait_old SYS_eventfd SYS_pipe SYS_poll SYS_select
 };
-/// `renameat`, `sync_file_range`, `getrlimit` and `setrlimit`, which aarch64 has kept: its C libraries rename by the first.
+/// `renameat`, `sync_file_range`, `getrlimit` and `setrlimit`, which aarch64 kept. Its C libraries implement `rename` with `renameat`.
 #[cfg(target_arch = "aarch64")]
 const OLD: &[libc::c_long] = &[38, 84, 163, 164];
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 const OLD: &[libc::c_long] = &[];
 
-/// Calls that the libc crate has no name for. From 424 on numbers are the same on every architecture.
+/// Calls that the libc crate has no constants for. From 424 on, numbers are the same on every architecture.
 const NEW: &[libc::c_long] = &[
     #[cfg(target_arch = "aarch64")]
     292, // io_pgetevents
@@ -69,7 +69,7 @@ const NEW: &[libc::c_long] = &[
     466, // removexattrat
 ];
 
-/// The closed calls that a capability opens.
+/// The otherwise denied calls that a capability allows.
 pub(super) fn opened_by(capability: &str) -> &'static [libc::c_long] {
     match capability {
         "BPF" => numbers! { SYS_bpf },
@@ -94,7 +94,7 @@ pub(super) fn opened_by(capability: &str) -> &'static [libc::c_long] {
     }
 }
 
-/// Every call that is allowed whatever its arguments are, sorted.
+/// All calls that are allowed regardless of their arguments, sorted.
 pub(super) fn allowed() -> Vec<libc::c_long> {
     let mut all: Vec<libc::c_long> = [FILES, MEMORY, PROCESSES, TIME, COMMUNICATION, OLD, NEW].concat();
     all.sort_unstable();

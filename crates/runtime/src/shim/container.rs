@@ -1,4 +1,4 @@
-//! The drivers `exec` and `image`: a task as an OCI configuration, and the container that libcontainer makes of it.
+//! The `exec` and `image` drivers: translates a task into an OCI configuration and runs it with libcontainer.
 
 use std::collections::HashMap;
 use std::ffi::CString;
@@ -33,7 +33,7 @@ use crate::seccomp::Filter;
 use crate::spec::{DEFAULT_SHM_BYTES, TaskSpec};
 use crate::user::Identity;
 
-/// Kernel interfaces that tell about the host or change it.
+/// Kernel interfaces that expose or modify the host.
 const MASKED_PATHS: &[&str] = &[
     "/proc/acpi",
     "/proc/asound",
@@ -53,10 +53,10 @@ const MASKED_PATHS: &[&str] = &[
     "/sys/kernel/security",
     "/sys/kernel/tracing",
 ];
-/// Kernel interfaces that a task may read.
+/// Kernel interfaces that a task may only read.
 const READ_ONLY_PATHS: &[&str] = &["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-/// What of the task's file system is there only once its container is.
+/// Directories that are mounted only when the container is created.
 pub(super) const MOUNTED_INSIDE: &[&str] = &["/dev", "/proc"];
 
 /// Creates the container and starts the program in it.
@@ -78,7 +78,7 @@ pub(super) fn start(
     let spec = &spec;
     allow_ulimits(spec)?;
     let program = command::prepare(spec, |path| rootfs::probe(&root, path))?;
-    // Before libcontainer goes there: of what fails in the container, it says only that something did.
+    // Check in advance, because libcontainer gives no details about failures inside the container.
     if let Some(dir) = spec.work_dir.as_ref().filter(|dir| !MOUNTED_INSIDE.iter().any(|mount| dir.starts_with(mount))) {
         command::check_work_dir(dir, |path| rootfs::probe(&root, path))?;
     }
@@ -120,7 +120,7 @@ pub(super) fn start(
     }
 }
 
-/// Programs of images count on the name of their host and a place for their user; only the image knows the latter.
+/// Programs in images expect `HOSTNAME` and `HOME`; only the image knows the latter.
 fn with_home(spec: &TaskSpec, identity: &Identity) -> TaskSpec {
     let mut spec = spec.clone();
     if spec.image.is_some() {
@@ -131,13 +131,14 @@ fn with_home(spec: &TaskSpec, identity: &Identity) -> TaskSpec {
     spec
 }
 
-/// Makes room for the task's limits. Of one that cannot be set libcontainer says only that something failed.
+/// Raises the shim's hard limits where needed, and rejects ulimits that cannot be set, because libcontainer would report only a generic
+/// failure.
 fn allow_ulimits(spec: &TaskSpec) -> Result<(), StartError> {
     for limit in &spec.ulimits {
         let resource = ulimit(&limit.name).ok_or_else(|| StartError::UnknownUlimit(limit.name.clone()))?;
         let number = rlimit_number(resource);
         let (_, most) = number.map(nix::sys::resource::getrlimit).transpose().doing(|| "read the node's limits")?.unwrap_or((0, u64::MAX));
-        // These cost only what the task's cgroup bounds anyway. The container inherits them, and could not raise them itself.
+        // These only consume resources that the task's cgroup already limits. The container inherits them and could not raise them itself.
         let may_rise = |number: &Resource| matches!(number, Resource::RLIMIT_NOFILE | Resource::RLIMIT_MEMLOCK | Resource::RLIMIT_NPROC);
         let raise = |number| nix::sys::resource::setrlimit(number, limit.hard, limit.hard).is_ok();
         if limit.hard > most && !number.filter(may_rise).is_some_and(raise) {
@@ -224,7 +225,7 @@ fn capabilities(spec: &TaskSpec, identity: &Identity) -> Result<LinuxCapabilitie
     let names = if spec.is_privileged() { &privileged::capabilities()? } else { &spec.capabilities };
     let set: Capabilities = names.iter().map(|name| parse_capability(name)).collect::<Result<_, _>>()?;
     if spec.image.is_some() {
-        // As programs in images expect it: root has them, and others have none.
+        // As programs in images expect: root has the capabilities, and other users have none.
         let own = if identity.uid == 0 { set.clone() } else { Capabilities::default() };
         return Ok(LinuxCapabilitiesBuilder::default()
             .bounding(set)
@@ -234,7 +235,7 @@ fn capabilities(spec: &TaskSpec, identity: &Identity) -> Result<LinuxCapabilitie
             .ambient(Capabilities::default())
             .build()?);
     }
-    // Ambient too, because a task that is not root would lose the others at its exec.
+    // Also ambient, because a non-root task would lose the other sets on exec.
     Ok(LinuxCapabilitiesBuilder::default()
         .bounding(set.clone())
         .effective(set.clone())
@@ -251,8 +252,7 @@ fn parse_capability(name: &str) -> Result<oci_spec::runtime::Capability, StartEr
 }
 
 fn linux(spec: &TaskSpec, cgroup: &Cgroup, made: &[Made<'_>], user_namespace: &OwnedFd) -> Result<Linux, StartError> {
-    // Others than those that were made cannot be made or opened here anyhow (user namespace, nodev mounts); on v1 the device controller says
-    // so once more.
+    // Other devices already cannot be created or opened (user namespace, nodev mounts); on v1 the device controller enforces that as well.
     let mut rules = vec![LinuxDeviceCgroupBuilder::default().allow(spec.is_privileged()).access("rwm").build()?];
     for device in made.iter().filter(|device| device.node.read || device.node.write) {
         rules.push(device.rule()?);
@@ -262,7 +262,7 @@ fn linux(spec: &TaskSpec, cgroup: &Cgroup, made: &[Made<'_>], user_namespace: &O
         let own = image.sysctls.iter().filter(|(name, _)| !name.starts_with("net."));
         builder = builder.sysctl(own.map(|(name, value)| (name.clone(), value.clone())).collect::<HashMap<_, _>>());
     }
-    // Without a word the library has lists of its own.
+    // If these lists are left unset, the library applies its own defaults.
     let closed = |paths: &[&str]| {
         paths.iter().filter(|_| !spec.is_privileged() && !spec.options.unmasked).map(|path| (*path).to_owned()).collect::<Vec<String>>()
     };
@@ -274,7 +274,7 @@ fn linux(spec: &TaskSpec, cgroup: &Cgroup, made: &[Made<'_>], user_namespace: &O
         .build()?)
 }
 
-/// All but the network's, which the shim has already joined, and those of the node that the task is to be in.
+/// The container's own namespaces: all except the network namespace, which the shim has already joined, and those shared with the host.
 fn namespaces(spec: &TaskSpec, user_namespace: &OwnedFd) -> Result<Vec<LinuxNamespace>, OciSpecError> {
     use LinuxNamespaceType::{Cgroup, Ipc, Mount, Pid, User, Uts};
     let HostNamespaces { user: _, pid, ipc, uts } = spec.host_namespaces;
@@ -290,14 +290,15 @@ fn namespaces(spec: &TaskSpec, user_namespace: &OwnedFd) -> Result<Vec<LinuxName
         .collect()
 }
 
-/// The file systems that must be mounted from inside of the container's namespaces, and the devices in them; everything else is already there.
+/// The file systems that must be mounted from inside the container's namespaces, and the devices in them. Everything else is already
+/// mounted.
 fn mounts(spec: &TaskSpec, made: &[Made<'_>]) -> Result<Vec<Mount>, OciSpecError> {
     let shm = format!("size={}", spec.image.as_ref().map_or(DEFAULT_SHM_BYTES, |image| image.shm_bytes));
     let plain = ["nosuid", "nodev", "noexec"];
     let shown = ("bind", &["rbind", "nosuid", "nodev", "noexec"][..]);
     let HostNamespaces { pid, ipc, .. } = spec.host_namespaces;
-    // Who does not own a namespace cannot mount what shows it: the node's own is taken then, with all that is mounted below it. Root of the node must not
-    // get that: it could write there (binfmt_misc).
+    // Mounting a namespace's file system requires owning the namespace, so otherwise the host's mount is bound with its submounts. A task
+    // with host root must not get that bind mount, because it could write there (binfmt_misc).
     let is_nobody = spec.has_own_users();
     let fixed: &[(&str, (&str, &[&str]))] = &[
         ("/proc", if pid && is_nobody { shown } else { ("proc", &plain) }),

@@ -1,7 +1,8 @@
-//! Devices of a container: its device files, what the device controller allows, and the hooks.
+//! Sets up a container's devices: device nodes, device controller rules and hooks.
 //!
-//! A container cannot make device files (it has a user namespace of its own), and files of the host's `/dev` belong to ids that it does not have.
-//! So the shim makes them, as real root, on a small file system of its own, which is gone with it; libcontainer binds them into the container's `/dev`.
+//! A container in its own user namespace cannot create device nodes, and the nodes in the host's `/dev` belong to IDs that it does not map.
+//! So the shim creates them as host root on a small private tmpfs, which disappears with the shim, and libcontainer bind-mounts them into
+//! the container's `/dev`.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek, Write};
@@ -28,14 +29,14 @@ use crate::mount::mount_new;
 use crate::process;
 use crate::spec::TaskSpec;
 
-/// Where the device files are made, in the shim's mount namespace only.
+/// Where the device nodes are created, in the shim's mount namespace only.
 const NODES: &str = "/run/floe/shim/devices";
-/// How long all hooks of a task may take together: the agent waits a minute for the start.
+/// Total timeout for all of a task's hooks. The agent allows one minute for the entire start.
 const HOOKS_TIMEOUT: Duration = Duration::from_secs(40);
-/// How much of what a failed hook said is shown, in bytes.
+/// How much of a failed hook's standard error is reported.
 const MAX_COMPLAINT_BYTES: usize = 2_048;
 
-/// A device file that was made.
+/// A device node created for the container.
 pub(super) struct Made<'a> {
     pub(super) node: &'a DeviceNode,
     source: PathBuf,
@@ -43,14 +44,14 @@ pub(super) struct Made<'a> {
     numbers: (u32, u32),
 }
 
-/// Makes the task's device files.
+/// Creates the task's device nodes.
 pub(super) fn make(spec: &TaskSpec) -> Result<Vec<Made<'_>>, SystemError> {
     let wanted: Vec<&DeviceNode> = spec.devices.nodes.iter().filter(|n| !n.is_everywhere()).collect();
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
     DirBuilder::new().mode(0o755).create(NODES).doing(|| format!("create {NODES}"))?;
-    // The only file system of the container, beside its /dev, that may hold devices.
+    // Apart from /dev, this is the container's only file system that allows devices.
     mount_new("tmpfs", Path::new(NODES), MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, "mode=0755,size=64k")?;
     wanted.into_iter().enumerate().map(|(i, node)| make_one(node, Path::new(NODES).join(i.to_string()), spec.first_id())).collect()
 }
@@ -63,12 +64,12 @@ pub(super) fn make_one(node: &DeviceNode, source: PathBuf, shift: u32) -> Result
     mknod(&source, flag, Mode::empty(), device).doing(what)?;
     let shifted = |id: Option<u32>| id.map(|id| id + shift);
     chown(&source, shifted(node.uid).map(Uid::from_raw), shifted(node.gid).map(Gid::from_raw)).doing(what)?;
-    // Not by mknod, which heeds the umask.
+    // Set separately, because mknod applies the umask.
     fs::set_permissions(&source, std::os::unix::fs::PermissionsExt::from_mode(node.bits())).doing(what)?;
     Ok(Made { node, source, node_type, numbers })
 }
 
-/// What the host's file says where the specification does not.
+/// The node's type and numbers, taken from the host's node where the spec omits them.
 fn look_up(node: &DeviceNode) -> Result<(NodeType, (u32, u32)), SystemError> {
     if let (Some(node_type), Some(numbers)) = (node.node_type, node.numbers) {
         return Ok((node_type, numbers));
@@ -89,13 +90,13 @@ fn look_up(node: &DeviceNode) -> Result<(NodeType, (u32, u32)), SystemError> {
 }
 
 impl Made<'_> {
-    /// How libcontainer is to put it into the container's `/dev`.
+    /// The bind mount that puts the node into the container's `/dev`.
     pub(super) fn mount(&self) -> Result<Mount, OciSpecError> {
         let options = ["bind", "nosuid", "noexec"].map(str::to_owned).to_vec();
         MountBuilder::default().destination(&self.node.path).typ("bind").source(&self.source).options(options).build()
     }
 
-    /// What the device controller is to allow.
+    /// The device controller rule that allows the node.
     pub(super) fn rule(&self) -> Result<LinuxDeviceCgroup, OciSpecError> {
         let access: String = [(self.node.read, 'r'), (self.node.write, 'w')].into_iter().filter(|(may, _)| *may).map(|(_, c)| c).collect();
         LinuxDeviceCgroupBuilder::default()
@@ -108,7 +109,7 @@ impl Made<'_> {
     }
 }
 
-/// Runs the hooks in order. The container's file system is there, and its configuration lies in the bundle; it has no process yet.
+/// Runs the hooks in order. The container's file system and the bundle's configuration exist, but the container has no process yet.
 pub(super) fn run_hooks(spec: &TaskSpec, made: &[Made<'_>]) -> Result<(), SystemError> {
     if spec.devices.hooks.is_empty() {
         return Ok(());
@@ -123,7 +124,7 @@ fn run_hook(hook: &Hook, id: &str, deadline: Instant) -> Result<(), SystemError>
     let what = || format!("run the device's hook {}", hook.path.display());
     let own = hook.timeout_s.map(Duration::from_secs).unwrap_or(HOOKS_TIMEOUT);
     let timeout = own.min(deadline.saturating_duration_since(Instant::now()));
-    // A file and not a pipe: nobody has to read while the hook runs, and a child of it that stays keeps nobody waiting.
+    // A file instead of a pipe: it needs no reader while the hook runs, and a lingering child of the hook cannot block the shim.
     let mut said = complaints().doing(what)?;
     let mut child = start(hook, &said).doing(what)?;
     let told = tell(&mut child, id);
@@ -147,7 +148,7 @@ fn start(hook: &Hook, said: &File) -> io::Result<Child> {
     }
     command.env_clear().envs(hook.env.iter().filter_map(|v| v.split_once('=')));
     command.current_dir(BUNDLE).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(said.try_clone()?).process_group(0);
-    // SAFETY: only changes the child's signals, by calls that are allowed between fork and exec.
+    // SAFETY: only resets the child's signal state, using calls that are safe between fork and exec.
     unsafe {
         command.pre_exec(|| {
             reset_signals();
@@ -157,20 +158,20 @@ fn start(hook: &Hook, said: &File) -> io::Result<Child> {
     command.spawn()
 }
 
-/// The state of the container, as OCI's hooks read it.
+/// Writes the OCI container state to the hook's standard input.
 fn tell(child: &mut Child, id: &str) -> io::Result<()> {
     let state = serde_json::json!({
         "ociVersion": "1.0.2", "id": id, "status": "creating", "pid": std::process::id(), "bundle": BUNDLE, "annotations": {},
     });
     let Some(mut stdin) = child.stdin.take() else { return Ok(()) };
     match stdin.write_all(state.to_string().as_bytes()) {
-        // It does not want to know, or has ended: its status tells.
+        // The hook ignores its input or has exited; its exit status decides.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written,
     }
 }
 
-/// Its status, or `None` when it took too long and was killed.
+/// Returns the hook's exit status, or `None` if it timed out and was killed.
 fn wait(child: &mut Child, timeout: Duration) -> io::Result<Option<std::process::ExitStatus>> {
     let pid = i32::try_from(child.id()).map_err(io::Error::other)?;
     let ended = match process::pidfd_open(pid)? {
@@ -178,7 +179,7 @@ fn wait(child: &mut Child, timeout: Duration) -> io::Result<Option<std::process:
         None => true,
     };
     if !ended {
-        // With what it has started: it leads a group of its own.
+        // The hook leads its own process group, so this also kills its children.
         killpg(Pid::from_raw(pid), Signal::SIGKILL)?;
         child.wait()?;
         return Ok(None);
@@ -186,7 +187,7 @@ fn wait(child: &mut Child, timeout: Duration) -> io::Result<Option<std::process:
     child.wait().map(Some)
 }
 
-/// The end of what it said, after a colon.
+/// The end of the hook's standard error, prefixed with a colon; empty if there is none.
 fn tail(said: &mut File) -> String {
     let mut text = Vec::new();
     let read = said.rewind().and_then(|()| said.read_to_end(&mut text));

@@ -1,12 +1,14 @@
-//! Tasks of external drivers. The shim's child is a stand-in for the task: it has the driver start it, hands on each signal that it gets itself, and
-//! ends when the task has. So the agent finds, signals, counts and kills such a task as any other, and it goes on when agents come and go.
+//! Runs tasks of external drivers. The shim's child is a proxy for the task: it tells the driver to start the task, forwards every signal
+//! that it receives, and exits when the task does. So the agent can reattach to, signal, measure and kill such a task like any other, and
+//! the task survives agent restarts.
 //!
 //! ```text
-//! agent --signals--> stand-in (in the task's cgroup) --HTTP--> driver ----> the task (in the same cgroup, if the driver puts it there)
-//!                    shim <------------------------ named pipes ----------- its output
+//! agent --signals--> proxy (in the task's cgroup) --HTTP--> driver ----> the task (in the same cgroup, if the driver puts it there)
+//!                    shim <--------------------- named pipes ----------- its output
 //! ```
 //!
-//! A driver that is away is waited for: its tasks may be well. What it has forgotten when it is back has ended.
+//! The proxy waits for an unreachable driver, because its tasks may still be healthy. A task that the driver no longer knows when it
+//! returns has ended.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -30,32 +32,32 @@ use crate::records::{self, ExitStatus};
 use crate::signal::Signal;
 use crate::spec::TaskSpec;
 
-/// How long a driver may think about what became of a task before it says that it runs.
+/// How long a driver may hold a long-poll request before it reports that the task is still running.
 const WAIT: Duration = Duration::from_secs(60);
-/// The pause before a driver is asked again that answered at once, or not at all.
+/// Delay before the next request to a driver that responded immediately or not at all.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// How long a driver that is away may take to come back and say that a task is gone. A service that starts anew needs less.
+/// How long an unreachable driver has to come back and confirm a task's removal. A service restart takes less.
 const REMOVED_WITHIN: Duration = Duration::from_secs(120);
 
-/// What the stand-in needs, complete before the fork.
+/// Everything the proxy needs, prepared before the fork.
 struct Plan<'a> {
     spec: &'a TaskSpec,
     task: &'a ExternalTask,
     cgroup: &'a Cgroup,
     stdout: PathBuf,
     stderr: PathBuf,
-    /// Its own ends of the pipes: there is a writer as long as it lives.
+    /// The proxy's own write ends, so that the pipes have a writer for as long as it lives.
     streams: [OwnedFd; 2],
 }
 
-/// How a start failed, on its way through a pipe.
+/// A start failure, sent through a pipe. `words` is the error message, and `may_pass` says whether it is retryable.
 #[derive(Serialize, Deserialize)]
 struct Failure {
     words: String,
     may_pass: bool,
 }
 
-/// Has the driver start the task. `ready` is what the agent waits for until the shim closes it: the stand-in must not hold it open.
+/// Starts the task through its driver. The agent waits for the shim to close `ready`, so the proxy must not keep it open.
 pub(super) fn start(
     spec: &TaskSpec,
     dir: &Path,
@@ -70,7 +72,7 @@ pub(super) fn start(
     let plan = Plan { spec, task, cgroup, stdout: at("stdout"), stderr: at("stderr"), streams };
     let pipe = || pipe2(OFlag::O_CLOEXEC).doing(|| "create a pipe");
     let ((failure, failure_write), (outcome, outcome_write)) = (pipe()?, pipe()?);
-    // SAFETY: the shim has one thread, so the child may allocate and take locks, and it leaves only by `_exit`.
+    // SAFETY: the shim is single-threaded, so the child may allocate and take locks, and it exits only through `_exit`.
     match unsafe { fork() }.doing(|| "fork the task's proxy process")? {
         ForkResult::Child => {
             drop((failure, outcome, ready.take()));
@@ -94,17 +96,17 @@ pub(super) fn start(
     }
 }
 
-/// In the child.
+/// Main function of the proxy process.
 fn stand_in(plan: &Plan<'_>, failure: OwnedFd, outcome: OwnedFd) -> ! {
     let mut failure = File::from(failure);
     let status = match begin(plan) {
         Ok(signals) => {
-            // By the end of it the shim knows that the task runs.
+            // EOF on this pipe tells the shim that the task is running.
             drop(failure);
             Some(follow(plan, &signals))
         }
         Err(problem) => {
-            // Without the words the shim takes the end for the task's; there is nobody else to tell.
+            // If this write fails, the shim mistakes this exit for the task's, and there is no other channel to report it on.
             let _ = serde_json::to_vec(&problem).map(|json| failure.write_all(&json));
             None
         }
@@ -112,11 +114,11 @@ fn stand_in(plan: &Plan<'_>, failure: OwnedFd, outcome: OwnedFd) -> ! {
     if let Some(json) = status.and_then(|status| serde_json::to_vec(&status).ok()) {
         let _ = File::from(outcome).write_all(&json);
     }
-    // SAFETY: ends this copy of the shim without running its clean-up.
+    // SAFETY: exits this fork of the shim without running its cleanup.
     unsafe { libc::_exit(0) }
 }
 
-/// Becomes what the agent takes for the task, and has that started.
+/// Sets up the proxy process and tells the driver to start the task.
 fn begin(plan: &Plan<'_>) -> Result<SignalFd, Failure> {
     let own = |error: SystemError| Failure { words: chain(&error), may_pass: true };
     let signals = become_stand_in(plan).map_err(own)?;
@@ -130,7 +132,7 @@ fn become_stand_in(plan: &Plan<'_>) -> Result<SignalFd, SystemError> {
     setsid().doing(|| "start a session")?;
     nix::sys::prctl::set_name(c"floe-external").doing(|| "name the proxy process")?;
     nix::sys::prctl::set_pdeathsig(UnixSignal::SIGKILL).doing(|| "tie the proxy process to its shim")?;
-    // It is the task that uses the memory.
+    // It is the task that uses the memory, not the proxy.
     set_oom_score(SHIM_OOM_SCORE);
     let all = SigSet::all();
     all.thread_set_mask().doing(|| "block signals")?;
@@ -138,7 +140,7 @@ fn become_stand_in(plan: &Plan<'_>) -> Result<SignalFd, SystemError> {
     SignalFd::with_flags(&all, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK).doing(|| "create a signal descriptor")
 }
 
-/// Stays until the task has ended.
+/// Forwards signals until the task exits, and returns its exit status.
 fn follow(plan: &Plan<'_>, signals: &SignalFd) -> ExitStatus {
     let (driver, id) = (&plan.task.driver, plan.spec.id.as_str());
     let mut post = Post { plan, signals, waiting: Vec::new() };
@@ -156,33 +158,33 @@ fn follow(plan: &Plan<'_>, signals: &SignalFd) -> ExitStatus {
                 let error = Some(format!("driver {:?} does not know the task any more, so its exit status is unknown", driver.name));
                 return ExitStatus { exit_code: -1, error, ..ExitStatus::default() };
             }
-            // It may be starting anew; its tasks may run on meanwhile.
+            // The driver may be restarting while its tasks keep running.
             Ok(TaskState::Running) | Err(_) => {}
         }
         post.watch(None, ASK_AGAIN.saturating_sub(asked.elapsed()));
     }
 }
 
-/// Signals on their way to the driver.
+/// Forwards the proxy's signals to the driver.
 struct Post<'a> {
     plan: &'a Plan<'a>,
     signals: &'a SignalFd,
-    /// Those that it has not taken yet, each once.
+    /// Signals that the driver has not accepted yet, without duplicates.
     waiting: Vec<Signal>,
 }
 
 impl Post<'_> {
-    /// Hands on signals until there is an answer, or the time is over.
+    /// Forwards signals until `response` is readable or `timeout` elapses.
     fn watch(&mut self, answer: Option<BorrowedFd<'_>>, time: Duration) {
         let deadline = Instant::now() + time;
         loop {
             self.deliver();
             let left = deadline.saturating_duration_since(Instant::now());
-            // What was not taken is offered again soon.
+            // Undelivered signals are retried soon.
             let pause = if self.waiting.is_empty() { left } else { left.min(ASK_AGAIN) };
             let signals = PollFd::new(self.signals.as_fd(), PollFlags::POLLIN);
             let mut fds: Vec<PollFd<'_>> = answer.iter().map(|fd| PollFd::new(*fd, PollFlags::POLLIN)).chain([signals]).collect();
-            // An interrupted wait is one that is over early.
+            // An interrupted poll just ends early.
             let _ = poll(&mut fds, PollTimeout::try_from(pause).unwrap_or(PollTimeout::MAX));
             let answered = answer.is_some() && fds.first().and_then(PollFd::any).unwrap_or(false);
             if answered || left.is_zero() {
@@ -209,20 +211,20 @@ impl Post<'_> {
 }
 
 impl Plan<'_> {
-    /// Tells whoever reads the task's standard error.
+    /// Writes a message to the task's standard error.
     fn complain(&self, words: &str) {
         let [_, stderr] = &self.streams;
         let _ = stderr.try_clone().map(|stderr| File::from(stderr).write_all(format!("floe: {words}\n").as_bytes()));
     }
 }
 
-/// What the stand-in said before it ended; `None` when it was killed.
+/// Reads the exit status that the proxy reported. Returns `None` if the proxy was killed.
 pub(super) fn outcome(pipe: File) -> Option<ExitStatus> {
     serde_json::from_reader(pipe).ok()
 }
 
-/// The task is over: has the driver remove whatever it has of it, and waits for that. A driver that is away for too long is told by whoever clears up
-/// later.
+/// Tells the driver to remove the finished task, and waits for confirmation. If the driver stays unreachable too long, a later cleanup
+/// retries.
 pub(super) fn leave(dir: &Path, status: &mut ExitStatus) {
     let deadline = Instant::now() + REMOVED_WITHIN;
     while let Err(error) = external::clear(dir) {

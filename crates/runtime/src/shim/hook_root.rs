@@ -19,14 +19,15 @@ pub(super) fn prepare(spec: &TaskSpec, devices: &[Made<'_>]) -> Result<(), Syste
     let options = format!("mode=755,size=64k,uid={0},gid={0}", spec.first_id());
     mount_new("tmpfs", &rootfs::path().join("dev"), MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, &options)?;
     let root = Root::open(&rootfs::path())?.owned_by(spec.first_id());
-    // Real nodes and not bind mounts, because NVIDIA's hooks look at the type of the directory entry. The last node for a path wins.
+    // Real nodes instead of bind mounts, because NVIDIA's hooks check the type of the directory entry. The last node for a path wins.
     for node in devices.iter().rev().map(|device| device.node).filter(|node| root.find(&node.path).is_err()) {
         let (Some(parent), Some(name)) = (node.path.parent(), node.path.file_name()) else { continue };
         let dir = root.directory(parent)?;
         make_one(node, path_of(&dir).join(name), spec.first_id())?;
     }
-    // Hooks count on a /proc: one of NVIDIA's mounts over a file there, to keep its libraries from making devices, which they cannot here anyway. The
-    // container's own is mounted later. Of the node's it has only what drivers show: through its processes a link of the image would lead out.
+    // Hooks expect a /proc: one NVIDIA hook mounts over a file there to stop its libraries from creating devices, which they cannot do here
+    // anyway. The container's own /proc is mounted later. Only the host's /proc/driver is exposed, because a symlink in the image could
+    // escape through the process entries.
     let proc = rootfs::path().join("proc");
     mount_new("tmpfs", &proc, MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC, "size=4k,mode=755")?;
     let drivers = DetachedTree::clone_of(Path::new("/proc/driver"))?;
@@ -35,7 +36,7 @@ pub(super) fn prepare(spec: &TaskSpec, devices: &[Made<'_>]) -> Result<(), Syste
     Ok(())
 }
 
-/// Removes the temporary `/proc`, and gives the container's root what the hooks created in `/dev` and in an image.
+/// Removes the temporary `/proc`, and makes the container's root the owner of the files that hooks created in `/dev` and in the image.
 pub(super) fn finish(spec: &TaskSpec) -> Result<(), SystemError> {
     let root = rootfs::path();
     umount2(&root.join("proc"), MntFlags::MNT_DETACH).doing(|| "unmount the hooks' /proc")?;

@@ -1,7 +1,8 @@
 //! The task's user namespace. It is created before the container, because the task's writable directories are mounted through its ID map.
 //!
-//! Why mapped mounts and not `chown`: files keep on disk the ids that the task sees, so a data volume moves between nodes and id ranges,
-//! a restart does not walk a million files, and files that the agent wrote as root belong to root inside as well.
+//! ID-mapped mounts are used instead of `chown` so that files are stored with the IDs that the task sees. A data volume can then move
+//! between nodes and ID ranges, a restart does not walk a million files, and files that the agent wrote as root belong to root in the
+//! container too.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -19,15 +20,15 @@ pub(super) fn user_namespace(start: u32) -> Result<OwnedFd, SystemError> {
     let flags = nix::fcntl::OFlag::O_CLOEXEC;
     let (ready_read, ready_write) = pipe2(flags).doing(|| "create a pipe")?;
     let (done_read, done_write) = pipe2(flags).doing(|| "create a pipe")?;
-    // SAFETY: the shim has one thread, so the child owns every lock that it might meet, and it only makes system calls and exits.
+    // SAFETY: the shim is single-threaded, so no lock is held in the child, which only makes system calls and exits.
     match unsafe { fork() }.doing(|| "fork for a user namespace")? {
         ForkResult::Child => {
             drop((ready_read, done_write));
             let answer = if unshare(CloneFlags::CLONE_NEWUSER).is_ok() { b"1" } else { b"0" };
             drop(File::from(ready_write).write_all(answer));
-            // Until the parent has opened the namespace, or has died.
+            // Block until the parent has opened the namespace or has died.
             drop(File::from(done_read).read(&mut [0u8; 1]));
-            // SAFETY: ends this copy of the shim at once, without running any of its clean-up.
+            // SAFETY: exits this fork of the shim immediately, without running its cleanup.
             unsafe { libc::_exit(0) }
         }
         ForkResult::Parent { child } => {

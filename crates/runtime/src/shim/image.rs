@@ -1,8 +1,8 @@
-//! The file system of an `image` task: the image's layers, mounted through an id map so that files belong to whom the image says, and above
-//! them a folder for what the task writes. It is mounted in the shim's mount namespace alone and goes away with it.
+//! The root file system of an `image` task: an overlay of the image's layers and a writable upper directory. The layers are ID-mapped so
+//! that files have the owners that the image specifies. The overlay exists only in the shim's mount namespace and disappears with it.
 //!
-//! overlayfs cannot be mapped itself, but its lower layers can. The upper one holds the host's ids as they are: it belongs to one task, and
-//! is thrown away with it.
+//! overlayfs itself cannot be ID-mapped, but its lower layers can. The upper layer stores host IDs unmapped; it belongs to one task and is
+//! discarded with it.
 
 use std::fs::{self, DirBuilder};
 use std::os::fd::AsFd;
@@ -19,9 +19,9 @@ use crate::error::{Doing, SystemError};
 use crate::mount::{Access, DetachedTree, Root, mount_new, path_of};
 use crate::spec::{ImageRoot, TaskSpec};
 
-/// Where the layers are mounted for overlayfs: short, for all their names have to fit into a page.
+/// Where the layers are mounted for overlayfs. The path is short because all layer paths must fit into one page.
 const LAYERS: &str = "/run/floe/shim/l";
-/// What is mounted over; an image in which they are links could have it mounted elsewhere.
+/// Directories that are mounted over. If the image made them symlinks, it could redirect those mounts.
 const MOUNT_POINTS: [&str; 3] = ["proc", "sys", "dev"];
 
 /// Mounts the image at [`ROOTFS`].
@@ -46,7 +46,7 @@ pub(super) fn mount(spec: &TaskSpec, image: &ImageRoot, user_namespace: impl AsF
         fs::create_dir(&at).doing(|| format!("create {at}"))?;
         lower.push(at);
     }
-    // overlayfs wants the highest first.
+    // overlayfs expects the top layer first.
     lower.reverse();
     make_scratch(spec, image)?;
     let options = format!("lowerdir={},upperdir={SCRATCH}/upper,workdir={SCRATCH}/work,index=off", lower.join(":"));
@@ -55,7 +55,7 @@ pub(super) fn mount(spec: &TaskSpec, image: &ImageRoot, user_namespace: impl AsF
     let root = Root::open(Path::new(ROOTFS))?.owned_by(spec.first_id());
     for name in MOUNT_POINTS {
         let path = Path::new(ROOTFS).join(name);
-        // Not through the root: a link is not to be followed but to be seen.
+        // Not resolved through `root`, because a symlink must be detected instead of followed.
         match fs::symlink_metadata(&path) {
             Ok(found) if found.is_dir() => {}
             Ok(_) => return Err(StartError::OddImage(name)),
@@ -65,7 +65,7 @@ pub(super) fn mount(spec: &TaskSpec, image: &ImageRoot, user_namespace: impl AsF
     Ok(root)
 }
 
-/// An empty folder for what the task writes: each start has a file system as the image says.
+/// Creates an empty upper directory, so that every start gets a pristine image.
 fn make_scratch(spec: &TaskSpec, image: &ImageRoot) -> Result<(), SystemError> {
     match fs::remove_dir_all(&image.scratch) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -91,7 +91,7 @@ pub(super) fn mount_volumes(root: &Root, image: &ImageRoot) -> Result<(), System
     for (i, volume) in image.volumes.iter().enumerate() {
         let what = || format!("create the image's volume {}", volume.display());
         let target = match root.directory(volume) {
-            // A dangling link, which may lead into a later mount.
+            // A dangling symlink, which may point into a later mount.
             Err(error) if error.io().kind() == std::io::ErrorKind::AlreadyExists => continue,
             target => target?,
         };
@@ -116,7 +116,7 @@ pub(super) fn mount_volumes(root: &Root, image: &ImageRoot) -> Result<(), System
     Ok(())
 }
 
-/// Mounts a file of the task's own at `/etc/<name>`, whatever the image has there. It is writable unless the root is read-only.
+/// Mounts a per-task file at `/etc/<name>`, replacing whatever the image has there. It is writable unless the root is read-only.
 pub(super) fn show_file(root: &Root, spec: &TaskSpec, name: &str, content: &[u8]) -> Result<(), SystemError> {
     let what = || format!("write /etc/{name} for the task");
     let own = Path::new(SCRATCH).join(name);
@@ -124,7 +124,7 @@ pub(super) fn show_file(root: &Root, spec: &TaskSpec, name: &str, content: &[u8]
     chown(&own, Some(spec.first_id().into()), Some(spec.first_id().into())).doing(what)?;
     let etc = root.directory(Path::new("/etc"))?;
     let inside = Path::new("/etc").join(name);
-    // A link there would have it mounted where the link leads, or nowhere.
+    // A symlink there would redirect the mount or make it fail.
     let is_link = nix::fcntl::readlinkat(etc.as_fd(), name).is_ok();
     if is_link {
         unlinkat(etc.as_fd(), name, nix::unistd::UnlinkatFlags::NoRemoveDir).doing(|| format!("remove the link {}", inside.display()))?;
@@ -134,14 +134,14 @@ pub(super) fn show_file(root: &Root, spec: &TaskSpec, name: &str, content: &[u8]
     tree.attach(root.file(&inside)?.as_fd())
 }
 
-/// Kernel parameters of the task's network namespace. The container may not set them, for the namespace is not its own; the shim, which has
-/// entered it, may. Those of its other namespaces are set from inside.
+/// Sets the sysctls of the task's network namespace. The container cannot, because it does not own the namespace, but the shim has joined
+/// it and can. Sysctls of the other namespaces are set from inside the container.
 ///
-/// In a network of its own a task may listen on every port and send echo requests, as images expect; neither needs a capability then.
+/// In its own network a task may listen on any port and send ICMP echo requests without a capability, as images expect.
 pub(super) fn network_parameters(spec: &TaskSpec) -> Result<(), SystemError> {
     if spec.netns.is_some() {
         for (name, value) in [("ip_unprivileged_port_start", "0"), ("ping_group_range", "0 2147483647")] {
-            // A kernel without one of them has no such limit.
+            // A kernel without the sysctl has no such restriction.
             drop(fs::write(Path::new("/proc/sys/net/ipv4").join(name), value));
         }
     }

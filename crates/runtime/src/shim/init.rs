@@ -1,15 +1,15 @@
-//! The first process of an `exec` container: it starts the task's program, collects orphans, and passes the program's exit status on.
+//! The init process of a container: starts the task's program, reaps orphans, and reports the program's exit status.
 //!
-//! It exists because the kernel treats process 1 of a pid namespace specially: signals without a handler do nothing to it, and orphans
-//! that it does not collect stay for ever. Programs are rarely written for that; one that is takes its place.
+//! It exists because the kernel treats PID 1 of a namespace specially: signals without a handler are ignored, and orphans that it does not
+//! reap remain as zombies. Few programs are written for that; one that is can take init's place.
 //!
-//! It starts as a copy of the shim that has the task's credentials, cannot be traced, and loads the system call filter before it forks.
-//! It then replaces itself with `init_program`, if the kernel allows that. It talks to the shim over one socket:
+//! Init starts as a fork of the shim that has the task's credentials, cannot be traced, and loads the seccomp filter before it forks. It
+//! then replaces itself with `init_program`, if the kernel allows that. It talks to the shim over one socket:
 //!
 //! | from | message | meaning |
 //! |---|---|---|
-//! | program, before exec | `HELLO` with credentials | the kernel tells the shim the program's pid on the host |
-//! | shim | `GO` | the shim has noted who the program is |
+//! | program, before exec | `HELLO` with credentials | the kernel gives the shim the program's host PID |
+//! | shim | `GO` | the shim has recorded the program's identity |
 //! | init | 4 bytes | the program's wait status |
 
 use std::ffi::CString;
@@ -37,13 +37,13 @@ pub(super) struct Plan {
     pub(super) envp: Vec<CString>,
     /// Init's end of the socket to the shim.
     pub(super) link: RawFd,
-    /// Where the errno of a failed exec goes; closed by a successful one.
+    /// Pipe that receives the errno of a failed exec. A successful exec closes it.
     pub(super) failure: RawFd,
     /// Where the shim finds the listener for the program's `bind` calls; see `low_ports`.
     pub(super) bind_listener: Option<RawFd>,
-    /// What the program may ask of the kernel; everything when there is none.
+    /// The seccomp filter; without one, all system calls are allowed.
     pub(super) filter: Option<Filter>,
-    /// The program is process 1 itself.
+    /// Whether the program itself runs as PID 1.
     pub(super) is_init: bool,
     /// Whether the standard streams are a terminal.
     pub(super) terminal: bool,
@@ -66,7 +66,7 @@ impl Executor for InitExecutor {
     fn exec(&self, _spec: &Spec) -> Result<(), ExecutorError> {
         let failed = |what: &str, errno: Errno| ExecutorError::Other(format!("{what}: {errno}"));
         close_all_but(self.plan.link, self.plan.failure).map_err(|errno| failed("close descriptors", errno))?;
-        // The task does not outlive its shim: nobody could tell how it ended, and its output would go nowhere.
+        // The task must not outlive its shim: its exit status and output would be lost.
         nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).map_err(|errno| failed("tie the task to its shim", errno))?;
         if self.plan.terminal {
             super::enter::terminal::become_console(self.plan.link)
@@ -109,7 +109,7 @@ fn close_all_but(one: RawFd, other: RawFd) -> nix::Result<()> {
     let (low, high) = (one.min(other), one.max(other));
     for (first, last) in [(3, low - 1), (low + 1, high - 1), (high + 1, RawFd::MAX)] {
         if first <= last {
-            // SAFETY: no value that owns one of these descriptors is used again: this copy of the shim only forks, waits and exits.
+            // SAFETY: no owner of these descriptors is used again, because this fork of the shim only forks, waits and exits.
             let result = unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) };
             Errno::result(result)?;
         }
@@ -117,10 +117,10 @@ fn close_all_but(one: RawFd, other: RawFd) -> nix::Result<()> {
     Ok(())
 }
 
-/// In the child: announce, wait for the answer, become the program.
+/// Announces this process to the shim, waits for `GO`, and executes the program.
 fn become_program(plan: &Plan) -> ! {
     let attempt = || -> nix::Result<()> {
-        // Process 1 leads a session already.
+        // PID 1 is already a session leader.
         if !plan.is_init {
             setsid()?;
         }
@@ -136,17 +136,18 @@ fn become_program(plan: &Plan) -> ! {
     };
     let errno = attempt().err().unwrap_or(Errno::EINVAL) as i32;
     let bytes = errno.to_ne_bytes();
-    // SAFETY: the buffer lives during the call; `_exit` ends this copy without running the shim's clean-up.
+    // SAFETY: the buffer outlives the call, and `_exit` skips the shim's cleanup.
     unsafe {
         libc::write(plan.failure, bytes.as_ptr().cast(), bytes.len());
         libc::_exit(127)
     }
 }
 
-/// In init: collect everything that ends; when the program has, pass its status on and end, which makes the kernel end the rest.
+/// Init's main loop: reaps children until the program exits, then reports its status and exits, which makes the kernel kill the remaining
+/// processes.
 fn watch(program: i32, plan: &Plan) -> ! {
-    // SAFETY: closes init's copies of descriptors that it does not use; without this the shim would not see a successful exec, nor the
-    // end of the output.
+    // SAFETY: closes only descriptors that init does not use. If they stayed open, the shim would see neither a successful exec nor EOF on
+    // the output.
     unsafe {
         for fd in [plan.failure, 0, 1, 2] {
             libc::close(fd);
@@ -159,7 +160,7 @@ fn watch(program: i32, plan: &Plan) -> ! {
         let failed = ended < 0 && io::Error::last_os_error().raw_os_error() != Some(libc::EINTR);
         if ended == program || failed {
             let _ = send(plan.link, &status.to_ne_bytes());
-            // SAFETY: ends this copy without running the shim's clean-up.
+            // SAFETY: exits this fork without running the shim's cleanup.
             unsafe { libc::_exit(0) }
         }
     }
@@ -178,7 +179,8 @@ fn receive_go(link: RawFd) -> nix::Result<()> {
     if buffer.get(..usize::try_from(length).unwrap_or(0)) == Some(GO) { Ok(()) } else { Err(Errno::EPIPE) }
 }
 
-/// The shim blocks and ignores signals for its own purposes, and inherits what the agent's parent ignored; a program expects the defaults.
+/// Restores the default signal handlers and mask, which programs expect. The shim blocks and ignores some signals, and inherits those that
+/// the agent's parent ignored.
 pub(super) fn reset_signals() {
     // SAFETY: changes only this process's signal state, with a set that lives during the calls.
     unsafe {

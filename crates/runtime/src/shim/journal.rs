@@ -1,4 +1,4 @@
-//! Copies one output stream to journald, an entry per line. Lines that a stalled journal does not take are only in the log files.
+//! Copies one output stream to journald, one entry per line. Lines that a stalled journal does not accept appear only in the log files.
 
 use std::io;
 use std::os::unix::net::UnixDatagram;

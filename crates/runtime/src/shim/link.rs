@@ -1,4 +1,4 @@
-//! The shim's side of the socket to a container's init, and the pipe that tells whether a program could be started.
+//! The shim's side of the socket to a container's init, and of the pipe that reports exec failures.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut, Read};
@@ -15,10 +15,10 @@ use nix::unistd::pipe2;
 use super::init::{GO, HELLO};
 use crate::error::{Doing, SystemError};
 
-/// How long a program that is already running in its container may take to get to its exec.
+/// How long the task's process may take to reach its exec once it is in the container.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Both channels; init's ends stay open here until the container exists.
+/// The socket and the pipe. Init's ends stay open here until the container exists.
 pub(super) struct Link {
     shim: OwnedFd,
     init: OwnedFd,
@@ -26,11 +26,11 @@ pub(super) struct Link {
     failure_write: OwnedFd,
 }
 
-/// How an attempt to exec ended.
+/// Result of the program's exec.
 pub(super) enum ExecOutcome {
-    /// The program runs.
+    /// The program is running.
     Running,
-    /// The kernel refused with this errno.
+    /// The exec failed with this errno.
     Refused(i32),
 }
 
@@ -47,13 +47,13 @@ impl Link {
         (self.init.as_raw_fd(), self.failure_write.as_raw_fd())
     }
 
-    /// Gives up init's ends once init has its own copies of them.
+    /// Closes init's ends, once init has its own copies.
     pub(super) fn connected(self) -> ConnectedLink {
         ConnectedLink { socket: self.shim, failure: self.failure_read }
     }
 }
 
-/// After init was started.
+/// The shim's ends, after init has started.
 pub(super) struct ConnectedLink {
     socket: OwnedFd,
     failure: OwnedFd,
@@ -77,7 +77,7 @@ impl ConnectedLink {
         Ok(unsafe { std::os::fd::FromRawFd::from_raw_fd(fd) })
     }
 
-    /// Waits for the program's announcement; the kernel vouches for its pid.
+    /// Waits for the program's `HELLO` and returns its PID, as verified by the kernel.
     pub(super) fn program_pid(&self) -> Result<i32, SystemError> {
         let what = || "learn the pid of the task's process";
         wait_readable(&self.socket).doing(what)?;
@@ -96,7 +96,7 @@ impl ConnectedLink {
         }
     }
 
-    /// Lets the program start and waits until it has, or has failed to.
+    /// Lets the program exec, and waits for the result.
     pub(super) fn go(&self) -> Result<ExecOutcome, SystemError> {
         let what = || "start the task's program";
         send(self.socket.as_raw_fd(), GO, MsgFlags::MSG_NOSIGNAL).doing(what)?;
@@ -109,7 +109,7 @@ impl ConnectedLink {
         }
     }
 
-    /// The program's wait status, if init could still send it.
+    /// The program's wait status, if init was able to send it.
     pub(super) fn wait_status(&self) -> Option<i32> {
         let mut buffer = [0u8; 4];
         match recv(self.socket.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT) {

@@ -81,7 +81,7 @@ impl Broker {
         self.listener.as_fd()
     }
 
-    /// Answers one waiting call, if there is one.
+    /// Handles one pending call, if there is one.
     pub(super) fn serve(&self, ports: &[u16]) {
         let mut fds = [PollFd::new(self.descriptor(), PollFlags::POLLIN)];
         if poll(&mut fds, PollTimeout::ZERO).is_err() || !fds.iter().filter_map(PollFd::revents).any(|e| e.contains(PollFlags::POLLIN)) {

@@ -1,16 +1,16 @@
-//! The shim: one small single-threaded process per task, which is the task's parent, outlives the agent, copies its output into log files
-//! and leaves its exit status behind as a file.
+//! The shim: a small single-threaded process per task. It is the task's parent, outlives the agent, copies the task's output into log files
+//! and records its exit status in a file.
 //!
-//! Rules: no thread, no async runtime (creating containers forks, and a fork of a process with threads hangs sooner or later); nothing is
-//! ever asked of the agent; every way to end goes through `finish`, which leaves neither a process nor a cgroup.
+//! Rules: no threads and no async runtime (creating a container forks, and forking a multi-threaded process eventually deadlocks); the shim
+//! never calls the agent; every exit path goes through `finish`, which leaves no process or cgroup behind.
 //!
-//! | step | what exists afterwards |
+//! | step | result |
 //! |---|---|
-//! | the process that waits for that forks (`zygote`), and the child becomes a session of its own | `handle.json` |
-//! | cgroup, file system, container or process | the task's program |
-//! | `started.json` | the agent's `spawn` returns |
-//! | supervise: output, signals, ended children | logs |
-//! | `finish`: kill the rest, `exit.json`, remove the cgroup | nothing but the records |
+//! | the `zygote` forks, and the child starts a new session | `handle.json` |
+//! | create the cgroup, the file system, and the container or process | the task's program is running |
+//! | write `started.json` | the agent's `spawn` returns |
+//! | supervise: copy output, handle signals, reap children | logs |
+//! | `finish`: kill remaining processes, write `exit.json`, remove the cgroup | only the records remain |
 
 mod container;
 mod devices;
@@ -55,12 +55,12 @@ use crate::spec::{Driver, SHIMS_CGROUP, SpecError, TaskSpec};
 use crate::user::UserError;
 use crate::volumes::VolumeError;
 
-/// How long the agent's `spawn` waits for a task to start, for instance while a volume on the network is mounted.
+/// How long the agent's `spawn` waits for a task to start, for instance while a network volume is mounted.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// The kernel's killer leaves the shim alone; it is the task that uses the memory.
+/// Keeps the OOM killer away from the shim, since it is the task that uses the memory.
 const SHIM_OOM_SCORE: &str = "-998";
 
-/// Why a task could not be started. The texts are for users.
+/// Why a task could not be started. The messages are user-facing.
 #[derive(Debug, thiserror::Error)]
 enum StartError {
     #[error(transparent)]
@@ -123,24 +123,24 @@ impl StartError {
     }
 }
 
-/// A task whose program runs.
+/// A task whose program is running.
 struct RunningTask {
-    /// The program.
+    /// The task's main process.
     task: ProcessId,
-    /// The shim's own child, which ends when the task has: the program itself, or the container's init.
+    /// The shim's direct child, which exits when the task does: the program itself, or the container's init.
     child: i32,
-    /// How init passes the program's status on.
+    /// Connection over which init reports the program's wait status.
     link: Option<link::ConnectedLink>,
     /// Binds privileged ports for the task.
     broker: Option<low_ports::Broker>,
-    /// How a stand-in passes on what a driver said of the task's end.
+    /// Pipe over which the proxy process of an external task reports the exit status.
     outcome: Option<File>,
 }
 
-/// The program that `<agent> shim <dir>` is. Call it before anything else in `main`: before threads, runtimes and loggers.
+/// Entry point of `<agent> shim <dir>`. Call it first in `main`, before starting threads, runtimes or loggers.
 ///
-/// Returns when the agent has ended, and in each shim when its task has. As the helper of a further program in a task (`TaskProcess::enter`) it returns when
-/// that one has ended.
+/// In the zygote it returns when the agent exits, and in a shim when the task exits. In an exec helper (`TaskProcess::enter`) it returns
+/// when the helper's program exits.
 pub fn main(dir: &Path) -> ExitCode {
     if std::env::var_os(crate::enter::MARK).is_some() {
         return enter::main(dir);
@@ -154,7 +154,7 @@ pub fn main(dir: &Path) -> ExitCode {
     }
 }
 
-/// The shim's standard error is a file beside the records.
+/// Writes to standard error, which in a shim is a log file beside the records.
 fn complain(text: &str) {
     #[allow(clippy::print_stderr)]
     {
@@ -162,7 +162,7 @@ fn complain(text: &str) {
     }
 }
 
-/// The life of the shim.
+/// Runs a shim from setup to cleanup.
 fn run(dir: &Path, ready: OwnedFd) -> ExitCode {
     let (spec, cgroup) = match set_up(dir) {
         Ok(set_up) => set_up,
@@ -171,7 +171,7 @@ fn run(dir: &Path, ready: OwnedFd) -> ExitCode {
     let mut ready = Some(ready);
     let status = run_task(&spec, dir, &cgroup, &mut ready).unwrap_or_else(|error| error.status());
     let code = finish(dir, &cgroup, status);
-    // A start that failed is reported only now, when nothing is left of it.
+    // A failed start is reported only now, after cleanup.
     drop(ready);
     code
 }
@@ -191,7 +191,7 @@ fn set_up(dir: &Path) -> Result<(TaskSpec, Cgroup), StartError> {
     Ok((spec, cgroup))
 }
 
-/// Lets the agent's unit end without its shims.
+/// Leaves the agent's service unit, so that stopping the unit does not kill the shims.
 fn leave_unit(spec: &TaskSpec) -> Result<(), SystemError> {
     Cgroup::new(Path::new(&spec.cgroup_parent).join(SHIMS_CGROUP))?.leave_unit()
 }
@@ -220,8 +220,8 @@ fn run_task(spec: &TaskSpec, dir: &Path, cgroup: &Cgroup, ready: &mut Option<Own
     Ok(supervise::supervise(spec, task, cgroup, output, &signals)?)
 }
 
-/// The shim itself joins the namespace and its task inherits it: a container with a user namespace of its own is not allowed to join a
-/// namespace that it does not own. The shim makes no use of the network.
+/// The shim joins the namespace and the task inherits it, because a container with its own user namespace may not join a namespace that it
+/// does not own. The shim itself does not use the network.
 fn enter_network_namespace(spec: &TaskSpec) -> Result<(), SystemError> {
     let Some(path) = &spec.netns else { return Ok(()) };
     let what = || format!("enter network namespace {}", path.display());
@@ -229,12 +229,12 @@ fn enter_network_namespace(spec: &TaskSpec) -> Result<(), SystemError> {
     setns(namespace.as_fd(), CloneFlags::CLONE_NEWNET).doing(what)
 }
 
-/// Best effort: without the right to lower it the score stays as it is.
+/// Best effort: without the privilege to lower it, the score stays unchanged.
 fn set_oom_score(score: &str) {
     drop(fs::write("/proc/self/oom_score_adj", score));
 }
 
-/// Leaves nothing but the records. The status is written first: what goes wrong afterwards must not lose it.
+/// Removes everything except the records. The status is written before the cgroup is removed, so that a later failure cannot lose it.
 fn finish(dir: &Path, cgroup: &Cgroup, mut status: ExitStatus) -> ExitCode {
     let killed = cgroup.kill_all(Seen::default(), supervise::reap_orphans);
     external::leave(dir, &mut status);
@@ -273,8 +273,8 @@ fn c_string(text: &str) -> Result<CString, StartError> {
     CString::new(text).map_err(|_| StartError::Nul)
 }
 
-/// Opens a device that swallows what a task with disabled logs writes. Not `/dev/null`: libcontainer replaces every standard stream that
-/// is `/dev/null` by the container's own, opened for reading only.
+/// Opens a device that discards the output of a task with disabled logs. Not `/dev/null`, because libcontainer replaces any standard stream
+/// that is `/dev/null` with the container's own, opened read-only.
 fn swallowing_device() -> Result<OwnedFd, SystemError> {
     Ok(File::options().write(true).open("/dev/zero").doing(|| "open /dev/zero")?.into())
 }

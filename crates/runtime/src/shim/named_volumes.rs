@@ -20,7 +20,7 @@ pub(super) fn create_missing(spec: &TaskSpec, image: &Root) -> Result<(), System
     Ok(())
 }
 
-/// The volume appears whole or not at all, also when two tasks start at once.
+/// Creates the volume atomically, even if two tasks start at once.
 fn create(path: &Path, content: Option<PathBuf>, ids: IdMap) -> io::Result<()> {
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     DirBuilder::new().recursive(true).mode(0o700).create(parent)?;

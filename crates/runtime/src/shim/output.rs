@@ -1,4 +1,4 @@
-//! The task's output on its way from two pipes into log files.
+//! Copies the task's output from two pipes into log files.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -15,7 +15,7 @@ use crate::error::{Doing, SystemError};
 use crate::logs::RotatingLog;
 use crate::spec::LogSpec;
 
-/// What is read of one stream before the others get their turn.
+/// Maximum read from one stream before the others are served.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Both streams; none when the task's logs are disabled.
@@ -32,8 +32,8 @@ struct Stream {
     journal: Option<Journal>,
 }
 
-/// Opens the logs and the pipes. Returns the ends that become the task's standard output and standard error. In the folder `named`, if there is one,
-/// others find these by the names `stdout` and `stderr`.
+/// Opens the logs and the pipes. Returns the write ends for the task's standard output and standard error. If `fifo_dir` is set, the pipes
+/// are FIFOs named `stdout` and `stderr` in that directory.
 pub(super) fn open(logs: &LogSpec, named: Option<&Path>) -> Result<(Output, OwnedFd, OwnedFd), SystemError> {
     let buffer = vec![0; CHUNK_BYTES].into_boxed_slice();
     if logs.disabled {
@@ -51,20 +51,20 @@ fn open_stream(logs: &LogSpec, named: Option<&Path>, name: &str) -> Result<(Stre
         Some(folder) => named_pipe(&folder.join(name)),
     };
     let (read, write) = pipe().doing(|| format!("create a pipe for {name}"))?;
-    // Only this end: a task that asks must see an ordinary blocking pipe.
+    // Only the read end is non-blocking: the task must see an ordinary blocking pipe.
     fcntl(read.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).doing(|| format!("set up the pipe for {name}"))?;
     Ok((Stream { pipe: File::from(read), log: Some(log), journal: None }, write))
 }
 
-/// As `pipe2`, for a pipe that others can open, too. For root alone.
+/// Like `pipe2`, but creates a FIFO that other root processes can open too.
 fn named_pipe(path: &Path) -> nix::Result<(OwnedFd, OwnedFd)> {
     mkfifo(path, Mode::S_IRUSR | Mode::S_IWUSR)?;
-    // Without waiting for a writer, who then need not wait for a reader.
+    // Non-blocking, so that it does not wait for a writer. The write end then opens immediately.
     let read = open_file(path, OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC, Mode::empty())?;
     Ok((read, open_file(path, OFlag::O_WRONLY | OFlag::O_CLOEXEC, Mode::empty())?))
 }
 
-/// Whether a stream may have more to say.
+/// Result of one read from a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pumped {
     Some,
@@ -81,7 +81,7 @@ impl Output {
         }
     }
 
-    /// A standard input that never ends.
+    /// Creates a standard input that never reaches EOF.
     pub(super) fn open_stdin(&mut self) -> Result<OwnedFd, SystemError> {
         let (read, write) = crate::process::standard_pipe().doing(|| "create a pipe for stdin")?;
         self.stdin = Some(write);
@@ -96,18 +96,18 @@ impl Output {
         Ok(())
     }
 
-    /// The pipes that are still open, to wait on.
+    /// The pipes that are still open, for polling.
     pub(super) fn pipes(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.streams.iter().map(|stream| stream.pipe.as_fd())
     }
 
-    /// Copies at most one chunk of each stream and forgets the streams that have ended.
+    /// Copies at most one chunk from each stream, and drops the streams that reached EOF.
     pub(super) fn pump(&mut self) {
         let buffer = &mut self.buffer;
         self.streams.retain_mut(|stream| stream.pump(buffer) != Pumped::Ended);
     }
 
-    /// Copies what is left in the pipes. The writers are gone, so there is an end.
+    /// Copies whatever is left in the pipes. This terminates because the writers are gone.
     pub(super) fn drain(&mut self) {
         for stream in &mut self.streams {
             while stream.pump(&mut self.buffer) == Pumped::Some {}

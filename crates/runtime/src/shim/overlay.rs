@@ -65,7 +65,7 @@ fn submounts(held: &Path) -> Result<Vec<(PathBuf, DetachedTree)>, SystemError> {
     let mounts = MountInfo::all()?;
     let points: BTreeSet<&Path> = mounts.iter().filter(|m| m.point != path).filter_map(|m| m.point.strip_prefix(&path).ok()).collect();
     let outermost = points.iter().filter(|point| !point.ancestors().skip(1).any(|above| points.contains(above)));
-    // A mount point that cannot be found is hidden already.
+    // A mount point that cannot be found is already hidden.
     let visible = outermost.filter_map(|point| Some((point.to_path_buf(), dir.find_no_follow(point).ok()?)));
     visible.map(|(point, found)| Ok((point, DetachedTree::clone_of(&path_of(&found))?))).collect()
 }

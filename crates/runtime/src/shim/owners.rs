@@ -17,10 +17,10 @@ use nix::{
 use std::{os::fd::AsFd, path::Path};
 
 impl Builder<'_> {
-    /// Mounts `source`, which stands for the canonical host path `name`.
+    /// Mounts `source`, which refers to the canonical host path `name`.
     ///
-    /// The kernel maps a tree wholly or not at all. If it refuses, each mount is mapped by itself. An unmappable directory is refused if it is
-    /// writable, and an unmappable mount below it becomes read-only.
+    /// The kernel ID-maps a tree either entirely or not at all. If that fails, each mount is mapped individually. An unmappable directory
+    /// is rejected if it is writable, and an unmappable mount below it becomes read-only.
     pub(super) fn mount_host_path(&self, source: &Path, name: &Path, destination: &Path, access: Access) -> Result<(), StartError> {
         let tree = DetachedTree::clone_of(source)?;
         tree.restrict(access)?;
@@ -40,7 +40,7 @@ impl Builder<'_> {
         self.attach(tree, source, destination)?;
         let attached = self.root.find(destination).doing(|| format!("find {}", destination.display()))?;
         let attached = Root::open(&path_of(&attached))?;
-        // A share that needs no change is not even looked up: its server may hang.
+        // A network share that needs no change is not even looked up, because its server may hang.
         let is_kept = |mount: &MountInfo| mount.is_volatile() || mount.point.starts_with(PRIVATE) || (access.read_only && mount.is_share());
         for mount in mounts.below(name).into_iter().filter(|mount| !is_kept(mount)) {
             self.map_submount(&attached, mount.point.strip_prefix(name).unwrap_or(&mount.point), access)?;

@@ -1,4 +1,4 @@
-//! What a privileged task has beyond others: all capabilities that the agent has, and all devices of the node. And devices by the folder.
+//! Gives a privileged task all of the agent's capabilities and all host devices. Also expands device directories into their nodes.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::devices::DeviceNode;
 use crate::error::{Doing, SystemError};
 
-/// In the kernel's order, from 0 on.
+/// Capability names, indexed by kernel number.
 const CAPABILITIES: [&str; 41] = [
     "CHOWN",
     "DAC_OVERRIDE",
@@ -51,10 +51,10 @@ const CAPABILITIES: [&str; 41] = [
     "BPF",
     "CHECKPOINT_RESTORE",
 ];
-/// How deep below `/dev` devices are looked for: `/dev/bus/usb/001/002`.
+/// Maximum search depth below `/dev`, enough for `/dev/bus/usb/001/002`.
 const MAX_DEPTH: u32 = 4;
 
-/// All that this process has: nobody can give more.
+/// All capabilities that this process has, which is the most it can grant.
 pub(super) fn capabilities() -> Result<Vec<String>, SystemError> {
     let what = || "read which capabilities the shim has";
     let status = fs::read_to_string("/proc/self/status").doing(what)?;
@@ -63,7 +63,7 @@ pub(super) fn capabilities() -> Result<Vec<String>, SystemError> {
     Ok(CAPABILITIES.iter().enumerate().filter(|(bit, _)| set & (1 << bit) != 0).map(|(_, name)| (*name).to_owned()).collect())
 }
 
-/// Adds the node's devices to those that the task has anyway, each where it is on the node.
+/// Adds all host devices to the task's own, at their host paths.
 pub(super) fn add_devices(nodes: &mut Vec<DeviceNode>) -> Result<(), SystemError> {
     let mut found = Vec::new();
     look(Path::new("/dev"), 1, &mut found)?;
@@ -72,7 +72,7 @@ pub(super) fn add_devices(nodes: &mut Vec<DeviceNode>) -> Result<(), SystemError
     Ok(())
 }
 
-/// Puts the devices that are in a folder in the place of the folder, as in `/dev/dri`.
+/// Replaces each directory, such as `/dev/dri`, with the devices in it.
 pub(super) fn unfold(nodes: &mut Vec<DeviceNode>) -> Result<(), SystemError> {
     for folder in nodes.extract_if(.., |node| node.host_path.is_dir()).collect::<Vec<_>>() {
         let mut found = Vec::new();
@@ -91,7 +91,7 @@ fn look(folder: &Path, depth: u32, found: &mut Vec<DeviceNode>) -> Result<(), Sy
     let what = || format!("look for devices in {}", folder.display());
     for entry in fs::read_dir(folder).doing(what)? {
         let path = entry.doing(what)?.path();
-        // What has just been unplugged is not missed.
+        // Skip a device that was just unplugged.
         let Ok(metadata) = path.symlink_metadata() else { continue };
         let kind = metadata.file_type();
         if kind.is_dir() && depth < MAX_DEPTH {

@@ -1,6 +1,6 @@
-//! The `raw_exec` driver: a plain process on the host, in a cgroup of its own.
+//! The `raw_exec` driver: a plain host process in its own cgroup.
 //!
-//! It forks by itself because the standard library's `Command` would run a file that is not a program with a shell.
+//! It forks directly because the standard library's `Command` would fall back to a shell for a file that is not an executable.
 
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -24,7 +24,7 @@ use crate::process::ProcessId;
 use crate::spec::TaskSpec;
 use crate::user::{self, Identity};
 
-/// What the child does, complete before the fork.
+/// Everything the child needs, prepared before the fork.
 struct Plan<'a> {
     program: CString,
     argv: Vec<CString>,
@@ -38,7 +38,7 @@ struct Plan<'a> {
     stderr: OwnedFd,
 }
 
-/// How the child failed, on its way through a pipe: the exec's errno, or a sentence about what came before it.
+/// The child's failure, sent through a pipe: the errno of the exec, or a message about an earlier step.
 enum Failure {
     Exec(Errno),
     Preparation(String),
@@ -65,7 +65,7 @@ pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: O
         stderr,
     };
     let (failure, failure_write) = pipe2(OFlag::O_CLOEXEC).doing(|| "create a pipe")?;
-    // SAFETY: the shim has one thread, so the child may allocate and take locks, and it leaves only by exec or `_exit`.
+    // SAFETY: the shim is single-threaded, so the child may allocate and take locks, and it leaves only through exec or `_exit`.
     match unsafe { fork() }.doing(|| "fork the task's process")? {
         ForkResult::Child => {
             drop(failure);
@@ -86,7 +86,7 @@ pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: O
     }
 }
 
-/// In the child; returns only when it failed.
+/// Executes the program in the child. Returns only on failure.
 fn become_program(plan: &Plan<'_>) -> Failure {
     match prepare(plan) {
         Err(error) => Failure::Preparation(chain(&error)),
@@ -94,7 +94,7 @@ fn become_program(plan: &Plan<'_>) -> Failure {
     }
 }
 
-/// As root until the last steps.
+/// Prepares the child process, dropping root only in the last steps.
 fn prepare(plan: &Plan<'_>) -> Result<(), SystemError> {
     setsid().doing(|| "start a session")?;
     reset_signals();
@@ -112,7 +112,7 @@ fn prepare(plan: &Plan<'_>) -> Result<(), SystemError> {
     if plan.no_new_privs {
         nix::sys::prctl::set_no_new_privs().doing(|| "set no_new_privs")?;
     }
-    // Last, because a change of user clears it. The reason is the same as for a container's init.
+    // Last, because a change of user clears it. As in a container, the task must not outlive its shim.
     nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).doing(|| "tie the task to its shim")
 }
 
@@ -121,13 +121,13 @@ fn fail(pipe: OwnedFd, failure: Failure) -> ! {
         Failure::Exec(errno) => [&[EXEC_TAG][..], &(errno as i32).to_ne_bytes()].concat(),
         Failure::Preparation(sentence) => [&[PREPARATION_TAG][..], sentence.as_bytes()].concat(),
     };
-    // Without the message the shim takes the end for the program's; there is nobody else to tell.
+    // If this write fails, the shim mistakes this exit for the program's, and there is no other channel to report it on.
     drop(File::from(pipe).write_all(&message));
-    // SAFETY: ends this copy of the shim without running its clean-up.
+    // SAFETY: exits this fork of the shim without running its cleanup.
     unsafe { libc::_exit(127) }
 }
 
-/// `None`: the exec succeeded and closed the pipe.
+/// Returns `None` if the exec succeeded and closed the pipe.
 fn read_failure(pipe: OwnedFd) -> Result<Option<Failure>, SystemError> {
     let mut message = Vec::new();
     File::from(pipe).read_to_end(&mut message).doing(|| "wait for the task's program to start")?;

@@ -1,8 +1,8 @@
-//! The file system that a task in a container sees, built by the shim as real root in a mount namespace of its own: a small tmpfs with
-//! the host's programs (`exec`), or the layers of an image, on which the task's directories and the volumes are mounted.
+//! Builds a container's root file system, as host root in the shim's own mount namespace. The base is a small tmpfs with the host's
+//! programs (`exec`) or an image's layers, and the task's directories and volumes are mounted on top.
 //!
-//! It is built before libcontainer starts because the data directory may lie below a directory that only root can enter, and because
-//! mounts made in the shim's namespace disappear with its last process, however that ends: nothing can be left on the host.
+//! It is built before libcontainer starts because the data directory may be below a directory that only root can enter, and because mounts
+//! in the shim's namespace disappear with its last process, however that exits, so nothing can leak on the host.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
@@ -29,21 +29,21 @@ use crate::secrets::unmount;
 use crate::spec::{Bind, DEFAULT_EXEC_USER, DEFAULT_IMAGE_USER, ImageRoot, TaskSpec, ViewEntry};
 use crate::user::{self, Identity};
 
-/// Where the shim mounts the task's file system, in its own mount namespace only. Every directory above must be open to all, because the
-/// container's root is nobody on the host.
+/// Mount point of the task's file system, in the shim's mount namespace only. Every parent directory must be world-accessible, because the
+/// container's root is unprivileged on the host.
 pub(super) const ROOTFS: &str = "/run/floe/shim/rootfs";
-/// The tmpfs in which all of that is. libcontainer's configuration and state are there too, beside what the task sees: they hold the
-/// task's environment and need no cleaning up, because the tmpfs goes away with the shim's mount namespace.
+/// The tmpfs that holds all of these paths. It includes libcontainer's configuration and state, outside the task's view. They contain the
+/// task's environment, and need no cleanup because the tmpfs disappears with the shim's mount namespace.
 pub(super) const PRIVATE: &str = "/run/floe/shim";
-/// Where an image's upper folder is mounted.
+/// Mount point of an image's scratch directory.
 pub(super) const SCRATCH: &str = "/run/floe/shim/u";
 /// libcontainer's configuration.
 pub(super) const BUNDLE: &str = "/run/floe/shim/bundle";
 /// libcontainer's state.
 pub(super) const STATE: &str = "/run/floe/shim/state";
-/// Where programs find libraries. Hooks of devices write it anew, which they could not where it is mounted.
+/// The dynamic linker's cache. Device hooks rewrite it, which a bind mount would prevent.
 const LIBRARY_CACHE: &str = "/etc/ld.so.cache";
-/// Mount points and a few small files; a job cannot fill it.
+/// The tmpfs holds only mount points and a few small files; a job cannot fill it.
 const PRIVATE_OPTIONS: &str = "mode=0755,size=32m,nr_inodes=32768";
 
 /// A task's file system, ready for device hooks.
@@ -54,7 +54,7 @@ pub(super) struct Rootfs {
     pub(super) overlays: Overlays,
 }
 
-/// Builds the file system at [`ROOTFS`], and tells who the task runs as: that may stand in it.
+/// Builds the file system at [`ROOTFS`] and resolves the task's user, who may be defined in it.
 pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartError> {
     enter_mount_namespace()?;
     let user_namespace = idmap::user_namespace(spec.first_id())?;
@@ -91,7 +91,7 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
     } else {
         mount_cgroup_view(cgroup)?;
     }
-    // What is mounted on the host from now on does not appear in the task.
+    // Later host mounts no longer propagate to the task.
     set_propagation(Path::new(PRIVATE), MsFlags::MS_PRIVATE)?;
     builder.mount_all(&following)?;
     if let Some(folder) = &spec.allocs_mount {
@@ -108,7 +108,7 @@ fn empty_root() -> Result<Root, SystemError> {
     Root::open(path)
 }
 
-/// Own mount namespace. Slave: an unmount on the host still reaches the shim, so it does not keep file systems busy.
+/// Enters a new mount namespace. It is a slave, so host unmounts still reach the shim and it does not keep file systems busy.
 fn enter_mount_namespace() -> Result<(), SystemError> {
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true).mode(0o755).create(PRIVATE).doing(|| format!("create {PRIVATE}"))?;
@@ -126,13 +126,13 @@ pub(super) struct Builder<'a> {
     pub(super) spec: &'a TaskSpec,
     identity: Identity,
     pub(super) user_namespace: OwnedFd,
-    /// The folders that are mounted so far, in their order, and what they are without an id map; `None` where nothing may be made in one.
+    /// The directories mounted so far, in order, each with its source without an ID map; `None` if nothing may be created in it.
     pub(super) sources: Vec<(PathBuf, Option<Root>)>,
     pub(super) overlays: Overlays,
 }
 
 impl Builder<'_> {
-    /// The host's programs and the few files that they want.
+    /// Adds the host's programs and the few files that they need.
     fn host_files(&mut self) -> Result<(), SystemError> {
         for dir in ["proc", "sys", "dev", "etc", "run", "var", "var/tmp"] {
             self.root.directory(&Path::new("/").join(dir))?;
@@ -157,7 +157,8 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Who put a link into the store must not choose what of the host is mounted: it is made again, and leads where it leads for the task.
+    /// Mounts the task's Nix store paths. A symlink is recreated and resolves inside the container, so that its author cannot choose which
+    /// host path gets mounted.
     fn store_paths(&self) -> Result<(), SystemError> {
         for path in &self.spec.store_paths {
             let what = || format!("find {}, which the task needs from the Nix store", path.display());
@@ -170,12 +171,12 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// What an image cannot know: names and addresses. Its other files are its own.
+    /// Adds what an image cannot provide, such as its host name and resolver files. All other files come from the image.
     fn image_files(&self, image: &ImageRoot) -> Result<(), SystemError> {
         image::mount_volumes(&self.root, image)?;
         let hostname = Some(format!("{}\n", self.spec.seen_hostname()));
         for (name, content) in [("resolv.conf", &self.spec.resolv_conf), ("hosts", &self.spec.hosts), ("hostname", &hostname)] {
-            // A host without one has nothing to show.
+            // Skipped if the host has no such file either.
             if let Some(content) = content.clone().map(String::into_bytes).or_else(|| fs::read(Path::new("/etc").join(name)).ok()) {
                 image::show_file(&self.root, self.spec, name, &content)?;
             }
@@ -190,7 +191,7 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Directories first, so that a symbolic link can be kept as a link when what it points to is in view.
+    /// Mounts the host view. Symlinks come last, so that they can stay symlinks if their target is in the view.
     fn host_view(&self) -> Result<(), SystemError> {
         let mut links = Vec::new();
         for entry in &self.spec.host_view {
@@ -215,14 +216,14 @@ impl Builder<'_> {
         files.try_for_each(|file| self.copy(&file, &file))
     }
 
-    /// A file of the task's own that begins as the host's is.
+    /// Gives the task a private copy of a host file.
     fn copy(&self, host: &Path, container: &Path) -> Result<(), SystemError> {
         let file = self.root.file(container)?;
         fs::copy(host, path_of(&file)).doing(|| format!("copy {} for the task", host.display())).map(drop)
     }
 
     fn view_link(&self, entry: &ViewEntry) -> Result<(), SystemError> {
-        // A dangling link on the host is as good as a missing entry.
+        // A dangling symlink on the host counts as a missing entry.
         let Ok(target) = fs::canonicalize(&entry.host) else { return Ok(()) };
         if self.root.find(&target).is_err() {
             return self.view(&target, &entry.container);
@@ -230,7 +231,7 @@ impl Builder<'_> {
         self.link(&entry.container, &target)
     }
 
-    /// Makes a link, unless something is in its place.
+    /// Creates a symlink, unless the path already exists.
     pub(super) fn link(&self, container: &Path, target: &Path) -> Result<(), SystemError> {
         let (Some(parent), Some(name)) = (container.parent(), container.file_name()) else { return Ok(()) };
         let parent = self.root.directory(parent)?;
@@ -250,7 +251,7 @@ impl Builder<'_> {
 
     pub(super) fn attach(&self, tree: DetachedTree, host: &Path, container: &Path) -> Result<(), SystemError> {
         let target = if host.is_dir() { self.root.directory(container)? } else { self.root.file(container)? };
-        // By a link of the image. What was checked of the root would be hidden then, from all that is mounted by its path.
+        // A symlink in the image may point to the root. Mounting there would hide the validated root from later path-based mounts.
         if fs::read_link(path_of(&target)).is_ok_and(|path| path == Path::new(ROOTFS)) {
             return Err(SystemError::new(
                 format!("mount at {}", container.display()),
@@ -274,7 +275,7 @@ impl Builder<'_> {
         }
         let hostname = format!("{}\n", self.spec.seen_hostname());
         fs::write(Path::new(ROOTFS).join("etc/hostname"), hostname).doing(|| "write /etc/hostname for the task")?;
-        // /var/tmp is where some programs put files that /tmp is too small for; here both are the task's own directory.
+        // Some programs use /var/tmp for files too large for /tmp; here both are the task's own directory.
         let var_tmp = Path::new(ROOTFS).join("var/tmp");
         fs::remove_dir(&var_tmp).and_then(|()| symlink("/tmp", &var_tmp)).doing(|| "link /var/tmp for the task")
     }
@@ -284,11 +285,11 @@ impl Builder<'_> {
         self.shared_dir(&dirs.alloc)?;
         self.own_dir(&dirs.local, "/local", Access::READ_WRITE)?;
         self.own_dir(&dirs.secrets, "/secrets", Access::READ_WRITE_NO_EXEC)?;
-        // An image has its own, which may hold something.
+        // An image has its own /tmp, which may have content.
         if self.spec.image.is_some() { Ok(()) } else { self.own_dir(&dirs.tmp, "/tmp", Access::READ_WRITE) }
     }
 
-    /// A directory of this task alone: it belongs to the task's user.
+    /// Mounts a directory that is private to this task, and makes the task's user its owner.
     fn own_dir(&mut self, host: &Path, container: &str, access: Access) -> Result<(), SystemError> {
         let mapped = self.writable(host, Path::new(container), access)?;
         self.sources.push((container.into(), Some(Root::open(host)?)));
@@ -298,8 +299,9 @@ impl Builder<'_> {
         fchown(dir.as_fd(), Some(uid), Some(gid)).doing(|| format!("chown {} to the task's user", host.display()))
     }
 
-    /// The directory that all tasks of the allocation share, whoever they run as. Nobody else on the host can reach it, because the
-    /// allocation's own directory is closed. Its logs are for reading only: a task must not rewrite what the shim appends to.
+    /// Mounts the directory shared by all tasks of the allocation, whatever their users. Other host users cannot reach it, because the
+    /// allocation directory above it is inaccessible to them. The logs are read-only, so that a task cannot rewrite files that the shim
+    /// appends to.
     fn shared_dir(&mut self, host: &Path) -> Result<(), SystemError> {
         self.writable(host, Path::new("/alloc"), Access::READ_WRITE)?;
         self.sources.push(("/alloc".into(), Some(Root::open(host)?)));
@@ -314,7 +316,7 @@ impl Builder<'_> {
         }
         match self.spec.logs.dir.strip_prefix(host) {
             Ok(inside) if !inside.as_os_str().is_empty() && !self.spec.logs.disabled => {
-                // Another task of the allocation may put a link in its place at any moment.
+                // Another task of the allocation may replace it with a symlink at any time.
                 let held = Root::open(host)?.find(inside).doing(|| format!("find {} to mount it", self.spec.logs.dir.display()))?;
                 self.view(&path_of(&held), &Path::new("/alloc").join(inside))
             }
@@ -325,7 +327,7 @@ impl Builder<'_> {
     pub(super) fn bind(&mut self, bind: &Bind) -> Result<(), StartError> {
         let access = Access { read_only: bind.read_only, no_exec: bind.no_exec };
         let what = || format!("find {} to mount it at {}", bind.source.display(), bind.destination.display());
-        // Held until it is mounted: its name stands for it.
+        // Kept open until it is mounted, because `source` refers to the descriptor.
         let held;
         let source = match &bind.below {
             Some(dir) if dir == self.spec.dirs.task() => {
@@ -358,7 +360,7 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// What devices bring along. It is shown as it is on the host: libraries belong to root, and sockets to whoever they say.
+    /// Mounts the files that devices require, without an ID map, so that libraries and sockets keep their host owners.
     fn device_mounts(&mut self) -> Result<(), SystemError> {
         for mount in &self.spec.devices.mounts {
             let source = fs::canonicalize(&mount.source)
@@ -372,8 +374,8 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// A mount point below a mounted directory is made in the directory itself: through the id map the shim's root does not exist and may
-    /// not own files. The directory is the root of the look-up, so a link that a task left there leads nowhere else.
+    /// Creates a mount point below an already mounted directory, in that directory's source: the shim's root has no ID in the mapped mount
+    /// and cannot own files there. The lookup is confined to the source, so a symlink left by a task cannot escape it.
     pub(super) fn make_mount_point(&self, destination: &Path, is_dir: bool) -> Result<(), SystemError> {
         let around = self.sources.iter().rev().find_map(|(at, source)| Some((destination.strip_prefix(at).ok()?, source)));
         if let Some((inside, Some(root))) = around {
@@ -382,13 +384,13 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Whether the tree shows its files' owners on disk. With the host's users it needs no map, and must get none: a bind mount that a CSI
-    /// plugin makes from a mapped mount could not be mapped for another task.
+    /// ID-maps the tree if needed, and returns whether it shows the on-disk owners. A task with the host's users needs no map and must not
+    /// get one: a bind mount that a CSI plugin makes from a mapped mount could not be mapped for another task.
     pub(super) fn map_ids(&self, tree: &DetachedTree) -> Result<bool, SystemError> {
         Ok(!self.spec.has_own_users() || tree.map_ids(self.user_namespace.as_fd())?)
     }
 
-    /// Mounts through the id map where the file system can do that. Tells whether it could.
+    /// Mounts a path, ID-mapped if the file system supports that. Returns whether it did.
     pub(super) fn writable(&self, host: &Path, container: &Path, access: Access) -> Result<bool, SystemError> {
         let tree = DetachedTree::clone_of(host)?;
         tree.restrict(access)?;
@@ -398,21 +400,21 @@ impl Builder<'_> {
     }
 }
 
-/// Opens a directory that a task may have replaced by something else, without following links.
+/// Opens a directory without following a symlink, because a task may have replaced it.
 fn open_dir(path: &Path) -> Result<OwnedFd, SystemError> {
     nix::fcntl::open(path, OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty())
         .doing(|| format!("open directory {}", path.display()))
 }
 
-/// sysfs shows the devices of the network namespace in which it is mounted, which is the task's: the shim is already in it. Only that
-/// namespace's owner may mount it, so it cannot be done from inside of the container.
+/// sysfs shows the devices of the mounter's network namespace, and the shim has already joined the task's. Only the namespace's owner may
+/// mount it, so this cannot be done inside the container.
 fn mount_sysfs(spec: &TaskSpec) -> Result<(), SystemError> {
     let mut flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     flags.set(MsFlags::MS_RDONLY, !spec.is_privileged());
     mount_new("sysfs", &Path::new(ROOTFS).join("sys"), flags, "")
 }
 
-/// Programs size themselves by the limits they read in `/sys/fs/cgroup`: show them the task's own cgroup, read-only.
+/// Mounts the task's own cgroup read-only at `/sys/fs/cgroup`, because programs size themselves by the limits there.
 fn mount_cgroup_view(cgroup: &Cgroup) -> Result<(), SystemError> {
     let target = Path::new("/sys/fs/cgroup");
     let root = Root::open(Path::new(ROOTFS))?;
@@ -445,7 +447,7 @@ fn mount_cgroup_view(cgroup: &Cgroup) -> Result<(), SystemError> {
     }
 }
 
-/// Where a command may be: decided by `command::candidates`, looked up here inside the task's own file system.
+/// Looks up a path, such as one from `command::candidates`, inside the task's file system.
 pub(super) fn probe(root: &Root, path: &Path) -> io::Result<Option<fs::Metadata>> {
     match root.find(path) {
         Ok(fd) => File::from(fd).metadata().map(Some),

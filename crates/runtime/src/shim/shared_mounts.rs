@@ -15,7 +15,7 @@ use crate::mount::{Access, DetachedTree, Root, path_of};
 use crate::spec::TaskSpec;
 use crate::volumes::open_volume;
 
-/// Clones the sources. A task that cannot mount needs none: for it, following the node is all that propagation can do.
+/// Clones the sources. A task that cannot mount needs none, because only host-to-task propagation can affect it.
 pub(super) fn clone_sources(spec: &TaskSpec) -> Result<Vec<(DetachedTree, &Path)>, StartError> {
     let mut trees = Vec::new();
     let can_mount = spec.is_privileged() || (!spec.has_own_users() && spec.capabilities.iter().any(|name| name == "SYS_ADMIN"));

@@ -1,4 +1,4 @@
-//! The loop in which a shim spends its life: wait for output, signals and ended children, until the task has ended.
+//! The shim's main loop: handles output, signals and exited children until the task exits.
 
 use std::os::fd::AsFd;
 
@@ -14,7 +14,7 @@ use crate::process;
 use crate::records::{ExitStatus, now_ns};
 use crate::spec::TaskSpec;
 
-/// Takes the signals out of their usual way: they wait in a descriptor, and none of them ends the shim.
+/// Blocks the relevant signals and returns a signalfd for them, so that none of them terminates the shim.
 pub(super) fn take_signals() -> Result<SignalFd, SystemError> {
     let mut set = SigSet::empty();
     for signal in [
@@ -32,7 +32,7 @@ pub(super) fn take_signals() -> Result<SignalFd, SystemError> {
     SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK).doing(|| "create a signal descriptor")
 }
 
-/// Runs until the task has ended and everything it left has been killed and its output stored.
+/// Runs until the task has exited, its remaining processes are killed and its output is stored.
 pub(super) fn supervise(
     spec: &TaskSpec,
     task: RunningTask,
@@ -52,7 +52,7 @@ pub(super) fn supervise(
                 was_interrupted = true;
             }
         }
-        // Before looking for an end, so that a task that writes and ends at once is not cut short by a pipe that is still full.
+        // Before checking for an exit, so that a task that writes and exits immediately is not truncated by a full pipe.
         output.pump();
         if let Some(status) = reap(task.child) {
             break task.link.as_ref().and_then(super::link::ConnectedLink::wait_status).unwrap_or(status);
@@ -60,7 +60,7 @@ pub(super) fn supervise(
     };
     let finished_at_ns = now_ns();
     let mut status = task.outcome.and_then(super::external::outcome).unwrap_or_else(|| decode(wait_status));
-    // Who ends politely when he is asked has not done his work.
+    // A clean exit in response to an outside signal does not mean that the work is complete.
     if was_interrupted && status.is_success() {
         status.error = Some("it was terminated from outside of floe, for example by a machine shutdown".to_owned());
     }
@@ -79,14 +79,14 @@ fn wait_for_event(signals: &SignalFd, output: &Output, task: &RunningTask) -> Re
     }
 }
 
-/// Somebody told the shim to end, as at machine shutdown: the task gets its own stop signal, and the shim ends after it.
+/// The shim was told to terminate, as at host shutdown: sends the task its kill signal. The shim exits after the task.
 fn pass_on(spec: &TaskSpec, task: &RunningTask) {
     if let Ok(Some(pidfd)) = task.task.open() {
         drop(process::send_signal(pidfd.as_fd(), spec.kill_signal));
     }
 }
 
-/// Collects every child that has ended; returns the wait status of the one that matters.
+/// Reaps all exited children. Returns the wait status of `child` if it was among them.
 fn reap(child: i32) -> Option<i32> {
     let mut found = None;
     loop {
@@ -102,7 +102,7 @@ fn reap(child: i32) -> Option<i32> {
     }
 }
 
-/// Collects ended children while a cgroup is being emptied.
+/// Reaps exited children while a cgroup is being emptied.
 pub(super) fn reap_orphans() {
     reap(0);
 }

@@ -19,11 +19,11 @@ use crate::mount::{Access, Root, mount_new, path_of};
 const MOUNT_POINT: &str = "/run/task";
 /// The agent's own directory.
 const PRIVATE: &str = "private";
-/// Top-level names that mean something else in an `exec` task's root.
+/// Top-level names with a fixed meaning in an `exec` task's root.
 const RESERVED: [&str; 8] = ["alloc", "dev", "local", PRIVATE, "proc", "secrets", "sys", "tmp"];
 
 impl Builder<'_> {
-    /// Shows the entries of the task directory in the root of an `exec` task, as Nomad's chroot does.
+    /// Exposes the entries of the task directory in the root of an `exec` task, as Nomad's chroot does.
     pub(super) fn merge_task_dir(&mut self) -> Result<(), SystemError> {
         let mut own = entries(self.spec.dirs.task())?;
         own.retain(|(name, _)| !RESERVED.iter().any(|reserved| name == reserved));
@@ -36,7 +36,7 @@ impl Builder<'_> {
         own.into_iter().try_for_each(|(name, kind)| self.merge(&dir, Path::new(&name), kind))
     }
 
-    /// Shows one entry. A directory that the root has already, such as `etc`, is merged with it.
+    /// Exposes one entry. A directory that already exists in the root, such as `etc`, is merged.
     fn merge(&mut self, dir: &Root, relative: &Path, kind: FileType) -> Result<(), SystemError> {
         let inside = Path::new("/").join(relative);
         let exists = self.root.find(&inside).is_ok();

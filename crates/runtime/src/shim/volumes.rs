@@ -1,4 +1,4 @@
-//! Volumes of the node in the task's file system, with the owners that they have on disk.
+//! Mounts binds and host volumes into the task's file system, with their on-disk owners.
 
 use super::StartError;
 use super::rootfs::Builder;
@@ -12,7 +12,7 @@ use nix::mount::MsFlags;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-/// What a job has mounted.
+/// A mount requested by the job.
 #[derive(Clone, Copy)]
 pub(super) enum Wanted<'a> {
     Bind(&'a Bind),
@@ -35,8 +35,8 @@ impl Wanted<'_> {
     }
 }
 
-/// Outer ones first, which would hide those in them. The second list has the volumes that follow the node's mounts, and what lies in them: what makes all
-/// mounts of the task private must come before it.
+/// Orders the mounts outermost first, so that none hides another. The second list has the mounts that receive host propagation or are below
+/// `/sys`, and the mounts inside them; they are mounted after the task's tree is made private.
 pub(super) fn in_order(spec: &TaskSpec) -> (Vec<Wanted<'_>>, Vec<Wanted<'_>>) {
     let mut all: Vec<Wanted<'_>> = spec.binds.iter().map(Wanted::Bind).chain(spec.volumes.iter().map(Wanted::Volume)).collect();
     all.sort_by_key(|wanted| wanted.destination().components().count());
@@ -62,7 +62,7 @@ impl Builder<'_> {
     }
 
     fn volume(&mut self, volume: &Volume) -> Result<(), StartError> {
-        // Held until it is mounted: its name stands for it.
+        // Kept open until it is mounted, because `source` refers to the descriptor.
         let held = open_volume_source(&volume.source)?;
         let name = || volume.source.display().to_string();
         if volume.follows_node && !mount_is(&held, MountInfo::hears_of_others)? {
@@ -78,7 +78,7 @@ impl Builder<'_> {
     }
 }
 
-/// Tests the mount that a file is on.
+/// Applies `test` to the mount that contains `file`.
 pub(super) fn mount_is(file: &OwnedFd, test: fn(&MountInfo) -> bool) -> Result<bool, SystemError> {
     Ok(MountTable::read()?.of(file)?.is_some_and(test))
 }

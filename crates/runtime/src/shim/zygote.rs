@@ -1,4 +1,4 @@
-//! The process that shims are forked from: see `crate::zygote`. It does nothing itself, so that there is nothing in it that a shim should not have.
+//! The process that shims are forked from; see `crate::zygote`. It does nothing else, so it holds no state that a shim should not inherit.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -18,10 +18,10 @@ use crate::error::{Doing, SystemError};
 use crate::records::{self, SHIM_LOG, TASK};
 use crate::spec::TaskSpec;
 
-/// The longest path of a shim's directory.
+/// Maximum length of a shim directory's path.
 const MAX_PATH_BYTES: usize = 4_096;
 
-/// Forks a shim for each directory that the agent names on standard input, until the agent ends.
+/// Forks a shim for each directory that the agent sends on standard input, until the agent exits.
 pub(super) fn main() -> Result<ExitCode, SystemError> {
     let threads = fs::read_dir("/proc/self/task").doing(|| "count the threads")?.count();
     if threads != 1 {
@@ -31,25 +31,25 @@ pub(super) fn main() -> Result<ExitCode, SystemError> {
         ));
     }
     let agent = UnixStream::from(io::stdin().as_fd().try_clone_to_owned().doing(|| "take the socket")?);
-    // Otherwise each shim would hold it.
+    // Otherwise every shim would inherit the socket.
     dup2_stdin(File::open("/dev/null").doing(|| "open /dev/null")?).doing(|| "close standard input")?;
-    // Nobody waits for shims: they leave their status in files.
+    // Shims are never waited for; they record their status in files.
     set_child_signal(SigHandler::SigIgn)?;
     let (mut dir, mut has_left) = ([0; MAX_PATH_BYTES], false);
     loop {
         let (length, ready) = receive_descriptor(&agent, &mut dir).doing(|| "listen to the agent")?;
         let Some(ready) = ready else { return Ok(ExitCode::SUCCESS) };
         let path = Path::new(OsStr::from_bytes(dir.get(..length).unwrap_or_default()));
-        // Those that come after it are born outside of the agent's unit. What goes wrong here each shim says itself.
+        // Once the zygote has left the agent's unit, new shims start outside it. Each shim reports failures here itself.
         if !has_left {
             let spec = records::read::<TaskSpec>(&path.join(TASK));
             has_left = matches!(spec, Ok(Some(spec)) if super::leave_unit(&spec).is_ok());
         }
-        // An agent that has given up, or ended, wants no task any more.
+        // The agent has timed out or exited, and no longer wants the task.
         if poll(&mut [PollFd::new(ready.as_fd(), PollFlags::empty())], PollTimeout::ZERO).is_ok_and(|gone| gone > 0) {
             continue;
         }
-        // SAFETY: the process has one thread, as was checked, and makes no other.
+        // SAFETY: the process is single-threaded, as checked above, and starts no threads.
         match unsafe { fork() } {
             Ok(ForkResult::Parent { .. }) => {}
             Ok(ForkResult::Child) => {
@@ -61,7 +61,7 @@ pub(super) fn main() -> Result<ExitCode, SystemError> {
     }
 }
 
-/// The life of a shim, from its fork on.
+/// Runs a shim in the forked child.
 fn shim(dir: &Path, ready: OwnedFd) -> Result<ExitCode, SystemError> {
     set_child_signal(SigHandler::SigDfl)?;
     let log = dir.join(SHIM_LOG);
@@ -70,6 +70,6 @@ fn shim(dir: &Path, ready: OwnedFd) -> Result<ExitCode, SystemError> {
 }
 
 fn set_child_signal(handler: SigHandler) -> Result<(), SystemError> {
-    // SAFETY: both are the kernel's own, and no function of ours.
+    // SAFETY: callers pass only SIG_DFL or SIG_IGN, never a handler function.
     unsafe { signal(Signal::SIGCHLD, handler) }.doing(|| "set the SIGCHLD disposition").map(drop)
 }

@@ -8,10 +8,10 @@ use super::{
 };
 
 impl TaskSpec {
-    /// Refuses what cannot be honoured.
+    /// Rejects settings that cannot be honoured.
     ///
     /// # Errors
-    /// The first field that is out of bounds, or that the driver does not support.
+    /// For the first field that is out of bounds, or that the driver does not support.
     pub fn validate(&self) -> Result<(), SpecError> {
         self.validate_names()?;
         self.validate_paths()?;
@@ -197,14 +197,14 @@ impl TaskSpec {
         if resources.oom_score_adj > MAX_OOM_SCORE_ADJ {
             return Err(self.invalid("oom_score_adj", format!("must be 0 to {MAX_OOM_SCORE_ADJ}")));
         }
-        // The host's own ids must stay outside of every container.
+        // The host's own IDs must not be mapped into any container.
         if self.id_range_start < ID_RANGE_SIZE || self.id_range_start.checked_add(ID_RANGE_SIZE).is_none() {
             return Err(self.invalid("id_range_start", format!("must be at least {ID_RANGE_SIZE} and leave room for {ID_RANGE_SIZE} ids")));
         }
         Ok(())
     }
 
-    /// What a driver is not told.
+    /// Rejects fields that are not passed to external drivers.
     fn validate_external(&self) -> Result<(), SpecError> {
         let refused = [
             ("command", !self.command.is_empty()),
@@ -241,7 +241,7 @@ impl TaskSpec {
     }
 }
 
-/// Whether a kernel parameter belongs to a namespace that every task has of its own.
+/// Whether a sysctl name is well-formed and belongs to the network or IPC namespace.
 fn is_sysctl(name: &str) -> bool {
     let plain = name.split('.').all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b)));
     let own = ["net.", "kernel.shm", "kernel.msg", "fs.mqueue."].iter().any(|prefix| name.starts_with(prefix)) || name == "kernel.sem";

@@ -1,4 +1,4 @@
-//! Folders in memory, in a mount namespace of each test's own. Needs root.
+//! Tests of the secrets tmpfs, each in its own mount namespace. Needs root.
 
 use floe_runtime::{give_up_mount, mount_secrets, own_mount, unmount_secrets};
 use nix::mount::{MsFlags, mount};
@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// Runs a test on a thread with a mount namespace of its own, in which mounts of the machine are shared as systemd makes them.
+/// Runs a test on a thread with its own mount namespace, in which mounts are shared as under systemd.
 fn alone(test: impl FnOnce(&Path) + Send) {
     std::thread::scope(|scope| {
         let run = || {
@@ -23,7 +23,7 @@ fn alone(test: impl FnOnce(&Path) + Send) {
     });
 }
 
-/// The mounts at and below a folder.
+/// The mount points at and below `dir`.
 fn mounts_below(folder: &Path) -> Vec<String> {
     let all = fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
     let points = all.lines().map(|line| line.split(' ').nth(4).unwrap().to_owned());
@@ -49,7 +49,7 @@ fn secrets_have_a_bound_and_are_gone_with_their_mount() {
         let many = (0..2_000).map(|i| fs::File::create(secrets.join(format!("f{i}")))).find_map(Result::err).unwrap();
         assert_eq!(many.raw_os_error(), Some(28), "{many}");
 
-        // A file that is open does not keep it.
+        // An open file does not prevent the unmount.
         let open = fs::File::open(secrets.join("key")).unwrap();
         unmount_secrets(&secrets).unwrap();
         unmount_secrets(&secrets).unwrap();
@@ -68,7 +68,7 @@ fn what_is_mounted_below_stays_in_its_namespace_and_goes_at_once() {
         own_mount(&allocs).unwrap();
         own_mount(&allocs).unwrap();
         assert_eq!(mounts_below(dir).len(), 1, "once is enough");
-        // Somebody whose namespace hears of all that is mounted here.
+        // An observer whose namespace is a slave of this one.
         std::thread::scope(|scope| {
             let (ask, asked) = std::sync::mpsc::channel::<()>();
             let (told, answer) = std::sync::mpsc::channel();
@@ -88,7 +88,7 @@ fn what_is_mounted_below_stays_in_its_namespace_and_goes_at_once() {
             assert_eq!(answer.recv().unwrap(), 1);
         });
         assert_eq!(mounts_below(dir).len(), 3);
-        // Folders move within it.
+        // Directories can be renamed within the mount.
         fs::create_dir(allocs.join("a/local")).unwrap();
         fs::rename(allocs.join("a/local"), allocs.join("b/local")).unwrap();
         give_up_mount(&allocs).unwrap();

@@ -1,4 +1,4 @@
-//! What devices bring along, seen from inside of a task: their files and no others, mounts, groups and hooks. Needs root and cgroups.
+//! Device edits as seen from inside a task: nodes, mounts, groups and hooks. Needs root and cgroups.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::support::Fixture;
 use floe_runtime::{DeviceMount, DeviceNode, Driver, Hook, SpawnError};
 
-/// What is in the `/dev` of every container.
+/// Entries in every container's `/dev`.
 const EVERYWHERE: &[&str] = &[
     "core", "fd", "full", "kcore", "mqueue", "null", "ptmx", "pts", "random", "shm", "stderr", "stdin", "stdout", "tty", "urandom", "zero",
 ];
@@ -68,7 +68,7 @@ fn a_folder_stands_for_the_devices_in_it() {
     assert_eq!(fixture.stdout(), "/dev/gpu/card0 1:5\n/dev/gpu/sub/render 1:7\n", "{}", fixture.stderr());
 }
 
-/// `/dev/kmsg` is nothing that a container gets by itself, so this needs what the device controller is told, where there is one.
+/// Containers do not get `/dev/kmsg` by default, so this exercises the device controller rule, on hosts that have that controller.
 #[test]
 fn what_the_device_controller_allows_is_what_was_given() {
     let fixture = Fixture::new("rule");
@@ -77,7 +77,7 @@ fn what_the_device_controller_allows_is_what_was_given() {
     spec.devices.nodes = vec![DeviceNode { read: false, ..node("/dev/log-of-kernel", "/dev/kmsg") }];
     assert!(fixture.run(&spec).is_success());
     assert_eq!(fixture.stdout(), "opened\n");
-    // The same file with other numbers: a device that nobody was given the driver of.
+    // The same host file with other numbers, for which no driver exists.
     let fixture = Fixture::new("norule");
     let mut spec = fixture.exec("true > /dev/nothing");
     spec.devices.nodes = vec![DeviceNode { numbers: Some((4_000, 7)), ..node("/dev/nothing", "/dev/null") }];
@@ -130,7 +130,7 @@ fn hooks_make_the_file_system_before_the_task_starts() {
     spec.devices.hooks = vec![
         hook(&format!("cat > {root}/etc/hooked; echo >> {root}/etc/hooked; echo $WHO $# >> {root}/etc/hooked"), Some(30)),
         hook(&format!("test ! -e {root}/proc/1 && mount -t tmpfs over {root}/proc/driver"), None),
-        // Does not read what it is told.
+        // This hook does not read its standard input.
         hook("echo second > /run/floe/shim/rootfs/etc/second", None),
     ];
     let status = fixture.run(&spec);

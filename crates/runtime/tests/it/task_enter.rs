@@ -1,4 +1,4 @@
-//! Programs that are run beside a task's: what they may do, what they are given, and how they end. Needs root and cgroups.
+//! Exec sessions inside tasks: privileges, streams and termination. Needs root and cgroups.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,7 +12,7 @@ use floe_runtime::{
     Ulimit, exit_status, resize,
 };
 
-/// What a process may do and where it is, as it sees that itself.
+/// Script that prints a process's own privileges, limits, environment and namespaces.
 const WHAT_I_AM: &str = "grep -E '^(Uid|Gid|Groups|Cap|NoNewPrivs|Seccomp:)' /proc/self/status; cat /proc/self/limits; pwd; echo \"$FLOE_TEST_MARK $HOME $HOSTNAME\"; \
                          for n in cgroup ipc mnt net pid user uts; do readlink /proc/self/ns/$n; done";
 
@@ -27,7 +27,7 @@ fn text(from: OwnedFd) -> String {
     text
 }
 
-/// Waits for the end of a program and of its helper.
+/// Waits for the program and its helper to exit, and returns the exit code.
 fn end(entered: &mut Entered) -> i32 {
     let mut told = [0; EXIT_BYTES];
     entered.control.read_exact(&mut told).unwrap();
@@ -35,7 +35,7 @@ fn end(entered: &mut Entered) -> i32 {
     exit_status(told).unwrap()
 }
 
-/// Output, errors and exit code of a program that is given some input.
+/// Runs a program with `input`, and returns its standard output, standard error and exit code.
 fn run(process: &TaskProcess, words: &[&str], input: &str) -> (String, String, i32) {
     let mut entered = enter(process, words, false).unwrap();
     let nothing: OwnedFd = File::open("/dev/null").unwrap().into();
@@ -72,7 +72,7 @@ fn image(fixture: &Fixture) -> ImageRoot {
     }
 }
 
-/// A task that says what it is and stays.
+/// A task that describes itself and then keeps running.
 fn what_it_is(fixture: &Fixture, driver: Driver) -> TaskSpec {
     let mut spec = fixture.spec(driver, "/bin/sh", &["-c", &format!("{WHAT_I_AM}; echo END; while :; do sleep 1; done")]);
     if driver == Driver::Image {
@@ -120,7 +120,7 @@ fn it_is_in_the_nodes_namespaces_where_the_task_is() {
     let all = HostNamespaces { user: true, pid: true, ipc: true, uts: true };
     same_as_the_task("enter-node", Driver::Image, |spec| {
         spec.host_namespaces = all;
-        // Where these tests run, root may lack the right to read the limits of others.
+        // In the test environment, root may lack the privilege to read other users' limits.
         spec.user = None;
     });
     same_as_the_task("enter-node-exec", Driver::Exec, |spec| spec.host_namespaces = HostNamespaces { user: false, ..all });
@@ -144,7 +144,7 @@ fn input_goes_in_and_output_errors_and_ends_come_out() {
     assert_eq!(run(&process, &["cat"], "a\nb\n"), ("a\nb\n".to_owned(), String::new(), 0));
     assert_eq!(run(&process, &["sh", "-c", "echo no >&2; exit 7"], ""), (String::new(), "no\n".to_owned(), 7));
     assert_eq!(run(&process, &["sh", "-c", "kill -9 $$"], "").2, 137);
-    // What it leaves behind ends with it, and holds no stream open.
+    // Background processes are killed with the program and keep no stream open.
     assert_eq!(run(&process, &["sh", "-c", "sleep 1000 & echo done"], "").0, "done\n");
     for (words, expected) in [
         (&["nothing-of-this-name"][..], "was not found in the task's file system"),
@@ -176,7 +176,7 @@ fn it_ends_with_whoever_wanted_it_and_with_the_task() {
         entered.helper.wait().unwrap();
         assert!(fixture.cgroup().processes().len() < before);
         assert!(process.try_exit().is_none(), "the task runs on");
-        // Now the task ends first.
+        // This time the task exits first.
         let mut entered = enter(&process, &looped, true).unwrap();
         process.kill_all();
         assert_eq!(end(&mut entered), 137);
@@ -200,7 +200,7 @@ fn a_terminal_is_the_tasks_own() {
         assert_eq!(end(&mut entered), 3);
         let mut seen = [0; 4096];
         let mut shown = String::new();
-        // The end of a terminal whose inner end is gone is an error.
+        // Reading the master returns an error once the slave is closed.
         while let Ok(read @ 1..) = file.read(&mut seen) {
             shown.push_str(&String::from_utf8_lossy(&seen[..read]));
         }

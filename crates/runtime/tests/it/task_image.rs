@@ -1,4 +1,4 @@
-//! What a task on an image's layers sees, and what it leaves. Needs root, cgroups and overlayfs.
+//! Tests of `image` tasks: the file system they see and the changes they leave. Needs root, cgroups and overlayfs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use crate::support::Fixture;
 use floe_runtime::{DEFAULT_SHM_BYTES, Driver, ExitStatus, ImageRoot, SpawnError, TaskSpec, Tmpfs, Ulimit};
 
-/// An image of two layers: busybox, and a few files above it.
+/// A two-layer image: busybox, with a few files on top.
 fn image(fixture: &Fixture) -> ImageRoot {
     let (base, top) = (fixture.path("layers/base"), fixture.path("layers/top"));
     for dir in ["bin", "etc", "tmp", "data", "old"] {
@@ -62,7 +62,7 @@ fn output(name: &str, script: &str, change: impl FnOnce(&mut TaskSpec)) -> Strin
     text
 }
 
-/// Why a task does not start.
+/// Returns the error message of a task that fails to start.
 fn refusal(name: &str, change: impl FnOnce(&Fixture, &mut TaskSpec)) -> String {
     let fixture = Fixture::new(name);
     let mut spec = task(&fixture, "true");
@@ -96,7 +96,7 @@ fn what_is_written_goes_to_the_scratch_and_is_gone_with_the_next_start() {
     let layer = &spec.image.as_ref().unwrap().layers;
     assert_eq!(fs::read_to_string(layer[0].join("data/base")).unwrap(), "from the base");
     assert!(layer[1].join("data/top").is_file());
-    // On the host it belongs to the task's range.
+    // On the host, the file is owned by an ID in the task's range.
     let new = fs::metadata(fixture.path("web/image/upper/new")).unwrap();
     assert_eq!((new.uid(), new.gid()), (100_101, 100_102));
 }
@@ -211,7 +211,7 @@ fn hostile_images_lead_nowhere() {
         });
         assert!(words.contains(&format!("/{name} is not a directory")), "{words}");
     }
-    // Links in the places of what is shown inside: the host's files stay as they are.
+    // Symlinks at the mount destinations must not affect host files.
     let fixture = Fixture::new("links");
     let victim = fixture.path("victim");
     fs::write(&victim, "untouched").unwrap();
@@ -227,7 +227,7 @@ fn hostile_images_lead_nowhere() {
     let (status, text) = run(&fixture, &spec);
     assert!(status.is_success() && text.starts_with("10.0.0.1 db\n"), "{status:?} {text}");
     assert_eq!(fs::read_to_string(&victim).unwrap(), "untouched");
-    // A program is looked for in the image alone.
+    // Commands are resolved only in the image.
     assert!(refusal("host-program", |_, spec| spec.command = "/usr/bin/env".to_owned()).contains("was not found"));
 }
 
@@ -248,7 +248,7 @@ fn many_layers_fit() {
 
 #[test]
 fn a_privileged_task_may_do_what_the_nodes_root_may() {
-    // SAFETY of the machine: nothing is written but in the task's own folders.
+    // Safe for the host: the script writes only to the task's own directories.
     let script = "id -u; cat /proc/self/uid_map; grep -E 'CapEff|NoNewPrivs|Seccomp:' /proc/self/status; touch /sys/kernel/x 2>&1; \
                   mkdir /local/m && mount -t tmpfs none /local/m && touch /local/m/x && stat -c %u /local/m/x; ls /dev; echo own > /new";
     let fixture = Fixture::new("privileged");

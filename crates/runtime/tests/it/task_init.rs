@@ -30,7 +30,7 @@ fn a_task_runs_where_the_init_program_cannot() {
 fn signals_that_the_agent_ignores_are_not_ignored_in_tasks() {
     let fixture = Fixture::new("ignored");
     let wrapper = fixture.path("wrapper");
-    // Copied by another process: a file that this one has open for writing while another test forks cannot be executed.
+    // Copied by a separate process: a file that this process has open for writing while another test forks cannot be executed.
     fs::write(fixture.path("text"), format!("#!/bin/sh\ntrap '' INT QUIT HUP 37\nexec {} \"$@\"\n", shim_exe().display())).unwrap();
     assert!(std::process::Command::new("cp").arg(fixture.path("text")).arg(&wrapper).status().unwrap().success());
     fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();

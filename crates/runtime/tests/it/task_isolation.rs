@@ -1,4 +1,4 @@
-//! What an `exec` task can see, reach and use up, asked from inside of it. Needs root and cgroups.
+//! Isolation and resource limits of `exec` tasks, probed from inside. Needs root and cgroups.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::support::{Fixture, TestMount, eventually};
 use floe_runtime::{Bind, CpuQuota, Driver, HostNamespaces, SpawnError, Ulimit};
 
-/// Runs a script and returns what it wrote.
+/// Runs a script and returns its standard output.
 fn ask(fixture: &Fixture, script: &str) -> String {
     let status = fixture.run(&fixture.exec(script));
     assert!(status.is_success(), "{status:?}: {} {}", fixture.stdout(), fixture.stderr());
@@ -35,7 +35,7 @@ fn no_privilege_is_left() {
 #[test]
 fn a_link_among_store_paths_shows_nothing_of_the_host() {
     let fixture = Fixture::new("store");
-    // Not below /tmp, where the task has a folder of its own.
+    // Not below /tmp, which the task's own directory covers.
     let store = tempfile::tempdir_in("/run").unwrap();
     let [package, other, inside, outside] = ["package", "other", "inside", "outside"].map(|name| store.path().join(name));
     for folder in [&package, &other] {
@@ -80,7 +80,7 @@ fn namespaces_are_its_own_but_the_network() {
     }
 }
 
-/// A named network namespace that is gone when the test ends, however it ends.
+/// A named network namespace that is deleted when the test ends, even on failure.
 struct NetworkNamespace(String);
 
 impl NetworkNamespace {
@@ -256,7 +256,7 @@ fn task_directories_belong_to_the_task_and_other_users_of_the_allocation() {
     let script = "set -e; for d in /alloc /alloc/data /alloc/tmp /local /secrets /tmp /var/tmp; do echo hello > $d/f$(id -u); done
         stat -c '%u %a' /local /secrets /tmp; stat -c %u /local/from-agent /alloc/data/f$(id -u); stat -c %u /usr/bin";
     assert_eq!(ask(&fixture, script), "65534 755\n65534 755\n65534 755\n0\n65534\n65534\n");
-    // On disk the ids are those that the task sees: volumes can move between nodes and ranges.
+    // Files are stored with the IDs that the task sees, so volumes can move between nodes and ID ranges.
     assert_eq!(fs::metadata(fixture.path("alloc/data/f65534")).unwrap().uid(), 65_534);
     assert!(fixture.path("web/tmp/f65534").exists());
 
@@ -270,7 +270,7 @@ fn task_directories_belong_to_the_task_and_other_users_of_the_allocation() {
 
 #[test]
 fn a_file_system_without_id_maps_is_given_to_the_task_instead() {
-    // ramfs has no id-mapped mounts; tmpfs has them since Linux 6.3.
+    // ramfs does not support ID-mapped mounts; tmpfs does since Linux 6.3.
     for kind in ["ramfs", "tmpfs"] {
         let fixture = Fixture::new("noidmap");
         let secrets = TestMount::new(kind, "mode=0700", fixture.path("web/secrets"));
@@ -325,7 +325,7 @@ fn a_link_planted_by_a_task_cannot_redirect_a_mount() {
     std::os::unix::fs::symlink(&outside, fixture.path("web/local/data")).unwrap();
     let mut spec = fixture.exec("true");
     spec.binds = vec![Bind { source: fixture.path("volume"), destination: "/local/data/below".into(), ..Bind::default() }];
-    // Inside the task's root the link leads to a path that does not exist there; whatever happens, nothing may appear outside.
+    // Inside the task's root the symlink is dangling. Whatever the result, nothing may be created outside.
     drop(floe_runtime::spawn(&spec, &fixture.shim_dir(), crate::support::zygote()));
     assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
     if let Ok(Some(handle)) = floe_runtime::TaskHandle::load(&fixture.shim_dir()) {
@@ -349,7 +349,7 @@ fn a_task_that_takes_too_much_memory_is_killed_and_that_is_recorded() {
     spec.resources.memory_bytes = 32 << 20;
     let status = fixture.run(&spec);
     assert!(status.oom_killed && status.signal == libc::SIGKILL, "{status:?}");
-    // An ordinary SIGKILL is not mistaken for it.
+    // An ordinary SIGKILL is not mistaken for an OOM kill.
     let (handle, process) = fixture.start(&fixture.exec("sleep 1000"));
     process.kill_all();
     let status = fixture.finish(&handle);

@@ -1,5 +1,5 @@
-//! Tasks from start to end, with real processes: exit statuses, signals, output, errors in words, agents and shims that die.
-//! Needs root and cgroups; every test checks that nothing is left.
+//! Task lifecycle with real processes: exit statuses, signals, output, error messages, and agent or shim crashes. Needs root and cgroups.
+//! Every test checks that nothing leaks.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -39,7 +39,7 @@ fn a_signal_ends_a_program_that_has_no_handler() {
 fn a_signal_reaches_a_handler() {
     for driver in BOTH {
         let fixture = Fixture::new("handler");
-        // dash loses a signal that comes while it starts a program, so it waits for one that runs.
+        // dash loses a signal that arrives while it starts a program, so it waits on one that is already running.
         let script = "trap 'echo got it; exit 7' HUP; sleep 1000 & echo ready; wait";
         let (handle, process) = fixture.start(&fixture.spec(driver, "/bin/sh", &["-c", script]));
         fixture.wait_for_output("ready");
@@ -79,7 +79,7 @@ fn what_the_main_process_leaves_is_killed() {
 fn the_task_outlives_the_agent_and_is_found_again() {
     for driver in BOTH {
         let fixture = Fixture::new("agent");
-        // The agent is a process of its own that is killed; the environment variables tell this test binary to play it.
+        // The agent is a separate process that gets killed: this test binary, re-executed to run `play_agent`.
         let spec =
             fixture.spec(driver, "/bin/sh", &["-c", "echo ready; read x < /alloc/data/go 2>/dev/null || read x < $GO; echo $x; exit 9"]);
         let mut spec = spec;
@@ -109,7 +109,7 @@ fn the_task_outlives_the_agent_and_is_found_again() {
     }
 }
 
-/// Not a test: the agent of `the_task_outlives_the_agent_and_is_found_again`, which starts it and kills it.
+/// Not a test: the agent that `task_survives_the_agent_and_can_be_reattached` starts and kills.
 #[test]
 #[ignore = "played by another test in a process of its own"]
 fn play_agent() {
@@ -147,7 +147,7 @@ fn kill(pid: i32) {
 fn a_process_that_only_has_the_same_pid_is_left_alone() {
     let fixture = Fixture::new("reuse");
     let (handle, process) = fixture.start(&fixture.raw("sleep 1000"));
-    // As after a pid was used again: the pid exists, but it is not the process that was meant.
+    // Simulates PID reuse: the PID exists but belongs to a different process.
     let impostor = TaskHandle { shim: ProcessId { start_time: handle.shim.start_time - 1, ..handle.shim.clone() }, ..handle.clone() };
     assert!(matches!(reattach(&impostor).unwrap(), Attached::Lost { .. }));
     assert!(matches!(reattach(&handle).unwrap(), Attached::Running(_)), "the impostor's end must not touch the task of today");
@@ -322,7 +322,7 @@ fn a_full_disk_loses_output_but_not_the_task() {
     eventually("all output written", || fixture.path("web/local/done").exists());
     let log = disk.path().join("web.stdout.0");
     eventually("a full file system", || fs::metadata(&log).is_ok_and(|metadata| metadata.len() > 30_000));
-    // Room again: empty the file that is open.
+    // Free up space by truncating the open log file.
     fs::File::options().write(true).open(&log).unwrap().set_len(0).unwrap();
     fs::write(&fifo, "go\n").unwrap();
     let status = fixture.finish(&handle);
@@ -375,7 +375,7 @@ fn leftovers_of_killed_shims_are_reaped_and_known_tasks_are_not() {
     assert!(!root.join("unknown").exists() && root.join("not-ours").exists());
     assert!(matches!(reattach(&known_handle).unwrap(), Attached::Running(_)));
     assert_eq!(reap_leftovers(&root, &BTreeSet::new()).unwrap().destroyed.len(), 1);
-    // Of what was as good as gone when an agent died.
+    // An empty directory, left by an agent that died during cleanup.
     fs::create_dir(root.join("empty")).unwrap();
     reap_leftovers(&root, &BTreeSet::new()).unwrap();
     assert!(!root.join("empty").exists());

@@ -1,4 +1,4 @@
-//! Volumes as tasks see them: whose files are whose, what cannot be written, and what is mounted on the node later. Needs root and cgroups.
+//! Volumes as tasks see them: file ownership, read-only mounts and mount propagation. Needs root and cgroups.
 
 use crate::support::{Fixture, TestMount, eventually};
 use floe_runtime::{Driver, TaskSpec, Volume};
@@ -37,7 +37,7 @@ fn a_task_sees_the_owners_on_disk_and_writes_as_who_it_is() {
     assert!(fixture.run(&spec).is_success(), "{}", fixture.stderr());
     assert_eq!(fixture.stdout(), "999\n0\ncontent\nwritten\n999\n");
     assert_eq!(fs::metadata(data.join("new")).unwrap().uid(), 999);
-    // Another user is kept out by the permissions, as on the node.
+    // File permissions keep other users out, as on the host.
     let mut other = with(fixture.exec("cat /srv/data/file || echo closed"), &[volume(&data, "/srv/data")]);
     other.user = Some("998:998".to_owned());
     fixture.run(&other);
@@ -61,7 +61,7 @@ fn what_is_read_only_cannot_be_written_and_devices_in_it_cannot_be_opened() {
 #[test]
 fn a_path_with_a_link_is_not_followed() {
     let fixture = Fixture::new("volumelink");
-    // One task may write `outer`, and another one has `outer/inner`: the first must not choose what the second gets.
+    // One task can write to `outer` and another mounts `outer/inner`. The first must not be able to redirect the second's volume.
     let outer = folder(fixture.path("outer"), 65_534, 0o777);
     folder(outer.join("inner"), 65_534, 0o777);
     let secret = folder(fixture.path("secret"), 0, 0o777);
@@ -71,7 +71,7 @@ fn a_path_with_a_link_is_not_followed() {
     );
     let text = fixture.refused(&with(fixture.exec("true"), std::slice::from_ref(&inner))).to_string();
     assert!(text.contains("goes through a symbolic link: use the resolved directory"), "{text}");
-    // Links in a volume lead where they lead for the task: not out of its own file system.
+    // Symlinks in a volume resolve inside the task's file system and cannot escape it.
     symlink(&secret, outer.join("out")).unwrap();
     let status = fixture.run(&with(fixture.exec("ls /outer/out/ || echo nothing there"), &[volume(&outer, "/outer")]));
     assert!(status.is_success() && fixture.stdout().ends_with("nothing there\n"), "{}", fixture.stdout());
@@ -89,7 +89,7 @@ fn what_cannot_be_mounted_is_said() {
     assert!(
         with(raw, &[volume(&data, "/v")]).validate().unwrap_err().to_string().contains("volumes is not supported by the raw_exec driver")
     );
-    // A file system without mapped owners: everybody's files can be read, but nothing is written as somebody else.
+    // On a file system without ID mapping, world-readable files can be read, but a writable mount is rejected.
     let odd = TestMount::new("ramfs", "mode=0755", fixture.path("odd"));
     fs::write(odd.path().join("file"), "for everybody\n").unwrap();
     let text = refused(volume(odd.path(), "/v"));
@@ -98,7 +98,7 @@ fn what_cannot_be_mounted_is_said() {
     assert!(fixture.run(&reads).is_success() && fixture.stdout() == "for everybody\n", "{}", fixture.stdout());
 }
 
-/// A bind mount of a folder on itself, with this propagation.
+/// Bind-mounts a directory onto itself with the given propagation.
 fn mount_on_itself(path: &Path, propagation: &str) {
     let run = |args: &[&str]| assert!(Command::new("mount").args(args).arg(path).status().unwrap().success(), "mount {args:?}");
     run(&["--bind", path.to_str().unwrap()]);
@@ -129,7 +129,7 @@ fn what_is_mounted_later_reaches_the_task_that_asks_for_it() {
     fs::write(later.path().join("file"), "later\n").unwrap();
     fixture.wait_for_output("written");
     assert_eq!(fixture.stdout(), "sooner\nready\nlater\nnot there\nwritten\n");
-    // The task keeps no file system of the node busy: what is unmounted there goes here, too.
+    // The task keeps no host file system busy: a host unmount propagates to it.
     drop(later);
     process.kill_all();
     fixture.finish(&handle);

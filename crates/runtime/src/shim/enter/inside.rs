@@ -1,4 +1,4 @@
-//! The program itself: found in the task's file system, and started with the task's rights.
+//! Resolves an exec session's program in the task's file system and starts it with the task's privileges.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -20,10 +20,10 @@ use crate::shim::{StartError, argv, envp, raw};
 use crate::spec::{Driver, TaskSpec};
 use crate::user::{self, Identity};
 
-/// What programs take their terminal for when the task does not say.
+/// Value of `TERM` if the task does not set it.
 const TERM: &str = "xterm";
 
-/// A program that was found, with all that it is given.
+/// A resolved program, with its arguments and environment.
 pub(super) struct Program {
     name: String,
     path: PathBuf,
@@ -31,14 +31,14 @@ pub(super) struct Program {
     argv: Vec<CString>,
     envp: Vec<CString>,
     work_dir: PathBuf,
-    /// Of a task without a container.
+    /// The user to switch to, for a task without a container.
     identity: Option<Identity>,
-    /// Of a task in a container.
+    /// The seccomp filter, for a task in a container.
     filter: Option<Filter>,
 }
 
 impl Program {
-    /// Finds it. In the task's mount namespace.
+    /// Resolves the command. Must run in the task's mount namespace.
     pub(super) fn resolve(spec: &TaskSpec, request: &EnterRequest) -> Result<Self, StartError> {
         let container = spec.driver != Driver::RawExec;
         let mut spec = spec.clone();
@@ -63,7 +63,7 @@ impl Program {
         })
     }
 
-    /// In the child of the guide; returns never.
+    /// Executes the program. Runs in the supervisor's child and never returns.
     pub(super) fn become_it(self, plan: &Plan<'_>) -> ! {
         let words = match self.prepare(plan) {
             Err(error) => format!("prepare the process of command {:?}: {}", self.name, chain(&error)),
@@ -75,7 +75,7 @@ impl Program {
         if let Ok(failure) = plan.failure.try_clone() {
             let _ = File::from(failure).write_all(words.as_bytes());
         }
-        // SAFETY: ends this copy of the shim without running its clean-up.
+        // SAFETY: exits this fork of the shim without running its cleanup.
         unsafe { libc::_exit(127) }
     }
 
@@ -97,7 +97,7 @@ impl Program {
         }
         self.streams(plan)?;
         chdir(&self.work_dir).doing(|| format!("change to {}", self.work_dir.display()))?;
-        // After the change of user, which forgets it.
+        // Must follow the change of user, which clears it.
         nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).doing(|| "tie the program to its supervisor")?;
         match &self.filter {
             Some(filter) => filter.load().doing(|| "load the system call filter"),
@@ -105,7 +105,7 @@ impl Program {
         }
     }
 
-    /// Output is in its place already, unless there is a terminal.
+    /// Sets up the standard streams. Without a terminal, output and error are already in place.
     fn streams(&self, plan: &Plan<'_>) -> Result<(), SystemError> {
         if !plan.request.terminal {
             return dup2_stdin(plan.stdin.as_fd()).doing(|| "set up the standard input");

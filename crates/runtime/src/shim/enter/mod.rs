@@ -1,13 +1,13 @@
-//! The helper that runs a further program in a task: see `crate::enter` for what it says to the agent.
+//! The helper process that runs an additional program inside a task. See `crate::enter` for its protocol with the agent.
 //!
 //! ```text
-//! helper (host, waits for the agent's end and for the guide)
-//!   guide (in the task's namespaces and cgroup, collects the program)
-//!     program (in the task's pid namespace, with the rights of the task's first process)
+//! helper (on the host; waits for the supervisor or for the agent to disconnect)
+//!   supervisor (in the task's namespaces and cgroup; reaps the program)
+//!     program (in the task's PID namespace, with the privileges of the task's init)
 //! ```
 //!
-//! Guide, program and all that it starts are in a cgroup of their own below the task's: the task's limits hold for them, they end with the task,
-//! and the helper ends them without touching the task. The helper itself never enters the task.
+//! The supervisor, the program and its descendants run in a child cgroup of the task's. So the task's limits apply to them, they die with
+//! the task, and the helper can kill them without affecting the task. The helper itself never enters the task.
 
 mod inside;
 mod rights;
@@ -37,12 +37,12 @@ use crate::user;
 use inside::Program;
 use rights::Rights;
 
-/// What the guide needs, complete before it is forked.
+/// Everything the supervisor needs, prepared before the fork.
 struct Plan<'a> {
     spec: TaskSpec,
     request: EnterRequest,
     rights: Option<Rights>,
-    /// Whose namespaces are entered: of a container its first process, which never changes its own.
+    /// Pidfd of the process whose namespaces are entered. For a container this is its init, which never changes namespaces.
     target: OwnedFd,
     session: &'a Cgroup,
     control: &'a UnixStream,
@@ -51,14 +51,14 @@ struct Plan<'a> {
     status: OwnedFd,
 }
 
-/// The helper. Its standard input is the socket to the agent, the others are the program's.
+/// Entry point of the helper. Standard input is the socket to the agent; standard output and error belong to the program.
 pub(super) fn main(dir: &Path) -> ExitCode {
     let control = match io::stdin().as_fd().try_clone_to_owned() {
         Ok(socket) => UnixStream::from(socket),
         Err(_) => return ExitCode::FAILURE,
     };
     if let Err(error) = serve(dir, &control) {
-        // An agent that left needs no words.
+        // The write fails if the agent has disconnected, which is fine.
         let _ = (&control).write_all(&[&[FAILED][..], chain(&error).as_bytes()].concat());
         return ExitCode::FAILURE;
     }
@@ -83,7 +83,7 @@ fn serve(dir: &Path, control: &UnixStream) -> Result<(), StartError> {
     let session = Cgroup::new(handle.cgroup.join(format!("enter-{}", getpid())))?;
     session.create_below_processes()?;
     let result = run(Parts { spec, request, rights, target, stdin }, control, &session);
-    // Whatever happened, nothing of it stays.
+    // Clean up regardless of the result.
     session.kill_all(Seen::default(), super::supervise::reap_orphans)?;
     session.remove()?;
     if let Some(status) = result? {
@@ -103,7 +103,7 @@ fn read_request(mut control: &UnixStream) -> Result<(EnterRequest, OwnedFd), Sys
     Ok((request, stdin))
 }
 
-/// Whose namespaces are entered, and with which rights; `None` when the task has ended.
+/// Returns the process whose namespaces to enter and the privileges to assume, or `None` if the task has exited.
 fn find(spec: &TaskSpec, started: &records::Started) -> Result<Option<(OwnedFd, Option<Rights>)>, SystemError> {
     let task = &started.task;
     let Some(program) = task.open()? else { return Ok(None) };
@@ -113,21 +113,21 @@ fn find(spec: &TaskSpec, started: &records::Started) -> Result<Option<(OwnedFd, 
     let what = || "find the task's init process";
     let is_init = spec.image.as_ref().is_some_and(|image| image.is_init);
     let init = if is_init { task.pid } else { parent_of(task.pid).doing(what)? };
-    // Among the node's processes a task can end its first one, and belongs to its shim then, which has all rights.
+    // In the host's PID namespace a task can kill its init. It is then reparented to the shim, whose full privileges must not be copied.
     if init == started.shim.pid {
         return Ok(None);
     }
     let target = pidfd_open(init).doing(what)?;
     let rights = Rights::of(init, spec.first_id()).doing(|| "read the task's privileges");
-    // As long as the program lives its first process does, so this was that one and no later process of its number.
+    // Init outlives the program, so if the program is still running, init's PID cannot have been reused.
     match (task.is_running(), target) {
         (true, Some(target)) => Ok(Some((target, Some(rights?)))),
         _ => Ok(None),
     }
 }
 
-/// What programs of images count on: the name of their host, and a place for their user, which only the image knows. It is looked up from outside,
-/// where this process has a /proc that knows it.
+/// Sets `HOSTNAME` and `HOME`, which programs in images expect. The home directory comes from the image, and is looked up before entering,
+/// while /proc still contains this process.
 fn know_image(spec: &mut TaskSpec, rights: &Rights) -> Result<(), StartError> {
     if spec.image.is_some() {
         let root = Root::open(&Path::new("/proc").join(rights.pid().to_string()).join("root/."))?;
@@ -147,14 +147,14 @@ struct Parts {
     stdin: OwnedFd,
 }
 
-/// Runs the program to its end; `None` when the agent left before.
+/// Runs the program to completion and returns its wait status, or `None` if the agent disconnected first.
 fn run(parts: Parts, control: &UnixStream, session: &Cgroup) -> Result<Option<i32>, StartError> {
     let pipe = || pipe2(OFlag::O_CLOEXEC).doing(|| "create a pipe");
     let ((failure_read, failure), (status_read, status)) = (pipe()?, pipe()?);
     let Parts { spec, request, rights, target, stdin } = parts;
     let plan = Plan { spec, request, rights, target, session, control, stdin, failure, status };
     let helper = getpid();
-    // SAFETY: a shim has one thread, so the child may allocate and take locks, and it leaves only by `_exit`.
+    // SAFETY: the shim is single-threaded, so the child may allocate and take locks, and it exits only through `_exit`.
     let guide = match unsafe { fork() }.doing(|| "fork the exec supervisor")? {
         ForkResult::Child => guide(plan, helper),
         ForkResult::Parent { child } => child,
@@ -176,12 +176,12 @@ fn run(parts: Parts, control: &UnixStream, session: &Cgroup) -> Result<Option<i3
     let mut told = [0; 4];
     match File::from(status_read).read_exact(&mut told) {
         Ok(()) => Ok(Some(i32::from_ne_bytes(told))),
-        // Killed with the task.
+        // The supervisor was killed along with the task.
         Err(_) => Ok(Some(libc::SIGKILL)),
     }
 }
 
-/// Waits until the guide has ended, or the agent has let go.
+/// Waits until the supervisor exits (`true`) or the agent disconnects (`false`).
 fn wait_end(control: &UnixStream, guide: Option<&OwnedFd>) -> Result<bool, SystemError> {
     let Some(guide) = guide else { return Ok(true) };
     loop {
@@ -197,28 +197,28 @@ fn wait_end(control: &UnixStream, guide: Option<&OwnedFd>) -> Result<bool, Syste
     }
 }
 
-/// In the child of the helper: goes into the task, starts the program, and ends when that does.
+/// Runs in the helper's child: enters the task, starts the program, and exits when the program does.
 fn guide(plan: Plan<'_>, helper: nix::unistd::Pid) -> ! {
     let started = go(&plan, helper);
     let Plan { failure, status, stdin, .. } = plan;
     drop(stdin);
     match started {
         Ok(program) => {
-            // By the end of it the helper knows that the program has started.
+            // EOF on this pipe tells the helper that the program has started.
             drop(failure);
             close_standard_streams();
             let told = wait(program.as_raw());
-            // A helper that is gone has nobody to tell.
+            // If the helper is gone, the status is no longer needed.
             let _ = File::from(status).write_all(&told.to_ne_bytes());
         }
-        // Without the words the helper takes the end for the program's; there is nobody else to tell.
+        // If this write fails, the helper mistakes this exit for the program's, and there is no other channel to report it on.
         Err(error) => drop(File::from(failure).write_all(chain(&error).as_bytes())),
     }
-    // SAFETY: ends this copy of the shim without running its clean-up.
+    // SAFETY: exits this fork of the shim without running its cleanup.
     unsafe { libc::_exit(0) }
 }
 
-/// Gives the program's process, which may still fail to become it.
+/// Enters the task and forks the program. Returns the child's PID; its exec may still fail.
 fn go(plan: &Plan<'_>, helper: nix::unistd::Pid) -> Result<nix::unistd::Pid, StartError> {
     let container = plan.spec.driver != Driver::RawExec;
     plan.session.join(getpid().as_raw().unsigned_abs())?;
@@ -227,9 +227,9 @@ fn go(plan: &Plan<'_>, helper: nix::unistd::Pid) -> Result<nix::unistd::Pid, Sta
     if let Some(rights) = &plan.rights {
         rights.take_limits().doing(|| "apply the task's limits")?;
     }
-    // Nothing in the task may look into this copy of the agent's program.
+    // Processes in the task must not be able to inspect this copy of the agent binary.
     nix::sys::prctl::set_dumpable(false).doing(|| "protect the exec supervisor from other processes")?;
-    // A task's files are looked up as it sees them, so from here on.
+    // From here on, paths are resolved as the task sees them.
     let mut namespaces = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET;
     if container {
         namespaces |= CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWCGROUP;
@@ -238,7 +238,7 @@ fn go(plan: &Plan<'_>, helper: nix::unistd::Pid) -> Result<nix::unistd::Pid, Sta
         namespaces |= CloneFlags::CLONE_NEWUSER;
     }
     setns(plan.target.as_fd(), namespaces).doing(|| "enter the task's namespaces")?;
-    // After the change of credentials, which forgets it.
+    // Must follow the change of credentials, which clears it.
     nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).doing(|| "tie the exec supervisor to its helper")?;
     if getppid() != helper {
         return Err(StartError::Exec("the helper has ended".to_owned()));
@@ -251,10 +251,10 @@ fn go(plan: &Plan<'_>, helper: nix::unistd::Pid) -> Result<nix::unistd::Pid, Sta
     }
 }
 
-/// The program's streams end with the program.
+/// Closes this process's copies, so that the streams reach EOF when the program exits.
 fn close_standard_streams() {
     for stream in 0..3 {
-        // SAFETY: nothing in this copy uses them again but to be closed at its end.
+        // SAFETY: this process does not use them again, except to close them on exit.
         unsafe { libc::close(stream) };
     }
 }

@@ -1,5 +1,6 @@
-//! What a task may do, read off its first process: that one is our own, took all the restrictions that the task has, and never changes them. A
-//! program that enters the task takes exactly these. Where an image's own init is that process, they are what it has kept of them.
+//! A task's privileges, read from its init process. That process is floe's own, has all of the task's restrictions, and never changes them.
+//! A program that enters the task assumes exactly these privileges. If the image's own init is PID 1, they are whatever that init has
+//! retained.
 
 use std::fs;
 use std::io;
@@ -7,12 +8,12 @@ use std::io;
 use nix::errno::Errno;
 use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
 
-/// The highest number of a capability that a set has room for.
+/// The highest capability number that fits in a set.
 const LAST_CAPABILITY: u32 = 63;
-/// All kinds of limits of a process.
+/// Number of rlimit resource types.
 const LIMITS: u32 = 16;
 
-/// User, groups, capabilities and limits, as numbers of the task's user namespace.
+/// User, groups, capabilities and rlimits, with IDs as seen in the task's user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Rights {
     uid: u32,
@@ -31,7 +32,7 @@ fn nonsense(line: &'static str) -> io::Error {
 }
 
 impl Rights {
-    /// Those of a process, whose ids on the host begin at `first_id`.
+    /// Reads the privileges of a process whose host ID range starts at `first_id`.
     pub(super) fn of(pid: i32, first_id: u32) -> io::Result<Self> {
         Self::parse(pid, first_id, &fs::read_to_string(format!("/proc/{pid}/status"))?)
     }
@@ -57,16 +58,16 @@ impl Rights {
         })
     }
 
-    /// Whose they are.
+    /// The process that they were read from.
     pub(super) fn pid(&self) -> i32 {
         self.pid
     }
 
-    /// Takes the process's limits over. Before its namespaces are entered: inside nothing may be raised.
+    /// Copies the process's rlimits. Must run before entering its namespaces, where limits cannot be raised.
     pub(super) fn take_limits(&self) -> io::Result<()> {
         for kind in 0..LIMITS {
             let mut limit = libc::rlimit64 { rlim_cur: 0, rlim_max: 0 };
-            // SAFETY: the structure lives during both calls; a null pointer stands for what is not asked for.
+            // SAFETY: the structure outlives both calls, and null is allowed for the unused argument.
             unsafe {
                 Errno::result(libc::prlimit64(self.pid, kind, std::ptr::null(), &raw mut limit))?;
                 Errno::result(libc::prlimit64(0, kind, &raw const limit, std::ptr::null_mut()))?;
@@ -75,11 +76,11 @@ impl Rights {
         Ok(())
     }
 
-    /// Gives up everything else, for good. In the task's user namespace.
+    /// Permanently drops to these privileges. Must run in the task's user namespace.
     pub(super) fn take(&self) -> nix::Result<()> {
         for capability in (0..=LAST_CAPABILITY).filter(|c| self.bounding & (1 << c) == 0) {
             match prctl(libc::PR_CAPBSET_DROP, capability.into(), 0) {
-                // The kernel knows fewer than a set has room for.
+                // Past the last capability that the kernel knows.
                 Err(Errno::EINVAL) => break,
                 result => result?,
             }
@@ -88,7 +89,7 @@ impl Rights {
         setgroups(&groups)?;
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
         setresgid(gid, gid, gid)?;
-        // Until they are set below.
+        // Keep the capabilities across the change of user, until they are set below.
         nix::sys::prctl::set_keepcaps(true)?;
         setresuid(uid, uid, uid)?;
         set_capabilities(self.effective, self.permitted, self.inheritable)?;
@@ -106,7 +107,7 @@ fn prctl(option: i32, first: u64, second: u64) -> nix::Result<()> {
     Errno::result(unsafe { libc::prctl(option, first, second, 0, 0) }).map(drop)
 }
 
-/// As the kernel's capset wants them: the lower halves of all sets, then the upper ones.
+/// Header for `capset`. The data holds the lower halves of all sets, then the upper halves.
 #[repr(C)]
 struct Header {
     version: u32,
@@ -132,7 +133,7 @@ fn set_capabilities(effective: u64, permitted: u64, inheritable: u64) -> nix::Re
         inheritable: (inheritable >> shift) as u32,
     };
     let sets = [half(0), half(32)];
-    // SAFETY: both live during the call and are laid out as this version of the interface says.
+    // SAFETY: both outlive the call and have the layout that this interface version requires.
     Errno::result(unsafe { libc::syscall(libc::SYS_capset, &raw const header, sets.as_ptr()) }).map(drop)
 }
 
@@ -147,7 +148,7 @@ mod tests {
     #[test]
     fn rights_are_read_as_the_task_sees_them() {
         let rights = Rights::parse(7, 100_000, STATUS).unwrap();
-        // A group of the host's own means nothing inside.
+        // A host group without a mapping is dropped.
         assert_eq!((rights.uid, rights.gid, rights.groups.as_slice()), (101, 102, &[103][..]));
         assert_eq!((rights.permitted, rights.bounding, rights.ambient, rights.inheritable), (0x400, 0x4ff, 0x400, 0));
     }

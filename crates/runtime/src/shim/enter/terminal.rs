@@ -1,4 +1,4 @@
-//! A terminal of the task's own: made in its file system, so that programs find it by its name there.
+//! Creates pseudoterminals in the task's file system, so that programs there can find them by name.
 
 use std::fs::File;
 use std::io;
@@ -8,19 +8,19 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use nix::errno::Errno;
 use nix::sys::statfs::fstatfs;
 
-/// What a container's /dev/pts is; nothing else is taken for it.
+/// File system magic that a container's /dev/pts must have.
 const DEVPTS: libc::c_long = 0x1cd1;
-/// The device behind every /dev/ptmx.
+/// Major and minor number of /dev/ptmx.
 const MULTIPLEXER: (u32, u32) = (5, 2);
 
-/// Both ends of a new terminal.
+/// Both ends of a new pseudoterminal.
 pub(super) struct Terminal {
     pub(super) outer: OwnedFd,
     pub(super) inner: OwnedFd,
 }
 
-/// Makes one, as the user that will use it. A task may own its /dev, so what is found there is looked at before it is used, and the inner end
-/// is not looked up by a name.
+/// Creates a pseudoterminal; call it as the user who will use it. A task may own its /dev, so the multiplexer is verified before use, and
+/// the slave is not opened by name.
 pub(super) fn make(container: bool) -> io::Result<Terminal> {
     let path = if container { "/dev/pts/ptmx" } else { "/dev/ptmx" };
     let flags = libc::O_NOCTTY | libc::O_NONBLOCK | if container { libc::O_NOFOLLOW } else { 0 };
@@ -32,7 +32,7 @@ pub(super) fn make(container: bool) -> io::Result<Terminal> {
         return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{path} is not a pseudoterminal multiplexer")));
     }
     let unlocked: libc::c_int = 0;
-    // SAFETY: the descriptor is a terminal's outer end, the number lives during the call, and a descriptor that is returned is ours alone.
+    // SAFETY: the descriptor is a terminal master, the integer outlives the call, and nothing else owns the returned descriptor.
     let inner = unsafe {
         Errno::result(libc::ioctl(outer.as_raw_fd(), libc::TIOCSPTLCK, &raw const unlocked))?;
         let inner = libc::ioctl(outer.as_raw_fd(), libc::TIOCGPTPEER, libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC);
@@ -41,7 +41,7 @@ pub(super) fn make(container: bool) -> io::Result<Terminal> {
     Ok(Terminal { outer: outer.into(), inner })
 }
 
-/// Makes a terminal the one of this session. The process must lead its session.
+/// Makes `slave` the controlling terminal. The process must be a session leader.
 pub(super) fn control(inner: &OwnedFd) -> nix::Result<()> {
     // SAFETY: the descriptor is open; the option takes a number.
     Errno::result(unsafe { libc::ioctl(inner.as_fd().as_raw_fd(), libc::TIOCSCTTY, 0) }).map(drop)

@@ -1,4 +1,4 @@
-//! A task's directories, a way to run tasks in them, and a check that nothing of them is left on the machine afterwards.
+//! Test fixture: task directories, helpers to run tasks in them, and a check that nothing leaks on the host.
 #![allow(dead_code, missing_docs, unreachable_pub, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::print_stderr)]
 
 use std::fs;
@@ -19,7 +19,7 @@ pub fn shim_exe() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_floe-shim"))
 }
 
-/// One for all tests of a program.
+/// The zygote shared by all tests in the binary.
 pub fn zygote() -> &'static Zygote {
     static ZYGOTE: OnceLock<Zygote> = OnceLock::new();
     ZYGOTE.get_or_init(|| Zygote::new(shim_exe(), "/tests"))
@@ -35,7 +35,7 @@ impl Fixture {
     pub fn new(name: &str) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let unique = format!("{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        // The directory is closed to everybody else, like a data directory below /root.
+        // The directory is inaccessible to other users, like a data directory below /root.
         let root = tempfile::tempdir().unwrap();
         for dir in ["alloc/data", "alloc/logs", "alloc/tmp", "web/local", "web/secrets", "web/tmp"] {
             fs::create_dir_all(root.path().join(dir)).unwrap();
@@ -92,13 +92,13 @@ impl Fixture {
         spawn(spec, &self.shim_dir(), zygote()).unwrap_err()
     }
 
-    /// Runs a task to its end.
+    /// Runs a task to completion.
     pub fn run(&self, spec: &TaskSpec) -> ExitStatus {
         let handle = spawn(spec, &self.shim_dir(), zygote()).unwrap_or_else(|error| panic!("{error}; log: {}", self.shim_log()));
         self.finish(&handle)
     }
 
-    /// Waits for a task's end.
+    /// Waits for a task to exit.
     pub fn finish(&self, handle: &TaskHandle) -> ExitStatus {
         if let Attached::Running(process) = reattach(handle).unwrap() {
             assert!(process.wait(PATIENCE).unwrap(), "the task did not end; stdout: {}", self.stdout());
@@ -128,7 +128,7 @@ impl Fixture {
         self.output("stderr")
     }
 
-    /// Waits until the task has written a text.
+    /// Waits until the task's standard output contains `text`.
     pub fn wait_for_output(&self, text: &str) {
         eventually(&format!("output {text:?}"), || self.stdout().contains(text));
     }
@@ -141,8 +141,7 @@ impl Fixture {
         Cgroup::new(Path::new(&self.parent).join(&self.id)).unwrap()
     }
 
-    /// Every process on the machine that has this fixture's mark in its environment.
-    /// The processes of this fixture's tasks that run: what each is, and in which cgroups.
+    /// The stat line and cgroups of every process that has this fixture's marker in its environment.
     pub fn processes(&self) -> Vec<String> {
         let mark = format!("FLOE_TEST_MARK={}", self.id);
         let read = |entry: &fs::DirEntry, name: &str| fs::read_to_string(entry.path().join(name)).unwrap_or_default();
@@ -172,7 +171,7 @@ impl Drop for Fixture {
     fn drop(&mut self) {
         let left_before = self.cgroup().exists();
         let destroyed = destroy(&self.shim_dir());
-        // It may be at home in this test's cgroup. The next test that needs it starts it again.
+        // The zygote may be in this test's cgroup. The next test that needs it restarts it.
         zygote().end();
         let removed = Cgroup::new(&self.parent).unwrap().remove();
         // A test that already failed only cleans up.
@@ -188,7 +187,7 @@ impl Drop for Fixture {
     }
 }
 
-/// A file system mounted for a test, gone when the test ends, however it ends.
+/// A file system that is unmounted when the test ends, even on failure.
 pub struct TestMount(PathBuf);
 
 impl TestMount {
@@ -211,7 +210,7 @@ impl Drop for TestMount {
     }
 }
 
-/// For states that no event announces to a bystander.
+/// Polls for a condition that has no event to wait on.
 pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !condition() {

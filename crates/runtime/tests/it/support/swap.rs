@@ -1,4 +1,4 @@
-//! A task that changes what a path leads to while the node works with it.
+//! Simulates a task that swaps a path's target while the node is using it.
 #![allow(clippy::unwrap_used)]
 
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
@@ -8,10 +8,10 @@ use std::{
     thread,
 };
 
-/// How often each place is tried.
+/// Number of attempts per test.
 const ROUNDS: usize = 10_000;
 
-/// Tells the other thread that it is over, also when a round panics.
+/// Stops the swapping thread on drop, even if a round panics.
 struct Over<'a>(&'a AtomicBool);
 
 impl Drop for Over<'_> {
@@ -20,8 +20,8 @@ impl Drop for Over<'_> {
     }
 }
 
-/// Does something again and again while `one` and `other` change places without a pause; in the end they are where they were. `round` tells whether it
-/// met the one that it may use: both must have been met, else nothing was tried.
+/// Calls `round` repeatedly while `one` and `other` are continuously exchanged; afterwards both are back in place. `round` returns whether
+/// it found the legitimate target. Both outcomes must occur, or the race was not exercised.
 pub(crate) fn while_swapped(one: &Path, other: &Path, mut round: impl FnMut() -> bool) {
     let over = AtomicBool::new(false);
     let met = thread::scope(|scope| {
