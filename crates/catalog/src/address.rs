@@ -1,9 +1,9 @@
-//! Service addresses. Each follows from the service's name, so it is the same after every restart and on every node with the same range.
+//! Service addresses. Each is derived from the service name, so it is stable across restarts and across nodes with the same range.
 
 use crate::ServiceKey;
 use std::net::Ipv4Addr;
 
-/// The addresses from which a node chooses.
+/// The pool from which a node allocates service addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AddressRange {
     first: u32,
@@ -20,7 +20,7 @@ impl AddressRange {
         address.to_bits().wrapping_sub(self.first) < self.count
     }
 
-    /// The service's own address, then those to try if another service has it. Changing the hash would move every service.
+    /// The service's preferred address, then the fallbacks for collisions. Changing the hash would change every service's address.
     pub(crate) fn candidates(self, (name, namespace): &ServiceKey) -> impl Iterator<Item = Ipv4Addr> + use<> {
         let fnv = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         let hash = name.bytes().chain([b'.']).chain(namespace.as_str().bytes()).fold(0xcbf2_9ce4_8422_2325, fnv) >> 16;

@@ -1,6 +1,6 @@
 //! Caddy's JSON configuration on an ingress node.
 //!
-//! It names routes and certificates, but no instance: Caddy looks those up by SRV records. So an update of a service reloads nothing.
+//! It lists routes and certificates but no instances, which Caddy resolves through SRV records. A service update therefore needs no reload.
 
 mod route;
 mod tls;
@@ -22,17 +22,17 @@ pub const ADMIN_SOCKET: &str = "admin.sock";
 pub const ADMIN_HOST: &str = "floe";
 /// The oldest supported Caddy. Earlier ones do not retry a request with a body after a failed connection.
 pub const OLDEST_SUPPORTED: &str = "2.11.2";
-/// A Caddyfile that only [`OLDEST_SUPPORTED`] and later can convert. The admin API does not tell the version.
+/// A Caddyfile that only [`OLDEST_SUPPORTED`] and later can convert. The admin API does not report the version.
 pub const VERSION_PROBE: &str = "{\n\ttls_resolvers 127.0.0.1\n}\n";
 /// Marks a forwarded challenge, so that two nodes that disagree about the issuer do not loop.
 const FORWARDED: &str = "X-Floe-Challenge";
 
-/// What the operator sets.
+/// Operator-supplied ingress settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// For redirects and ACME challenges.
+    /// The port for redirects and ACME challenges.
     pub http_port: u16,
-    /// For requests.
+    /// The port for proxied requests.
     pub https_port: u16,
     /// The URL of the ACME directory.
     pub acme_directory: String,
@@ -40,37 +40,37 @@ pub struct Settings {
     pub email: String,
     /// A PEM file with the CA of a private ACME server, as Caddy sees it, or empty.
     pub acme_ca_file: String,
-    /// How often Caddy looks for certificates that are due.
+    /// How often Caddy checks for certificates that are due for renewal.
     pub renew_interval: Option<Nanos>,
     /// The `name` and the settings of Caddy's module for DNS challenges, or empty.
     pub dns_provider: BTreeMap<String, String>,
-    /// The addresses and ranges whose `X-Forwarded-*` headers are believed.
+    /// The addresses and ranges whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<String>,
 }
 
-/// What the running Caddy can do. It refuses a whole configuration for one field that it does not know.
+/// Capabilities of the running Caddy, which rejects a whole configuration if it has one unknown field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Features {
-    /// It is [`OLDEST_SUPPORTED`] or later.
+    /// Whether its version is [`OLDEST_SUPPORTED`] or later.
     pub is_supported: bool,
-    /// It has the module of [`Settings::dns_provider`].
+    /// Whether it includes the module for [`Settings::dns_provider`].
     pub has_dns_provider: bool,
 }
 
 /// Everything that the configuration depends on, except certificates.
 #[derive(Debug)]
 pub struct Inputs<'a> {
-    /// The operator's part.
+    /// The operator's settings.
     pub settings: &'a Settings,
-    /// Caddy's part.
+    /// The capabilities of the running Caddy.
     pub features: Features,
     /// The node's DNS server.
     pub resolver: SocketAddr,
     /// Caddy's storage, relative to its working directory.
     pub storage: &'a str,
-    /// The jobs' part.
+    /// The routes that jobs declare.
     pub routes: &'a Routes,
-    /// The HTTP port of the node that orders certificates, if that is another one.
+    /// The HTTP address of the node that orders certificates, unless it is this node.
     pub issuer: Option<&'a str>,
 }
 
@@ -80,7 +80,7 @@ impl Inputs<'_> {
     }
 }
 
-/// The whole configuration.
+/// Builds the complete configuration.
 pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     let Settings { http_port, https_port, trusted_proxies, .. } = inputs.settings;
     let not_found = json!({ "handle": [route::respond(404, "no service has this host name and path\n")] });

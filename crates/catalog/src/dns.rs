@@ -1,4 +1,4 @@
-//! From a query packet to a response packet, or to the decision to forward it.
+//! DNS query handling: builds the response packet, or decides to forward the query.
 
 mod alias;
 
@@ -26,25 +26,25 @@ use std::{
     ops::RangeInclusive,
 };
 
-/// The most instances in one response.
+/// Maximum number of instances in one response.
 pub const MAX_INSTANCES: usize = 256;
-/// The largest query. Real ones have a few hundred bytes at most.
+/// Maximum query size. Real queries are a few hundred bytes at most.
 pub const MAX_QUERY_BYTES: usize = 1_024;
-/// The largest UDP response, which is not fragmented on any common path.
+/// Maximum UDP response size, chosen to avoid fragmentation on common paths.
 const MAX_UDP_BYTES: u16 = 1_232;
 /// Records are not to be cached: an instance may be withdrawn at any moment.
 const TTL: u32 = 0;
-/// Consul's name for its datacenter unless it is given another. It has nothing to do with the datacenters of nodes.
+/// Consul's default datacenter name. Unrelated to node datacenters.
 const CONSUL_DATACENTER: &str = "dc1";
 
-/// The node that responds.
+/// The node that serves the query.
 #[derive(Clone, Debug, Default)]
 pub struct Responder {
     /// The address of its DNS server.
     pub address: Option<IpAddr>,
     /// Its datacenter.
     pub datacenter: String,
-    /// The bridge's subnets, about which no other server knows anything.
+    /// The bridge's subnets, which no other DNS server knows about.
     pub subnets: Vec<RangeInclusive<IpAddr>>,
 }
 
@@ -55,13 +55,13 @@ pub struct Request<'a> {
     pub packet: &'a [u8],
     /// The namespace that short names refer to.
     pub namespace: &'a Namespace,
-    /// Whether it came over TCP.
+    /// Whether the query arrived over TCP.
     pub is_tcp: bool,
-    /// Whether a real Consul can be asked for `.consul` names that the catalog lacks.
+    /// Whether an external Consul is available for `.consul` names that the catalog lacks.
     pub has_consul: bool,
-    /// Chooses the instance that comes first.
+    /// Selects the first instance in the rotation.
     pub seed: usize,
-    /// The node that it came to.
+    /// The node that received the query.
     pub node: &'a Responder,
 }
 
@@ -70,17 +70,17 @@ pub struct Request<'a> {
 pub enum Action {
     /// Send this response.
     Respond(Vec<u8>),
-    /// Pass the packet to the upstream resolvers.
+    /// Forward the packet to the upstream resolvers.
     Forward,
-    /// Pass the packet to Consul.
+    /// Forward the packet to Consul.
     ForwardToConsul,
     /// Resolve the target of an alias, and complete the response with the result.
     Follow(Alias),
-    /// It is not a query.
+    /// Drop the packet: it is not a query.
     Drop,
 }
 
-/// Decides about one packet.
+/// Decides how to handle a packet.
 pub fn handle(catalog: &Catalog, request: Request<'_>) -> Action {
     let Some(query) = parse(request.packet) else { return Action::Drop };
     let mut response = response_to(&query);
@@ -116,7 +116,7 @@ pub fn is_response_to(query: &[u8], response: &[u8]) -> bool {
     matches!((query, response), ([a, b, ..], [c, d, flags, _, ..]) if (a, b) == (c, d) && flags & 0x80 != 0)
 }
 
-/// Whether a response says that the next upstream should be tried.
+/// Whether the response code calls for trying the next upstream.
 pub fn is_failure(response: &[u8]) -> bool {
     let failures = [ResponseCode::ServFail, ResponseCode::NotImp, ResponseCode::Refused];
     response.get(3).is_none_or(|flags| failures.iter().any(|code| code.low() == flags & 0x0f))
@@ -140,7 +140,7 @@ fn response_to(query: &Message) -> Message {
     response
 }
 
-/// Adds the records for a name in the node's zones. The error is where to forward any other name.
+/// Adds the records for a name in the node's zones. For any other name, the error says where to forward the query.
 fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: &mut Message) -> Result<ResponseCode, Action> {
     let labels: Vec<_> = question.name.iter().map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect();
     let labels: Vec<_> = labels.iter().map(String::as_str).collect();
@@ -167,7 +167,7 @@ fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: 
                 return Ok(ResponseCode::ServFail);
             }
             let usable = select(catalog, all.clone(), zone, &service, request.seed);
-            // The address is given also while no instance passes: many programs resolve a name only once, when they start.
+            // Return the address even while no instance is passing: many programs resolve a name only once, at startup.
             let address = service_address(catalog, if usable.is_empty() { &all } else { &usable }).filter(|_| zone == Zone::Floe);
             match address.filter(|_| question.query_type != RecordType::SRV) {
                 Some(address) => {
@@ -209,7 +209,7 @@ fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: 
     Ok(if exists { ResponseCode::NoError } else { ResponseCode::NXDomain })
 }
 
-/// Only this node knows its service addresses and its bridge. An upstream that is asked about them may stay silent.
+/// Answers reverse lookups for service addresses and bridge subnets. Only this node knows them, and an upstream might never respond.
 fn resolve_reverse(
     catalog: &Catalog,
     node: &Responder,
@@ -235,7 +235,7 @@ fn means_whole_cluster(catalog: &Catalog, request: Request<'_>, datacenter: &str
     datacenter == CONSUL_DATACENTER && !is_real && !request.has_consul
 }
 
-/// Whether a name that selects no instance is part of a longer one that may: as a namespace, or as the end of a tag with dots.
+/// Whether a name that selects no instance is a suffix of one that might: as a namespace, or as the end of a dotted tag.
 fn has_subdomains(catalog: &Catalog, zone: Zone, service: &ServiceName<'_>, all: &[&Instance]) -> bool {
     match service.tag.as_ref().map(|tag| format!(".{tag}")) {
         Some(end) => all.iter().flat_map(|one| &one.tags).any(|tag| tag.to_ascii_lowercase().ends_with(&end)),
@@ -243,7 +243,7 @@ fn has_subdomains(catalog: &Catalog, zone: Zone, service: &ServiceName<'_>, all:
     }
 }
 
-/// The instances in the namespace that is meant. Consul has one namespace for all jobs, so its names fall back to the default one.
+/// The service's instances in the addressed namespace. Consul has one namespace for all jobs, so its names fall back to the default one.
 fn instances<'a>(catalog: &'a Catalog, zone: Zone, service: &ServiceName<'_>, own: &Namespace) -> Vec<&'a Instance> {
     let of = |namespace: &Namespace| {
         let all = catalog.instances(service.name, namespace);
@@ -269,13 +269,13 @@ fn select<'a>(catalog: &Catalog, mut all: Vec<&'a Instance>, zone: Zone, service
     all
 }
 
-/// The service's address, if it leads to one of these instances.
+/// The service address, if it routes to one of these instances.
 fn service_address(catalog: &Catalog, usable: &[&Instance]) -> Option<IpAddr> {
     let routed = usable.iter().find(|one| one.routing.as_ref().is_some_and(|to| to.address.parse::<Ipv4Addr>().is_ok()))?;
     catalog.address_of(routed).map(IpAddr::V4)
 }
 
-/// A name can have only one alias, and no other record beside it. So instances with IP addresses go first.
+/// A CNAME record cannot coexist with any other record, so instances with IP addresses take precedence.
 fn add_instances(response: &mut Message, question: &Query, zone: Zone, usable: &[&Instance]) {
     if question.query_type == RecordType::SRV || usable.iter().any(|one| one.address.parse::<IpAddr>().is_ok()) {
         add_records(response, question, zone, usable.iter().map(|one| (one.address.as_str(), one.port, one.weight)));
@@ -308,7 +308,7 @@ fn is_asked(question: &Query, record: &Record) -> bool {
     [record.record_type(), RecordType::ANY].contains(&question.query_type)
 }
 
-/// `None` for an address that nobody can connect to.
+/// Returns `None` for the unspecified address, which clients cannot connect to.
 fn address_record(name: &Name, address: IpAddr) -> Option<Record> {
     let data = match address {
         IpAddr::V4(address) => RData::A(A(address)),
@@ -317,7 +317,7 @@ fn address_record(name: &Name, address: IpAddr) -> Option<Record> {
     (!address.is_unspecified()).then(|| Record::from_rdata(name.clone(), TTL, data))
 }
 
-/// Tells caches not to remember that a name or a record is missing.
+/// The zone's SOA record, which disables negative caching.
 fn start_of_authority(zone: Zone) -> Option<Record> {
     let apex = Name::from_ascii(format!("{}.", zone.label())).ok()?;
     let soa = SOA::new(apex.prepend_label("ns").ok()?, apex.prepend_label("hostmaster").ok()?, 1, 3_600, 600, 86_400, TTL);
@@ -330,7 +330,7 @@ fn name_server(zone: Zone) -> Option<Record> {
     Some(Record::from_rdata(apex, TTL, RData::NS(NS(server))))
 }
 
-/// Drops records until the response fits. It keeps some answers, for clients that do not retry over TCP.
+/// Encodes the response, dropping records until it fits. Keeps some answers for clients that do not retry over TCP.
 fn encode(mut response: Message, limit: usize) -> Option<Vec<u8>> {
     loop {
         let packet = response.to_vec().ok()?;

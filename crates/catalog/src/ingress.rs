@@ -1,4 +1,4 @@
-//! The routes of an ingress node, and the instances behind each.
+//! Ingress routes and their backend instances.
 //!
 //! The proxy finds a route's instances under the SRV name `ID.HOST.ingress.floe`, where `ID` is a hash of the namespace and the path.
 
@@ -19,9 +19,9 @@ use std::{
     time::Duration,
 };
 
-/// How long a host name stays after its last instance, so that requests wait through a restart and the proxy is not reloaded.
+/// How long a host name outlives its last instance, so that requests wait through a restart and the proxy is not reloaded.
 const HOST_LINGER: Duration = Duration::from_secs(300);
-/// The same for one path of a host name that has others. Afterwards a shorter prefix gets its requests.
+/// How long a path outlives its last instance if the host name has other paths. Afterwards a shorter prefix receives its requests.
 const PATH_LINGER: Duration = Duration::from_secs(30);
 
 /// A host name and a path prefix.
@@ -29,10 +29,10 @@ pub type RouteKey = (String, String);
 /// The routes of a proxy.
 pub type Routes = BTreeMap<RouteKey, Route>;
 
-/// What is known about the requests for one host name and path prefix.
+/// The route for one host name and path prefix.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Route {
-    /// The namespace that has the host name.
+    /// The namespace that owns the host name.
     pub namespace: Namespace,
     /// The service whose settings apply.
     pub service: String,
@@ -48,7 +48,7 @@ pub(crate) struct HostIndex {
 }
 
 impl HostIndex {
-    /// Takes the present instances of a service.
+    /// Re-indexes a service from its current instances.
     pub(crate) fn update<'a>(&mut self, key: &ServiceKey, instances: impl Iterator<Item = &'a Instance>) {
         let hosts: BTreeSet<&String> = instances.flat_map(hostnames).collect();
         if self.by_service.get(key).into_iter().flatten().eq(hosts.iter().copied()) {
@@ -72,7 +72,7 @@ fn prefixes(instance: &Instance) -> impl Iterator<Item = &str> {
     instance.exposure.iter().flat_map(|exposure| exposure.settings.prefixes()).chain(instance.exposure.is_none().then_some(ROOT))
 }
 
-/// FNV-1a. It only tells the paths of one host name apart, which all belong to one namespace.
+/// FNV-1a. It only needs to distinguish the paths of one host name, which all belong to one namespace.
 fn route_id(namespace: &Namespace, path: &str) -> String {
     let bytes = namespace.as_str().bytes().chain(path.bytes());
     format!("{:016x}", bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)))
@@ -89,7 +89,7 @@ impl Catalog {
         let rank = |one: &Instance| (one.status == CheckStatus::Passing, one.exposure.as_ref().map_or(0, |exposure| exposure.revision));
         let (mut best, mut owners) = (BTreeMap::<(&str, &str), &Instance>::new(), BTreeMap::new());
         for one in self.hosts.by_service.keys().flat_map(|(name, namespace)| self.instances(name, namespace)) {
-            // Before cluster version 14, a second namespace could take a host name that was still served.
+            // Before cluster version 14, a second namespace could claim a host name that was still being served.
             for host in hostnames(one).iter().filter(|host| *owners.entry(*host).or_insert(&one.key.namespace) == &one.key.namespace) {
                 for path in prefixes(one) {
                     let known = best.entry((host, path)).or_insert(one);
@@ -144,7 +144,7 @@ fn greatest_common_divisor(a: usize, b: usize) -> usize {
     a.checked_rem(b).map_or(a, |rest| greatest_common_divisor(b, rest))
 }
 
-/// The routes that instances declare, and those whose last instance has only just gone.
+/// The routes that instances declare, plus those whose last instance disappeared recently.
 #[derive(Debug, Default)]
 pub struct RouteTable {
     routes: Routes,
@@ -152,19 +152,19 @@ pub struct RouteTable {
 }
 
 impl RouteTable {
-    /// What the proxy should serve.
+    /// The routes that the proxy should serve.
     pub fn routes(&self) -> &Routes {
         &self.routes
     }
 
-    /// The host names of those routes, sorted.
+    /// The sorted host names of the routes.
     pub fn hosts(&self) -> Vec<String> {
         let mut hosts: Vec<String> = self.routes.keys().map(|(host, _)| host.clone()).collect();
         hosts.dedup();
         hosts
     }
 
-    /// Takes the routes of [`Catalog::routes`]. `now` is on a monotonic clock. Returns whether the table changed.
+    /// Updates the table from the result of [`Catalog::routes`]. `now` is monotonic time. Returns whether the table changed.
     pub fn update(&mut self, mut present: Routes, now: Duration) -> bool {
         let mut gone_since = BTreeMap::new();
         for (key, old) in self.routes.iter().filter(|(key, _)| !present.contains_key(*key)) {

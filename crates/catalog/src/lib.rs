@@ -1,14 +1,14 @@
-//! A node's copy of the service catalog, and the addresses, DNS responses and proxy configuration that follow from it.
+//! A node's copy of the service catalog, and the addresses, DNS responses and proxy configuration derived from it.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
 //! | `table` | [`Catalog`], which the servers' feed updates one instance at a time |
-//! | `address` | the choice of a service's address |
-//! | [`caddy`] | the configuration of an ingress node's proxy |
-//! | [`ingress`] | its routes, and the instances behind each |
-//! | `name` | what a DNS name asks for |
-//! | [`peers`] | which of the other nodes this one can reach |
-//! | [`dns`] | from a query packet to a response packet, or to the decision to forward it |
+//! | `address` | service address allocation |
+//! | [`caddy`] | proxy configuration for an ingress node |
+//! | [`ingress`] | ingress routes and their backend instances |
+//! | `name` | DNS name parsing |
+//! | [`peers`] | reachability of the other nodes from this one |
+//! | [`dns`] | DNS query handling: build a response or decide to forward |
 #![forbid(unsafe_code)]
 
 mod address;

@@ -1,4 +1,4 @@
-//! What a DNS name asks for.
+//! Parses DNS names into catalog lookups.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -32,7 +32,7 @@ pub(crate) enum Lookup<'a> {
     Service(ServiceName<'a>),
     /// The target of an SRV record.
     Address(IpAddr),
-    /// The instances to which ingress sends the requests of a route.
+    /// The backend instances of an ingress route.
     Ingress(Vec<&'a str>),
     /// A name that has only subdomains.
     Parent {
@@ -62,7 +62,7 @@ pub(crate) fn parse<'a>(labels: &[&'a str]) -> Option<(Zone, Lookup<'a>)> {
     Some((zone, parent(zone, labels).or(lookup).unwrap_or(Lookup::Unknown)))
 }
 
-/// The names between a zone and its services. A caching resolver takes NXDOMAIN for one of them to cover all below it (RFC 8020).
+/// Recognizes the empty non-terminals between a zone and its services. A caching resolver applies NXDOMAIN to the whole subtree (RFC 8020).
 fn parent<'a>(zone: Zone, labels: &[&'a str]) -> Option<Lookup<'a>> {
     let scope = match labels {
         [protocol, "service", scope @ ..] if protocol.starts_with('_') => scope,
@@ -82,7 +82,7 @@ fn parent<'a>(zone: Zone, labels: &[&'a str]) -> Option<Lookup<'a>> {
     Some(Lookup::Parent { namespace, datacenter })
 }
 
-/// The address that a name in `in-addr.arpa` or `ip6.arpa` stands for.
+/// Parses a reverse-lookup name under `in-addr.arpa` or `ip6.arpa`.
 pub(crate) fn reversed(labels: &[&str]) -> Option<IpAddr> {
     match labels {
         [d, c, b, a, "in-addr", "arpa"] => format!("{a}.{b}.{c}.{d}").parse::<Ipv4Addr>().ok().map(IpAddr::V4),
@@ -120,7 +120,7 @@ fn in_consul<'a>(labels: &[&'a str]) -> Option<ServiceName<'a>> {
     Some(ServiceName { name, namespace, datacenter, tag })
 }
 
-/// An address as one label.
+/// Encodes an address as a single label.
 pub(crate) fn hex(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => format!("{:08x}", address.to_bits()),

@@ -1,14 +1,14 @@
-//! Which of the machines with service instances this node can reach, by its own evidence.
+//! Failure detector for the hosts that run service instances, based on this node's own probes.
 //!
-//! Each machine is pinged. When replies stop, a TCP connection to one of its instances decides. A kernel responds to both, so a busy machine
-//! passes. Time is counted in rounds that were really made, so a busy observer accuses no machine either.
+//! Each host is pinged. When replies stop, a TCP connection to one of its instances decides. The kernel responds to both, so a busy host
+//! passes. Time is counted in rounds actually run, so a busy observer causes no false positives either.
 //!
 //! | state | next | when |
 //! |---|---|---|
 //! | `Unproven` | `Responding` | A ping is answered. Until then silence proves nothing: a firewall may drop pings. |
 //! | `Responding` | `Suspect` | [`MISSED_PINGS`] in a row are not answered. |
 //! | `Suspect` | `Responding`, `Unproven`, `Unreachable` | A ping is answered; only TCP responds; nothing does. |
-//! | `Unreachable` | `Unproven` | An instance accepts a connection, or the machine responds at all while the catalog is current. |
+//! | `Unreachable` | `Unproven` | An instance accepts a connection, or the host responds at all while the catalog is current. |
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,42 +18,42 @@ use std::{
 
 /// The time between rounds.
 pub const ROUND: Duration = Duration::from_millis(250);
-/// After how many rounds the outcome of a [`Probe::Dial`] is reported.
+/// Number of rounds after which the outcome of a [`Probe::Dial`] is reported.
 pub const DIAL_ROUNDS: u64 = 2;
-/// The most machines that get a routine probe in one round. With more than twice as many, each is probed less often.
+/// Maximum number of routine probes per round. With more than twice as many hosts, each is probed less often.
 pub const MAX_ROUTINE_PROBES: usize = 50;
-/// The rounds between two routine probes of a machine.
+/// Number of rounds between routine probes of a host.
 const ROUTINE_ROUNDS: u64 = 2;
 const MISSED_PINGS: u8 = 2;
 
-/// What to send.
+/// A probe to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
     /// An echo request.
     Ping(IpAddr),
-    /// A TCP connection to an instance there.
+    /// A TCP connection to an instance on the host.
     Dial(IpAddr),
 }
 
-/// How a [`Probe::Dial`] ended.
+/// The outcome of a [`Probe::Dial`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialed {
-    /// The instance listens.
+    /// The instance accepted the connection.
     Accepted,
-    /// The machine responded, but the port is closed.
+    /// The host responded, but the port is closed.
     Refused,
     /// There was no response, or no route.
     Silent,
 }
 
-/// What was observed since the last round.
+/// Probe results since the last round.
 #[derive(Debug, Default)]
 pub struct Evidence {
-    /// The machines that answered a ping.
+    /// The hosts that answered a ping.
     pub replies: BTreeSet<IpAddr>,
-    /// The connection attempts that ended.
+    /// The connection attempts that finished.
     pub dialed: BTreeMap<IpAddr, Dialed>,
-    /// Whether a server keeps the catalog current. If none does, a machine that has rebooted is listed with instances that it no longer runs.
+    /// Whether a server keeps the catalog current. Otherwise a rebooted host stays listed with instances that it no longer runs.
     pub is_catalog_current: bool,
 }
 
@@ -93,7 +93,7 @@ struct Peer {
     due: u64,
 }
 
-/// The state of all probed machines.
+/// The state of all probed hosts.
 #[derive(Debug, Default)]
 pub struct Peers {
     round: u64,
@@ -101,7 +101,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Takes in the evidence, and returns this round's probes. Machines that are not in `hosts` are dropped.
+    /// Applies the evidence and returns this round's probes. Peers that are not in `hosts` are dropped.
     pub fn round(&mut self, hosts: impl IntoIterator<Item = IpAddr>, evidence: &Evidence) -> Vec<Probe> {
         self.round += 1;
         self.peers = hosts.into_iter().map(|host| (host, self.peers.get(&host).copied().unwrap_or_default())).collect();
@@ -132,7 +132,7 @@ impl Peers {
         probes
     }
 
-    /// The machines to avoid.
+    /// The hosts to avoid.
     pub fn unreachable(&self) -> BTreeSet<IpAddr> {
         self.peers.iter().filter(|(_, peer)| matches!(peer.state, State::Unreachable { .. })).map(|(host, _)| *host).collect()
     }
@@ -146,7 +146,7 @@ mod tests {
 
     const HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
 
-    /// One machine, and the probes on their way to it.
+    /// A simulated host, with the probes in flight to it.
     #[derive(Default)]
     struct Wire {
         peers: Peers,
@@ -157,7 +157,7 @@ mod tests {
     }
 
     impl Wire {
-        /// Makes rounds in which the machine behaves like this. Returns for how many of them it was avoided.
+        /// Runs rounds with the given host behaviour. Returns the number of rounds in which the host was avoided.
         fn run(&mut self, rounds: usize, answers_pings: bool, dialed: Dialed) -> usize {
             let mut avoided = 0;
             for _ in 0..rounds {

@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 
-/// How many instances a frame of [`Catalog::snapshot`] holds.
+/// Number of instances per frame of [`Catalog::snapshot`].
 const SNAPSHOT_FRAME_INSTANCES: usize = 1_000;
 
 /// A service's name in lower case, and its namespace.
@@ -22,11 +22,11 @@ pub type ServiceKey = (String, Namespace);
 struct Service {
     address: Option<Ipv4Addr>,
     instances: BTreeMap<String, Instance>,
-    /// The machines of its instances, if there is more than one.
+    /// The hosts of its instances, if there is more than one.
     peers: BTreeSet<IpAddr>,
 }
 
-/// How many instances have each name, in lower case.
+/// Instance counts by lower-case name.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Counts(OrdMap<String, usize>);
 
@@ -40,7 +40,7 @@ impl Counts {
     }
 }
 
-/// A node's copy of the catalog. A clone shares its rows, and a change costs what the changed service has.
+/// A node's copy of the catalog. Clones share structure, and an update costs time proportional to the size of the changed service.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Catalog {
     range: Option<AddressRange>,
@@ -49,7 +49,7 @@ pub struct Catalog {
     pub(crate) hosts: crate::ingress::HostIndex,
     for_consul: Arc<BTreeMap<String, ServiceRegistration>>,
     by_peer: OrdMap<IpAddr, imbl::OrdSet<ServiceKey>>,
-    /// This node's own finding. It is not part of a snapshot.
+    /// Determined locally, so not part of a snapshot.
     unreachable: Arc<BTreeSet<IpAddr>>,
     datacenters: Counts,
     namespaces: Counts,
@@ -117,7 +117,7 @@ impl Catalog {
         self.by_address.get(&address).and_then(|key| self.services.get(key)).into_iter().flat_map(|service| service.instances.values())
     }
 
-    /// The namespace with this service that a DNS label names. The one in lower case wins over others that differ only in case.
+    /// Finds the service's namespace that matches a DNS label. The lower-case one wins over others that differ only in case.
     pub(crate) fn namespace_named(&self, name: &str, label: &str) -> Option<&Namespace> {
         let from: ServiceKey = (name.to_owned(), Namespace::default());
         let of_name = self.services.range(from..).take_while(|((own, _), _)| own == name);
@@ -129,7 +129,7 @@ impl Catalog {
         self.by_address.get(&address)
     }
 
-    /// Whether this is one of the addresses that services may get.
+    /// Whether the address is in the service address range.
     pub(crate) fn is_service_address(&self, address: Ipv4Addr) -> bool {
         self.range.is_some_and(|range| range.contains(address))
     }
@@ -144,12 +144,12 @@ impl Catalog {
         self.namespaces.0.contains_key(label)
     }
 
-    /// The machines that are worth probing: those with an instance of a service that also has one elsewhere.
+    /// The hosts worth probing: those with an instance of a service that also runs on another host.
     pub fn peers(&self) -> impl Iterator<Item = IpAddr> + use<'_> {
         self.by_peer.keys().copied()
     }
 
-    /// A port of one of [`Self::peers`] to which this node sends traffic, of a healthy instance if it has one.
+    /// An endpoint to probe on one of [`Self::peers`], preferring a healthy instance.
     pub fn port_on(&self, host: IpAddr) -> Option<SocketAddr> {
         let services = self.by_peer.get(&host)?.iter().filter_map(|key| self.services.get(key));
         let instances = services.flat_map(|service| service.instances.values());
@@ -157,14 +157,14 @@ impl Catalog {
         there.max().map(|(_, to)| to)
     }
 
-    /// The ports of a machine to which ingress sends requests.
+    /// The endpoints on a host to which ingress sends requests.
     pub fn ingress_ports_on(&self, host: IpAddr) -> BTreeSet<SocketAddr> {
         let instances = self.services.values().flat_map(|service| service.instances.values());
         let public = instances.filter(|one| one.exposure.is_some() || !one.hostnames.is_empty());
         public.filter_map(endpoint).filter(|to| to.ip() == host).collect()
     }
 
-    /// Sets the machines that this node cannot reach. Returns the service addresses whose backends may have changed.
+    /// Sets the hosts that this node cannot reach. Returns the service addresses whose backends may have changed.
     pub fn set_unreachable(&mut self, hosts: BTreeSet<IpAddr>) -> BTreeSet<Ipv4Addr> {
         let keys = hosts.symmetric_difference(&self.unreachable).filter_map(|host| self.by_peer.get(host)).flatten();
         let changed = keys.filter_map(|key| self.services.get(key)?.address).collect();
@@ -172,7 +172,7 @@ impl Catalog {
         changed
     }
 
-    /// Removes the instances on unreachable machines, unless that leaves none: then trying them can only help.
+    /// Removes the instances on unreachable hosts, unless none would remain: trying them is then better than failing.
     pub fn prefer_reachable(&self, instances: &mut Vec<&Instance>) {
         let is_reachable = |one: &&Instance| endpoint(one).is_none_or(|to| !self.unreachable.contains(&to.ip()));
         if !self.unreachable.is_empty() && instances.iter().any(is_reachable) {
@@ -234,7 +234,7 @@ impl Catalog {
         }
     }
 
-    /// Gives a service without an address the first free one of these.
+    /// Assigns the first free candidate to a service that has no address yet.
     fn assign(&mut self, key: &ServiceKey, candidates: impl IntoIterator<Item = Ipv4Addr>) {
         if self.service_mut(key).address.is_none()
             && let Some(free) = candidates.into_iter().find(|address| !self.by_address.contains_key(address))
@@ -260,7 +260,7 @@ impl Catalog {
     }
 }
 
-/// Where other nodes connect to reach an instance. `None` for one outside the cluster.
+/// The address at which other nodes reach an instance. `None` for an instance outside the cluster.
 fn endpoint(instance: &Instance) -> Option<SocketAddr> {
     let routed = instance.routing.as_ref().and_then(|to| Some(SocketAddr::new(to.address.parse().ok()?, to.port)));
     routed.or_else(|| instance.connect.as_ref()?.address.parse().ok())

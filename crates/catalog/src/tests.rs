@@ -66,7 +66,7 @@ fn message(action: Action) -> Message {
     Message::from_vec(&packet).unwrap()
 }
 
-/// The answers, or the error code.
+/// Resolves a name and formats the answers or the error code.
 fn ask(namespace: &str, name: &str, kind: RecordType) -> String {
     let request =
         Request { packet: &query(name, kind), namespace: &namespace.into(), is_tcp: false, has_consul: false, seed: 0, node: &node() };
@@ -219,7 +219,7 @@ fn updates_remove_instances_and_a_snapshot_reproduces_the_catalog() {
     assert_eq!(copy, catalog);
 }
 
-/// A passing instance that the service address leads to.
+/// A passing instance that is a backend of its service address.
 fn routed(name: &str, address: &str) -> Instance {
     let routing = Routing { service_port: 8080, address: address.to_owned(), port: 20_000, ..Routing::default() };
     Instance { routing: Some(Box::new(routing)), ..instance("default", name, address, Passing) }
@@ -238,7 +238,7 @@ fn update(catalog: &mut Catalog, put: Vec<Instance>, removed: &[Instance]) -> Ve
 fn floe_names_give_the_service_address_and_other_lookups_the_instances() {
     let mut catalog = Catalog::new(Some(AddressRange::new([240, 0, 0, 0].into(), 12)));
     let exposed = Instance { hostnames: vec!["shop.test".to_owned()], ..routed("shop", "10.0.0.1") };
-    // Running tasks remember addresses across upgrades, so this one must never change.
+    // Running tasks cache addresses across upgrades, so this one must never change.
     assert_eq!(update(&mut catalog, vec![exposed, routed("shop", "10.0.0.2")], &[]), ["240.5.118.116"]);
     update(&mut catalog, vec![routed("six", "fd00::1"), instance("default", "outside", "10.9.9.9", Passing)], &[]);
     for (name, kind, expected) in [

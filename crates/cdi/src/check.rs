@@ -1,9 +1,9 @@
-//! Rules of a file: its version, names, bounds. What is wrong here makes the whole file unusable.
+//! Validates a specification's version, names and limits. Any error here rejects the whole file.
 
 use crate::specification::{MAX_LIST, MAX_TEXT_BYTES, RawDevice, RawEdits, RawHook, RawMount, RawNode};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The versions that are understood, by their first two numbers.
+/// Supported versions, as `major.minor`.
 const VERSIONS: &[&str] = &["0.3", "0.4", "0.5", "0.6", "0.7", "0.8", "1.0", "1.1"];
 
 pub(crate) fn version(text: &str) -> Result<(), String> {
@@ -36,7 +36,8 @@ pub(crate) fn devices(devices: &[RawDevice]) -> Result<(), String> {
     Ok(())
 }
 
-/// A vendor, class or device: begins and ends with what `edge` allows, with those and `inner` between.
+/// Validates a vendor, class or device name: the first character satisfies `edge`, the last is alphanumeric, and the others are
+/// alphanumeric or in `inner`.
 pub(crate) fn is_name(text: &str, inner: &str, edge: fn(char) -> bool) -> bool {
     let ascii = text.is_ascii() && !text.is_empty() && text.len() <= 253;
     let end = text.chars().next_back().is_some_and(char::is_alphanumeric);
@@ -134,7 +135,7 @@ fn absolute(what: &str, path: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// A text of the file, cut to a length that can be shown.
+/// Quotes text from the file for an error message, truncating it if it is long.
 pub(crate) fn quoted(text: &str) -> String {
     const SHOWN: usize = 64;
     let cut: String = text.chars().take(SHOWN).collect();

@@ -1,4 +1,4 @@
-//! What a container gets, in the words of the runtime: only what floe can do. Everything else is refused with a reason.
+//! The container edits that floe supports, in the runtime's terms. Any other edit is rejected with a reason.
 
 use crate::{
     check::quoted,
@@ -6,22 +6,22 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// What a container must get so that it can use its devices.
+/// The changes a container needs in order to use its devices.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Edits {
-    /// Variables of the environment.
+    /// Environment variables.
     pub env: BTreeMap<String, String>,
-    /// Device files.
+    /// Device nodes.
     pub nodes: Vec<DeviceNode>,
-    /// Files and folders of the host.
+    /// Bind mounts from the host.
     pub mounts: Vec<Mount>,
-    /// Programs of the host that look after the container before it starts.
+    /// Host executables to run before the container starts.
     pub hooks: Vec<Hook>,
-    /// Groups, as ids in the container.
+    /// Supplementary group IDs in the container.
     pub groups: Vec<u32>,
 }
 
-/// What kind of file a device node is.
+/// The file type of a device node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeType {
     /// A block device.
@@ -30,61 +30,61 @@ pub enum NodeType {
     Character,
 }
 
-/// A device file in the container.
+/// A device node in the container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceNode {
-    /// Where it is in the container.
+    /// The path in the container.
     pub path: String,
-    /// The file on the host, which also says what is left open here.
+    /// The path on the host. The host's node supplies any attribute that is unset here.
     pub host_path: String,
-    /// What it is, where the specification says so.
+    /// The file type, if specified.
     pub node_type: Option<NodeType>,
-    /// Its numbers, where the specification says them.
+    /// The major and minor numbers, if specified.
     pub numbers: Option<(u32, u32)>,
-    /// Permission bits, where the specification says them.
+    /// The permission bits, if specified.
     pub mode: Option<u32>,
-    /// Owner and group as ids in the container, where the specification says them.
+    /// The UID and GID in the container, if specified.
     pub owner: (Option<u32>, Option<u32>),
-    /// May be read.
+    /// Whether the container may read the device.
     pub read: bool,
-    /// May be written.
+    /// Whether the container may write to the device.
     pub write: bool,
 }
 
-/// A file or folder of the host in the container.
+/// A bind mount of a host file or directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mount {
-    /// On the host.
+    /// The source path on the host.
     pub host_path: String,
-    /// In the container.
+    /// The target path in the container.
     pub container_path: String,
-    /// Whether writes are refused.
+    /// Whether the mount is read-only.
     pub read_only: bool,
-    /// Whether programs in it may be run.
+    /// Whether executing files from the mount is forbidden.
     pub no_exec: bool,
 }
 
-/// A program of the host that is run before the container's own starts, with the container's file system made.
+/// A host executable that runs after the container's file system is set up and before its process starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hook {
-    /// The program on the host.
+    /// The executable's path on the host.
     pub path: String,
-    /// Its arguments, the first of which is its name.
+    /// The arguments, starting with `argv[0]`.
     pub args: Vec<String>,
-    /// Its environment, as `NAME=value`.
+    /// The environment, as `NAME=value`.
     pub env: Vec<String>,
-    /// How long it may take, in seconds.
+    /// The timeout in seconds.
     pub timeout_s: Option<u64>,
 }
 
-/// The only moment at which floe can run a hook.
+/// The only hook stage that floe supports.
 const HOOK: &str = "createContainer";
 
 impl Edits {
-    /// What a list of edits comes to.
+    /// Converts the edits of a specification file.
     ///
     /// # Errors
-    /// What of it floe does not do.
+    /// If an edit is not supported.
     pub(crate) fn of(raw: &RawEdits) -> Result<Edits, String> {
         let RawEdits { env, device_nodes, net_devices, mounts, hooks, additional_gids, intel_rdt } = raw;
         if intel_rdt.is_some() {
@@ -98,12 +98,13 @@ impl Edits {
             nodes: device_nodes.iter().map(node).collect::<Result<_, _>>()?,
             mounts: mounts.iter().map(mount).collect::<Result<_, _>>()?,
             hooks: hooks.iter().map(hook).collect::<Result<_, _>>()?,
-            // Group 0 is what nobody needs: the container's root owns nothing of a device.
+            // GID 0 is never needed: the container's root does not own any device.
             groups: additional_gids.iter().copied().filter(|g| *g != 0).collect(),
         })
     }
 
-    /// Adds what another device needs. As in CDI's reference library, the last value for a variable or a path wins, and outer mounts come first.
+    /// Merges another device's edits. As in CDI's reference library, the last value for a variable or a path wins, and outer mounts come
+    /// first.
     pub(crate) fn add(&mut self, more: &Edits) {
         self.env.extend(more.env.clone());
         add_all(&mut self.nodes, &more.nodes, |n| &n.path);
@@ -138,7 +139,7 @@ fn node(raw: &RawNode) -> Result<DeviceNode, String> {
     let number = |n: i64| u32::try_from(n).map_err(|_| within("its numbers must not be negative"));
     let numbers = match (major, minor) {
         (None, None) => None,
-        // Go's encoders leave a zero out.
+        // Go's encoders omit zero values.
         (major, minor) => Some((number(major.unwrap_or(0))?, number(minor.unwrap_or(0))?)),
     };
     Ok(DeviceNode {
@@ -165,7 +166,7 @@ fn mount(raw: &RawMount) -> Result<Mount, String> {
             "ro" => mount.read_only = true,
             "rw" => mount.read_only = false,
             "noexec" => mount.no_exec = true,
-            // What every mount of floe is.
+            // These options are accepted and ignored: floe's standard mount flags apply.
             "bind" | "rbind" | "nosuid" | "nodev" | "private" | "rprivate" | "slave" | "rslave" | "exec" | "relatime" => {}
             other => return Err(within(format!("not supported yet: option {}", quoted(other)))),
         }

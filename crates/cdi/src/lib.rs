@@ -1,12 +1,13 @@
-//! The Container Device Interface (versions 0.3.0 to 1.1.0): what vendors' tools write about the devices of a machine, and what a container must get
-//! so that it can use one of them.
+//! Container Device Interface (CDI) support, versions 0.3.0 to 1.1.0. Parses the specifications that vendor tools generate and computes the
+//! container
+//! edits that each device needs.
 //!
 //! ```text
-//! files, by folder  --read-->  Specification  --Registry::of-->  devices with what they need, and what is wrong with the rest
+//! spec files, by directory  --parse-->  Specification  --Registry::new-->  devices with their edits, plus a list of problems
 //! ```
 //!
-//! Nothing here opens a file. A file that is broken, and a device that asks for something that floe does not do, are named and left out: what one
-//! vendor's tool wrote must not keep the node from its other devices.
+//! This crate does no I/O. Invalid files and devices that need unsupported features are reported and skipped, so that one vendor's bad
+//! specification cannot disable the node's other devices.
 #![forbid(unsafe_code)]
 
 mod check;

@@ -1,4 +1,4 @@
-//! The devices of all files together: which are there, which of two counts, and what several of them need.
+//! The devices of all specification files: precedence between files, deduplication, and the combined edits for a set of devices.
 
 use crate::{
     check::{is_name, quoted},
@@ -7,10 +7,10 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most devices of a node; those that come later in order of name are left out, and that is said.
+/// Maximum number of devices per node. The excess, in name order, is dropped and reported as a problem.
 pub const MAX_DEVICES: usize = 1_024;
 
-/// Who makes a device, and what kind of device it is: `vendor.com/class`.
+/// A device's vendor and class: `vendor.com/class`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kind {
     /// The vendor, often as a domain.
@@ -36,40 +36,40 @@ impl std::fmt::Display for Kind {
     }
 }
 
-/// The files of one folder, by name, each as it was read or with why it was not.
+/// The specification files of one directory: each file's name with its parse result.
 pub type Folder = Vec<(String, Result<Specification, String>)>;
 
-/// A device that may be given.
+/// A device that can be assigned to a container.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Device {
-    /// Who makes it, and what it is.
+    /// The vendor and class.
     pub kind: Kind,
-    /// Its name among those of its kind.
+    /// The name, unique within its kind.
     pub name: String,
-    /// What the file says about it and about all of its devices: the device's own word counts.
+    /// The file's annotations, overridden by the device's own.
     pub annotations: BTreeMap<String, String>,
-    /// Why it cannot be given, if so.
+    /// Why the device cannot be assigned, if it needs an unsupported edit.
     pub obstacle: Option<String>,
-    /// The file that it is from, by folder and place in that.
+    /// The defining file, as directory index and file index.
     file: (usize, usize),
-    /// What it needs beside what all of the file's devices need.
+    /// The device's edits, excluding those shared by all devices of the file.
     own: Edits,
-    /// The device files that are its own.
+    /// The host paths of the device's own nodes.
     node_paths: BTreeSet<String>,
 }
 
-/// All devices, and what is wrong with the rest.
+/// All known devices, and the problems found while loading them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Registry {
     devices: BTreeMap<(Kind, String), Device>,
-    /// What all devices of a file need.
+    /// Each file's edits that apply to all of its devices.
     shared: BTreeMap<(usize, usize), Edits>,
-    /// In words: files that are broken, devices that are in two files, and so on.
+    /// Descriptions of invalid files, conflicting definitions and other problems.
     pub problems: Vec<String>,
 }
 
 impl Registry {
-    /// Lays folders over each other; what is in a later one counts.
+    /// Merges the directories. Later directories take precedence.
     pub fn of(folders: &[Folder]) -> Registry {
         let mut registry = Registry::default();
         for (i, folder) in folders.iter().enumerate() {
@@ -85,10 +85,10 @@ impl Registry {
         self.devices.values()
     }
 
-    /// What a container needs for these devices together. What all devices of a file need is there once.
+    /// The combined container edits for these devices. Each file's shared edits are included once.
     ///
     /// # Errors
-    /// A device that is not there or cannot be given.
+    /// If a device is unknown or unsupported.
     pub fn edits<'a>(&self, wanted: impl IntoIterator<Item = (&'a Kind, &'a str)>) -> Result<Edits, String> {
         let mut all = Edits::default();
         let mut files = BTreeSet::new();
@@ -106,7 +106,7 @@ impl Registry {
         Ok(all)
     }
 
-    /// The device files on the host that make up this device.
+    /// The host paths of the device's nodes, including the shared ones.
     pub fn host_paths<'a>(&'a self, device: &'a Device) -> impl Iterator<Item = &'a str> {
         let shared = self.shared.get(&device.file).into_iter().flat_map(|edits| &edits.nodes);
         device.own.nodes.iter().chain(shared).map(|n| n.host_path.as_str())
@@ -135,13 +135,14 @@ impl Registry {
             self.shared.insert((folder, place), shared.unwrap_or_default());
         }
         here.retain(|key, _| !conflicts.contains(key));
-        // Of a device that two files of this folder have nobody can say what it is, whatever another folder says.
+        // A device that two files in this directory define is ambiguous, even if an earlier directory also defines it.
         self.devices.retain(|key, _| !conflicts.contains(key));
         self.devices.extend(here);
     }
 
-    /// Vendors give one device under several names: by number, by id, and all together. Of those that are the same, or of which one has all that
-    /// another has, only the smallest may be given, the first of equals, or two containers would get the same device.
+    /// Vendors list a device under several names: by index, by ID and as part of `all`. If one device's nodes include another's, only the
+    /// smaller
+    /// is kept (the first, on a tie). Otherwise two containers could be assigned the same hardware.
     fn leave_out_what_is_given_twice(&mut self) {
         let mut order: Vec<_> = self.devices.iter().filter(|(_, d)| !d.node_paths.is_empty()).map(|(key, d)| (d, key)).collect();
         order.sort_by_key(|(d, (_, name))| (d.node_paths.len(), name == "all", d.file, name.clone()));
@@ -188,7 +189,7 @@ fn devices_of(specification: &Specification, shared: Option<&String>, file: (usi
     specification.devices.iter().map(device).collect()
 }
 
-/// The files on the host, also of a device that cannot be given: it has them all the same.
+/// The host paths of a device's nodes. Uses the raw edits, because an unsupported device still owns its nodes.
 fn node_paths(edits: &RawEdits) -> BTreeSet<String> {
     edits.device_nodes.iter().map(|n| if n.host_path.is_empty() { n.path.clone() } else { n.host_path.clone() }).collect()
 }

@@ -1,17 +1,17 @@
-//! One file, as it is written. Unknown fields are errors: whoever wrote them counts on what they do.
+//! The specification file format. Unknown fields are errors, because the file's author relies on their effect.
 
 use crate::{check, registry::Kind};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// The largest file in bytes. That of a machine with eight GPUs has about a hundred thousand.
+/// Maximum file size in bytes. The file for a machine with eight GPUs is about 100 kB.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
-/// The most entries of any list in a file.
+/// Maximum length of any list in a file.
 pub const MAX_LIST: usize = 1_024;
-/// The longest name, path, argument or value in bytes: what the kernel takes for a path.
+/// Maximum length of a name, path, argument or value in bytes. Matches the kernel's path limit.
 pub const MAX_TEXT_BYTES: usize = 4_096;
 
-/// A file that was read and is well formed.
+/// A parsed and validated specification file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Specification {
     pub(crate) kind: Kind,
@@ -94,7 +94,7 @@ pub(crate) struct RawHook {
     pub(crate) timeout: Option<i64>,
 }
 
-/// How a file is written. Its name says which.
+/// The format of a specification file, determined by its extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// `.json`.
@@ -103,17 +103,17 @@ pub enum Format {
     Yaml,
 }
 
-/// Reads a file.
+/// Parses and validates a specification.
 ///
 /// # Errors
-/// In words, what is wrong with it. The file's name is the caller's to say.
+/// A description of the problem, to which the caller prepends the file name.
 pub fn read(text: &str, format: Format) -> Result<Specification, String> {
     if text.len() > MAX_FILE_BYTES {
         return Err(format!("is larger than {MAX_FILE_BYTES} bytes"));
     }
     let raw: Result<RawSpecification, String> = match format {
         Format::Json => serde_json::from_str(text).map_err(|e| e.to_string()),
-        // Without the lines around the place: what is wrong is told in one.
+        // Omit the source snippet to keep the error on one line.
         Format::Yaml => serde_saphyr::from_str(text).map_err(|e| e.without_snippet().to_string()),
     };
     let raw = raw.map_err(|e| format!("is not a CDI specification: {e}"))?;

@@ -1,4 +1,4 @@
-//! Files of the Container Device Interface: what is read, what is refused and in which words, and which of several counts.
+//! CDI specifications: parsing, error messages, and precedence between files.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 use floe_cdi::{Folder, Format, MAX_DEVICES, MAX_FILE_BYTES, MAX_LIST, MAX_TEXT_BYTES, NodeType, Registry, Specification};
@@ -25,14 +25,14 @@ fn names(registry: &Registry) -> Vec<String> {
     registry.devices().map(|d| format!("{}={}", d.kind, d.name)).collect()
 }
 
-/// A file with this value at that place, read.
+/// Parses a minimal file with `key` set to `value` in the object at `pointer`.
 fn with(pointer: &str, key: &str, value: Value) -> Result<(), String> {
     let mut file = file("vendor.com/class", &[device("0", "/dev/d0")]);
     file.pointer_mut(pointer).unwrap().as_object_mut().unwrap().insert(key.to_owned(), value);
     read(&file.to_string()).map(drop)
 }
 
-/// What nvidia's generator writes for a machine with two GPUs, shortened.
+/// Abridged output of NVIDIA's generator for a machine with two GPUs.
 fn nvidia() -> Value {
     let gpu = |names: &[&str]| json!({"deviceNodes": names.iter().map(|n| json!({"path": n, "hostPath": n})).collect::<Vec<_>>()});
     json!({
@@ -58,7 +58,7 @@ fn one_device_under_several_names_is_given_once() {
     let registry = Registry::of(&[folder(&[nvidia()])]);
     assert_eq!(names(&registry), ["nvidia.com/gpu=0", "nvidia.com/gpu=1"]);
     assert_eq!(registry.problems, Vec::<String>::new());
-    // Parts of one device that share a file with each other are devices of their own.
+    // Partitions of one device share a node but are separate devices.
     let part = |name: &str, n: u8| {
         let nodes = json!([{"path": "/dev/nvidia0"}, {"path": format!("/dev/nvidia-caps/nvidia-cap{n}")}]);
         json!({"name": name, "containerEdits": {"deviceNodes": nodes}})
@@ -103,7 +103,7 @@ fn a_later_folder_counts_and_two_files_of_one_folder_do_not() {
     assert_eq!(names(&registry), ["v.com/c=0", "v.com/c=1"]);
     let zero = registry.devices().next().unwrap();
     assert_eq!(registry.host_paths(zero).collect::<Vec<_>>(), ["/dev/new"]);
-    // Beside each other, the device that both have is nobody's.
+    // Within one directory, a device that both files define is dropped.
     let registry = Registry::of(&[folder(&[old, new])]);
     assert_eq!(names(&registry), ["v.com/c=1"]);
     assert_eq!(registry.problems, ["f1.json and f0.json both have device v.com/c=0: neither is used"]);
@@ -157,7 +157,7 @@ kind: nvidia.com/gpu
         let why = refused(text);
         assert!(why.starts_with("is not a CDI specification: ") && !why.contains('\n'), "{why}");
     }
-    // Names for parts of a text could make much of little.
+    // YAML aliases could expand exponentially ("billion laughs").
     let lists =
         (1..30).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}, *a{0}, *a{0}, *a{0}, *a{0}, *a{0}, *a{0}]\n", n - 1)).collect::<String>();
     refused(&format!("a0: &a0 [x]\n{lists}"));
@@ -307,7 +307,7 @@ fn bounds_hold_at_the_bound_and_one_past_it() {
 }
 
 proptest! {
-    /// Whatever the text: no panic, and an error has words.
+    /// No input causes a panic or an empty error message.
     #[test]
     fn any_text_is_read_or_refused(text in "\\PC{0,200}") {
         if let Err(why) = read(&text) {
@@ -315,7 +315,7 @@ proptest! {
         }
     }
 
-    /// No two devices that may be given have the same device file alone.
+    /// No assignable device's nodes are a subset of another's.
     #[test]
     fn no_device_is_given_under_two_names(sets in prop::collection::vec(prop::collection::btree_set(0..4u8, 0..4), 1..8)) {
         let devices: Vec<Value> = sets.iter().enumerate().map(|(i, nodes)| {

@@ -1,6 +1,6 @@
 //! Keeps the node's copy of the service catalog current. One stream from a server carries the changes; nothing is polled.
 //!
-//! An update goes to the kernel first, then to readers such as DNS, and then the leader hears that it was applied. Readers hold a
+//! An update is applied to the kernel first, then published to readers such as DNS, and then acknowledged to the leader. Readers hold a
 //! [`watch::Receiver`] of the copy. While no server is reachable, only [`peers`] changes it.
 
 pub(crate) mod consul;
@@ -22,12 +22,12 @@ use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
 use tokio::sync::{Mutex, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// The first and the longest wait before the stream is opened again.
+/// Initial and maximum backoff before reopening the stream.
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const MAX_RETRY: Duration = Duration::from_secs(4);
-/// The wait after a server that has no feed yet.
+/// Retry delay when the server does not support the feed yet.
 const UPGRADE_RETRY: Duration = Duration::from_secs(15);
-/// The wait before a lost acknowledgement is sent again.
+/// Retry delay for a failed acknowledgement.
 const ACKNOWLEDGE_RETRY: Duration = Duration::from_secs(1);
 
 /// Starts the follower and the catalog's readers, except DNS.
@@ -70,7 +70,7 @@ async fn acknowledge(link: Link, mut applied: watch::Receiver<CatalogApplied>) {
     }
 }
 
-/// Makes the changes to the node's catalog, one at a time.
+/// Serializes changes to the node's catalog.
 struct Writer {
     catalog: watch::Sender<Catalog>,
     network: Option<Network>,
@@ -78,7 +78,8 @@ struct Writer {
 }
 
 impl Writer {
-    /// `change` returns the service addresses that it affects. DNS must not give out an address before it leads somewhere.
+    /// Applies `change`, which returns the affected service addresses. Routes are updated first, so that DNS never returns an unrouted
+    /// address.
     async fn update(&self, change: impl FnOnce(&mut Catalog) -> BTreeSet<Ipv4Addr>) {
         let _turn = self.turn.lock().await;
         let mut next = self.catalog.borrow().clone();
@@ -123,7 +124,7 @@ impl Follower {
 
     async fn follow(&mut self) -> Result<(), LinkError> {
         let (node_id, known, index) = (self.shared.node().id.clone(), self.catalog.borrow().version(), self.applied.borrow().index);
-        // The journal of an older agent lacks the `ingress` blocks, so an ingress node starts with a whole catalog.
+        // An older agent's journal lacks the `ingress` blocks, so an ingress node starts by fetching the full catalog.
         let known = known.filter(|_| index > 0 || self.shared.config.ingress.is_none());
         let request = WatchCatalog { node_id: node_id.clone(), index, known };
         let mut stream = self.shared.link.subscribe("watch the service catalog", rpc::CATALOG, &request).await?;

@@ -1,11 +1,11 @@
-//! Forwards the connections of `connect` services.
+//! Proxies the connections of `connect` services.
 //!
-//! | end | does |
+//! | side | role |
 //! |---|---|
-//! | [`listen`] | Listens on each upstream's port in the caller's network, and picks an instance for each connection. |
-//! | [`accept`] | Checks that the calling node runs such a caller, and connects to the service on its loopback. |
+//! | [`listen`] | Listens on each upstream's port in the caller's network namespace, and picks an instance for each connection. |
+//! | [`accept`] | Checks that the calling node runs an allocation with this upstream, and connects to the service on its loopback. |
 //!
-//! Between nodes each connection has its own mutual TLS session on the RPC port, so that a slow reader holds up no other.
+//! Between nodes each connection has its own mutual TLS session on the RPC port, so that a slow reader does not block others.
 
 mod inbound;
 mod outbound;
@@ -26,14 +26,14 @@ use tokio::{
 };
 use tokio_util::io::ReaderStream;
 
-/// The most bytes that are read at once.
+/// Read buffer size.
 const CHUNK_BYTES: usize = 16 << 10;
 /// A loopback connection waits only while the listener's queue is full.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Making a socket in a namespace takes two threads for a moment. A burst of connections must not take the whole blocking pool.
+/// Creating a socket in a namespace briefly occupies two threads. A burst of connections must not exhaust the blocking pool.
 static SOCKET_THREADS: Semaphore = Semaphore::const_new(8);
 
-/// Connects to a port on the loopback of an allocation's network. No thread waits for the service.
+/// Connects to a loopback port in an allocation's network namespace, without blocking a thread on the service.
 pub(crate) async fn dial_inside(netns: PathBuf, port: u16) -> Result<TcpStream, String> {
     let permit = SOCKET_THREADS.acquire().await.map_err(|e| e.to_string())?;
     let created = tokio::task::spawn_blocking(move || floe_network::inside::tcp_socket(&netns)).await.map_err(|e| e.to_string())?;
@@ -49,7 +49,7 @@ fn read_all(socket: OwnedReadHalf) -> ByteStream {
     ReaderStream::with_capacity(socket, CHUNK_BYTES).boxed()
 }
 
-/// Dropping the half at the end passes on the end of the stream.
+/// Writes all chunks. Dropping the write half afterwards propagates the EOF.
 async fn write_all(mut chunks: ByteStream, mut socket: OwnedWriteHalf) -> io::Result<()> {
     while let Some(chunk) = chunks.next().await {
         socket.write_all(&chunk?).await?;

@@ -31,10 +31,10 @@ use tokio_util::sync::CancellationToken;
 /// The node attribute with the address that tasks query. It is missing if the server is disabled or could not start.
 pub(crate) const ADDRESS_ATTRIBUTE: &str = "floe.dns_address";
 pub(crate) const PORT: u16 = floe_network::DNS_PORT;
-/// Where the sockets are while a task has port 53. It is privileged, belongs to no protocol, and lies below the source ports of NFS clients.
+/// The fallback port, used while a task has port 53. It is privileged, unassigned, and below the source ports of NFS clients.
 const SPARE_PORT: u16 = 253;
 
-/// How the DNS server is set up.
+/// DNS server settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DnsSettings {
@@ -60,29 +60,29 @@ struct Context {
     /// The directory of an ingress node's Caddy, which sends queries even if no task runs here.
     #[serde(skip_serializing_if = "Option::is_none")]
     ingress: Option<PathBuf>,
-    /// Where service addresses are taken from.
+    /// The subnet from which service addresses are allocated.
     service_subnet: Option<Subnet>,
     /// The namespaces of the allocations on the bridge, and of the resolver addresses.
     namespaces: BTreeMap<IpAddr, Namespace>,
-    /// How many allocations each namespace has here.
+    /// The number of local allocations in each namespace.
     #[serde(skip)]
     allocations: BTreeMap<Namespace, usize>,
 }
 
-/// Where the server reports whether it has left port 53.
+/// A request to move off port 53, as the channel for the reply.
 type MoveRequest = oneshot::Sender<Result<(), String>>;
 
-/// What runners know of the DNS server.
+/// The allocation runners' handle to the DNS server.
 pub(crate) struct Dns {
     /// The address for tasks' `resolv.conf`.
     pub(crate) address: Option<Ipv4Addr>,
     resolver_subnet: Subnet,
     context: watch::Sender<Context>,
-    /// `None` if the server is not on port 53, or cannot leave it.
+    /// `None` if the server is not on port 53, or cannot move off it.
     moves: Option<mpsc::Sender<MoveRequest>>,
 }
 
-/// An allocation whose tasks may send queries, until this is dropped.
+/// Registers an allocation as a source of queries until dropped.
 pub(crate) struct DnsClient {
     context: watch::Sender<Context>,
     address: Option<IpAddr>,
@@ -100,12 +100,12 @@ impl Dns {
         DnsClient { context: self.context.clone(), address, namespace: namespace.clone() }
     }
 
-    /// The server for a task on the bridge.
+    /// The resolver for a task on the bridge.
     pub(crate) fn for_bridge(&self) -> Option<Resolver> {
         self.address.map(|gateway| Resolver { gateway, address: gateway })
     }
 
-    /// The server for a task of this namespace in the host's network.
+    /// The resolver for a host-network task of this namespace.
     pub(crate) fn for_host_network(&self, namespace: &Namespace) -> Result<Option<Resolver>, String> {
         let Some(gateway) = self.address.filter(|_| namespace.as_str() != DEFAULT_NAMESPACE) else { return Ok(self.for_bridge()) };
         let mut assigned = None;
@@ -114,7 +114,7 @@ impl Dns {
         Ok(Some(Resolver { gateway, address }))
     }
 
-    /// Moves the server off port 53 if the allocation's tasks bind that in the host's network. It stays away until the agent restarts.
+    /// Moves the server off port 53 if the allocation's tasks bind it in the host network. The move lasts until the agent restarts.
     pub(crate) async fn free_port_for(&self, alloc: &Allocation) -> Result<(), String> {
         let Some(moves) = self.moves.as_ref().filter(|_| binds_dns_port(alloc)) else { return Ok(()) };
         let (reply, response) = oneshot::channel();
@@ -136,14 +136,14 @@ impl Drop for DnsClient {
     }
 }
 
-/// A port map needs no socket, and leaves the server's addresses alone.
+/// Whether the allocation binds port 53 on the host. A port mapping needs no socket and does not affect the server's addresses.
 fn binds_dns_port(alloc: &Allocation) -> bool {
     let Some(group) = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)) else { return false };
     let mut ports = alloc.allocated_resources.shared.ports.iter();
     ports.any(|port| port.value == i64::from(PORT) && !mapped_ports(group).contains(port.label.as_str()))
 }
 
-/// A server that has its sockets and does not respond yet.
+/// A server whose sockets are bound but not served yet.
 pub(crate) struct Prepared {
     sockets: Sockets,
     predecessor: Option<standby::Predecessor>,
@@ -203,7 +203,7 @@ async fn set_rules(network: Option<&Network>, sockets: &Sockets, port: u16) -> R
 }
 
 impl Prepared {
-    /// Responds until `stop`, then leaves the sockets to the standby.
+    /// Serves until `stop`, then leaves the sockets to the standby.
     pub(crate) async fn run(mut self, catalog: watch::Receiver<Catalog>, stop: CancellationToken) {
         let (mut server, mut has_moved) = (Server::start(&self.sockets, catalog.clone(), self.context.clone()), false);
         loop {
@@ -217,7 +217,7 @@ impl Prepared {
         server.stop().await;
     }
 
-    /// The old sockets respond until queries arrive at the new ones.
+    /// Moves to the fallback port. The old sockets keep serving until queries are redirected to the new ones.
     async fn leave_port(&mut self, server: &mut Arc<Server>, catalog: &watch::Receiver<Catalog>) -> Result<(), String> {
         let sockets = self.sockets.on_port(SPARE_PORT).map_err(|error| format!("listen on port {SPARE_PORT}: {error}"))?;
         if let Err(why) = set_rules(self.network.as_ref(), &sockets, SPARE_PORT).await {

@@ -1,7 +1,8 @@
-//! Files that the client writes into a task's folders, and reads there.
+//! Safe reads and writes inside a task's directories.
 //!
-//! A task may have put anything there, symbolic links above all, and the client is root: every step goes down from a descriptor of the
-//! folder and follows no link.
+//! The client runs as root, and a task may have put anything there, symlinks in particular. Every path is therefore resolved beneath a
+//! descriptor of
+//! the directory, without following symlinks.
 
 use nix::{
     errno::Errno,
@@ -17,24 +18,24 @@ use std::{
     path::{Component, Path},
 };
 
-/// A file that cannot be written.
+/// A failure to write a file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteError {
-    /// The path leaves the task's folder.
+    /// The path escapes the task directory.
     #[error("{0:?} is not below the task's directory: give a relative path without \"..\"")]
     Outside(String),
-    /// The kernel refused; a link in the way counts as that.
+    /// A system call failed, for example because of a symlink in the path.
     #[error("write {path}: {source}{}", if matches!(.source, Errno::ELOOP | Errno::ENOTDIR) { " (a symbolic link or a file is in the way)" } else { "" })]
     Refused {
-        /// The path within the task's folder.
+        /// The path within the task directory.
         path: String,
         #[source]
         source: Errno,
     },
-    /// The disk did not take it.
+    /// Writing the content failed.
     #[error("write {path}: {source}")]
     Io {
-        /// The path within the task's folder.
+        /// The path within the task directory.
         path: String,
         #[source]
         source: std::io::Error,
@@ -42,7 +43,7 @@ pub(crate) enum WriteError {
 }
 
 impl WriteError {
-    /// Whether it failed for want of room, which there may be later.
+    /// Whether the write failed for lack of space, and may succeed later.
     pub(crate) fn wants_room(&self) -> bool {
         match self {
             WriteError::Outside(_) => false,
@@ -52,49 +53,49 @@ impl WriteError {
     }
 }
 
-/// A file that cannot be read.
+/// A failure to read a file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
-    /// The path leaves the task's folder.
+    /// The path escapes the task directory.
     #[error("{0:?} is not below the task's directory: give a relative path without \"..\"")]
     Outside(String),
-    /// The kernel refused; a link in the way counts as that.
+    /// A system call failed, for example because of a symlink in the path.
     #[error("read {path}: {source}{}", if matches!(.source, Errno::ELOOP | Errno::ENOTDIR) { " (a symbolic link or a file is in the way)" } else { "" })]
     Refused {
-        /// The path within the task's folder.
+        /// The path within the task directory.
         path: String,
         #[source]
         source: Errno,
     },
-    /// Not what can be read to its end.
+    /// The path is not a regular file.
     #[error("read {0}: it is not a file")]
     NoFile(String),
-    /// Too much.
+    /// The file exceeds the size limit.
     #[error("read {path}: it has more than {most} bytes")]
     TooLarge {
-        /// The path within the task's folder.
+        /// The path within the task directory.
         path: String,
-        /// The bound.
+        /// The limit in bytes.
         most: usize,
     },
-    /// The disk did not give it, or it is no text.
+    /// Reading failed, or the content is not UTF-8.
     #[error("read {path}: {source}")]
     Io {
-        /// The path within the task's folder.
+        /// The path within the task directory.
         path: String,
         #[source]
         source: std::io::Error,
     },
 }
 
-/// How a file is to be.
+/// The mode and ownership of a file to write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attributes {
     /// Permission bits.
     pub(crate) mode: u32,
-    /// The owner; root when none is given.
+    /// The owner; root by default.
     pub(crate) uid: Option<u32>,
-    /// The group; root when none is given.
+    /// The group; root by default.
     pub(crate) gid: Option<u32>,
 }
 
@@ -104,7 +105,7 @@ pub(crate) fn open_below(dir: &OwnedFd, name: &OsStr, flags: OFlag, mode: Mode) 
     openat2(dir.as_fd(), name, OpenHow::new().flags(flags | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW).mode(mode).resolve(BENEATH))
 }
 
-/// The parts of a path that leads nowhere but down.
+/// Splits a relative path into its components. Returns `None` if it is empty or absolute, or contains `..`.
 pub(crate) fn names(relative: &str) -> Option<Vec<&OsStr>> {
     let mut names = Vec::new();
     for component in Path::new(relative).components() {
@@ -117,7 +118,7 @@ pub(crate) fn names(relative: &str) -> Option<Vec<&OsStr>> {
     Some(names).filter(|n| !n.is_empty())
 }
 
-/// Reads the text of `relative` below `folder`, of at most `most` bytes; `None` when there is no such file.
+/// Reads the text file `relative` beneath `base`, up to `max_bytes`. Returns `None` if it does not exist.
 pub(crate) fn read_below(folder: &Path, relative: &str, most: usize) -> Result<Option<String>, ReadError> {
     let path = || relative.to_owned();
     let refused = |source| ReadError::Refused { path: path(), source };
@@ -125,7 +126,7 @@ pub(crate) fn read_below(folder: &Path, relative: &str, most: usize) -> Result<O
     let names = names(relative).ok_or_else(|| ReadError::Outside(path()))?;
     let below: std::path::PathBuf = names.into_iter().collect();
     let root = nix::fcntl::open(folder, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty()).map_err(refused)?;
-    // Who opens a pipe would wait for somebody who writes.
+    // A blocking open of a FIFO would wait for a writer.
     let file = match open_below(&root, below.as_os_str(), OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty()) {
         Ok(fd) => File::from(fd),
         Err(Errno::ENOENT) => return Ok(None),
@@ -140,7 +141,7 @@ pub(crate) fn read_below(folder: &Path, relative: &str, most: usize) -> Result<O
     if text.len() > most { Err(ReadError::TooLarge { path: path(), most }) } else { Ok(Some(text)) }
 }
 
-/// Writes `content` to `relative` below `folder`, as a whole: a reader sees the old file or the new one.
+/// Atomically writes `content` to `relative` beneath `base`: a reader sees either the old file or the new one.
 pub(crate) fn write_below(folder: &Path, relative: &str, content: &[u8], attributes: Attributes) -> Result<(), WriteError> {
     let refused = |source| WriteError::Refused { path: relative.to_owned(), source };
     let names = names(relative).ok_or_else(|| WriteError::Outside(relative.to_owned()))?;
@@ -175,13 +176,13 @@ pub(crate) fn replace(dir: &OwnedFd, name: &OsStr, content: &[u8], attributes: A
             fchown(&file, attributes.uid.map(Uid::from_raw), attributes.gid.map(Gid::from_raw)).map_err(refused)?;
         }
         fchmod(&file, Mode::from_bits_truncate(attributes.mode & 0o7777)).map_err(refused)?;
-        // What was written is remembered, and not written again after a power cut.
+        // The write is recorded as done and is not repeated after a power failure, so it must be durable.
         fsync(&file).map_err(refused)?;
         renameat(dir.as_fd(), temporary.as_os_str(), dir.as_fd(), name).and_then(|()| fsync(dir)).map_err(refused)
     };
     let result = write();
     if result.is_err() {
-        // What was half written is of no use; that it cannot be removed either changes nothing.
+        // Best-effort removal of the partial file.
         let _ = unlinkat(dir.as_fd(), temporary.as_os_str(), UnlinkatFlags::NoRemoveDir);
     }
     result
@@ -244,7 +245,7 @@ mod tests {
         symlink(outside.path().join("target"), dir.path().join(".file.floe-new")).unwrap();
         let error = write_below(dir.path(), "link/x", b"x", PLAIN).unwrap_err();
         assert!(error.to_string().contains("symbolic link"), "{error}");
-        // A link at the file's own place is replaced, not followed.
+        // A symlink at the destination is replaced, not followed.
         write_below(dir.path(), "file", b"x", PLAIN).unwrap();
         assert!(!dir.path().join("file").is_symlink());
         assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 0);

@@ -28,22 +28,22 @@ use proxy::Proxy;
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// How often certificates and Caddy are checked, and how often while something is missing or about to expire.
+/// How often certificates and Caddy are checked: normally, and while something is missing or about to expire.
 const PERIOD: Duration = Duration::from_secs(5);
 const BUSY_PERIOD: Duration = Duration::from_millis(500);
-/// How long a starting agent may wait for a server before that is a problem. A problem makes another node the issuer.
+/// How long a starting agent may wait for a server before it reports a problem, which makes another node the issuer.
 const START_GRACE: Duration = Duration::from_secs(10);
 /// How many host names a node attribute lists.
 const MAX_NAMED_HOSTS: usize = 5;
 
-/// `client.ingress`.
+/// The `client.ingress` configuration block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IngressSettings {
     /// Caddy's working directory, with its admin socket and its storage.
     pub directory: PathBuf,
-    /// Whether jobs are kept off Caddy's ports. Not if Caddy is itself a job.
+    /// Whether Caddy's ports are reserved, so that jobs cannot use them. False if Caddy itself runs as a job.
     pub reserves_ports: bool,
-    /// Ports and ACME.
+    /// Port and ACME settings.
     pub proxy: caddy::Settings,
 }
 
@@ -97,7 +97,7 @@ pub(crate) async fn run(shared: Arc<Shared>, settings: IngressSettings) {
     }
 }
 
-/// The first few items, and how many more there are.
+/// Joins the first few items, followed by a count of the rest.
 fn summary(items: &[String]) -> Option<String> {
     let more = items.len().checked_sub(MAX_NAMED_HOSTS).filter(|more| *more > 0).map(|more| format!("{more} more"));
     (!items.is_empty()).then(|| items.iter().take(MAX_NAMED_HOSTS).cloned().chain(more).collect::<Vec<_>>().join("; "))
@@ -110,7 +110,7 @@ impl Ingress {
         self.routes.update(catalog.routes(), self.started.elapsed())
     }
 
-    /// Returns whether nothing is missing.
+    /// Syncs certificates and configures Caddy. Returns whether everything has converged.
     async fn step(&mut self, has_catalog: bool) -> bool {
         let hosts = self.routes.hosts();
         self.certificates.set_own(self.proxy.stored_certificates(hosts.clone()).await);
@@ -154,7 +154,7 @@ impl Ingress {
         self.cluster.as_ref().is_some_and(|cluster| cluster.issuer == self.shared.node().id)
     }
 
-    /// Returns whether certificates came. More may follow, and Caddy is reloaded once for all.
+    /// Exchanges certificates with a server. Returns whether any were received: more may follow, and Caddy is reloaded only once for all.
     async fn sync(&mut self, hosts: &[String]) -> Result<bool, String> {
         let obtained = self.certificates.unshared(self.is_issuer());
         let asked = SyncIngress { node_id: self.shared.node().id.clone(), known: self.certificates.versions(hosts), obtained };

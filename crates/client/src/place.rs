@@ -1,7 +1,9 @@
-//! Files that a helper fetched, on their way into a task's folder.
+//! Moves artifact files that a helper process downloaded into a task's directory.
 //!
-//! Neither is believed: the helper read what strangers sent, the task may have put links anywhere, and the client is root. So every step goes down from
-//! descriptors on both sides and follows no link; links among the files must stay among them; and what is no file, folder or link stays behind.
+//! Neither side is trusted: the helper parsed untrusted input, the task may have planted symlinks anywhere, and the client is root. Every
+//! path is therefore
+//! resolved beneath a descriptor on both sides, without following symlinks. Symlinks in the artifact must stay within it, and special files
+//! are skipped.
 
 use crate::files::{Attributes, WriteError, names, open_below, replace};
 use floe_runtime::Project;
@@ -23,14 +25,14 @@ use std::{
     path::{Component, Path},
 };
 
-/// The most files, folders and links of one artifact.
+/// Maximum number of files, directories and symlinks in one artifact.
 const MAX_ENTRIES: u64 = 1_000_000;
-/// How deep its folders may be: each is open while it is worked on.
+/// Maximum directory depth. Each level holds descriptors open while it is processed.
 const MAX_DEPTH: usize = 128;
-/// The largest file that is copied rather than moved, in bytes: only into the task's secrets, which are in memory.
+/// Maximum size in bytes of a file that is copied rather than moved. That happens only for the task's in-memory secrets directory.
 const MAX_COPIED_BYTES: u64 = 64 << 20;
 
-/// Who owns what arrives.
+/// The owner of the installed files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Owner {
     pub(crate) uid: u32,
@@ -42,7 +44,7 @@ impl Owner {
     pub(crate) const ROOT: Owner = Owner { uid: 0, gid: 0 };
 }
 
-/// Something that was not taken.
+/// Why an artifact could not be installed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PlaceError {
     #[error(transparent)]
@@ -63,10 +65,10 @@ pub(crate) enum PlaceError {
     TooLarge(String),
 }
 
-/// The folders that a destination goes through; none for the folder itself.
+/// Splits a destination into its path components; empty for the task directory itself.
 ///
 /// # Errors
-/// When it leads elsewhere than down.
+/// If the path escapes the task directory.
 pub(crate) fn parts(relative: &str) -> Result<Vec<&OsStr>, WriteError> {
     match relative.trim_end_matches('/') {
         "" | "." => Ok(Vec::new()),
@@ -74,7 +76,8 @@ pub(crate) fn parts(relative: &str) -> Result<Vec<&OsStr>, WriteError> {
     }
 }
 
-/// Moves what is at `from`, a folder's content or one file, to `relative` below `folder`. Folders that are there are filled; files are replaced.
+/// Moves `from`, a directory's contents or a single file, to `relative` beneath `base`. Existing directories are merged, and existing files
+/// are replaced.
 pub(crate) fn take(from: &Path, folder: &Path, relative: &str, owner: Owner) -> Result<(), PlaceError> {
     let refused = |source| PlaceError::Refused { path: relative.to_owned(), source };
     let open =
@@ -117,7 +120,7 @@ impl Work {
         (Some(Uid::from_raw(self.owner.uid)), Some(Gid::from_raw(self.owner.gid)))
     }
 
-    /// A folder of the task, made where it is missing.
+    /// Opens a subdirectory on the task's side, creating it if it is missing.
     fn enter(&self, at: &OwnedFd, name: &OsStr) -> Result<OwnedFd, PlaceError> {
         let made = match mkdirat(at.as_fd(), name, Mode::from_bits_truncate(0o755)) {
             Ok(()) => true,
@@ -127,13 +130,13 @@ impl Work {
         let folder = open_below(at, name, OFlag::O_DIRECTORY, Mode::empty()).map_err(refused(name))?;
         if made {
             let (uid, gid) = self.ids();
-            // The umask must not decide.
+            // Set the mode explicitly, regardless of the umask.
             fchmod(&folder, Mode::from_bits_truncate(0o755)).and_then(|()| fchown(&folder, uid, gid)).map_err(refused(name))?;
         }
         Ok(folder)
     }
 
-    /// Looks at all of it before anything is moved.
+    /// Validates the whole tree before anything is moved.
     fn check(&mut self, from: &OwnedFd, depth: usize) -> Result<(), PlaceError> {
         if depth > MAX_DEPTH {
             return Err(PlaceError::TooDeep);
@@ -174,9 +177,9 @@ impl Work {
         }
         let (uid, gid) = self.ids();
         fchown(&file, uid, gid).map_err(&failed)?;
-        // Set-user-id programs are worth nothing to a task.
+        // Strip the setuid, setgid and sticky bits, which are of no use to a task.
         fchmod(&file, Mode::from_bits_truncate(about.st_mode & 0o777)).map_err(&failed)?;
-        // What came before its allocation had folders does not count for its quota yet, and could not be moved.
+        // A file downloaded before the allocation directory existed is not in its quota project yet, so the rename would fail.
         if let Some(project) = Project::of(to) {
             project.assign(&file).map_err(|error| failed(Errno::from_raw(error.io().raw_os_error().unwrap_or_default())))?;
         }
@@ -186,7 +189,7 @@ impl Work {
         }
     }
 
-    /// Into another file system: the task's secrets.
+    /// Copies a file to another file system, namely the task's secrets directory.
     fn copy(&self, file: File, mode: u32, to: &OwnedFd, name: &OsStr) -> Result<(), PlaceError> {
         let shown = name.to_string_lossy();
         let mut content = Vec::new();
@@ -216,10 +219,10 @@ fn inner(folder: &OwnedFd, name: &OsStr) -> Result<OwnedFd, PlaceError> {
     open_below(folder, name, OFlag::O_DIRECTORY, Mode::empty()).map_err(refused(name))
 }
 
-/// What is in a folder, and of what kind.
+/// Lists a directory's entries with their file types.
 fn entries(folder: &OwnedFd) -> Result<Vec<(OsString, SFlag)>, PlaceError> {
     let here = OsStr::new(".");
-    // A descriptor of its own: reading moves on in it.
+    // Use a separate descriptor, because listing advances its offset.
     let mut listed = Dir::from_fd(inner(folder, here)?).map_err(refused(here))?;
     let mut found = Vec::new();
     for entry in listed.iter() {
@@ -233,8 +236,9 @@ fn entries(folder: &OwnedFd) -> Result<Vec<(OsString, SFlag)>, PlaceError> {
     Ok(found)
 }
 
-/// Whether a link that lies `depth` folders deep stays among the files. It may go up only at its beginning: what `..` means behind a name depends on other
-/// links.
+/// Whether a symlink `depth` directories deep stays within the artifact. `..` is allowed only at the start of the target, because after a
+/// name its
+/// meaning depends on other symlinks.
 fn stays(target: &Path, depth: usize) -> bool {
     let mut parts = target.components().filter(|part| *part != Component::CurDir).peekable();
     let mut up = 0;
@@ -254,7 +258,7 @@ mod tests {
         os::unix::fs::{MetadataExt, PermissionsExt, symlink},
     };
 
-    /// A helper's folder with `0` in it, and a task's with `local`.
+    /// Creates a staging directory containing `0`, and a task directory containing `local`.
     fn folders() -> (tempfile::TempDir, tempfile::TempDir) {
         let (stage, task) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::create_dir(stage.path().join("0")).unwrap();
@@ -279,7 +283,7 @@ mod tests {
         let about = fs::metadata(at.join("bin/app")).unwrap();
         assert_eq!((about.uid(), about.gid(), about.mode() & 0o7777), (7, 8, 0o755));
         assert!(!at.join("pipe").exists());
-        // One file becomes the destination itself.
+        // A single file is installed as the destination itself.
         fs::write(stage.path().join("1"), "one").unwrap();
         take(&stage.path().join("1"), task.path(), "local/app/conf", Owner::ROOT).unwrap();
         assert_eq!(fs::read_to_string(at.join("conf")).unwrap(), "one");
@@ -301,7 +305,7 @@ mod tests {
         symlink(outside.path(), from.join("bad")).unwrap();
         assert!(refused("local").contains("outside the copied files"));
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
-        // A helper that was taken over may leave a link in place of its files.
+        // A compromised helper may leave a symlink in place of its files.
         symlink(outside.path(), stage.path().join("1")).unwrap();
         take(&stage.path().join("1"), task.path(), "local/x", Owner::ROOT).unwrap_err();
     }

@@ -1,4 +1,4 @@
-//! Programs of others as processes: what they answer and what they say, both with a bound. One that nobody waits for any more is ended.
+//! Runs external commands with bounded stdout and stderr capture. A command is killed when its future is dropped.
 
 use nix::{
     sys::signal::{Signal, killpg},
@@ -10,47 +10,47 @@ use tokio::{
     process::{Child, Command},
 };
 
-/// How much is kept of what a program says, in bytes: the last of it.
+/// How much of the end of stderr is kept, in bytes.
 const MAX_SAID_BYTES: usize = 16 << 10;
 
-/// A process that ends with who waits for it, and all that it started.
+/// A child process whose whole process group is signalled on drop.
 struct Running(Child, Signal);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // One whose end was seen has no id any more.
+        // A child that has been reaped no longer has an ID.
         if let Some(id) = self.0.id().and_then(|id| i32::try_from(id).ok()) {
             let _ = killpg(Pid::from_raw(id), self.1);
         }
     }
 }
 
-/// What a program is allowed.
+/// Options for running a command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Terms {
-    /// The most that it may answer, in bytes.
+    /// Maximum size of stdout in bytes.
     pub(crate) answer_bytes: u64,
-    /// What ends it when nobody waits for it any more.
+    /// The signal sent to the process group on cancellation.
     pub(crate) end_by: Signal,
 }
 
-/// What became of a program.
+/// The result of a finished command.
 #[derive(Debug)]
 pub(crate) struct Ended {
-    /// It says that it did what it should.
+    /// Whether it exited successfully.
     pub(crate) is_well: bool,
-    /// Its standard output; `None` when that was longer than it may be.
+    /// Its standard output; `None` if that exceeded the limit.
     pub(crate) answer: Option<String>,
-    /// The end of its standard error.
+    /// The tail of its standard error.
     pub(crate) said: String,
 }
 
-/// Runs a program to its end. Each line that it says meanwhile is told.
+/// Runs a command to completion. Whenever stderr output arrives, its latest line is passed to `on_line`.
 pub(crate) async fn run(command: Command, terms: Terms, tell: impl Fn(&str)) -> std::io::Result<Ended> {
     run_with_input(command, None, terms, tell).await
 }
 
-/// As [`run`], with a standard input.
+/// Like [`run`], with data for standard input.
 pub(crate) async fn run_with_input(
     mut command: Command,
     input: Option<&[u8]>,
@@ -63,7 +63,7 @@ pub(crate) async fn run_with_input(
     let stdin = running.0.stdin.take().zip(input);
     let feed = async move {
         if let Some((mut stdin, input)) = stdin {
-            // A program may exit without reading.
+            // The command may exit without reading its input.
             drop(tokio::io::AsyncWriteExt::write_all(&mut stdin, input).await);
         }
     };
@@ -72,7 +72,7 @@ pub(crate) async fn run_with_input(
     Ok(Ended { is_well: status.success(), answer: answer?, said })
 }
 
-/// `None` when it is longer than the bound. The program hears then that nobody reads on.
+/// Reads stdout. Returns `None` if it exceeds the limit; the pipe is then closed, so the command's further writes fail.
 async fn answer(stdout: Option<impl AsyncRead + Unpin>, most: u64) -> std::io::Result<Option<String>> {
     let mut bytes = Vec::new();
     if let Some(stdout) = stdout {
@@ -84,7 +84,7 @@ async fn answer(stdout: Option<impl AsyncRead + Unpin>, most: u64) -> std::io::R
 async fn listen(stderr: Option<impl AsyncRead + Unpin>, tell: impl Fn(&str)) -> String {
     let (mut said, mut buffer) = (Vec::new(), [0; 4096]);
     if let Some(mut stderr) = stderr {
-        // What cannot be read was not said.
+        // Treat a read error as the end of the output.
         while let Ok(length @ 1..) = stderr.read(&mut buffer).await {
             said.extend_from_slice(buffer.get(..length).unwrap_or_default());
             said.drain(..said.len().saturating_sub(MAX_SAID_BYTES));
@@ -128,7 +128,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let pipe = dir.path().join("pipe");
         nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
-        // Both hold the pipe open; its end is the end of both.
+        // Both processes hold the FIFO open, so EOF means that both have exited.
         let script = format!("exec 3>{}; echo up >&3; sleep 1000 & sleep 1000", pipe.display());
         let running = tokio::spawn(run(shell(&script), TERMS, |_| {}));
         let mut reader = tokio::fs::File::open(&pipe).await.unwrap();

@@ -1,8 +1,10 @@
-//! What templates read: one table for the node, kept up to date by one call to a server at a time, and by looks into stores outside of the cluster
+//! The data that templates read. One table per node is kept current by a single blocking query to the servers and by polling external
+//! stores
 //! ([`stores`]).
 //!
-//! Whoever renders takes a [`Reading`] and says what it wants; each thing is asked for once, however many want it. The asker (one task, fed by the
-//! table, feeding the table) asks for all of it, and the server answers when something changed. What was found stays when no server can be asked.
+//! A renderer takes a [`Subscription`] and declares its dependencies; each is fetched once, however many tasks need it. One background task
+//! queries
+//! the servers for all of them, and a server responds when something changes. Cached values are kept while no server is reachable.
 
 pub(crate) mod stores;
 mod table;
@@ -20,29 +22,29 @@ use table::Table;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-/// How many values one task may follow.
+/// Maximum number of values that one task may watch.
 pub(crate) const MAX_PER_TASK: usize = 128;
-/// How long the servers may be away before those that run are told.
+/// How long the servers or a store may be unreachable before running tasks are notified.
 const AWAY: Duration = Duration::from_secs(15);
-/// How long to wait after a failure, at most; it begins with an eighth of that.
+/// Maximum retry delay after a failure. The backoff starts at an eighth of it.
 const MAX_RETRY: Duration = Duration::from_secs(4);
 
-/// The values of a node. Clones share them.
+/// The node's cache of template data. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Values {
     table: Arc<Mutex<Table>>,
-    /// Something was found, or the servers went away or came back.
+    /// Incremented when a value changes, or the servers become unreachable or reachable.
     found: watch::Sender<u64>,
-    /// Something is wanted that was not.
+    /// Incremented when a new dependency is added.
     wanted: watch::Sender<u64>,
 }
 
-/// For whom something is read.
+/// The task on whose behalf a value is read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Reader {
     pub(crate) alloc: AllocId,
     pub(crate) workload: Arc<Workload>,
-    /// A server that does not know this index yet does not know the allocation.
+    /// A server that has not reached this index does not know the allocation yet.
     pub(crate) index: u64,
 }
 
@@ -52,14 +54,14 @@ impl Reader {
     }
 }
 
-/// Why something is not known.
+/// Why a value is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Why {
-    /// It is known not to be there.
+    /// The value does not exist.
     Absent,
-    /// The servers cannot say, or cannot be asked.
+    /// The source is unreachable or returned an error that may be temporary.
     Trouble(String),
-    /// What has it does not give it, whatever comes.
+    /// The source refuses the request, and retrying will not help.
     Refused(String),
 }
 
@@ -85,7 +87,7 @@ impl Default for Values {
 }
 
 impl Values {
-    /// A way to read for a task.
+    /// Creates a subscription for a task.
     pub(crate) fn reading(&self, alloc: &Allocation, task: &str) -> Reading {
         let reader = Reader::of(alloc, task);
         let id = self.lock().new_id();
@@ -97,12 +99,12 @@ impl Values {
         self.lock().vault_requests(reader)
     }
 
-    /// Changes whenever any task wants something new.
+    /// Changes whenever any task adds a new dependency.
     pub(crate) fn demand(&self) -> watch::Receiver<u64> {
         self.wanted.subscribe()
     }
 
-    /// Hands the result of a task's Vault request to its templates.
+    /// Delivers the result of a task's Vault request to its templates.
     pub(crate) fn deliver(&self, reader: &Reader, request: &VaultRequest, result: Result<Found, stores::Failure>) {
         if self.lock().take_read(&reader.key(&Dependency::Vault(request.clone())), result, Instant::now()) {
             self.found.send_modify(|n| *n += 1);
@@ -110,11 +112,11 @@ impl Values {
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
-        // A panic while the lock was held cannot leave it half changed: each use is one change.
+        // A panic while the lock was held cannot leave the table inconsistent, because each use is a single change.
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The asker. It ends with `stop`.
+    /// Keeps the table current with blocking queries to the servers, until `stop`.
     pub(crate) async fn ask(self, link: Link, stop: CancellationToken) {
         stop.run_until_cancelled(self.ask_on(link)).await;
     }
@@ -127,7 +129,7 @@ impl Values {
             wanted.borrow_and_update();
             let question = self.lock().question();
             let Some(question) = question else {
-                // The sender is in `self`, so this ends only when something is wanted.
+                // The sender is in `self`, so this returns only when a dependency is added.
                 let _ = wanted.changed().await;
                 continue;
             };
@@ -136,7 +138,7 @@ impl Values {
             } else {
                 tokio::select! {
                     answer = link.values(&question.wants, question.index, question.wait) => Some(answer),
-                    // What is wanted now must not wait for a change of what was wanted before.
+                    // Restart the query, so that a new dependency does not wait for a change to the old ones.
                     _ = wanted.changed() => None,
                 }
             };
@@ -168,22 +170,22 @@ impl Values {
     }
 }
 
-/// What a task reads. Dropping it gives up what it wants.
+/// A task's subscription to the values that its templates read. Dropping it unsubscribes.
 pub(crate) struct Reading {
     values: Values,
     changes: watch::Receiver<u64>,
     reader: Reader,
     id: u64,
     wants: BTreeSet<Dependency>,
-    /// The versions that were looked at last, and whether servers were away.
+    /// The change counter of each dependency when it was last read.
     seen: BTreeMap<Dependency, u64>,
 }
 
 impl Reading {
-    /// Wants exactly these from now on. Files are none of its business.
+    /// Replaces the set of dependencies. File dependencies are ignored.
     ///
     /// # Errors
-    /// When they are too many.
+    /// If there are too many.
     pub(crate) fn want(&mut self, wants: BTreeSet<Dependency>) -> Result<(), String> {
         let wants: BTreeSet<Dependency> = wants.into_iter().filter(|d| !matches!(d, Dependency::File(_))).collect();
         if wants.len() > MAX_PER_TASK {
@@ -200,12 +202,12 @@ impl Reading {
         Ok(())
     }
 
-    /// True when it wants something.
+    /// Whether there are any dependencies.
     pub(crate) fn wants_anything(&self) -> bool {
         !self.wants.is_empty()
     }
 
-    /// What is known of what it wants.
+    /// The currently known values of the dependencies.
     pub(crate) fn found(&mut self) -> BTreeMap<Dependency, Found> {
         self.changes.borrow_and_update();
         let table = self.values.lock();
@@ -213,26 +215,26 @@ impl Reading {
         table.found(&self.reader, &self.wants)
     }
 
-    /// Why this is not known, as far as anybody can say.
+    /// Why a dependency has no value, if the reason is known.
     pub(crate) fn why_not(&self, dependency: &Dependency) -> Option<Why> {
         self.values.lock().why_not(&self.reader, dependency)
     }
 
-    /// What keeps this from being up to date, which is no want of servers; with `needed`, also that it does not exist.
+    /// Why a dependency may be stale, other than unreachable servers. With `needed`, a value that does not exist also counts.
     pub(crate) fn trouble(&self, dependency: &Dependency, needed: bool) -> Option<Why> {
         self.values.lock().stale(&self.reader, dependency, needed)
     }
 
-    /// Why no server can be asked, when that has been so for a while.
+    /// The last error, if the servers have been unreachable for a while.
     pub(crate) fn away(&self) -> Option<String> {
         self.values.lock().away()
     }
 
-    /// Waits until something of it may have changed, or what is said of the servers.
+    /// Waits until a dependency may have changed, or the servers' reachability has.
     pub(crate) async fn changed(&mut self) {
         let away = self.away();
         loop {
-            // The sender is in `values`, so it cannot be gone.
+            // The sender is in `values`, so the channel cannot be closed.
             let _ = self.changes.changed().await;
             let table = self.values.lock();
             if table.versions(&self.reader, &self.wants) != self.seen || table.away() != away {
@@ -241,7 +243,7 @@ impl Reading {
         }
     }
 
-    /// Waits for any word, also that there is none.
+    /// Waits for any update of the table, including a failed query.
     pub(crate) async fn heard(&mut self) {
         let _ = self.changes.changed().await;
     }

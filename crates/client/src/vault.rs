@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::{collections::BTreeMap, time::Duration};
 
-/// The most responses that are kept, including those that no template uses at present.
+/// Maximum number of cached responses, including those that no template currently uses.
 const MAX_CACHED: usize = crate::values::MAX_PER_TASK;
 
 /// How tasks log in to Vault.
@@ -39,21 +39,21 @@ pub(crate) struct Token {
 pub(crate) struct Cached {
     pub(crate) response: Value,
     pub(crate) lease: Lease,
-    /// It is a static value, which is read again at each start of the task.
+    /// Whether it is a static value, which is re-read at each start of the task.
     is_static: bool,
 }
 
-/// What outlives the task's process and the agent.
+/// The persisted session state, which outlives the task's process and the agent.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Saved {
     pub(crate) token: Option<Token>,
-    /// By the digest of the request.
+    /// Keyed by request digest.
     responses: BTreeMap<String, Cached>,
 }
 
 impl Saved {
-    /// The task is about to start: static values are read again, and the token is checked or replaced.
+    /// Called before the task starts: marks static values for re-reading, and the token for checking or replacement.
     pub(crate) fn revalidate(&mut self, now: Timestamp) {
         self.responses.values_mut().filter(|cached| cached.is_static).for_each(|cached| cached.lease.make_due(now));
         if let Some(token) = &mut self.token
@@ -85,7 +85,7 @@ fn lease_id(response: &Value) -> Option<&str> {
     response.get("lease_id")?.as_str().filter(|id| !id.is_empty())
 }
 
-/// See the module.
+/// A task's Vault session: logs in, renews the token and refreshes secrets.
 pub(crate) struct Session {
     api: Api,
     login_path: String,

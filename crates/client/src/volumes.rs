@@ -1,8 +1,8 @@
-//! Volumes of the node: the folders that its configuration names and those that the cluster had made here, shown to the servers while they are there,
-//! and given to tasks.
+//! Host volumes: the static ones in the node's configuration and the dynamic ones created through the cluster. They are advertised to the
+//! servers
+//! while their directories exist, and mounted into tasks.
 //!
-//! A volume whose folder is missing costs that volume and nothing else. It is looked for again, so one on a disk that comes late needs no
-//! new start of the agent.
+//! A missing directory affects only its own volume. Directories are rescanned, so a disk that is mounted late needs no agent restart.
 
 mod folders;
 mod make;
@@ -37,23 +37,23 @@ use std::{
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How often the folders are looked at.
+/// How often the volume directories are scanned.
 pub(crate) const PERIOD: Duration = Duration::from_secs(10);
-/// The attribute that says which volumes are missing, and why. Of this node alone, so it makes no class of nodes.
+/// The node attribute that lists unavailable volumes and the reasons. It is `unique.`, so it does not affect the computed node class.
 const PROBLEMS_ATTRIBUTE: &str = "unique.volumes.problems";
-/// How much of that is said, in bytes.
+/// Maximum length of that attribute in bytes.
 const MAX_PROBLEMS_BYTES: usize = 4_096;
 
-/// What this node offers.
+/// The host volumes that this node offers.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Offered {
-    /// What the configuration names.
+    /// Static volumes from the configuration.
     pub(crate) configured: BTreeMap<String, HostVolume>,
-    /// What the cluster had made or registered here.
+    /// Dynamic volumes, created or registered through the cluster.
     pub(crate) made: BTreeMap<VolumeId, MadeVolume>,
 }
 
-/// A volume that the cluster had made or registered here.
+/// A dynamic host volume that was created or registered on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MadeVolume {
     pub(crate) id: VolumeId,
@@ -61,19 +61,19 @@ pub(crate) struct MadeVolume {
     pub(crate) path: PathBuf,
 }
 
-/// What a name stands for.
+/// The volume that a name refers to.
 #[derive(Clone, Copy)]
 struct Offer<'a> {
     path: &'a Path,
     read_only: bool,
     /// Whether other nodes have the same data, if the configuration says so.
     shared: Option<bool>,
-    /// Empty for one of the configuration.
+    /// Empty for a static volume.
     id: &'a str,
 }
 
 impl Offered {
-    /// By name. One that the configuration has counts more: it is the operator's word.
+    /// All volumes by name. A static volume takes precedence, because the operator configured it.
     fn all(&self) -> BTreeMap<&str, Offer<'_>> {
         let made =
             self.made.values().map(|v| (v.name.as_str(), Offer { path: &v.path, read_only: false, shared: None, id: v.id.as_str() }));
@@ -89,17 +89,17 @@ impl Offered {
     }
 }
 
-/// What was found.
+/// The result of a volume scan.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Fingerprint {
     volumes: BTreeMap<String, HostVolumeInfo>,
-    /// By volume: whether it holds data that only this node has.
+    /// For each volume, whether it holds data that only this node has.
     local: BTreeMap<String, bool>,
     problems: String,
 }
 
 impl Fingerprint {
-    /// Looks at each folder.
+    /// Checks each volume's directory.
     pub(crate) fn read(offered: &Offered, folders: &Folders) -> Fingerprint {
         let mut found = Fingerprint::default();
         let mut problems = Vec::new();
@@ -123,7 +123,7 @@ impl Fingerprint {
         found
     }
 
-    /// Tells the node's part of it.
+    /// Writes the volumes and problems into the node.
     fn describe(&self, node: &mut Node) {
         node.host_volumes.clone_from(&self.volumes);
         node.attributes.retain(|name, _| name != PROBLEMS_ATTRIBUTE && !name.starts_with(LOCAL_ATTRIBUTE));
@@ -140,7 +140,7 @@ impl Fingerprint {
     }
 }
 
-/// The volumes of the node before it registers, and what goes on looking.
+/// Fingerprints the volumes before the node registers. Returns the baseline for [`monitor`].
 pub(crate) async fn first_look(offered: &Offered, folders: &Folders, node: &mut Node) -> Fingerprint {
     let found = look(offered, folders).await.unwrap_or_default();
     found.describe(node);
@@ -148,7 +148,7 @@ pub(crate) async fn first_look(offered: &Offered, folders: &Folders, node: &mut 
     found
 }
 
-/// Looks again and again, at once when others are offered, and hands on the node whenever its volumes have changed.
+/// Rescans periodically and whenever the set of volumes changes, and publishes the updated node if the result differs.
 pub(crate) async fn keep_looking(
     mut offered: watch::Receiver<Arc<Offered>>,
     folders: Folders,
@@ -159,7 +159,7 @@ pub(crate) async fn keep_looking(
     loop {
         let pause = if offered.borrow().is_empty() { Duration::MAX } else { PERIOD };
         let waited = stop.run_until_cancelled(tokio::time::timeout(pause, offered.changed())).await;
-        // Without a sender the node is gone.
+        // A dropped sender means that the node has shut down.
         if matches!(waited, None | Some(Ok(Err(_)))) {
             return;
         }
@@ -176,17 +176,17 @@ pub(crate) async fn keep_looking(
     }
 }
 
-/// `None` when nobody could look, which says nothing about the volumes.
+/// Returns `None` if the scan itself failed, which says nothing about the volumes.
 async fn look(offered: &Offered, folders: &Folders) -> Option<Fingerprint> {
     let (offered, folders) = (offered.clone(), folders.clone());
     let looked = tokio::task::spawn_blocking(move || Fingerprint::read(&offered, &folders)).await;
     looked.inspect_err(|error| tracing::error!(error = %floe_errors::chain(error), "failed to scan host volumes")).ok()
 }
 
-/// What a task's volumes are on this node, those first that others are below.
+/// Resolves a task's host volume mounts on this node, with outer mounts first.
 ///
 /// # Errors
-/// In words, when the node does not have one as the job wants it. Another try would fail alike.
+/// If the node does not have a volume as the job requests it. A retry would fail the same way.
 pub(crate) fn of_task(
     offered: &Offered,
     alloc: &Allocation,
@@ -231,10 +231,10 @@ fn volume(
     Ok(Volume { source: known.path.to_owned(), destination, read_only, follows_node })
 }
 
-/// Whether each of the volumes is there now.
+/// Checks that each volume's source currently exists.
 ///
 /// # Errors
-/// In words, which one is not. It may come back.
+/// Names the unavailable volume, which may come back later.
 pub(crate) fn check(volumes: &[Volume]) -> Result<(), String> {
     volumes.iter().try_for_each(|v| open_volume_source(&v.source).map(drop)).map_err(|e| format!("host volume: {}", floe_errors::chain(&e)))
 }

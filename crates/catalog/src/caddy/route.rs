@@ -1,4 +1,4 @@
-//! One route of a job as Caddy's handlers: the allow-list, response headers, redirects, authentication and the proxy, in that order.
+//! Translates a job's route into Caddy handlers: allow-list, response headers, redirects, authentication and proxy, in that order.
 //!
 //! Caddy expands `{...}` in most strings, and has placeholders for files and the environment. Text from jobs goes through [`literal`].
 
@@ -66,7 +66,8 @@ fn header_changes(headers: &StringMap) -> Value {
     json!({ "set": values, "delete": removed.into_iter().map(|(name, _)| literal(name)).collect::<Vec<_>>() })
 }
 
-/// The path itself, and the paths below it. The rest of a path always follows a host and a slash, so a request cannot choose the host.
+/// Redirects the path and, unless `exact`, its subpaths. The remainder always follows a host and a slash, so a request cannot choose the
+/// host.
 fn redirect(Redirect { host: _, path, exact, to, status }: &Redirect) -> impl Iterator<Item = Value> {
     let to = format!("{}{}", if to.starts_with('/') { "https://{http.request.hostport}" } else { "" }, literal(to));
     let below = format!("{}/", path.trim_end_matches('/'));

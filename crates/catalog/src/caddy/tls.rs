@@ -1,10 +1,10 @@
-//! Caddy's certificates, and how it orders them.
+//! Caddy's TLS configuration: certificates and issuance policies.
 
 use super::{Features, Inputs, Settings, set};
 use floe_model::service::ingress::is_wildcard;
 use serde_json::{Value, json};
 
-/// No public CA issues for these, so Caddy's own does.
+/// No public CA issues certificates for these suffixes, so Caddy's internal CA does.
 const PRIVATE_SUFFIXES: [&str; 4] = [".localhost", ".local", ".internal", ".home.arpa"];
 
 /// Caddy's two lists of certificates.
@@ -13,9 +13,9 @@ const PRIVATE_SUFFIXES: [&str; 4] = [".localhost", ".local", ".internal", ".home
 /// from one list to the other is dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Certificates {
-    /// The host names whose certificates it orders, renews and serves from its own storage.
+    /// Host names whose certificates Caddy orders, renews and serves from its own storage.
     pub managed: Vec<String>,
-    /// The chains and keys that it only serves.
+    /// Certificate chains and keys that Caddy serves but does not manage.
     pub loaded: Vec<(String, String)>,
 }
 
@@ -44,7 +44,7 @@ pub(super) fn app(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     ];
     let named =
         named.into_iter().filter(|(hosts, _)| !hosts.is_empty()).map(|(hosts, issuer)| json!({ "subjects": hosts, "issuers": [issuer] }));
-    // Without a last policy for all names, Caddy would add one for its default CAs.
+    // Without a final catch-all policy, Caddy would add one for its default CAs.
     let mut automation = json!({ "policies": named.chain([json!({ "issuers": [by_http] })]).collect::<Vec<_>>() });
     if let Some(interval) = renew_interval {
         set(&mut automation, "renew_interval", json!(interval.0));

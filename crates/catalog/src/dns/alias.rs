@@ -6,7 +6,7 @@ use hickory_proto::{
     rr::{Name, RecordType},
 };
 
-/// A response that ends with a CNAME record, and waits for the records of its target.
+/// A response that ends with a CNAME record and still needs the target's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alias {
     /// The query for the target.
@@ -25,7 +25,7 @@ impl Alias {
         Some(Self { query: query.to_vec().ok()?, response: response.to_vec().ok()?, limit })
     }
 
-    /// The whole response, given the response to [`Self::query`] if there was one.
+    /// Builds the final response from the response to [`Self::query`], if there was one.
     pub fn complete(&self, of_target: Option<&[u8]>) -> Option<Vec<u8>> {
         let mut response = Message::from_vec(&self.response).ok()?;
         let of_target = of_target.and_then(|packet| Message::from_vec(packet).ok());

@@ -1,7 +1,7 @@
 //! Registers this node's services with provider `consul` in its Consul agent.
 //!
-//! floe runs the checks itself, and passes each instance's status on through one TTL check. So instances turn critical in Consul if this
-//! agent stays away. A node without such services sends no requests after its first cleanup.
+//! floe runs the checks itself and forwards each instance's status through one TTL check, so instances turn critical in Consul if this
+//! agent stays down. A node without such services sends no requests after its first cleanup.
 
 use crate::{config::StoreSettings, keeper::Registry, runner::Event, values::stores};
 use bytes::Bytes;
@@ -19,11 +19,11 @@ use tokio::{sync::watch, time::Instant};
 const NODE_META: &str = "floe-node";
 /// How often statuses are renewed, and lost registrations restored.
 const REFRESH: Duration = Duration::from_secs(30);
-/// The first wait after a failure. It doubles up to [`REFRESH`].
+/// Initial retry delay. It doubles up to [`REFRESH`].
 const FIRST_RETRY: Duration = Duration::from_secs(1);
-/// How long a status holds in Consul. It outlasts the default restart grace.
+/// How long a status stays valid in Consul. Longer than the default restart grace.
 const TTL: &str = "3m";
-/// When Consul removes a critical instance by itself, in case its node never returns. One that still exists is registered again.
+/// How long Consul keeps a critical instance, in case its node never returns. An instance that still exists is registered again.
 const DEREGISTER_AFTER: &str = "1h";
 
 type Instances = BTreeMap<String, ServiceRegistration>;
@@ -32,9 +32,9 @@ pub(crate) struct Registrar {
     settings: StoreSettings,
     node: NodeId,
     registry: Registry,
-    /// What Consul has accepted.
+    /// The registrations that Consul has accepted.
     registered: Instances,
-    /// The last failure that each allocation was told about.
+    /// The last failure reported to each allocation.
     reported: BTreeMap<AllocId, String>,
 }
 
@@ -102,7 +102,7 @@ impl Registrar {
         ready.is_ok() && self.reported.is_empty()
     }
 
-    /// Deregisters this node's instances that are not wanted, and notes those that Consul has lost.
+    /// Deregisters this node's instances that are not desired, and drops those that Consul has lost from `registered`.
     async fn remove_others(&mut self, consul: &Service, wanted: &Instances) -> Result<(), String> {
         let body = call(consul, Method::GET, "/v1/agent/services", Value::Null).await?;
         let present: BTreeMap<String, ConsulService> = floe_model::wire::from_slice(&body).map_err(|_| "not a Consul response")?.value;

@@ -1,7 +1,8 @@
 //! The catalog on disk, for the DNS standby and for an agent that starts while the servers are unreachable.
 //!
 //! The file is a snapshot followed by updates, as MessagePack frames of the feed. It is a cache: it is not synced, and is read up to the
-//! first damage. It is rewritten when the updates outgrow the snapshot, so the average cost of a change does not depend on the catalog's size.
+//! first corrupt frame. It is rewritten when the updates outgrow the snapshot, so the amortized cost of a change is independent of catalog
+//! size.
 
 use floe_catalog::{AddressRange, Catalog};
 use floe_model::service::feed::CatalogFrame;
@@ -13,7 +14,7 @@ use std::{
 };
 
 const FILE: &str = "journal";
-/// How many bytes of updates may follow even an empty snapshot.
+/// The minimum append budget after a snapshot, however small the snapshot is.
 const MIN_UPDATE_BYTES: usize = 64 << 10;
 
 pub(crate) struct Journal {
@@ -66,7 +67,7 @@ pub(crate) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     fs::rename(staged, dir.join(name))
 }
 
-/// The catalog after the last complete update in the file.
+/// Loads the catalog as of the last complete update in the file.
 pub(crate) fn load(dir: &Path, service_subnet: Option<Subnet>) -> Catalog {
     let range = service_subnet.map(|subnet| AddressRange::new(subnet.network(), subnet.prefix_len()));
     let bytes = fs::read(dir.join(FILE)).unwrap_or_default();

@@ -1,6 +1,8 @@
-//! Probes the machines with service instances, and keeps traffic away from those that do not respond. `floe_catalog::peers` decides.
+//! Probes the hosts that run service instances and routes traffic away from unresponsive ones. The decision logic is in
+//! `floe_catalog::peers`.
 //!
-//! Sockets are read when a round begins, not when they become ready. So a response counts even if this agent got no CPU time in between.
+//! Sockets are read at the start of a round, not when they become ready, so a response counts even if this agent got no CPU time in
+//! between.
 
 use super::Writer;
 use floe_catalog::{
@@ -20,13 +22,15 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// The wait after the sockets could not be opened.
+/// Retry delay after failing to open the probe sockets.
 const OPEN_RETRY: Duration = Duration::from_secs(60);
-/// How many rounds after a machine became unreachable the proxy's connections to it are reset. Otherwise a request on a pooled connection would hang for
-/// many minutes. The first waits for the proxy's next DNS lookup; the second lets WebSockets and slow requests outlast a short outage.
+/// How many rounds after a host becomes unreachable the proxy's connections to it are reset. Otherwise a request on a pooled connection
+/// would hang for
+/// many minutes. The first reset waits for the proxy's next DNS lookup; the second lets WebSockets and slow requests outlast a short
+/// outage.
 const RESETS: [(u64, Reset); 2] = [(1, Reset::Stalled), (20, Reset::All)];
 
-/// Runs until it is dropped. It does nothing while no service spans two machines.
+/// Runs until dropped. Idle while no service spans two hosts.
 pub(super) async fn run(writer: Arc<Writer>, is_current: watch::Receiver<bool>, has_ingress: bool) {
     let mut catalog = writer.catalog.subscribe();
     while catalog.wait_for(|catalog| catalog.peers().next().is_some()).await.is_ok() {
@@ -43,13 +47,13 @@ pub(super) async fn run(writer: Arc<Writer>, is_current: watch::Receiver<bool>, 
 struct Prober {
     pinger: Pinger,
     peers: Peers,
-    /// Each attempt with the round in which it ends. `None` if it could not be made.
+    /// Pending connection attempts, each with the round in which it ends. `None` if the attempt could not be started.
     dials: Vec<(u64, IpAddr, Option<Dial>)>,
     has_ingress: bool,
 }
 
 impl Prober {
-    /// Returns when no machine is left to probe.
+    /// Returns when no host is left to probe.
     async fn run(mut self, writer: &Writer, is_current: &watch::Receiver<bool>) {
         let (mut avoided, mut lost_in) = (BTreeSet::new(), BTreeMap::new());
         for round in 0.. {
@@ -114,7 +118,7 @@ fn outcome(dial: Option<Dial>) -> Dialed {
     match dial.map(Dial::finish) {
         // An instance may close a connection on which nothing is sent.
         Some(Ok(()) | Err(ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)) => Dialed::Accepted,
-        // This node's lack of sockets or ports is no evidence against the other.
+        // Running out of local sockets or ports says nothing about the peer.
         None | Some(Err(ErrorKind::ConnectionRefused | ErrorKind::AddrNotAvailable)) => Dialed::Refused,
         Some(Err(_)) => Dialed::Silent,
     }

@@ -1,4 +1,4 @@
-//! From the catalog to the backends of service addresses.
+//! Derives the backends of service addresses from the catalog.
 
 use super::journal;
 use crate::{config::ClientConfig, paths::NodePaths};
@@ -7,12 +7,12 @@ use floe_model::service::{CheckStatus, feed::Instance};
 use floe_network::{Backend, Network, Subnet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-/// The catalog that an earlier agent saved, with its service addresses in the kernel.
+/// The catalog restored from the journal, with its service addresses programmed into the kernel.
 pub(crate) struct Opened {
     pub(crate) catalog: Catalog,
     /// `None` if services have no addresses here. Their names then resolve to the instances.
     pub(crate) subnet: Option<Subnet>,
-    /// Why not, unless that is intended.
+    /// The error, if service addresses are unavailable because of a failure.
     pub(crate) problem: Option<String>,
 }
 

@@ -15,25 +15,25 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// The most connections from other nodes. The rest of the RPC port's 4,096 stay free for Raft and heartbeats.
+/// Maximum number of connections from other nodes. The rest of the RPC port's 4,096 stay free for Raft and heartbeats.
 const MAX_CONNECTIONS: usize = 3_072;
-/// The last so many are only for allocations with fewer than [`FEW_CONNECTIONS`], so that a hung service does not shut out the others.
+/// Connections reserved for allocations with fewer than [`FEW_CONNECTIONS`], so that a hung service cannot starve the others.
 const RESERVED_CONNECTIONS: usize = 512;
 const FEW_CONNECTIONS: usize = 64;
-/// How long a server's permission counts before it is asked again.
+/// How long a server's authorization is cached.
 const PERMISSION_TTL: Duration = Duration::from_secs(30);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Permissions = BTreeMap<(NodeId, Namespace, String), Instant>;
 
-/// Decides which connections are admitted.
+/// Admission control for inbound connections.
 #[derive(Default)]
 pub(crate) struct Gate {
     permissions: Mutex<Permissions>,
     open: Arc<Mutex<BTreeMap<AllocId, usize>>>,
 }
 
-/// One connection to an allocation, until it is dropped.
+/// Counts one connection to an allocation until dropped.
 struct Slot {
     open: Arc<Mutex<BTreeMap<AllocId, usize>>>,
     alloc: AllocId,
@@ -67,7 +67,7 @@ impl Gate {
         self.permissions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// While no server responds, a node keeps the permission that it had.
+    /// Checks with a server that the calling node may connect. While no server responds, an earlier authorization stays valid.
     async fn authorize(&self, link: &Link, asked: MayConnect) -> Result<(), NodeError> {
         let key = (asked.caller.clone(), asked.namespace.clone(), asked.service.clone());
         let granted = self.permissions().get(&key).copied();
@@ -88,7 +88,7 @@ impl Gate {
     }
 }
 
-/// Sends `input` to the service, and returns what it sends back.
+/// Connects to the service, sends it `input`, and returns its output.
 pub(crate) async fn accept(
     shared: &Shared,
     caller: Option<NodeId>,

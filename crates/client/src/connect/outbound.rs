@@ -1,4 +1,4 @@
-//! The local ports of an allocation's upstreams.
+//! Local listeners for an allocation's upstreams.
 
 use super::{dial_inside, read_all, write_all};
 use crate::runner::{Shared, jitter};
@@ -25,16 +25,16 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// The most connections through one upstream's port. Further ones wait in the kernel's queue.
+/// Maximum number of connections through one upstream's port. Further connections wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 1_024;
 /// How long a connection waits for an instance that accepts it.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long one node may take to accept it.
+/// Timeout for one connection attempt to a remote node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(250);
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
 
-/// Opens the ports. They and their connections close when the guard is dropped.
+/// Opens the upstream ports. The listeners and their connections close when the guard is dropped.
 pub(crate) fn listen(shared: &Arc<Shared>, alloc: &Allocation, netns: &Path) -> Result<DropGuard, String> {
     let stop = CancellationToken::new();
     let guard = stop.clone().drop_guard();
@@ -81,7 +81,7 @@ impl Upstream {
         }
     }
 
-    /// Tries the instances in turn. The caller has sent nothing to one that refuses.
+    /// Tries each instance in turn. This is safe because no data is sent to an instance before it accepts.
     async fn open(&self) -> Result<Peer, String> {
         let (end, mut why) = (Instant::now() + PATIENCE, "no healthy instance with a connect block".to_owned());
         while Instant::now() < end {
@@ -122,7 +122,7 @@ impl Upstream {
 
     async fn tunnel(&self, node: &ConnectNode, instance: &Instance) -> Result<Peer, String> {
         let channels = match &self.shared.config.security {
-            // Such agents listen only on loopback.
+            // Agents without TLS listen only on loopback.
             Security::Plain => Channels::new(Security::Plain),
             Security::Tls(credentials) => {
                 let id = node.id.as_str().parse().map_err(|_| "its node has no certificate")?;
@@ -141,7 +141,7 @@ impl Upstream {
     }
 }
 
-/// Each direction ends by itself, so a half-closed connection keeps working.
+/// Copies data both ways. Each direction closes independently, so a half-closed connection keeps working.
 async fn relay(mut caller: TcpStream, peer: Peer) -> io::Result<()> {
     caller.set_nodelay(true)?;
     match peer {

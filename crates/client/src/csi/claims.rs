@@ -1,6 +1,7 @@
-//! The node's records of its claims, and their release.
+//! The node's volume claim records, and claim release.
 //!
-//! A claim is released once its allocation has ended here. The records cover mounts that the servers have revoked; the servers' list covers
+//! A claim is released once its allocation has terminated on this node. The records cover mounts that the servers have revoked; the
+//! servers' list covers
 //! claims without a record, as after a reboot.
 
 use super::{
@@ -22,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-/// How often a node with plugins compares its claims with the servers', and so retries failed releases.
+/// How often a node with plugins reconciles its claims with the servers', which also retries failed releases.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
 
 /// A claim for which the plugin may have mounted something.
@@ -58,7 +59,7 @@ impl Csi {
         write().map_err(|error| failed("write", &path, &error))
     }
 
-    /// Unpublishes the volume, and unstages it if no other allocation has it.
+    /// Unpublishes the volume, and unstages it if no other allocation uses it.
     async fn unmount(&self, claim: &CsiClaim) -> Result<(), CsiError> {
         let _turn = self.lock("node", &claim.key).await;
         if claim.attachment.is_none() && !self.record_path(claim).exists() {
@@ -98,7 +99,7 @@ async fn release(shared: &Shared, claim: CsiClaim) -> (String, Result<(), CsiErr
     (name, released.await.map_err(context))
 }
 
-/// Releases the claims of allocations that do not run here, each on its own so that a hanging call delays no other volume.
+/// Releases the claims of allocations that no longer run here. Releases are concurrent, so a hung call does not delay other volumes.
 pub(crate) async fn release_ended(shared: Arc<Shared>, registry: Registry) {
     let (mut running, mut busy, mut errors) = (FuturesUnordered::new(), BTreeSet::new(), BTreeMap::new());
     let csi = &shared.csi;

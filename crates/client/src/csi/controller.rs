@@ -1,4 +1,4 @@
-//! The calls that servers make to a controller plugin on this node.
+//! Server-initiated calls to a controller plugin on this node.
 
 use super::{
     Csi,
@@ -14,7 +14,7 @@ use floe_model::{
 use std::path::Path;
 
 impl Csi {
-    /// Carries out a server's call.
+    /// Executes a server's call.
     pub(crate) async fn serve(&self, CsiCall { volume, operation }: CsiCall) -> Result<CsiReply, CsiError> {
         if operation == CsiOperation::ExpandOnNode {
             return self.expand_mounted(&volume).await.map(|()| CsiReply::default());

@@ -14,7 +14,7 @@ use std::{
 
 /// How long a plugin may take for a volume operation.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(120);
-/// The largest response; gRPC's own default.
+/// Maximum response size, equal to gRPC's default.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// How much of a plugin's error message is kept.
 const MAX_MESSAGE_BYTES: usize = 1_024;
@@ -80,14 +80,15 @@ pub(super) async fn call<R: Message + Default>(
     }
 }
 
-/// The response's headers with its trailers, and its body.
+/// Sends one request. Returns the response headers merged with the trailers, and the body.
 async fn exchange(
     socket: &Path,
     method: &str,
     message: Vec<u8>,
     timeout: Duration,
 ) -> Result<(HeaderMap, Bytes), Box<dyn std::error::Error + Send + Sync>> {
-    // The task owns the directory, so a link is not followed. The descriptor also avoids the length limit of socket paths.
+    // The task controls the directory, so symlinks are not followed. Connecting through the descriptor also avoids the socket path length
+    // limit.
     let held = std::fs::File::options().read(true).custom_flags(nix::libc::O_PATH | nix::libc::O_NOFOLLOW).open(socket);
     let held = held.map_err(|error| format!("open csi.sock in the task's mount_dir: {error}"))?;
     let stream = tokio::net::UnixStream::connect(format!("/proc/self/fd/{}", held.as_raw_fd())).await?;

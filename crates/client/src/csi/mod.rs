@@ -1,4 +1,4 @@
-//! CSI on a node: plugin tasks, and the volumes that they mount.
+//! Node-side CSI: plugin tasks and the volumes that they mount.
 //!
 //! ```text
 //! <task>/csi/csi.sock                        a plugin's socket; the task sees the directory as its mount_dir
@@ -7,8 +7,8 @@
 //! <run>/claims/<volume>.<alloc>              a granted claim, written before the plugin is called
 //! ```
 //!
-//! `<run>` is `csi/<node>` beside the network namespace directory. So the records end with the mounts when the machine restarts, and removing
-//! the data directory cannot reach into a volume.
+//! `<run>` is `csi/<node>` next to the network namespace directory, so the records disappear with the mounts on reboot, and removing
+//! the data directory cannot delete a volume's contents.
 
 mod claims;
 mod controller;
@@ -34,13 +34,13 @@ use std::{
 };
 use tokio::sync::{Notify, OwnedMutexGuard};
 
-/// By CSI service and volume.
+/// Operation locks, keyed by CSI service and volume.
 type Locks = BTreeMap<(&'static str, CsiKey), Weak<tokio::sync::Mutex<()>>>;
 
 /// The node's plugins and volumes.
 pub(crate) struct Csi {
     root: PathBuf,
-    /// By allocation and task.
+    /// Keyed by allocation and task.
     plugins: Mutex<BTreeMap<(AllocId, String), Plugin>>,
     locks: Mutex<Locks>,
     /// Wakes [`release_ended`].
@@ -53,7 +53,7 @@ struct Plugin {
     info: CsiInfo,
     plugin_type: String,
     socket: PathBuf,
-    /// Where it sees its mounts directory.
+    /// The path of its mounts directory inside the plugin task.
     base_dir: PathBuf,
 }
 
@@ -67,7 +67,7 @@ impl Csi {
         }
     }
 
-    /// An allocation has ended, so its volumes can be released.
+    /// Signals that an allocation has terminated, so that its volumes are released.
     pub(crate) fn allocation_ended(&self) {
         self.changed.notify_one();
     }
@@ -99,7 +99,7 @@ impl Csi {
     }
 }
 
-/// The name of a volume's staging directory. With its slash, the text always becomes a digest.
+/// The name of a volume's staging directory. Always a digest, because the input contains a slash.
 fn staging_name((namespace, id): &CsiKey) -> String {
     file_name(&format!("{namespace}/{id}"))
 }
@@ -115,7 +115,7 @@ impl Plugin {
         self.base_dir.join(name).to_string_lossy().into_owned()
     }
 
-    /// The staging path, or nothing if the plugin does not stage.
+    /// The staging path, or an empty string if the plugin does not stage.
     fn staging_path(&self, volume: &CsiKey) -> String {
         if self.info.node.as_ref().is_some_and(|node| node.stages) { self.path(&staging_name(volume)) } else { String::new() }
     }

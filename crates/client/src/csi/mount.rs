@@ -23,7 +23,7 @@ use tokio::{sync::mpsc, time::Instant};
 
 /// How long one start of a task waits for a volume. Then the restart policy applies.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// After this long, an attempt that is still running gets an event.
+/// An attempt that takes longer than this emits a task event.
 const SLOW: Duration = Duration::from_secs(5);
 
 /// Mounts all CSI volumes of the group, and adds those of `task` to its spec. It may be cancelled at any point.
@@ -55,7 +55,7 @@ struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
-    /// Tries until the volume is mounted, with an event for each new cause of delay. Returns the mount's path.
+    /// Retries until the volume is mounted, emitting an event for each new cause of delay. Returns the mount path.
     async fn mount(&self, task: &str, events: &mpsc::Sender<Event>) -> Result<PathBuf, String> {
         let tell = |why: &str| events.send(Event::Told(task.to_owned(), format!("Waiting for CSI volume {:?}: {why}", self.used.key.1)));
         let (deadline, mut pause, mut told) = (Instant::now() + MOUNT_TIMEOUT, Duration::from_millis(100), String::new());
@@ -97,7 +97,7 @@ impl Wanted<'_> {
         };
         let claim = CsiClaim::of(&volume, &attachment, self.alloc);
         let _turn = csi.lock("node", key).await;
-        // Left from before the node was fenced: the device under it is gone.
+        // A stale mount from before the node was fenced: its device is gone.
         if csi
             .records()
             .iter()
@@ -163,7 +163,7 @@ impl Wanted<'_> {
     }
 }
 
-/// Grows the file system of an allocation's mount, if the plugin does that.
+/// Expands the file system of an allocation's mount, if the plugin supports it.
 async fn expand(plugin: &Plugin, volume: &CsiVolume, attachment: &CsiAttachment, alloc: &AllocId) -> Result<(), CsiError> {
     if plugin.info.node.as_ref().is_some_and(|node| node.expands) {
         let request = proto::NodeExpand {
@@ -180,7 +180,7 @@ async fn expand(plugin: &Plugin, volume: &CsiVolume, attachment: &CsiAttachment,
 }
 
 impl Csi {
-    /// Grows the volume's file system, if a writer has it mounted here.
+    /// Expands the volume's file system, if a writer has it mounted on this node.
     pub(super) async fn expand_mounted(&self, volume: &CsiVolume) -> Result<(), CsiError> {
         let _turn = self.lock("node", &volume.key()).await;
         for Record { claim, .. } in self.records().into_iter().filter(|record| record.is_mounted && record.claim.key == volume.key()) {

@@ -1,4 +1,4 @@
-//! Plugin tasks: what they get mounted, and their health as the node reports it.
+//! CSI plugin tasks: their mounts and their health reporting.
 
 use super::{Csi, Plugin, grpc::call, proto};
 use crate::{
@@ -26,12 +26,12 @@ use tokio::{sync::mpsc, time::Instant};
 
 const SOCKET_DIR: &str = "csi";
 const SOCKET: &str = "csi.sock";
-/// How long a plugin may take to respond to a probe.
+/// Timeout for a plugin probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time between probes of a plugin that has been healthy. Probes may cost requests to the provider.
+/// Probe interval for a healthy plugin. Each probe may cost a request to the storage provider.
 const PROBE_EVERY: Duration = Duration::from_secs(30);
 
-/// Gives a plugin task its socket directory and, if it mounts volumes, the shared directory and the node's devices.
+/// Mounts the socket directory into a plugin task. A node plugin also gets the shared mounts directory and the host's devices.
 pub(crate) fn prepare_plugin(shared: &Shared, alloc: &floe_model::AllocId, task: &Task, spec: &mut TaskSpec) -> Result<(), String> {
     let Some(config) = &task.csi_plugin_config else { return Ok(()) };
     let directory = |path: PathBuf, mode| {
@@ -56,7 +56,7 @@ pub(crate) fn prepare_plugin(shared: &Shared, alloc: &floe_model::AllocId, task:
     Ok(())
 }
 
-/// Lists a plugin in the node until it is dropped.
+/// Advertises a plugin in the node's fingerprint until dropped.
 struct Listing<'a> {
     shared: &'a Shared,
     key: (floe_model::AllocId, String),
@@ -98,7 +98,7 @@ pub(crate) async fn supervise<T>(
 ) -> T {
     let mut exit = std::pin::pin!(exit);
     if let Some(config) = group_of(alloc).and_then(|group| group.task(task)?.csi_plugin_config.as_ref()) {
-        // Boxed, so that other tasks do not carry its size.
+        // Boxed, so that the futures of other tasks do not pay for its size.
         tokio::select! {
             status = &mut exit => return status,
             () = Box::pin(monitor(shared, alloc, task, config, events)) => {}
@@ -109,7 +109,7 @@ pub(crate) async fn supervise<T>(
     exit.await
 }
 
-/// Keeps the plugin's health in the node. Returns only if it does not become healthy within its `health_timeout`.
+/// Keeps the plugin's advertised health current. Returns only if the plugin does not become healthy within its `health_timeout`.
 async fn monitor(shared: &Shared, alloc: &Allocation, task: &str, config: &TaskCsiPluginConfig, events: &mpsc::Sender<Event>) {
     let listing = Listing { shared, key: (alloc.id.clone(), task.to_owned()) };
     let mut plugin = Plugin {
@@ -183,7 +183,7 @@ async fn capabilities(socket: &Path, method: &'static str) -> Result<Vec<i32>, C
 }
 
 impl Csi {
-    /// Whether any plugin task runs.
+    /// Whether any plugin task is running.
     pub(super) fn has_plugins(&self) -> bool {
         !self.plugins().is_empty()
     }

@@ -1,4 +1,4 @@
-//! Reading the files. They say what is run as root, so only what root wrote counts.
+//! Reads CDI specification directories. The files define hooks that run as root, so they are trusted only if no other user can write them.
 
 use floe_cdi::{Folder, Format, MAX_FILE_BYTES, Registry, Specification};
 use std::{
@@ -8,10 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The most files of a folder; more are left out, and that is said.
+/// Maximum number of files per directory. The excess is skipped and reported as a problem.
 pub(super) const MAX_FILES: usize = 128;
 
-/// All folders, later ones over earlier ones.
+/// Loads all directories. Later ones take precedence.
 pub(super) fn read(folders: &[PathBuf]) -> Registry {
     let mut problems = Vec::new();
     let folders: Vec<Folder> = folders.iter().map(|folder| read_folder(folder, &mut problems)).collect();
@@ -23,7 +23,7 @@ pub(super) fn read(folders: &[PathBuf]) -> Registry {
 fn read_folder(folder: &Path, problems: &mut Vec<String>) -> Folder {
     let files = match files_of(folder) {
         Ok(files) => files,
-        // Most machines have no devices, and so no folder.
+        // Most machines have no devices, and therefore no such directory.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
         Err(error) => {
             problems.push(format!("{} cannot be read: {error}", folder.display()));
@@ -36,7 +36,7 @@ fn read_folder(folder: &Path, problems: &mut Vec<String>) -> Folder {
     files.into_iter().take(MAX_FILES).map(|path| (path.display().to_string(), read_file(&path))).collect()
 }
 
-/// In order of name.
+/// Lists the specification files, sorted by name.
 fn files_of(folder: &Path) -> io::Result<Vec<PathBuf>> {
     of_root(&fs::metadata(folder)?).map_err(io::Error::other)?;
     let entries = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
@@ -45,7 +45,7 @@ fn files_of(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// `None` for a file that says nothing about devices.
+/// Returns `None` if the extension is not that of a CDI specification.
 fn format_of(path: &Path) -> Option<Format> {
     match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
         "json" => Some(Format::Json),
@@ -62,13 +62,13 @@ fn read_file(path: &Path) -> Result<Specification, String> {
     }
     of_root(&metadata)?;
     let mut text = String::new();
-    // One byte more than may be there tells that it is too large.
+    // Read one byte past the limit to detect an oversized file.
     let most = MAX_FILE_BYTES as u64 + 1;
     File::open(path).and_then(|file| file.take(most).read_to_string(&mut text)).map_err(unreadable)?;
     floe_cdi::read(text.trim_start_matches('\u{feff}'), format_of(path).unwrap_or(Format::Json))
 }
 
-/// What others could have written would let them run programs as root.
+/// Rejects anything that another user could have written, because that would let them run commands as root.
 fn of_root(metadata: &Metadata) -> Result<(), String> {
     let own = nix::unistd::geteuid().as_raw();
     if ![0, own].contains(&metadata.uid()) {

@@ -1,14 +1,14 @@
-//! From the devices that a task holds to what its container gets.
+//! Applies the container edits for a task's allocated devices.
 
 use super::{folders, groups};
 use floe_model::resources::AllocatedDeviceResource;
 use floe_runtime::{DeviceEdits, DeviceMount, DeviceNode, Hook, NodeType, TaskSpec};
 use std::path::PathBuf;
 
-/// Adds to `spec` what the task's devices bring along.
+/// Adds the edits that the task's devices need to `spec`.
 ///
 /// # Errors
-/// In words, when one of them is not there any more, or two do not go together.
+/// If a device no longer exists or is unsupported.
 pub(crate) fn give(held: &[AllocatedDeviceResource], cdi_folders: &[PathBuf], spec: &mut TaskSpec) -> Result<(), String> {
     if held.is_empty() {
         return Ok(());
@@ -24,9 +24,9 @@ pub(crate) fn give(held: &[AllocatedDeviceResource], cdi_folders: &[PathBuf], sp
         wanted.push((&found.kind, found.name.as_str()));
     }
     let edits = registry.edits(wanted)?;
-    // What a device needs is not the job's to change.
+    // The device's variables override the job's.
     spec.env.extend(edits.env);
-    // An image may have been given others.
+    // Extend, because the image's configuration may already have added entries.
     let DeviceEdits { nodes, mounts, hooks, groups } = &mut spec.devices;
     nodes.extend(edits.nodes.into_iter().map(node));
     mounts.extend(edits.mounts.into_iter().map(mount));

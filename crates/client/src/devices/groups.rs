@@ -1,4 +1,4 @@
-//! Devices as the servers hear of them: groups of the same vendor, type and model, with their instances.
+//! Device groups as reported to the servers: the instances that share a vendor, type and model.
 
 use super::nvidia::{Facts, Nvidia};
 use floe_cdi::{Device, Registry};
@@ -12,23 +12,23 @@ use std::{
     os::unix::fs::{FileTypeExt, MetadataExt},
 };
 
-/// The annotation by which a file names the model of a device. Without it the model is called as the type is.
+/// The annotation that names a device's model. Without it, the model comes from the driver or else the device class.
 const MODEL: &str = "model";
-/// The attribute that holds vendor and class as the files write them.
+/// The attribute that holds the CDI kind verbatim.
 const KIND_ATTRIBUTE: &str = "cdi_kind";
 
-/// The model of a device: what its file says, or its driver.
+/// The device's model: from the annotation, the driver or the class, in that order.
 fn model(device: &Device, facts: &Facts) -> String {
     let said = [device.annotations.get(MODEL), Some(&facts.model), Some(&device.kind.class)];
     said.into_iter().flatten().find(|model| !model.is_empty()).cloned().unwrap_or_default()
 }
 
-/// True when the device is what an allocation holds by these names.
+/// Whether the device has the vendor, type and ID that an allocation refers to.
 pub(super) fn is(device: &Device, vendor: &str, device_type: &str, id: &str) -> bool {
     (short_vendor(&device.kind.vendor), device.kind.class.as_str(), device.name.as_str()) == (vendor, device_type, id)
 }
 
-/// All groups, and what could not be shown.
+/// Returns all groups, and a problem description for each skipped device.
 pub(super) fn of(registry: &Registry, nvidia: &Nvidia) -> (Vec<NodeDeviceResource>, Vec<String>) {
     let mut groups: BTreeMap<(&str, &str, String), NodeDeviceResource> = BTreeMap::new();
     let (mut seen, mut problems) = (BTreeSet::new(), Vec::new());
@@ -50,14 +50,14 @@ pub(super) fn of(registry: &Registry, nvidia: &Nvidia) -> (Vec<NodeDeviceResourc
             instances: Vec::new(),
             attributes: attributes.clone(),
         });
-        // A group has what all of its devices have.
+        // A group keeps only the attributes common to all of its devices.
         group.attributes.retain(|key, value| attributes.get(key) == Some(value));
         group.instances.push(instance(registry, device, &facts, ill));
     }
     (groups.into_values().collect(), problems)
 }
 
-/// What the file says counts before what the driver does.
+/// Annotations override the driver's attributes.
 fn attributes(device: &Device, facts: &Facts) -> BTreeMap<String, Attribute> {
     let annotations = device.annotations.iter().filter(|(key, _)| *key != MODEL);
     let mut attributes = facts.attributes.clone();
@@ -66,7 +66,7 @@ fn attributes(device: &Device, facts: &Facts) -> BTreeMap<String, Attribute> {
     attributes
 }
 
-/// A number with or without a unit (`80 GiB`), a truth value, or text.
+/// Parses a number with an optional unit (`80 GiB`), a boolean, or else text.
 fn attribute(text: &str) -> Attribute {
     let none = Attribute::default();
     if let Ok(bool_val) = text.parse::<bool>() {
@@ -100,7 +100,7 @@ fn is_device(path: &str) -> bool {
     fs::metadata(path).is_ok_and(|m| m.file_type().is_char_device() || m.file_type().is_block_device())
 }
 
-/// Where on the bus the device behind a file sits, when the kernel tells.
+/// The PCI address of the device behind a device node, if sysfs has one.
 fn pci_bus_id(path: &str) -> Option<String> {
     let metadata = fs::metadata(path).ok()?;
     let kind = if metadata.file_type().is_block_device() { "block" } else { "char" };
@@ -109,7 +109,7 @@ fn pci_bus_id(path: &str) -> Option<String> {
     link.file_name()?.to_str().filter(|name| is_pci_address(name)).map(str::to_owned)
 }
 
-/// `0000:3b:00.0`.
+/// Whether the text has the form `0000:3b:00.0`.
 fn is_pci_address(text: &str) -> bool {
     let parts: Vec<&str> = text.split([':', '.']).collect();
     let lengths: Vec<usize> = parts.iter().map(|p| p.len()).collect();

@@ -1,13 +1,14 @@
-//! The node's devices: found in the files that vendors' tools write (the Container Device Interface), shown to the servers, given to containers.
+//! Device support. Discovers devices from Container Device Interface (CDI) files, reports them to the servers and assigns them to
+//! containers.
 //!
-//! | part | in | out |
+//! | module | input | output |
 //! |---|---|---|
-//! | [`folders`] | folders with files | a `floe_cdi::Registry` |
-//! | [`nvidia`] | the library of NVIDIA's driver | models, attributes, health and figures of its GPUs |
-//! | [`groups`] | the registry, the machine's device files | what the servers hear of |
-//! | [`give`] | what an allocation holds | what its container gets |
+//! | [`spec_dirs`] | CDI specification directories | a `floe_cdi::Registry` |
+//! | [`nvidia`] | NVIDIA's driver library | GPU models, attributes, health and statistics |
+//! | [`groups`] | the registry and the host's device nodes | the device groups reported to the servers |
+//! | [`assign`] | an allocation's devices | container edits |
 //!
-//! Files are read anew whenever they are asked about: a new driver writes them with other paths, and what a task gets must be what is there now.
+//! The files are re-read on every use: a driver update rewrites them with different paths, and a task must get the current ones.
 
 mod folders;
 mod give;
@@ -25,16 +26,16 @@ pub(crate) use give::give;
 pub(crate) use nvidia::Nvidia;
 pub(crate) use visible::visible_gpus;
 
-/// The folders that are read when the configuration names none; what is in the later one counts.
+/// Default CDI specification directories. The later one takes precedence.
 pub const DEFAULT_FOLDERS: &[&str] = &["/etc/cdi", "/var/run/cdi"];
-/// How often the folders are looked at.
+/// How often the directories are scanned.
 pub(crate) const PERIOD: Duration = Duration::from_secs(10);
-/// The attribute that says what is wrong with files or devices. Of this node alone, so it makes no class of nodes.
+/// The node attribute that lists problems with files or devices. It is `unique.`, so it does not affect the computed node class.
 const PROBLEMS_ATTRIBUTE: &str = "unique.devices.problems";
-/// How much of that is said, in bytes.
+/// Maximum length of that attribute in bytes.
 const MAX_PROBLEMS_BYTES: usize = 4_096;
 
-/// What was found.
+/// The result of a device scan.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Fingerprint {
     groups: Vec<NodeDeviceResource>,
@@ -42,7 +43,7 @@ pub(crate) struct Fingerprint {
 }
 
 impl Fingerprint {
-    /// Looks at the folders and at the machine's device files.
+    /// Scans the specification directories and the host's device nodes.
     pub(crate) fn read(folders: &[PathBuf], nvidia: &Nvidia) -> Fingerprint {
         let registry = folders::read(folders);
         let (groups, more) = groups::of(&registry, nvidia);
@@ -54,7 +55,7 @@ impl Fingerprint {
         Fingerprint { groups, problems }
     }
 
-    /// Tells the node's part of it.
+    /// Writes the devices and problems into the node.
     pub(crate) fn describe(&self, node: &mut Node) {
         node.node_resources.devices.clone_from(&self.groups);
         node.attributes.remove(PROBLEMS_ATTRIBUTE);
@@ -75,7 +76,7 @@ impl Fingerprint {
     }
 }
 
-/// The devices of the node before it registers, and what goes on looking.
+/// Fingerprints the devices before the node registers. Returns the baseline for [`monitor`].
 pub(crate) async fn first_look(folders: &[PathBuf], nvidia: &Nvidia, node: &mut Node) -> Fingerprint {
     let found = look(folders, nvidia).await.unwrap_or_default();
     found.describe(node);
@@ -83,7 +84,7 @@ pub(crate) async fn first_look(folders: &[PathBuf], nvidia: &Nvidia, node: &mut 
     found
 }
 
-/// Looks again and again, and hands on the node whenever its devices have changed.
+/// Rescans periodically, and publishes the updated node whenever its devices change.
 pub(crate) async fn keep_looking(
     (folders, nvidia): (Vec<PathBuf>, Nvidia),
     mut known: Fingerprint,
@@ -104,7 +105,7 @@ pub(crate) async fn keep_looking(
     }
 }
 
-/// `None` when nobody could look, which says nothing about the devices.
+/// Returns `None` if the scan itself failed, which says nothing about the devices.
 async fn look(folders: &[PathBuf], nvidia: &Nvidia) -> Option<Fingerprint> {
     let (folders, nvidia) = (folders.to_vec(), nvidia.clone());
     let looked = tokio::task::spawn_blocking(move || Fingerprint::read(&folders, &nvidia)).await;

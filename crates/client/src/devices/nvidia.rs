@@ -1,5 +1,6 @@
-//! What NVIDIA's own library (NVML) says of the GPUs that the files name: model, attributes, health and figures. It comes with the driver and is looked
-//! for while the agent runs; a machine without it has no such GPU, or less is known of it.
+//! Queries NVIDIA's management library (NVML) for the model, attributes, health and statistics of the GPUs in the CDI files. The library
+//! ships
+//! with the driver and is loaded at run time. Without it, only the information in the files is available.
 
 use floe_api::node::{DeviceGroupStats, DeviceStats, StatObject, StatValue};
 use floe_cdi::Device;
@@ -16,33 +17,34 @@ use std::{
     time::Duration,
 };
 
-/// Where the library is: wherever the system looks for libraries, or where NixOS has those of drivers.
+/// Library locations: the system search path, then the NixOS driver directory.
 const LIBRARIES: [&str; 2] = ["libnvidia-ml.so.1", "/run/opengl-driver/lib/libnvidia-ml.so.1"];
-/// The devices that it knows, as files name them, and as nodes show them.
+/// The vendor and class of NVIDIA GPUs, in CDI files and in node fingerprints.
 const KIND: (&str, &str) = ("nvidia.com", "gpu");
 const SHOWN: (&str, &str) = ("nvidia", "gpu");
 const MIB: u64 = 1 << 20;
-/// How often, and how long each time, is waited for somebody else's question: 3 s in all. After that the driver hangs, as some do when a GPU has failed.
+/// Number of attempts and delay for taking the library lock: 3 s in total. After that the driver is considered hung, as can happen when a
+/// GPU fails.
 const TURNS: (u32, Duration) = (150, Duration::from_millis(20));
 
-/// The library, once it was found. Clones share it.
+/// Handle to the lazily loaded library. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct Nvidia(Arc<Mutex<Option<Nvml>>>);
 
-/// What is known of a GPU beyond its file.
+/// What the driver reports about a GPU.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     pub(super) model: String,
     pub(super) attributes: BTreeMap<String, Attribute>,
-    /// `0000:3b:00.0`
+    /// For example `0000:3b:00.0`.
     pub(super) pci_bus_id: String,
 }
 
 impl Nvidia {
-    /// What is known of this device; nothing, if it is none of NVIDIA's or there is no library. Waits for the driver.
+    /// Queries the driver for a device. Returns `None` if it is not an NVIDIA GPU or the library is missing. Blocks on the driver.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
+    /// A description of the driver's failure.
     pub(super) fn facts(&self, device: &Device) -> Option<Result<Facts, String>> {
         if (device.kind.vendor.as_str(), device.kind.class.as_str()) != KIND {
             return None;
@@ -52,7 +54,7 @@ impl Nvidia {
                 |value: u64, unit: &str| Attribute { int_val: i64::try_from(value).ok(), unit: unit.to_owned(), ..Attribute::default() };
             let text = |value: String| Attribute { string_val: Some(value), ..Attribute::default() };
             let is_on = |value: bool| Attribute { bool_val: Some(value), ..Attribute::default() };
-            // Not every GPU tells all of it.
+            // Not every GPU supports every query.
             let known = [
                 ("memory", gpu.memory_info().map(|m| int(m.total / MIB, "MiB"))),
                 ("bar1", gpu.bar1_memory_info().map(|m| int(m.total / MIB, "MiB"))),
@@ -68,7 +70,7 @@ impl Nvidia {
         })
     }
 
-    /// What these devices do at present, as far as they are NVIDIA's. Waits for the driver.
+    /// Current statistics for the NVIDIA GPUs among these devices. Blocks on the driver.
     pub(crate) fn usage(&self, devices: &[AllocatedDeviceResource], now: Timestamp) -> Vec<DeviceGroupStats> {
         let own = devices.iter().filter(|d| (d.vendor.as_str(), d.device_type.as_str()) == SHOWN);
         let group = |group: &AllocatedDeviceResource| {
@@ -116,7 +118,7 @@ impl Nvidia {
         asked?.ok()
     }
 
-    /// The library, unless the driver has not answered the question before.
+    /// Locks the library. Returns `None` if an earlier query is still stuck in the driver.
     fn library(&self) -> Option<MutexGuard<'_, Option<Nvml>>> {
         (0..TURNS.0).find_map(|_| match self.0.try_lock() {
             Ok(library) => Some(library),
@@ -128,7 +130,7 @@ impl Nvidia {
         })
     }
 
-    /// Asks the library about one GPU; `None` when there is no library, or the name says something else than which GPU, as `all` does.
+    /// Runs a query for one GPU. Returns `None` if the library is missing or the name does not identify one GPU, such as `all`.
     fn ask<T>(
         &self,
         id: &str,
@@ -149,7 +151,7 @@ impl Nvidia {
             None => nvml.device_by_uuid(id),
         };
         let answer = gpu.and_then(|gpu| question(nvml, &gpu));
-        // A driver that is replaced while the agent runs brings another library.
+        // A driver that is replaced while the agent runs comes with a different library, which must be loaded again.
         let is_over = matches!(answer, Err(NvmlError::Uninitialized | NvmlError::DriverNotLoaded | NvmlError::LibRmVersionMismatch));
         let answer = answer.map_err(|error| format!("its driver reports: {error}"));
         if is_over {
@@ -167,7 +169,7 @@ fn indexes(name: &str) -> Option<(u32, Option<u32>)> {
     }
 }
 
-/// The kernel writes the domain with four digits, the library with eight.
+/// Converts NVML's eight-digit PCI domain to the kernel's four digits.
 fn short_address(long: &str) -> String {
     long.strip_prefix("0000").filter(|short| short.len() == "0000:3b:00.0".len()).unwrap_or(long).to_ascii_lowercase()
 }

@@ -1,11 +1,11 @@
-//! What a folder with files makes of a node, and of a task.
+//! Device fingerprinting and assignment from a directory of CDI files.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 use super::*;
 use floe_model::resources::AllocatedDeviceResource;
 use floe_runtime::{Driver, LogSpec, TaskDirs, TaskSpec};
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
-/// A folder with files that only root may write.
+/// Creates a specification directory that only its owner can write.
 fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
@@ -67,7 +67,7 @@ fn what_is_broken_is_shown_and_the_rest_counts() {
     assert!(problems[0].contains("broken.json is not a CDI specification"), "{problems:?}");
     assert!(problems[1].ends_with("loose.json is writable by non-root users: chmod go-w"), "{problems:?}");
     assert!(problems[2].contains("other.yaml is not a CDI specification: "), "{problems:?}");
-    // Where it is mended, nothing is said any more.
+    // Once the problems are fixed, the attribute is removed.
     Fingerprint::default().describe(&mut node);
     assert!(node.attributes.is_empty() && node.node_resources.devices.is_empty());
 }

@@ -1,7 +1,7 @@
-//! Sticky disks: what an allocation takes over from the one that it replaces, which ran on this node and has ended.
+//! Sticky disks: an allocation inherits the data of the terminated allocation that it replaces on the same node.
 //!
-//! Folders are moved, not copied: it takes no time and no room, and a crash leaves each of them in one place or the other. Whoever prepares the
-//! allocation again finds those that were moved already.
+//! Directories are renamed, not copied. That takes no time or space, and a crash leaves each directory in exactly one place. A repeated
+//! preparation of the allocation finds the directories that were already moved.
 
 use crate::paths::{AllocPaths, NodePaths, file_name};
 use floe_model::{AllocId, Allocation, TaskGroup};
@@ -12,52 +12,53 @@ use nix::{
 };
 use std::path::{Path, PathBuf};
 
-/// A file in the folder of an allocation until it has taken over what there is to take.
+/// Marker file that stays in an allocation directory until the data has been inherited.
 const AWAITED: &str = ".awaits-data";
 
-/// What became of the data.
+/// The outcome of inheriting the data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Inherited {
-    /// What was moved, as the allocation sees it.
+    /// The moved directories, relative to the allocation directory.
     pub(crate) moved: Vec<String>,
-    /// What was not, and why.
+    /// The directories that could not be moved, each with the reason.
     pub(crate) left: Vec<String>,
 }
 
-/// Whose data the allocation takes over, if it wants any: the newest of its ancestors that has some here, else the oldest that is known. Those between
-/// were replaced before their turn came, as one with a mistyped image is.
+/// The allocation to inherit data from, if the disk is sticky: the newest ancestor with data on this node, or else the oldest known
+/// ancestor.
+/// Ancestors in between were replaced before they inherited anything, for example because of a mistyped image.
 pub(crate) fn giver(paths: &NodePaths, alloc: &Allocation, ancestors: &[AllocId]) -> Option<AllocId> {
     wants_data(alloc).then(|| ancestors.iter().find(|id| has_data(&paths.alloc(id))).or(ancestors.last()).cloned()).flatten()
 }
 
-/// Whether its successor is to take what is in these folders.
+/// Whether the allocation directory holds data for a successor to inherit.
 pub(crate) fn has_data(paths: &AllocPaths) -> bool {
     let data = paths.shared().join("data");
-    // An agent may have died between the move and the note of it.
+    // The agent may have crashed between moving the data and removing the marker.
     paths.shared().exists() && (!paths.root.join(AWAITED).exists() || data.exists() && !is_empty(&data))
 }
 
-/// Notes that these folders are empty only because the data is still elsewhere.
+/// Marks the allocation directory as empty only because its data has not been inherited yet.
 pub(crate) fn awaits_data(paths: &AllocPaths) -> std::io::Result<()> {
     std::fs::write(paths.root.join(AWAITED), "")
 }
 
-/// Takes that note back.
+/// Removes the marker that [`mark_data_pending`] wrote.
 pub(crate) fn has_come(paths: &AllocPaths) {
     drop(std::fs::remove_file(paths.root.join(AWAITED)));
 }
 
-/// Whether the allocation's group wants the data of the allocation before.
+/// Whether the allocation should inherit its predecessor's data.
 fn wants_data(alloc: &Allocation) -> bool {
     !alloc.previous_allocation.is_empty() && is_sticky(alloc)
 }
 
-/// Whether the next allocation of its group will want its data.
+/// Whether the group's ephemeral disk is sticky.
 pub(crate) fn is_sticky(alloc: &Allocation) -> bool {
     group(alloc).and_then(|g| g.ephemeral_disk.as_ref()).is_some_and(|d| d.sticky == Some(true))
 }
 
-/// Whether it also wants it from another node.
+/// Whether the allocation should inherit its predecessor's data even from another node.
 pub(crate) fn wants_to_travel(alloc: &Allocation) -> bool {
     wants_data(alloc) && group(alloc).and_then(|g| g.ephemeral_disk.as_ref()).is_some_and(|d| d.migrate == Some(true))
 }
@@ -66,13 +67,13 @@ fn group(alloc: &Allocation) -> Option<&TaskGroup> {
     alloc.job.as_deref()?.group(&alloc.task_group)
 }
 
-/// The folders that stay with a group: what its tasks share, and what each of them has for itself.
+/// The directories that a sticky disk preserves: `alloc/data` and each task's `local`.
 pub(super) fn kept(alloc: &Allocation) -> Vec<PathBuf> {
     let own = group(alloc).into_iter().flat_map(|g| &g.tasks).map(|t| Path::new(&file_name(&t.name)).join("local"));
     std::iter::once(PathBuf::from("alloc/data")).chain(own).collect()
 }
 
-/// Moves it. The folders of `to` are made, and empty unless they were moved before.
+/// Moves the sticky directories. Those in `to` exist already, and are empty unless an earlier attempt moved them.
 pub(crate) fn take_over(from: &AllocPaths, to: &AllocPaths, alloc: &Allocation) -> Inherited {
     let mut inherited = Inherited::default();
     for folder in kept(alloc) {
@@ -86,9 +87,9 @@ pub(crate) fn take_over(from: &AllocPaths, to: &AllocPaths, alloc: &Allocation) 
     inherited
 }
 
-/// Tells whether there was one.
+/// Returns whether the directory was moved.
 fn move_folder(from: &Path, to: &Path) -> Result<bool, String> {
-    // A task may have put anything in its place, and a link would make others write elsewhere.
+    // A task may have replaced the directory with anything, and a symlink would redirect later writes.
     match open(from, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty()) {
         Ok(_) => {}
         Err(Errno::ENOENT) => return Ok(false),
@@ -97,7 +98,7 @@ fn move_folder(from: &Path, to: &Path) -> Result<bool, String> {
     }
     match std::fs::rename(from, to) {
         Ok(()) => Ok(true),
-        // It was moved before the agent was killed; what is there now was made since, and is empty.
+        // Already moved before the agent was killed. The source was recreated since, and is empty.
         Err(error) if error.raw_os_error() == Some(Errno::ENOTEMPTY as i32) && is_empty(from) => Ok(false),
         Err(error) => Err(error.to_string()),
     }
@@ -108,7 +109,7 @@ fn is_empty(folder: &Path) -> bool {
 }
 
 impl Inherited {
-    /// The same for the events of the tasks; nothing when there was nothing.
+    /// The task event message, or `None` if there is nothing to report.
     pub(crate) fn words(&self, previous: &str) -> Option<String> {
         let moved = (!self.moved.is_empty()).then(|| format!("Inherited {} of allocation {previous}", self.moved.join(", ")));
         let left = (!self.left.is_empty())
@@ -152,7 +153,7 @@ mod tests {
         let read = |name: &str| fs::read_to_string(new.root.join(name)).unwrap();
         assert_eq!((read("alloc/data/db"), read("web/local/cache")), ("rows".to_owned(), "warm".to_owned()));
         assert_eq!(take_over(&old, &new, &alloc()), Inherited::default());
-        // Nor does it matter that somebody makes the old folders again.
+        // Recreating the old directories does no harm either.
         folders(&old.root);
         let again = take_over(&old, &new, &alloc());
         assert!(again.left.is_empty() && read("alloc/data/db") == "rows", "{again:?}");

@@ -1,4 +1,4 @@
-//! How much of the disk an allocation takes: a walk over its folders, which follows no link and leaves no file system.
+//! Measures an allocation's disk usage by walking its directory, without following symlinks or crossing file systems.
 
 use nix::{
     errno::Errno,
@@ -16,28 +16,30 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Folders that were found and not yet looked into: at the bound the walk ends. One after the other, only the siblings of one path wait.
+/// Maximum number of directories queued for a visit; beyond it the walk is aborted. The walk is depth-first, so only siblings along one
+/// path are queued.
 const MAX_WAITING: usize = 100_000;
-/// What a block of [`MetadataExt::blocks`] has, in bytes.
+/// The unit of [`MetadataExt::blocks`] in bytes.
 const BLOCK_BYTES: u64 = 512;
 
-/// What was found.
+/// The result of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Usage {
-    /// This many bytes; at least that, when the walk ended early.
+    /// The usage in bytes; a lower bound if the walk ended early.
     Bytes(u64),
-    /// Nobody can tell: folders are nested too deep, or there are too many of them.
+    /// The directories are nested too deeply or are too numerous to measure.
     Endless,
 }
 
-/// Measures what is below `root`, until it is more than `enough` bytes. Of what is in `logs` (a path below it) the first `allowed` do not count.
+/// Measures the usage under `root`, stopping once it exceeds `cutoff` bytes. The first `allowed` bytes under `logs`, a relative path, are
+/// not counted.
 ///
 /// # Errors
-/// When the disk cannot be read. What goes while it is looked at is none.
+/// If the disk cannot be read. Entries that disappear during the walk are not an error.
 pub(crate) fn measure(root: &Path, (logs, allowed): (&Path, u64), enough: u64) -> io::Result<Usage> {
     let (mut bytes, mut in_logs, mut counted) = (0_u64, 0_u64, 0_u64);
     let is_bounded = walk(root, |Found { folder, metadata, .. }| {
-        // Each name of a file with several has its part of it.
+        // Split a file's size evenly among its hard links.
         let links = if metadata.is_dir() { 1 } else { metadata.nlink().max(1) };
         let sum = if folder.starts_with(logs) { &mut in_logs } else { &mut bytes };
         *sum = sum.saturating_add(metadata.blocks().saturating_mul(BLOCK_BYTES) / links);
@@ -47,18 +49,18 @@ pub(crate) fn measure(root: &Path, (logs, allowed): (&Path, u64), enough: u64) -
     Ok(if is_bounded { Usage::Bytes(counted) } else { Usage::Endless })
 }
 
-/// An entry of a folder.
+/// A directory entry visited by [`walk`].
 pub(super) struct Found<'a> {
-    /// Its folder, as a path below the root.
+    /// The parent directory, relative to the root.
     folder: &'a Path,
-    /// The same, opened.
+    /// The open parent directory.
     pub(super) opened: &'a OwnedFd,
     pub(super) name: &'a OsStr,
-    /// Of the entry itself, never of what a link leads to.
+    /// Metadata of the entry itself; symlinks are not followed.
     pub(super) metadata: &'a fs::Metadata,
 }
 
-/// Shows what is below `root` to `visit`, until that has seen enough. False when folders are nested too deep, or are too many.
+/// Calls `visit` for each entry under `root` until it breaks. Returns false if the directories are nested too deeply or are too numerous.
 pub(super) fn walk(root: &Path, mut visit: impl FnMut(Found<'_>) -> ControlFlow<()>) -> io::Result<bool> {
     let root = nix::fcntl::open(root, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty())?;
     let mut waiting = vec![PathBuf::new()];
@@ -66,7 +68,7 @@ pub(super) fn walk(root: &Path, mut visit: impl FnMut(Found<'_>) -> ControlFlow<
         let opened = match open(&root, &folder) {
             Ok(opened) => opened,
             Err(Errno::ENAMETOOLONG) => return Ok(false),
-            // It went, became something else, or another file system is mounted there.
+            // The directory was removed or replaced, or is a mount point.
             Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP | Errno::EXDEV) => continue,
             Err(errno) => return Err(errno.into()),
         };
@@ -113,7 +115,7 @@ mod tests {
         }
     }
 
-    /// Folders take some bytes of their own.
+    /// Allows for the space that the directories themselves take.
     fn is_about(found: u64, wanted: u64) {
         assert!((wanted..wanted + MIB / 2).contains(&found), "{found} {wanted}");
     }
@@ -132,7 +134,7 @@ mod tests {
         symlink(outside.path(), root.join("t/local/link")).unwrap();
         symlink(outside.path().join("large"), root.join("t/local/file")).unwrap();
         is_about(bytes(root), MIB);
-        // Two names of one file, and a file with a hole.
+        // A hard link and a sparse file.
         fs::hard_link(root.join("t/local/deep/er/a"), root.join("t/local/b")).unwrap();
         fs::File::create(root.join("t/local/hole")).unwrap().set_len(1 << 40).unwrap();
         is_about(bytes(root), MIB);
@@ -157,7 +159,7 @@ mod tests {
         }
         let found = measure(dir.path(), (Path::new("l"), 0), 2 * MIB).unwrap();
         assert!(matches!(found, Usage::Bytes(bytes) if bytes > 2 * MIB && bytes < 5 * MIB), "{found:?}");
-        // Deeper than a path can be long, as a program gets that goes down step by step.
+        // Nest deeper than the maximum path length, as a process can by descending one level at a time.
         let mut at = nix::fcntl::open(dir.path(), OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty()).unwrap();
         let name = "n".repeat(250);
         for _ in 0..20 {

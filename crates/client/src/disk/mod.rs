@@ -1,13 +1,13 @@
-//! Allocations' disks. A size that the job states is a limit; the default size is only a reservation.
+//! Allocations' ephemeral disks. A size set in the job is a limit; the default size is only a reservation.
 //!
-//! | part | in | out |
+//! | module | input | output |
 //! |---|---|---|
-//! | [`measure`] | an allocation's folders | bytes |
-//! | [`quota`] | an allocation's size | a limit that the file system enforces, where it can |
-//! | [`space`] | a file system | whether its free space is low or gone |
-//! | [`inherit`] | the folders of the allocation before | those of its successor, where the group wants that |
-//! | [`travel`] | an archive of those folders, from another node | the same |
-//! | [`watch`] | bytes, what the disk has free, time | when to look again, and whose end it is |
+//! | [`measure`] | an allocation directory | its disk usage |
+//! | [`quota`] | an allocation's disk size | a limit that the file system enforces, where supported |
+//! | [`space`] | a file system | whether its free space is low or exhausted |
+//! | [`inherit`] | the previous allocation's directories | the same data in its successor, for sticky disks |
+//! | [`migrate`] | an archive of those directories from another node | the same |
+//! | [`watch`] | usage, free space and time | when to measure again, and which allocations to stop |
 
 mod inherit;
 mod measure;
@@ -30,12 +30,12 @@ pub(crate) use travel::{fetch, send};
 
 const MIB: u64 = 1 << 20;
 
-/// An allocation that takes more of the disk than its group asked for.
+/// The usage of an allocation that exceeds its group's disk size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Excess {
-    /// What was found, in mebibytes; `None` when it cannot be measured.
+    /// Measured usage in MiB; `None` if it cannot be measured.
     pub(crate) used_mb: Option<u64>,
-    /// What its group asked for.
+    /// The group's disk size in MiB.
     pub(crate) size_mb: u64,
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn excess(alloc: &Allocation, usage: Usage) -> Excess {
     Excess { used_mb, size_mb: size_bytes(alloc) / MIB }
 }
 
-/// What each of them takes; those that could not be measured are left out. Measuring stops at `enough` bytes.
+/// Measures each allocation's disk usage, omitting those that could not be measured. A measurement stops once it exceeds `cutoff` bytes.
 pub(crate) async fn look(paths: &NodePaths, allocs: Vec<Arc<Allocation>>, enough: fn(&Allocation) -> u64) -> Vec<(Arc<Allocation>, Usage)> {
     let paths = paths.clone();
     let looked = tokio::task::spawn_blocking(move || {
@@ -55,7 +55,7 @@ pub(crate) async fn look(paths: &NodePaths, allocs: Vec<Arc<Allocation>>, enough
             let (root, logs) = (paths.alloc(&alloc.id).root, Path::new("alloc/logs"));
             match measure::measure(&root, (logs, allowed_logs(&alloc)), enough(&alloc)) {
                 Ok(usage) => Some((alloc, usage)),
-                // Its folders are being made, or removed.
+                // The directory is being created or removed.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
                 Err(error) => {
                     tracing::warn!(alloc = %alloc.id, %error, "failed to measure the allocation's disk usage");
@@ -76,12 +76,12 @@ pub(crate) fn has_limit(alloc: &Allocation) -> bool {
     alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)).is_none_or(floe_model::TaskGroup::has_disk_limit)
 }
 
-/// What is reserved for the allocation.
+/// The allocation's reserved disk size.
 pub(crate) fn size_bytes(alloc: &Allocation) -> u64 {
     u64::try_from(alloc.allocated_resources.shared.disk_mb).unwrap_or(0).saturating_mul(MIB)
 }
 
-/// What the logs of its tasks may take, by their own bounds: two outputs each.
+/// The space that the tasks' log settings allow, for stdout and stderr each.
 fn allowed_logs(alloc: &Allocation) -> u64 {
     let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group));
     let of_task = |t: &floe_model::Task| {
@@ -91,7 +91,7 @@ fn allowed_logs(alloc: &Allocation) -> u64 {
     group.map_or(0, |g| g.tasks.iter().map(of_task).fold(0, u64::saturating_add))
 }
 
-/// What the disk of a folder has free. Zero when nobody knows: then only time says when to look.
+/// Free space on the directory's file system. Zero on error, in which case measurements are scheduled by time alone.
 pub(crate) fn free_bytes(folder: &Path) -> u64 {
     let folder: PathBuf = folder.to_owned();
     nix::sys::statvfs::statvfs(&folder).map_or(0, |s| s.blocks_free().saturating_mul(s.fragment_size()))

@@ -1,7 +1,9 @@
-//! A bound that holds at once, where the file system has project quotas: no write takes an allocation beyond what would end it at the next look.
+//! Project quotas, where the file system supports them. They fail a write immediately at the usage at which the next measurement would stop
+//! the allocation.
 //!
-//! An allocation's folder has a project of its own. Folders cannot be moved between projects, so who takes over a sticky disk takes over its project, too.
-//! Nothing here keeps an allocation from running: one without a quota is measured, as all are.
+//! Each allocation directory has its own project. Directories cannot be moved between projects, so an allocation that inherits a sticky
+//! disk also
+//! inherits its project. A failure here never prevents an allocation from running: without a quota it is still measured like all others.
 
 use super::{allowed_logs, has_data, has_limit, measure, size_bytes, watch};
 use crate::{files::open_below, paths::NodePaths};
@@ -10,12 +12,12 @@ use floe_runtime::Project;
 use nix::{fcntl::OFlag, sys::stat::Mode};
 use std::{fs::File, io, ops::ControlFlow, os::unix::fs::MetadataExt, path::Path};
 
-/// Whether allocations in this folder get quotas.
+/// Whether allocations under this directory get quotas.
 pub(crate) fn is_enforced(allocs: &Path) -> bool {
     File::open(allocs).is_ok_and(Project::can_be_below)
 }
 
-/// Gives a project to the allocation's folder, before anything is made in it.
+/// Assigns a project to the allocation directory. Must be called before anything is created in it.
 pub(crate) fn begin(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocId>) {
     let root = paths.alloc(&alloc.id).root;
     if !is_enforced(paths.allocs()) || project_of(&root).is_some() {
@@ -34,25 +36,26 @@ pub(crate) fn begin(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocI
     }
 }
 
-/// Sets the allocation's limit, or removes it if the job states no size. Not before it has taken over its data: until then the removal of the one before would [`lift`] it.
+/// Sets the allocation's limit, or removes it if the job sets no size. Call this only after the data is inherited: until then, removing the
+/// predecessor would [`clear_limit`].
 pub(crate) fn limit(root: &Path, alloc: &Allocation) {
     set(root, has_limit(alloc).then(|| watch::far_above(size_bytes(alloc)).saturating_add(allowed_logs(alloc))));
 }
 
-/// Takes the limit away, before the folder goes.
+/// Removes the limit before the directory is deleted.
 pub(crate) fn lift(root: &Path) {
     set(root, None);
 }
 
-/// Leaves the project to the allocation that has taken over the data: what stays behind counts no more.
+/// Leaves the project to the allocation that inherited the data, so that the files left behind no longer count against it.
 pub(crate) fn hand_over(root: &Path) {
     let Some((_, folder)) = project_of(root) else { return };
     let left = measure::walk(root, |found| {
-        // Nothing else has a size to speak of, or is safe to open; and a file's other name may be in what was moved.
+        // Other file types are negligible in size or unsafe to open, and a file with several links may have one in the moved data.
         if (found.metadata.is_dir() || found.metadata.is_file() && found.metadata.nlink() == 1)
             && let Ok(file) = open_below(found.opened, found.name, OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty())
         {
-            // One that fails counts on, until its folder is removed.
+            // On failure, the entry keeps counting until its directory is removed.
             drop(Project::NONE.assign(file));
         }
         ControlFlow::Continue(())

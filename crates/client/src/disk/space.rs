@@ -10,7 +10,7 @@ const FULL_BYTES: (u64, u64) = (1, 64 * MIB);
 /// The same for its inodes.
 const FULL_INODES: (u64, u64) = (1, 1000);
 
-/// Bytes or inodes. All are zero if the file system does not count them.
+/// Capacity in bytes or inodes. All fields are zero if the file system does not count them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Supply {
     total: u64,
@@ -60,7 +60,7 @@ impl Space {
         )
     }
 
-    /// Whether allocations over their reservation must make way.
+    /// Whether space is low enough to stop allocations that exceed their reservation.
     pub(crate) fn is_low(self) -> bool {
         self.bytes.is_below(LOW_BYTES)
     }
@@ -75,7 +75,7 @@ impl Space {
         self.bytes.available.saturating_sub(self.bytes.floor(LOW_BYTES))
     }
 
-    /// Why no new allocation fits. The text has no figures, because each change of it registers the node again.
+    /// Why no new allocation fits. The text contains no numbers, because every change to it re-registers the node.
     pub(crate) fn problem(self) -> Option<&'static str> {
         let no_inodes = self.inodes.is_below(FULL_INODES).then_some("the disk of data_dir has no free inodes");
         self.bytes.is_below(FULL_BYTES).then_some("the disk of data_dir is full").or(no_inodes)

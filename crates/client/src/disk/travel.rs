@@ -1,5 +1,6 @@
-//! Data that goes from one node to another: packed where the allocation before has ended, asked for through a server, unpacked where its
-//! successor begins. All of it comes, or nothing does.
+//! Ephemeral disk migration between nodes. The previous allocation's node archives the data, the request is routed through a server, and
+//! the
+//! successor's node unpacks it. A migration is all or nothing.
 
 use super::inherit::{Inherited, kept, take_over};
 use crate::{
@@ -24,23 +25,23 @@ use std::{
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Pieces that may wait between the disk and the network; at the bound the faster one waits.
+/// Number of chunks buffered between disk and network. When the buffer is full, the faster side waits.
 const WAITING: usize = 8;
 const PIECE_BYTES: usize = 64 << 10;
-/// How long the other side may be silent.
+/// How long the sender may stay silent.
 const SILENCE: Duration = Duration::from_secs(30);
-/// How soon is asked again while the allocation before has not ended.
+/// Polling interval while the previous allocation is still running.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// How long it is tried again after the way has failed: agents restart within that, all of them at a switch of the cluster.
+/// How long connection failures are retried. Long enough for agents to restart, as they all do during a cluster switch.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// How often a transfer that was cut off is begun again.
+/// How many times an interrupted transfer is restarted.
 const MAX_CUT_OFF: u32 = 5;
-/// Where what comes is kept until it is whole, below the allocation's folder.
+/// Staging directory for incomplete data, inside the allocation directory.
 const INCOMING: &str = ".incoming";
 
 type Piece = io::Result<Bytes>;
 
-/// What an allocation kept, as an archive. Only once it has ended: nobody writes it any more.
+/// Streams an allocation's sticky directories as an archive. The allocation must have terminated, so that nothing writes to them.
 pub(crate) fn send(alloc: Arc<Allocation>, has_ended: bool, paths: &NodePaths) -> Result<BoxStream<'static, Piece>, DiskError> {
     if !has_ended {
         return Err(DiskError::StillRuns(alloc.id.clone()));
@@ -54,17 +55,17 @@ pub(crate) fn send(alloc: Arc<Allocation>, has_ended: bool, paths: &NodePaths) -
         let mut sink = Sink { pieces: pieces.clone(), piece: Vec::with_capacity(PIECE_BYTES) };
         if let Err(error) = pack(&root, &kept(&alloc), &mut sink) {
             tracing::warn!(alloc = %alloc.id, %error, "failed to send the allocation's ephemeral disk");
-            // Who reads must not take what came for all of it.
+            // The receiver must not mistake a partial archive for a complete one.
             let _ = pieces.blocking_send(Err(error));
         }
     });
     Ok(futures::stream::unfold(rest, |mut rest| async move { Some((rest.recv().await?, rest)) }).boxed())
 }
 
-/// Brings what the allocation before kept on its node, once that has ended there.
+/// Fetches the previous allocation's data from its node, waiting until that allocation has terminated.
 ///
 /// # Errors
-/// In words. Nothing of it is there then.
+/// A description of the failure. No partial data is left behind.
 pub(crate) async fn fetch(link: &Link, to: &AllocPaths, alloc: &Arc<Allocation>) -> Result<Inherited, String> {
     let (mut answered, mut transfers, mut is_told) = (Instant::now(), 0, false);
     loop {
@@ -86,12 +87,12 @@ pub(crate) async fn fetch(link: &Link, to: &AllocPaths, alloc: &Arc<Allocation>)
     }
 }
 
-/// Puts an archive in place when it is whole, and on disk.
+/// Unpacks an archive, and moves it into place once it is complete and synced.
 async fn receive(body: Incoming, to: &AllocPaths, alloc: &Arc<Allocation>) -> Result<Inherited, FolderError> {
     let (pieces, rest) = mpsc::channel::<Piece>(WAITING);
     let (to, alloc) = (to.clone(), alloc.clone());
     let stop = CancellationToken::new();
-    // Whoever gives this up ends the thread beside it, too.
+    // Dropping this future also stops the unpacking thread.
     let given_up: DropGuard = stop.clone().drop_guard();
     let unpack = tokio::task::spawn_blocking(move || {
         let incoming = AllocPaths { root: to.root.join(INCOMING) };
@@ -113,7 +114,7 @@ async fn receive(body: Incoming, to: &AllocPaths, alloc: &Arc<Allocation>) -> Re
     taken.map_err(|error| forwarded.err().unwrap_or(error))
 }
 
-/// Hands the pieces on until they end, or nobody takes them.
+/// Forwards chunks until the body ends or the receiver is dropped.
 async fn forward(body: Incoming, pieces: mpsc::Sender<Piece>) -> Result<(), FolderError> {
     let mut stream = body.into_data_stream();
     while let Some(piece) = tokio::time::timeout(SILENCE, stream.next()).await.map_err(|_| FolderError::CutOff)? {
@@ -136,7 +137,7 @@ fn remove(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes into a channel, piece by piece.
+/// A writer that sends chunks to a channel.
 struct Sink {
     pieces: mpsc::Sender<Piece>,
     piece: Vec<u8>,
@@ -157,7 +158,7 @@ impl Write for Sink {
     }
 }
 
-/// Reads from a channel, until it ends.
+/// A reader that receives chunks from a channel until it closes.
 struct Source {
     rest: mpsc::Receiver<Piece>,
     piece: Bytes,
@@ -202,7 +203,7 @@ mod tests {
         });
         writer.await.unwrap();
         assert!(reader.await.unwrap() == wanted);
-        // Who reads no more is told so, and what went wrong arrives.
+        // A writer notices a dropped receiver, and a reader receives errors.
         let (pieces, rest) = mpsc::channel(1);
         drop(rest);
         let broken = tokio::task::spawn_blocking(move || Sink { pieces, piece: vec![1] }.flush()).await.unwrap();

@@ -1,39 +1,39 @@
-//! When allocations' disks are measured, and what follows from it. Pure.
+//! Decides when to measure allocations' disk usage and which allocations to stop. Does no I/O.
 
 use super::measure::Usage;
 use floe_model::{AllocId, Nanos, Timestamp};
 use std::collections::BTreeSet;
 
-/// How often all are measured, when the disk gives no other reason.
+/// The regular interval between scans.
 pub(super) const PERIOD: Nanos = Nanos::from_secs(30);
-/// How soon one that is somewhat above its size is looked at again.
+/// The interval while an allocation is slightly above its size.
 pub(super) const SECOND_LOOK: Nanos = Nanos::from_secs(5);
-/// When the disk has this many bytes less than at the last look, it is time for the next.
+/// A drop in free space of this many bytes since the last scan triggers the next one.
 pub(super) const STEP_BYTES: u64 = 64 << 20;
-/// How many times as long as it took is paused after a look: all looks together take a twentieth of one processor.
+/// The cooldown after a scan, as a multiple of its duration. Limits scanning to 5% of one core.
 pub(super) const REST_TIMES: i64 = 19;
 
-/// Paces the looks, and remembers who was above its size at the last.
+/// Schedules scans, and tracks which allocations were above their size in the last one.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     next: Timestamp,
-    /// Not before, whatever the disk says.
+    /// No scan starts before this time, regardless of free space.
     rest_until: Timestamp,
     free_bytes: u64,
     above: BTreeSet<AllocId>,
 }
 
-/// How an allocation stands to its size.
+/// An allocation's usage relative to its size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     Within,
-    /// Above, which may be for a moment.
+    /// Above its size, possibly only briefly.
     Above,
-    /// So far above that it is looked at no more.
+    /// Above the hard limit, so it is stopped without a second scan.
     FarAbove,
 }
 
-/// From this many bytes on an allocation of this size is far above it: half as much again.
+/// The usage beyond which an allocation of this size is stopped immediately: 150% of the size.
 pub(crate) fn far_above(size_bytes: u64) -> u64 {
     size_bytes.saturating_add(size_bytes / 2)
 }
@@ -47,13 +47,14 @@ pub(crate) fn standing(usage: Usage, size_bytes: u64) -> Standing {
 }
 
 impl Watch {
-    /// Whether it is time to measure, with so much of the disk free.
+    /// Whether a scan is due, given the current free space.
     pub(crate) fn is_due(&self, free_bytes: u64, now: Timestamp) -> bool {
         now >= self.rest_until && (now >= self.next || free_bytes.saturating_add(STEP_BYTES) <= self.free_bytes)
     }
 
-    /// Takes what a look found that began at `began` with so much of the disk free; those that are to end now. One that is above its size a
-    /// second time in a row is among them.
+    /// Records a scan that began at `started` with `free_bytes` free. Returns the allocations to stop: those far above their size, and
+    /// those above it in two
+    /// consecutive scans.
     pub(crate) fn looked(&mut self, found: &[(AllocId, Standing)], free_bytes: u64, (began, now): (Timestamp, Timestamp)) -> Vec<AllocId> {
         let is_over = |(id, standing): &&(AllocId, Standing)| match standing {
             Standing::Within => false,
@@ -85,7 +86,7 @@ mod tests {
         assert!(!watch.is_due(1 << 30, at(29_000)) && watch.is_due(1 << 30, at(30_010)));
         let less = (1 << 30) - STEP_BYTES;
         assert!(!watch.is_due(less + 1, at(1_000)) && watch.is_due(less, at(1_000)));
-        // A look that took two seconds is followed by a rest.
+        // A scan that took two seconds is followed by a cooldown.
         watch.looked(&[], less, (at(1_000), at(3_000)));
         assert!(!watch.is_due(0, at(40_999)) && watch.is_due(0, at(41_000)));
     }
@@ -104,7 +105,7 @@ mod tests {
         assert_eq!(look(0, &[("a", Above), ("b", Within), ("c", FarAbove)]), said("c", true));
         assert_eq!(look(5_000, &[("a", Within), ("b", Above)]), said("", true));
         assert_eq!(look(10_000, &[("a", Above), ("b", Above)]), said("b", true));
-        // What has ended is forgotten.
+        // Allocations that have terminated are dropped.
         assert_eq!(look(15_000, &[("b", Within)]), said("", false));
         assert_eq!(look(20_000, &[("a", Above)]), said("", true));
     }

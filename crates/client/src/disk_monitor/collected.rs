@@ -1,4 +1,4 @@
-//! Why the directory of an allocation is gone, for users who ask for its logs or files.
+//! Records why an allocation directory was garbage-collected, for users who request its logs or files.
 
 use crate::{
     keeper::{Entry, Registry},

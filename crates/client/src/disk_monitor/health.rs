@@ -31,8 +31,9 @@ pub(crate) async fn report_health(shared: Arc<Shared>) {
     }
 }
 
-/// The node offers what was free when the agent started, which may have been almost nothing. Each change registers the node again, so a
-/// gain of up to a tenth is ignored.
+/// Raises the advertised disk capacity, which starts as the free space at agent startup and may be tiny. Each change re-registers the node,
+/// so
+/// gains of up to 10% are ignored.
 fn raise_capacity(shared: &Shared) {
     let (offered_mb, free_mb) = (shared.node().node_resources.disk.disk_mb, Space::of(shared.paths.shims()).available_mb());
     if shared.config.total.disk_mb.is_none() && free_mb > offered_mb.saturating_add(offered_mb / 10) {

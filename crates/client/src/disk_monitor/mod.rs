@@ -20,10 +20,10 @@ pub(crate) use room::{keep_room, room_for_start};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-/// How often is asked what the disk has free.
+/// How often free space is polled.
 const ASK_THE_DISK: Duration = Duration::from_secs(1);
 
-/// Watches the disks of all live allocations with a limit, until the agent does.
+/// Enforces the disk limits of all live allocations until the agent stops.
 pub(crate) async fn keep_watch(shared: Arc<Shared>, registry: Registry, stop: CancellationToken) {
     let mut watch = Watch::default();
     while stop.run_until_cancelled(tokio::time::sleep(ASK_THE_DISK)).await.is_some() {
@@ -42,7 +42,7 @@ pub(crate) async fn keep_watch(shared: Arc<Shared>, registry: Registry, stop: Ca
             if let (Some(entry), Some(usage)) = (entry, usage) {
                 let excess = excess(&entry.alloc, usage);
                 tracing::warn!(alloc = %id, used_mb = ?excess.used_mb, size_mb = excess.size_mb, "the allocation exceeds its disk limit");
-                // A runner that is gone takes nothing more.
+                // The runner may already have exited.
                 let _ = entry.runner.events.send(Event::DiskExceeded(excess)).await;
             }
         }

@@ -9,12 +9,12 @@ use floe_model::AllocId;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
 
-/// How long a stopping allocation delays the next choice.
+/// How long to wait for a stopping allocation before choosing the next one.
 const STOP_PATIENCE: Duration = Duration::from_secs(60);
-/// After a measurement that found no excess, the pause is this many times its duration.
+/// The cooldown after a measurement that found no excess, as a multiple of its duration.
 const REST_TIMES: u32 = 9;
 
-/// The allocations that were told to stop and have not ended.
+/// Tracks the allocations that were evicted and have not terminated yet.
 #[derive(Debug, Default)]
 pub(super) struct Pressure {
     stopping: BTreeSet<AllocId>,

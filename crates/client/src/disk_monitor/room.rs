@@ -1,5 +1,6 @@
-//! Makes room while the disk is nearly full: folders of allocations that have ended go, before a full disk stops those that run. Otherwise they stay until the
-//! servers forget the allocation.
+//! Reclaims space on a nearly full disk by removing the directories of terminal allocations, before running allocations are affected.
+//! Otherwise
+//! the directories stay until the servers garbage-collect the allocation.
 
 use super::{ASK_THE_DISK, pressure::Pressure};
 use crate::{
@@ -16,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 /// How often directories are collected while free space is not low.
 const EVERY: Duration = Duration::from_secs(10);
 
-/// Looks again and again, until the agent ends.
+/// Reclaims space periodically until the agent stops.
 pub(crate) async fn keep_room(shared: Arc<Shared>, registry: Registry, stop: CancellationToken) {
     let (mut pressure, mut collected_at) = (Pressure::default(), Instant::now());
     while stop.run_until_cancelled(tokio::time::sleep(ASK_THE_DISK)).await.is_some() {
@@ -51,7 +52,7 @@ async fn collect(shared: &Shared, registry: &Registry, stop: &CancellationToken)
     while let Some(reason) = reason_to_collect(shared).filter(|_| !stop.is_cancelled()) {
         let Some(id) = first_to_go(shared, registry) else { break };
         if !std::mem::replace(&mut is_sent, true) {
-            // One wait for the last lines of all of them.
+            // Wait once for the log forwarders of all terminal allocations to finish.
             stop.run_until_cancelled(forward::finish(&shared.forwarders, registry, None)).await;
         }
         let alone = shared.folders.lock().await;
@@ -72,7 +73,7 @@ fn reason_to_collect(shared: &Shared) -> Option<String> {
     Some(format!("the node used more than {percent}% of its {what} (client.gc_disk_usage_threshold)"))
 }
 
-/// Some file systems give room back only with what they write next, and until then the disk looks as full as before.
+/// Syncs the file system. Some release freed space only on their next commit, and report the old usage until then.
 async fn settle(shared: &Shared) {
     let folder = shared.paths.allocs().to_owned();
     let settled =
@@ -82,7 +83,7 @@ async fn settle(shared: &Shared) {
     }
 }
 
-/// The oldest allocation that has ended and still has folders; none whose data may be wanted by the next one of its group.
+/// The oldest terminal allocation that still has a directory. Sticky disks are excluded, because a successor may need their data.
 fn first_to_go(shared: &Shared, registry: &Registry) -> Option<AllocId> {
     let entries = registry.read();
     let may_go = |e: &&Entry| e.runner.has_ended() && !crate::disk::is_sticky(&e.alloc) && shared.paths.alloc(&e.alloc.id).root.exists();

@@ -1,6 +1,6 @@
-//! The namespace of a query follows from its source address.
+//! Derives a query's namespace from its source address.
 //!
-//! A task on the bridge has an address of its own. Tasks in the host's network share theirs, so each namespace gets a loopback address to
+//! A task on the bridge has its own address. Host-network tasks share one, so each namespace gets a loopback address to
 //! send queries to, which nftables turns into the query's source.
 
 use super::Context;
@@ -15,12 +15,12 @@ use std::{
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Resolver {
     pub(super) gateway: Ipv4Addr,
-    /// The address that the task must ask.
+    /// The address that the task must query.
     pub(super) address: Ipv4Addr,
 }
 
 impl Resolver {
-    /// Puts it into a job's list of name servers: if that is empty, and wherever it names the node's server.
+    /// Adds the resolver to a job's name server list if it is empty, and replaces entries that name the node's server.
     pub(crate) fn write_into(self, servers: &mut Vec<String>) {
         if servers.is_empty() {
             servers.push(self.gateway.to_string());
@@ -30,7 +30,7 @@ impl Resolver {
 }
 
 impl Context {
-    /// The resolver address of a namespace, which gets one if it has none. `None` for the default namespace, and if all are taken.
+    /// Returns the namespace's resolver address, assigning one if needed. `None` for the default namespace, or if all are taken.
     pub(super) fn assign_resolver(&mut self, subnet: Subnet, namespace: &Namespace) -> Option<Ipv4Addr> {
         if namespace.as_str() == DEFAULT_NAMESPACE {
             return None;
@@ -49,7 +49,7 @@ impl Context {
         Some(free)
     }
 
-    /// Counts an allocation out. The last one of a namespace frees its resolver address.
+    /// Decrements the namespace's allocation count, and frees its resolver address at zero.
     pub(super) fn release(&mut self, namespace: &Namespace) {
         match self.allocations.get_mut(namespace) {
             Some(count) if *count > 1 => *count -= 1,

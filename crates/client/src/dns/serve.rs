@@ -25,17 +25,17 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How many UDP queries may wait for an upstream. Further ones fail at once; service names are not affected.
+/// Maximum number of UDP queries waiting for an upstream. Further ones fail immediately; service names are not affected.
 const MAX_FORWARDS: usize = 256;
-/// How many services in a row may have another as their address. This ends loops.
+/// Maximum length of an alias chain between services. This breaks loops.
 const MAX_ALIASES: usize = 8;
-/// How many TCP connections are open at once. Further ones are closed.
+/// Maximum number of concurrent TCP connections. Further ones are closed.
 const MAX_CONNECTIONS: usize = 64;
 /// How long a TCP client may take to send a query or to read a response.
 const TCP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long queries in progress may delay a stop.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause after a socket error, such as running out of descriptors.
+/// The delay after a socket error, such as running out of descriptors.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 /// How long a source stays recognized as the node's own address. Each check opens a socket.
 const OWN_ADDRESS_TTL: Duration = Duration::from_secs(1);
@@ -71,11 +71,11 @@ impl Server {
         server
     }
 
-    /// Stops reading, and gives the queries in progress a moment. Afterwards it holds no socket.
+    /// Stops reading and briefly drains the queries in progress. Afterwards the server holds no socket.
     pub(super) async fn stop(&self) {
         self.stop.cancel();
         self.tasks.close();
-        // A client whose query is lost repeats it.
+        // A client retries a lost query.
         let _ = timeout(DRAIN_TIMEOUT, self.tasks.wait()).await;
         self.abort.cancel();
         self.tasks.wait().await;
@@ -106,7 +106,7 @@ impl Server {
         dns::handle(&self.catalog.borrow(), Request { packet, namespace, is_tcp, has_consul, seed, node: &self.node })
     }
 
-    /// Carries out an action. The target of an alias is resolved like a query of the same sender.
+    /// Executes an action. The target of an alias is resolved like a query from the same sender.
     async fn complete(&self, mut action: Action, packet: &[u8], source: IpAddr, is_tcp: bool) -> Option<Vec<u8>> {
         let mut aliases: Vec<Alias> = Vec::new();
         let mut response = loop {
@@ -129,13 +129,13 @@ impl Server {
         response.or_else(|| dns::server_failure(packet))
     }
 
-    /// Runs a task that [`Self::stop`] waits for, and ends if need be.
+    /// Spawns a task that [`Self::stop`] waits for, and aborts if necessary.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(self.abort.clone().run_until_cancelled_owned(task));
     }
 
     async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>) {
-        // One more byte shows that a packet is too large.
+        // The extra byte detects an oversized packet.
         let (mut buffer, forwards) = ([0; MAX_QUERY_BYTES + 1], Arc::new(Semaphore::new(MAX_FORWARDS)));
         while let Some(received) = self.stop.run_until_cancelled(socket.recv_from(&mut buffer)).await {
             let Ok((length, source)) = received else {
@@ -199,8 +199,9 @@ fn responder(context: &Context, sockets: &Sockets) -> Responder {
     Responder { address: sockets.addresses().first().copied(), datacenter: context.datacenter.clone(), subnets }
 }
 
-/// The node's own queries to the gateway are masqueraded to any of its addresses. A route to such an address has it as its source, too.
-/// Connecting a UDP socket only looks up the route.
+/// Whether the address belongs to this node, whose queries to the gateway are masqueraded to any of its addresses. The route to a local
+/// address
+/// has that address as its source. Connecting a UDP socket only looks up the route.
 fn is_own_address(address: IpAddr) -> bool {
     let source = || {
         let socket = std::net::UdpSocket::bind((std::net::Ipv4Addr::UNSPECIFIED, 0))?;

@@ -7,7 +7,7 @@ use std::{
     os::{fd::AsFd, unix::net::UnixStream},
 };
 
-/// Only the IPv4 sockets can leave port 53, because the rules that follow them are for IPv4.
+/// The address to bind. Only IPv4 sockets can move off port 53, because the redirect rules are IPv4-only.
 pub(super) fn address(ip: IpAddr, port: u16) -> SocketAddr {
     SocketAddr::new(ip, if ip.is_ipv4() { port } else { super::PORT })
 }

@@ -1,9 +1,9 @@
-//! The standby: a process that responds to DNS queries while no agent runs.
+//! The standby: a process that serves DNS queries while no agent runs.
 //!
 //! | phase | ends when |
 //! |---|---|
 //! | Holds the sockets and sleeps. | The agent kills it, or closes its end of the control socket. |
-//! | Responds from the catalog's journal. | The next agent has taken the sockets and sends [`QUIT`], or no task is left. |
+//! | Serves from the catalog's journal. | The next agent has taken the sockets and sends [`QUIT`], or no task is left. |
 
 use super::{Context, MoveRequest, serve::Server, sockets::Sockets};
 use crate::catalog::journal;
@@ -32,19 +32,19 @@ const QUIT: &[u8] = b"q";
 const CONTEXT_FILE: &str = "dns.json";
 /// How long an agent waits for an earlier standby's sockets.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often a responding standby looks for tasks, and the wait before a lost standby is replaced.
+/// How often a serving standby checks for tasks, and the delay before an exited standby is replaced.
 const PERIOD: Duration = Duration::from_secs(1);
 /// How long a standby serves the host when no task is left.
 const HOST_GRACE: Duration = Duration::from_secs(60);
-/// How long it waits for a Caddy that has stopped to start again.
+/// How long a standby waits for a stopped Caddy to start again.
 const CADDY_GRACE: Duration = Duration::from_secs(30);
 
-/// Where the standby listens. The path goes through a descriptor, because that of the data directory may be too long for a socket.
+/// The standby's socket path. It goes through a descriptor, because the data directory's path may be too long for a socket.
 fn socket_path(dir: &File) -> PathBuf {
     format!("/proc/self/fd/{}/standby.sock", dir.as_raw_fd()).into()
 }
 
-/// What the last agent saved for its standby.
+/// Loads the context that the last agent saved for its standby.
 pub(super) fn saved_context(dir: &Path) -> io::Result<Context> {
     Ok(serde_json::from_slice(&fs::read(dir.join(CONTEXT_FILE))?)?)
 }
@@ -53,7 +53,7 @@ pub(super) fn saved_context(dir: &Path) -> io::Result<Context> {
 pub(super) struct Predecessor(UnixStream);
 
 impl Predecessor {
-    /// `None` if there is none. It keeps responding until it is told to quit.
+    /// Receives the sockets of a running standby, if there is one. The standby keeps serving until it is told to quit.
     pub(super) fn connect(dir: &Path) -> Option<(Self, Sockets)> {
         let dir = File::open(dir).ok()?;
         let stream = floe_runtime::connect(&socket_path(&dir), HANDOVER_TIMEOUT).ok()?;
@@ -77,8 +77,8 @@ impl<'a> Supervisor<'a> {
         Self { sockets, dir, exe, standby: None, saved: Vec::new() }
     }
 
-    /// After `stop` this returns `None`: the control socket closes and the standby takes over. It returns a request to move the sockets
-    /// when no standby holds them any more.
+    /// Returns `None` after `stop`: the control socket closes and the standby takes over. Returns a request to move the sockets
+    /// once no standby holds them any more.
     pub(super) async fn run(
         mut self,
         mut context: watch::Receiver<Context>,
@@ -92,7 +92,7 @@ impl<'a> Supervisor<'a> {
                 tracing::warn!(%error, "failed to start the DNS standby; lookups may fail during an agent restart");
             }
             if let Some(Predecessor(mut stream)) = predecessor.take() {
-                // It may have ended by itself.
+                // The standby may already have exited.
                 drop(stream.write_all(QUIT));
             }
             if is_last {
@@ -156,7 +156,7 @@ fn stand_by(dir: &Path) -> io::Result<()> {
     drop(fs::remove_file(socket_path(&handle)));
     let listener = UnixListener::bind(socket_path(&handle))?;
     listener.set_nonblocking(true)?;
-    // Only the end of the stream arrives.
+    // Blocks until EOF: the agent sends nothing more.
     drop(control.read(&mut [0]));
     let context = saved_context(dir)?;
     let grace = if context.settings.host_address.is_some() { HOST_GRACE } else { Duration::ZERO };
@@ -179,7 +179,7 @@ async fn until_replaced(listener: &tokio::net::UnixListener, sockets: &Sockets) 
         sockets.send(&stream)?;
         tokio::net::UnixStream::from_std(stream)?.read_u8().await
     };
-    // An agent that fails to start closes the connection without a word.
+    // An agent that fails to start closes the connection without sending anything.
     while hand_over().await.is_err() {
         tokio::time::sleep(PERIOD / 10).await;
     }

@@ -17,7 +17,7 @@ use tokio::{
 
 /// How long one upstream may take before the next is tried.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The same for the last one, which may use the rest of a typical client's patience.
+/// Timeout for the last upstream, which may use the rest of a typical client's timeout.
 const LAST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the node's `resolv.conf` is cached. It is read only when a query needs it.
 const RELOAD_AFTER: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ impl Upstreams {
         Self { settings, own, of_node: Mutex::default(), preferred: AtomicUsize::new(0) }
     }
 
-    /// The first useful response; `None` if there is none.
+    /// Returns the first successful response, or else the last failure response. `None` if no upstream responds.
     pub(super) async fn forward(&self, query: &[u8], to_consul: bool, is_tcp: bool) -> Option<Vec<u8>> {
         if to_consul {
             return exchange(self.settings.consul?, query, is_tcp, LAST_TIMEOUT).await.ok();
@@ -47,7 +47,7 @@ impl Upstreams {
             match exchange(*server, query, is_tcp, if untried == 0 { LAST_TIMEOUT } else { TIMEOUT }).await {
                 Ok(response) if is_failure(&response) => failure = Some(response),
                 Ok(response) => {
-                    // Only silence changes the order: one failed name says little about a server.
+                    // Only an unreachable server changes the order: one failed name says little about a server.
                     if failure.is_none() {
                         self.preferred.store(position, Ordering::Relaxed);
                     }

@@ -1,15 +1,15 @@
-//! Drivers of the operator's: whether they answer, what they say of themselves, and a task's `config` for them.
+//! External drivers: health and attribute fingerprinting, and interpolation of a task's `config`.
 
 use super::Seen;
 use floe_model::{StringMap, Value};
 use floe_runtime::{DriverState, ExternalDriver, chain};
 use floe_tasks::env::TaskEnv;
 
-/// The most attributes of a driver, and the longest of them with its name, in bytes: each is in every copy of the node.
+/// Maximum number of attributes per driver, and maximum size of one (key and value) in bytes. Every copy of the node carries them.
 const MAX_ATTRIBUTES: usize = 64;
 const MAX_ATTRIBUTE_BYTES: usize = 512;
 
-/// Asks all of them at once; one that hangs holds up nobody but itself.
+/// Queries all drivers concurrently, so that a hung driver does not delay the others.
 pub(super) async fn look(drivers: &[ExternalDriver]) -> Vec<(String, Seen)> {
     let asked = drivers.iter().map(|driver| async {
         let (name, driver) = (driver.name.clone(), driver.clone());
@@ -35,7 +35,7 @@ fn seen(state: Result<DriverState, String>) -> Seen {
     Seen { problem: None, attributes: attributes.into_iter().chain(version).collect::<StringMap>(), told_by: None }
 }
 
-/// What `${...}` stands for, wherever it is in the value.
+/// Interpolates `${...}` in every string of the value, recursively.
 pub(crate) fn interpolate(value: &Value, env: &TaskEnv) -> Value {
     match value {
         Value::String(text) => Value::String(env.interpolate(text)),

@@ -1,4 +1,4 @@
-//! The driver `java`: as `exec`, with the JVM of the machine as the program.
+//! The `java` driver: runs the host's JVM like an `exec` task.
 
 use super::{
     program::{self, Program},
@@ -12,28 +12,28 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// What jobs call it.
+/// The driver's name in jobs.
 pub(crate) const NAME: &str = "java";
-/// What asks a JVM for its version.
+/// The argument that prints the version.
 pub(super) const VERSION: &str = "-version";
-/// Where a task sees a JVM that is in no place that tasks see anyway.
+/// Where a JVM is mounted if it is outside the host paths that tasks see by default.
 const OWN_PLACE: &str = "/opt/java";
-/// Files of a JVM that distributions keep in /etc, and link to.
+/// JVM configuration files that distributions symlink into /etc.
 const SETTINGS: [&str; 5] =
     ["lib/jvm.cfg", "conf/security/java.security", "conf/logging.properties", "lib/amd64/jvm.cfg", "lib/security/java.security"];
 
-/// The JVM of this machine.
+/// Locates the host's JVM.
 ///
 /// # Errors
-/// Why there is none for tasks, and what to do.
+/// Why tasks cannot use a JVM, and how to fix that.
 pub(super) fn find() -> Result<Program, String> {
     let program = Program::find(NAME).ok_or("there is no java on this node: install a JVM, or put it into the agent's PATH")?;
     place(&program.host).map(|_| program)
 }
 
-/// What it says of itself: three lines, of which the first has the version in quotes.
+/// Parses the output of `java -version`: three lines, the first with the version in quotes.
 pub(super) fn attributes(words: &str) -> Option<StringMap> {
-    // A JVM may say before that which options it took from its environment.
+    // A JVM may first print the options that it picked up from its environment.
     let mut lines = words.lines().skip_while(|line| !line.contains(" version \""));
     let version = lines.next()?.split('"').nth(1).filter(|version| !version.is_empty())?;
     let mut line = || lines.next().unwrap_or_default().trim().to_owned();
@@ -41,12 +41,12 @@ pub(super) fn attributes(words: &str) -> Option<StringMap> {
     Some([("version", version.to_owned()), ("runtime", runtime), ("vm", vm)].map(|(key, value)| (key.to_owned(), value)).into())
 }
 
-/// Where a task finds the program, and the folder that it has to be shown for that, if any.
+/// The executable's path inside the task, and the directory to mount for that, if any.
 fn place(host: &Path) -> Result<(PathBuf, Option<ViewEntry>), String> {
     if program::is_seen(host) {
         return Ok((host.to_owned(), None));
     }
-    // Only a folder that is a JVM and nothing else is shown to tasks.
+    // Expose a directory to tasks only if it looks like a dedicated JVM home.
     let home = host.parent().and_then(Path::parent).filter(|home| home.join("release").is_file() && home.join("lib").is_dir());
     let home =
         home.ok_or_else(|| format!("{} is not visible to tasks: install the JVM in /usr, or in its own directory", host.display()))?;
@@ -54,19 +54,19 @@ fn place(host: &Path) -> Result<(PathBuf, Option<ViewEntry>), String> {
     Ok((own(host), Some(ViewEntry { host: home.to_owned(), container: OWN_PLACE.into() })))
 }
 
-/// Folders of /etc in which a JVM has its settings.
+/// The directories under /etc that hold the JVM's configuration.
 fn settings(host: &Path) -> BTreeSet<PathBuf> {
     let home = host.parent().and_then(Path::parent).unwrap_or(host);
     let files = SETTINGS.iter().filter_map(|file| home.join(file).canonicalize().ok());
     let folders = files.filter_map(|file| Some(Path::new("/etc").join(file.strip_prefix("/etc").ok()?.iter().next()?)));
-    // The name that distributions give them; never another folder of /etc.
+    // Distributions name these `java*`. Never expose any other directory of /etc.
     folders.filter(|folder| folder.file_name().is_some_and(|name| name.to_string_lossy().starts_with("java"))).collect()
 }
 
-/// Lets the task run what its `config` names.
+/// Sets up the task to run the JVM as its `config` specifies.
 ///
 /// # Errors
-/// When the node has no JVM any more.
+/// If the node no longer has a JVM.
 pub(crate) fn configure(spec: &mut TaskSpec, config: &BTreeMap<String, Value>, env: &TaskEnv) -> Result<(), String> {
     let program = find()?;
     let (command, shown) = place(&program.host)?;

@@ -1,14 +1,13 @@
-//! Drivers that a node has when something else is there: programs of the machine, which tasks of `java`, `qemu` and `wasm` run, and
-//! services of the operator's.
+//! Drivers that depend on something outside floe: host executables (`java`, `qemu`, `wasm`) and external drivers that the operator runs.
 //!
-//! | part | in | out |
+//! | module | input | output |
 //! |---|---|---|
-//! | [`program`] | the agent's PATH | where a program is, and how a task sees it |
-//! | [`java`], [`qemu`], [`wasm`], [`spin`] | a task's `config` | what the `exec` driver runs for it |
-//! | [`external`] | the configuration's sockets | what the drivers there say of themselves |
-//! | this file | what was found, again and again | the node's drivers, as the servers hear of them |
+//! | [`executable`] | the agent's PATH | an executable's location, and whether tasks can see it |
+//! | [`java`], [`qemu`], [`wasm`], [`spin`] | a task's `config` | the command that the `exec` driver runs for it |
+//! | [`external`] | the configured sockets | the state that each external driver reports |
+//! | this file | periodic scans | the driver fingerprints reported to the servers |
 //!
-//! Programs are looked for whenever they are needed: one that was replaced by an update is not where it was.
+//! Executables are looked up on every use, because an update may change their path.
 
 pub(crate) mod external;
 pub(crate) mod java;
@@ -28,22 +27,22 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{process::Command, sync::watch};
 use tokio_util::sync::CancellationToken;
 
-/// How often is looked.
+/// The interval between driver scans.
 const PERIOD: Duration = Duration::from_secs(10);
-/// How long a program may take to tell its version: a JVM takes a while on a small machine.
+/// How long an executable may take to print its version. A JVM starts slowly on a small machine.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 
-/// Looks for the program of a driver, or says why there is none.
+/// Locates a driver's executable, or explains why it is unavailable.
 type Find = fn() -> Result<Program, String>;
 
-/// What was found of one driver.
+/// The fingerprint of one driver.
 #[derive(Clone, Debug, PartialEq)]
 struct Seen {
-    /// Why it cannot be used, if so.
+    /// Why the driver is unavailable, if it is.
     problem: Option<String>,
-    /// Without the name of the driver before them.
+    /// The attributes, without the `driver.<name>.` prefix.
     attributes: StringMap,
-    /// The program that told them. Only another one is asked again.
+    /// The executable that reported the attributes. It is queried again only when it changes.
     told_by: Option<Program>,
 }
 
@@ -53,12 +52,12 @@ impl Seen {
     }
 }
 
-/// What was found of all.
+/// The fingerprints of all drivers, by name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Fingerprint(BTreeMap<String, Seen>);
 
 impl Fingerprint {
-    /// Tells the node's part of it; what has not changed since `known` stays as it is.
+    /// Updates the node with the drivers that changed since `known`.
     fn describe(&self, known: &Fingerprint, node: &mut Node, now: Timestamp) {
         for (name, seen) in self.0.iter().filter(|(name, seen)| known.0.get(*name) != Some(seen)) {
             let own = format!("driver.{name}");
@@ -80,7 +79,7 @@ impl Fingerprint {
         }
     }
 
-    /// Whether a driver is well that was not.
+    /// Whether a driver has become healthy since `known`.
     fn is_back(&self, known: &Fingerprint, driver: &str) -> bool {
         let is_well = |all: &Fingerprint| all.0.get(driver).is_some_and(|seen| seen.problem.is_none());
         is_well(self) && !is_well(known)
@@ -97,7 +96,7 @@ impl Fingerprint {
     }
 }
 
-/// What the node lacks, before it registers. What it has is asked for its version afterwards: no start waits for a JVM.
+/// Records the missing drivers before the node registers. Versions are queried later, so that startup never waits for a JVM.
 pub(crate) async fn first_look(node: &mut Node) -> Fingerprint {
     let lacks = || {
         let all: [(&str, Find); 4] =
@@ -109,8 +108,8 @@ pub(crate) async fn first_look(node: &mut Node) -> Fingerprint {
     found
 }
 
-/// Looks at once and then again and again, and hands on the node whenever its drivers have changed. A driver that was away hears what it missed of the
-/// tasks in `shims`.
+/// Scans immediately and then periodically, and publishes the node whenever its drivers change. When an external driver recovers, the
+/// cleanup that it missed for the tasks in `shims` is retried.
 pub(crate) async fn keep_looking(
     (external, shims): (Vec<ExternalDriver>, PathBuf),
     mut known: Fingerprint,
@@ -129,7 +128,7 @@ pub(crate) async fn keep_looking(
             known = found;
             if is_back {
                 let shims = shims.clone();
-                // Whatever comes of it is told there.
+                // The cleanup logs its own failures.
                 drop(tokio::task::spawn_blocking(move || clear_leftovers(&shims)).await);
             }
         }
@@ -149,7 +148,7 @@ async fn look(external: &[ExternalDriver], known: &Fingerprint) -> Fingerprint {
     Fingerprint(external.into_iter().chain(programs.map(|(name, seen)| (name.to_owned(), seen))).collect())
 }
 
-/// Asks a program for its version, unless this very one has told it already.
+/// Queries an executable's version, unless the result for this exact file is already known.
 async fn ask(known: Option<&Seen>, find: Find, version: &str, read: fn(&str) -> Option<StringMap>) -> Seen {
     let program = match tokio::task::spawn_blocking(find).await {
         Ok(Ok(program)) => program,
@@ -171,12 +170,12 @@ async fn ask(known: Option<&Seen>, find: Find, version: &str, read: fn(&str) -> 
     }
 }
 
-/// A text of a `config`; `None` when nothing is said.
+/// An interpolated string from a task's `config`; `None` if it is unset or empty.
 fn text(config: &BTreeMap<String, Value>, key: &str, env: &TaskEnv) -> Option<String> {
     config.get(key).and_then(Value::as_str).map(|text| env.interpolate(text)).filter(|text| !text.is_empty())
 }
 
-/// A list of texts of a `config`.
+/// An interpolated string list from a task's `config`.
 fn texts(config: &BTreeMap<String, Value>, key: &str, env: &TaskEnv) -> Vec<String> {
     let items = config.get(key).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     items.iter().filter_map(Value::as_str).map(|text| env.interpolate(text)).collect()

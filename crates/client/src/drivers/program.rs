@@ -1,4 +1,4 @@
-//! Programs of the machine that tasks run: where they are, and whether a task sees them there.
+//! Locates the host executables that tasks run, and checks that tasks can see them.
 
 use crate::program::{Terms, run};
 use floe_runtime::default_host_view;
@@ -11,25 +11,25 @@ use std::{
 };
 use tokio::process::Command;
 
-/// What a program may answer when it is asked for its version, and how it is ended if nobody waits for that any more.
+/// The output limit for a version query, and the signal that kills it when the query is cancelled.
 const TERMS: Terms = Terms { answer_bytes: 16 << 10, end_by: Signal::SIGKILL };
 
-/// A program of the machine, without links.
+/// A host executable, with symlinks resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Program {
-    /// Where the machine has it.
+    /// The canonical path on the host.
     pub(super) host: PathBuf,
-    /// What tells it from the one that an update puts in its place: file and time of its change.
+    /// Inode and modification time, to detect replacement by an update.
     file: (u64, i64, i64),
 }
 
 impl Program {
-    /// The first program of this name in the agent's PATH.
+    /// Finds the first executable with this name in the agent's PATH.
     pub(super) fn find(name: &str) -> Option<Self> {
         folders().into_iter().find_map(|folder| Self::at(&folder.join(name)).ok())
     }
 
-    /// The programs whose names begin like this, by name.
+    /// The sorted names of all executables in PATH with this prefix.
     pub(super) fn all(prefix: &str) -> Vec<String> {
         let entries = folders().into_iter().filter_map(|folder| fs::read_dir(folder).ok()).flatten().flatten();
         let named = entries.filter(|entry| Self::at(&entry.path()).is_ok()).filter_map(|entry| entry.file_name().into_string().ok());
@@ -53,15 +53,15 @@ fn folders() -> Vec<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).filter(|folder| folder.is_absolute()).collect()
 }
 
-/// Whether a task in a container sees a file of the machine where the machine has it.
+/// Whether a containerized task sees this host path at the same location.
 pub(super) fn is_seen(path: &Path) -> bool {
     default_host_view().iter().any(|entry| entry.host == entry.container && path.starts_with(&entry.host))
 }
 
-/// The program, where tasks see it.
+/// Returns the executable if tasks can see it.
 ///
 /// # Errors
-/// Where it is, and where to install `what` instead.
+/// A message with its path and where to install `what` instead.
 pub(super) fn seen(program: Program, what: &str) -> Result<Program, String> {
     if is_seen(&program.host) {
         return Ok(program);
@@ -69,7 +69,7 @@ pub(super) fn seen(program: Program, what: &str) -> Result<Program, String> {
     Err(format!("{} is not visible to tasks: install {what} in /usr", program.host.display()))
 }
 
-/// Runs a program that says something and ends; what it says on either stream. Or why not, in words.
+/// Runs a short-lived command and returns its stdout followed by its stderr, or a description of the failure.
 pub(super) async fn answer(command: Command, within: Duration) -> Result<String, String> {
     match tokio::time::timeout(within, run(command, TERMS, |_| {})).await {
         Err(_) => Err(format!("it did not respond within {} s", within.as_secs())),

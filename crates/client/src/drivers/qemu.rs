@@ -1,6 +1,6 @@
-//! The driver `qemu`: a virtual machine as a task, by the machine's own qemu in a container as `exec` has it.
+//! The `qemu` driver: runs a virtual machine with the host's QEMU, in a container like that of `exec`.
 //!
-//! So what qemu can open is what the task sees: its own folders and its volumes. No path has to be checked for that.
+//! QEMU can therefore open only what the task sees, its own directories and volumes, so paths need no validation.
 
 use super::{
     program::{self, Program},
@@ -22,46 +22,46 @@ use std::{
     time::Duration,
 };
 
-/// What jobs call it.
+/// The driver's name in jobs.
 pub(crate) const NAME: &str = "qemu";
-/// What asks it for its version.
+/// The argument that prints the version.
 pub(super) const VERSION: &str = "--version";
-/// What its programs are called; the machine that they are comes behind it.
+/// The name prefix of QEMU's emulators; the target architecture follows.
 const PREFIX: &str = "qemu-system-";
-/// The machine that a task gets where the job does not say.
+/// The emulator used if the job names none.
 const DEFAULT_EMULATOR: &str = "qemu-system-x86_64";
-/// What qemu itself may take beside the memory of the guest, in bytes.
+/// QEMU's memory allowance on top of the guest's memory, in bytes.
 const OWN_MEMORY_BYTES: u64 = 256 << 20;
-/// How much of that `tcg` may fill with translated instructions, in MiB. It would take up to 1,024 otherwise, and be killed for it.
+/// The part of that allowance for `tcg`'s translation cache, in MiB. The default of up to 1,024 would get QEMU killed.
 const TRANSLATED_MB: u64 = 128;
-/// The socket at which qemu takes orders, in the task's /tmp.
+/// The QEMU monitor socket, in the task's /tmp.
 const MONITOR: &str = "qemu-monitor.sock";
-/// How long qemu may take to take an order.
+/// How long QEMU may take to accept a monitor command.
 const TAKEN_WITHIN: Duration = Duration::from_secs(5);
-/// The longest answer to one that is waited for.
+/// Maximum monitor response size that is read.
 const MAX_ANSWER_BYTES: u64 = 64 << 10;
 
-/// The qemu of this machine: one of its programs, for all have the same version.
+/// Locates one of the host's QEMU emulators. They all have the same version.
 ///
 /// # Errors
-/// Why there is none for tasks, and what to do.
+/// Why tasks cannot use QEMU, and how to fix that.
 pub(super) fn find() -> Result<Program, String> {
     let usual = Program::find(DEFAULT_EMULATOR).or_else(|| Program::find(Program::all(PREFIX).first()?));
     let missing = || format!("there is no {DEFAULT_EMULATOR} on this node: install qemu, or put it into the agent's PATH");
     program::seen(usual.ok_or_else(missing)?, NAME)
 }
 
-/// `QEMU emulator version 7.2.15 (Debian ...)`, and which machines there are.
+/// Parses `QEMU emulator version 7.2.15 (Debian ...)`, and lists the installed emulators.
 pub(super) fn attributes(words: &str) -> Option<StringMap> {
     let version = words.split(" version ").nth(1)?.split([' ', '\n', '(']).next().filter(|version| !version.is_empty())?;
     let emulators = Program::all(PREFIX).join(",");
     Some([("version".to_owned(), version.to_owned()), ("emulators".to_owned(), emulators)].into())
 }
 
-/// Lets the task run the machine that its `config` describes.
+/// Sets up the task to run the virtual machine that its `config` describes.
 ///
 /// # Errors
-/// When the node does not have it, or a port is none of the group's.
+/// If the node lacks the emulator, or a port is not one of the group's.
 pub(crate) fn configure(spec: &mut TaskSpec, config: &BTreeMap<String, Value>, env: &TaskEnv) -> Result<(), String> {
     let emulator = text(config, "emulator", env).unwrap_or_else(|| DEFAULT_EMULATOR.to_owned());
     let program = Program::find(&emulator).ok_or_else(|| format!("there is no {emulator} on this node"))?;
@@ -72,7 +72,7 @@ pub(crate) fn configure(spec: &mut TaskSpec, config: &BTreeMap<String, Value>, e
         let (node_type, numbers, mode, uid, gid) = (None, None, None, None, None);
         spec.devices.nodes.push(DeviceNode { path: kvm(), host_path: kvm(), node_type, numbers, mode, uid, gid, read: true, write: true });
     }
-    // The guest has all that the job reserves. Without more, qemu would be killed when the guest uses it.
+    // The guest gets all the memory that the job reserves. Without an allowance, QEMU would be killed when the guest uses it.
     let most = spec.resources.memory_bytes.saturating_add(OWN_MEMORY_BYTES);
     spec.resources.memory_max_bytes = Some(spec.resources.memory_max_bytes.unwrap_or(0).max(most));
     Ok(())
@@ -125,12 +125,12 @@ fn arguments(config: &BTreeMap<String, Value>, env: &TaskEnv, memory_mb: u64) ->
     Ok(all)
 }
 
-/// A value in one of qemu's lists, where a comma would end it.
+/// Escapes a value for QEMU's comma-separated option lists.
 fn value(text: &str) -> String {
     text.replace(',', ",,")
 }
 
-/// Ports of the group, each with the port of the guest that it leads to.
+/// The `hostfwd` options that map the group's ports to guest ports.
 fn forwards(config: &BTreeMap<String, Value>, env: &TaskEnv) -> Result<String, String> {
     let blocks = config.get("port_map").map_or_else(Vec::new, |v| v.as_array().cloned().unwrap_or_else(|| vec![v.clone()]));
     let mut all = String::new();
@@ -144,23 +144,23 @@ fn forwards(config: &BTreeMap<String, Value>, env: &TaskEnv) -> Result<String, S
     Ok(all)
 }
 
-/// Whether the guest is asked to shut down before qemu is told to end.
+/// Whether the guest is asked to shut down before QEMU is signalled.
 pub(crate) fn is_shut_down(config: &BTreeMap<String, Value>) -> bool {
     config.get("graceful_shutdown") == Some(&Value::Bool(true))
 }
 
-/// Presses the power button of the guest. `tmp` is the task's folder on the host; blocks for at most [`TAKEN_WITHIN`], or so.
+/// Presses the guest's power button. `tmp` is the task's tmp directory on the host. Blocks for up to about [`MONITOR_TIMEOUT`].
 ///
 /// # Errors
-/// When qemu does not take the order, as one that does not run any more.
+/// If QEMU does not accept the command, for example because it has exited.
 pub(crate) fn power_down(tmp: &Path) -> io::Result<()> {
     let folder = open(tmp, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty())?;
-    // What lies there is the task's: a link could lead to any socket of the machine.
+    // The task controls this directory, and a symlink could point to any socket on the host.
     let socket = openat(&folder, MONITOR, OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty())?;
     let path = format!("/proc/self/fd/{}", socket.as_raw_fd());
     let mut monitor = floe_runtime::connect(Path::new(&path), TAKEN_WITHIN)?;
     monitor.write_all(b"system_powerdown\n")?;
-    // qemu forgets the orders of who is gone before it has read them; it answers and closes when it has.
+    // QEMU discards unread commands when the client disconnects. After reading them, it responds and closes the connection.
     monitor.shutdown(Shutdown::Write)?;
     monitor.set_read_timeout(Some(TAKEN_WITHIN))?;
     io::copy(&mut monitor.take(MAX_ANSWER_BYTES), &mut io::sink()).map(drop)
@@ -213,7 +213,7 @@ mod tests {
         std::fs::remove_file(root.join(MONITOR)).unwrap();
         assert!(power_down(&root).is_err(), "nobody listens");
         std::fs::rename(root.join("other"), root.join(MONITOR)).unwrap();
-        // As qemu does it: a greeting, and the order counts only if the other end is still there.
+        // Behaves like QEMU: sends a greeting, and accepts the command only if the client is still connected.
         let qemu = std::thread::spawn(move || {
             let (mut monitor, _) = listener.accept().unwrap();
             let mut said = String::new();

@@ -1,6 +1,6 @@
-//! The driver `wasm`: a module or component of WebAssembly, run by the machine's own wasmtime in a container as `exec` has it.
+//! The `wasm` driver: runs a WebAssembly module or component with the host's wasmtime, in a container like that of `exec`.
 //!
-//! The module may do what the container may: it has its environment, its network, and of the folders those that are the task's.
+//! The module gets the container's environment and network, and access to the task's directories.
 
 use super::{
     program::{self, Program},
@@ -11,36 +11,36 @@ use floe_runtime::TaskSpec;
 use floe_tasks::env::{TaskEnv, host_and_port};
 use std::{collections::BTreeMap, path::Path};
 
-/// What jobs call it.
+/// The driver's name in jobs.
 pub(crate) const NAME: &str = "wasm";
-/// What asks it for its version.
+/// The argument that prints the version.
 pub(super) const VERSION: &str = "--version";
-/// The program.
+/// The executable's name.
 const WASMTIME: &str = "wasmtime";
-/// What wasmtime itself may take beside the memory of the module, in bytes: it compiles it first.
+/// wasmtime's memory allowance on top of the module's memory, in bytes. It is needed to compile the module.
 const OWN_MEMORY_BYTES: u64 = 128 << 20;
-/// What a module may do that was started by hand with `wasmtime run` may not: read its environment, and use the network.
+/// WASI permissions beyond the defaults of `wasmtime run`: reading the environment and using the network.
 const RIGHTS: [&str; 3] = ["inherit-env=y", "inherit-network=y", "allow-ip-name-lookup=y"];
 
-/// The wasmtime of this machine.
+/// Locates the host's wasmtime.
 ///
 /// # Errors
-/// Why there is none for tasks, and what to do.
+/// Why tasks cannot use wasmtime, and how to fix that.
 pub(super) fn find() -> Result<Program, String> {
     let program = Program::find(WASMTIME).ok_or("there is no wasmtime on this node: install it, or put it into the agent's PATH")?;
     program::seen(program, WASMTIME)
 }
 
-/// `wasmtime 48.0.8 (a0b1c2d3e 2026-10-29)`
+/// Parses `wasmtime 48.0.8 (a0b1c2d3e 2026-10-29)`.
 pub(super) fn attributes(words: &str) -> Option<StringMap> {
     let version = words.strip_prefix(WASMTIME)?.split_whitespace().find(|word| word.starts_with(|c: char| c.is_ascii_digit()))?;
     Some([("version".to_owned(), version.to_owned()), ("serve".to_owned(), "true".to_owned())].into())
 }
 
-/// Lets the task run the module that its `config` names.
+/// Sets up the task to run the module that its `config` names.
 ///
 /// # Errors
-/// When the node has no wasmtime any more, or the module is unusable.
+/// If the node no longer has wasmtime, or the module is unusable.
 pub(crate) fn configure(spec: &mut TaskSpec, config: &BTreeMap<String, Value>, env: &TaskEnv) -> Result<(), String> {
     spec.command = find()?.host.to_string_lossy().into_owned();
     if let Some(module) = text(config, "module", env) {
@@ -55,7 +55,7 @@ pub(crate) fn configure(spec: &mut TaskSpec, config: &BTreeMap<String, Value>, e
     Ok(())
 }
 
-/// Where a task listens for the port that `http_port` names: on every address of its own network, or on the allocated one of the node's.
+/// The listen address for the `http_port` label: all addresses in the task's own network, or the allocated address in the host network.
 pub(super) fn listen_address(config: &BTreeMap<String, Value>, env: &TaskEnv) -> Result<Option<String>, String> {
     let Some(label) = text(config, "http_port", env) else { return Ok(None) };
     let port = env.port(&label).and_then(|port| port.parse().ok());
@@ -72,7 +72,7 @@ fn arguments(config: &BTreeMap<String, Value>, env: &TaskEnv, folders: &[&Path],
         Some(address) => ["serve", "--addr", &address, "-S", "cli=y"].map(str::to_owned).to_vec(),
         None => vec!["run".to_owned()],
     };
-    // What it has compiled it would keep in the user's home, and tasks have none.
+    // The compilation cache would live in the home directory, which tasks do not have.
     all.extend(["-W", &format!("max-memory-size={memory_bytes}"), "-C", "cache=n"].map(str::to_owned));
     all.extend(RIGHTS.iter().flat_map(|right| ["-S".to_owned(), (*right).to_owned()]));
     all.extend(folders.iter().flat_map(|folder| ["--dir".to_owned(), folder.display().to_string()]));

@@ -7,9 +7,9 @@ use floe_tasks::Exit;
 
 /// How much of the end of standard error is searched.
 const TAIL_BYTES: u64 = 8 << 10;
-/// The longest reason, in characters.
+/// Maximum length of the reason, in characters.
 const MAX_CHARS: usize = 500;
-/// How the runtimes' load errors begin. Other output may be the module's own, and reading that needs the `read-logs` capability.
+/// Prefixes of the runtimes' load errors. Other output may be the module's own, and reading that needs the `read-logs` capability.
 const LOAD_ERRORS: [&str; 15] = [
     // wasmtime, also within Spin
     "failed to compile",

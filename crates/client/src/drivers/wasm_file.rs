@@ -17,7 +17,7 @@ const MAX_SECTIONS: usize = 10_000;
 /// Why wasmtime could not run it, or serve it.
 pub(super) fn check(spec: &TaskSpec, module: &str, serves: bool) -> Result<(), String> {
     let Some((root, path)) = locate(spec, &Path::new("/").join(module)) else { return Ok(()) };
-    // The task controls the path: follow no link, and do not wait for a pipe.
+    // The task controls the path: do not follow symlinks or block on a FIFO.
     let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC);
     let how = how.resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
     let problem = match File::open(root).and_then(|root| Ok(File::from(openat2(&root, &path, how)?))) {
@@ -28,7 +28,7 @@ pub(super) fn check(spec: &TaskSpec, module: &str, serves: bool) -> Result<(), S
     problem.map_or(Ok(()), |problem| Err(format!("module {module:?} {problem}")))
 }
 
-/// The host directory that has `seen`, and the path below it.
+/// Maps a path inside the task to a host directory and the path relative to it.
 fn locate(spec: &TaskSpec, seen: &Path) -> Option<(PathBuf, PathBuf)> {
     if spec.volumes.iter().any(|volume| seen.starts_with(&volume.destination)) {
         return None;

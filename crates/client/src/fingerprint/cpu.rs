@@ -1,10 +1,10 @@
-//! Processors.
+//! CPU fingerprinting.
 
 use floe_model::node::parse_core_list;
 use floe_runtime::Layout;
 use std::fs;
 
-/// Megahertz of a core where the machine does not say.
+/// The assumed core frequency if the host reports none.
 const UNKNOWN_MHZ: u64 = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Cpu {
     }
 }
 
-/// The processors that tasks can be kept to: those that are on, where the machine has what it takes.
+/// The cores that tasks can be pinned to: the online ones, or none if the host lacks cpuset support.
 pub(super) fn online() -> Vec<u16> {
     let confines = Layout::detect().is_ok_and(|layout| layout.confines());
     let list = fs::read_to_string("/sys/devices/system/cpu/online").ok().filter(|_| confines);
@@ -49,7 +49,7 @@ pub(super) fn read() -> Cpu {
     parse(&info, &max)
 }
 
-/// From `/proc/cpuinfo`, and the highest frequency in kilohertz where the kernel knows it.
+/// Parses `/proc/cpuinfo`, and the maximum frequency in kHz if the kernel reports it.
 fn parse(info: &str, max_khz: &str) -> Cpu {
     let field =
         |name: &str| info.lines().filter_map(|l| l.split_once(':')).find(|(k, _)| k.trim() == name).map(|(_, v)| v.trim().to_owned());

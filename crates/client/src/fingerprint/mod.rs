@@ -1,4 +1,4 @@
-//! What the machine is and has, in the attribute names that constraints use.
+//! Fingerprints the host into the node attributes and resources that constraints use.
 
 mod cpu;
 pub(crate) mod network;
@@ -21,28 +21,28 @@ pub(crate) const EXEC: &str = "exec";
 /// The driver that runs tasks as plain processes.
 pub(crate) const RAW_EXEC: &str = "raw_exec";
 
-/// The drivers that run images of containers: three names for one thing.
+/// The names of the container image driver, which are all aliases.
 pub(crate) const IMAGE_DRIVERS: [&str; 3] = ["docker", "podman", "oci"];
-/// The driver that runs packages of Nix.
+/// The driver that runs Nix packages.
 pub(crate) const NIX: &str = "nix";
 
-/// What was found out elsewhere.
+/// Results of the checks that the caller has already run.
 pub(crate) struct Found<'a> {
-    /// What tasks need and the machine lacks.
+    /// Missing host prerequisites for running tasks.
     pub(crate) problems: &'a [Problem],
-    /// Why allocations cannot be connected to a bridge, if so.
+    /// Why bridge networking is unavailable, if it is.
     pub(crate) no_bridge: Option<&'a str>,
-    /// Why images cannot be run, if so.
+    /// Why container images cannot be run, if they cannot.
     pub(crate) no_images: Option<&'a str>,
-    /// The node's nix; or why it has none.
+    /// The node's Nix installation, or why it has none.
     pub(crate) packages: Result<&'a Packages, &'a str>,
-    /// The folder whose disk allocations use.
+    /// The data directory, whose disk allocations use.
     pub(crate) data: &'a Path,
-    /// Now.
+    /// The current time.
     pub(crate) now: Timestamp,
 }
 
-/// The node as it registers.
+/// Builds the node for registration.
 pub(crate) fn node(config: &ClientConfig, id: &NodeId, found: &Found<'_>) -> Node {
     let mut attributes = StringMap::new();
     let mut set = |k: &str, v: String| drop(attributes.insert(k.to_owned(), v));

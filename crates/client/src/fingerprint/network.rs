@@ -1,4 +1,4 @@
-//! The address under which the node's ports are reached.
+//! The address at which the node's ports are reachable.
 
 use nix::ifaddrs::getifaddrs;
 use std::{fs, net::IpAddr};
@@ -10,7 +10,7 @@ pub(crate) struct Address {
     pub(crate) prefix_len: u32,
 }
 
-/// The address that was asked for, else that of the default route's interface, else the first that is not loopback, else loopback.
+/// Picks the configured address, else that of the default route's interface, else the first non-loopback address, else loopback.
 pub(crate) fn address(wanted: Option<IpAddr>) -> Address {
     let all = interfaces();
     let default = default_interface();
@@ -57,7 +57,7 @@ pub fn default_interface() -> Option<String> {
     default_device(&fs::read_to_string("/proc/self/net/route").unwrap_or_default())
 }
 
-/// The interface of the route to everywhere, from `/proc/net/route`.
+/// Parses the default route's interface from `/proc/net/route`.
 fn default_device(routes: &str) -> Option<String> {
     routes.lines().skip(1).find_map(|line| {
         let mut fields = line.split_ascii_whitespace();

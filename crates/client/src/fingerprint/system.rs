@@ -16,7 +16,7 @@ pub(super) struct Disk {
     pub(super) free_bytes: u64,
 }
 
-/// The disk on which `path` lies.
+/// The size and free space of the file system that holds `path`.
 pub(super) fn disk(path: &Path) -> Disk {
     let Ok(stat) = statvfs(path) else { return Disk::default() };
     let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());

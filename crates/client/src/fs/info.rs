@@ -1,4 +1,4 @@
-//! What is known of files: lists of folders, modes as Go writes them, a guess at the content.
+//! File metadata: directory listings, Go-style mode strings and content type detection.
 
 use super::open::{Place, find, kind};
 use floe_api::node::{AllocFileInfo, MAX_FOLDER_ENTRIES, NodeError};
@@ -14,10 +14,10 @@ use std::{
     path::Path,
 };
 
-/// As many bytes of a file decide what it seems to hold.
+/// Number of leading bytes used to detect the content type.
 const SNIFFED_BYTES: usize = 512;
 
-/// The entries of a folder, by name. A link is listed as a link.
+/// Lists a directory, sorted by name. Symlinks are not followed.
 pub(super) fn list(root: &Path, path: &str) -> Result<Vec<AllocFileInfo>, NodeError> {
     let failed = |errno| NodeError::Failed(format!("list {path:?}: {errno}"));
     let folder = find(root, path)?.read_dir(path)?;
@@ -34,7 +34,7 @@ pub(super) fn list(root: &Path, path: &str) -> Result<Vec<AllocFileInfo>, NodeEr
                 "{path:?} has more than {MAX_FOLDER_ENTRIES} entries: list it from inside of the task (floe alloc exec)"
             )));
         }
-        // One that is gone by now is not listed.
+        // Skip entries that have been removed since.
         if let Ok(about) = fstatat(folder.as_fd(), name, AtFlags::AT_SYMLINK_NOFOLLOW) {
             entries.push(describe(name.to_string_lossy().into_owned(), &about));
         }
@@ -43,7 +43,7 @@ pub(super) fn list(root: &Path, path: &str) -> Result<Vec<AllocFileInfo>, NodeEr
     Ok(entries)
 }
 
-/// One file or folder.
+/// The metadata of one file or directory.
 pub(super) fn info(root: &Path, path: &str) -> Result<AllocFileInfo, NodeError> {
     let place = find(root, path)?;
     let name = place.path.file_name().map_or_else(|| "/".to_owned(), |name| name.to_string_lossy().into_owned());
@@ -61,7 +61,7 @@ fn sniff(place: &Place, path: &str) -> Result<String, NodeError> {
     Ok(content_type(&first).to_owned())
 }
 
-/// Text is what is UTF-8 (but for a character that was cut at the end) without control characters.
+/// Content is text if it is UTF-8, apart from a truncated last character, and has no control characters.
 fn content_type(first: &[u8]) -> &'static str {
     let valid = match std::str::from_utf8(first) {
         Ok(_) => true,
@@ -82,7 +82,7 @@ fn describe(name: String, about: &FileStat) -> AllocFileInfo {
     }
 }
 
-/// As Go writes a mode: a letter for each special bit, or a dash, and nine for the permissions.
+/// Formats a mode like Go: a letter for the file type and each special bit, or else a dash, then nine permission characters.
 fn mode(bits: u32) -> String {
     let kinds = [
         (SFlag::S_IFDIR, "d"),

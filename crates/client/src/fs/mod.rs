@@ -1,7 +1,7 @@
-//! Files of allocations, for those who look at them from outside: lists, facts, content.
+//! The allocation file system API: directory listings, file metadata and content.
 //!
-//! Every path begins at the allocation's folder and stays below it ([`open`]). Reading blocks, so it is done on blocking threads, a piece at
-//! a time; at most [`MAX_READERS`] files are read at once.
+//! Every path is resolved inside the allocation directory ([`open`]). Reads block, so they run on blocking threads, one chunk at
+//! a time. At most [`MAX_READERS`] files are read concurrently.
 
 mod info;
 mod open;
@@ -16,12 +16,12 @@ use read::{Cursor, Look};
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How many files of a node are read at once; at the bound further readers are refused.
+/// Maximum number of concurrent file reads per node. Further requests are rejected.
 pub(crate) const MAX_READERS: usize = 128;
-/// How often a reader that follows looks for more.
+/// How often a followed file is polled for new data.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
-/// Who reads files of this node now. Clones share the bound.
+/// Limits the number of concurrent file readers on this node. Clones share the limit.
 #[derive(Clone, Debug)]
 pub(crate) struct Readers(Arc<Semaphore>);
 
@@ -43,19 +43,19 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, NodeError>
     tokio::task::spawn_blocking(work).await.map_err(|e| NodeError::Failed(format!("access files: {e}")))?
 }
 
-/// The entries of a folder below `root`.
+/// Lists a directory under `root`.
 pub(crate) async fn list(readers: Readers, root: PathBuf, path: String) -> Result<Vec<AllocFileInfo>, NodeError> {
     let _turn = readers.enter()?;
     blocking(move || info::list(&root, &path)).await
 }
 
-/// What is known of one file or folder below `root`.
+/// Returns the metadata of a file or directory under `root`.
 pub(crate) async fn info(readers: Readers, root: PathBuf, path: String) -> Result<AllocFileInfo, NodeError> {
     let _turn = readers.enter()?;
     blocking(move || info::info(&root, &path)).await
 }
 
-/// A file below `root` as it was asked for. Once the runner has ended nothing new is waited for.
+/// Streams a file under `root` as requested. Following stops once the allocation's runner has ended.
 pub(crate) async fn read(
     readers: Readers,
     root: PathBuf,
@@ -69,7 +69,7 @@ pub(crate) async fn read(
     let pieces = stream::try_unfold(begin, move |state| async move {
         let Some((mut cursor, runner, turn)) = state else { return Ok(None) };
         loop {
-            // Asked before the read: what is written until the end is then read in one more turn.
+            // Check before reading, so that everything written before the end is still read.
             let ended = runner.has_ended();
             let (back, look) = blocking(move || {
                 let look = if follow { cursor.follow() } else { cursor.read() };

@@ -1,8 +1,10 @@
-//! From a path that somebody asks for to the file that it means, and to no other.
+//! Resolves a requested path inside the allocation directory, refusing escapes.
 //!
-//! Tasks decide what lies in their folders, and the client is root: the kernel is told to stay below the allocation's folder whatever links
-//! lead out of it, nothing but regular files and folders is opened (a device does something when it is opened, a FIFO waits), and what a link
-//! led to is looked at once more, because secrets are nobody's to read.
+//! Tasks control the contents of their directories, and the client runs as root. The kernel therefore confines resolution to the allocation
+//! directory,
+//! whatever symlinks point out of it. Only regular files and directories are opened, because opening a device has side effects and opening
+//! a FIFO blocks.
+//! The resolved path is checked again, so that a symlink cannot expose secrets.
 
 use floe_api::node::{MAX_PATH_BYTES, NodeError};
 use nix::{
@@ -15,24 +17,24 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-/// Folders of a task that nobody reads but the task.
+/// Task directories that only the task itself may read.
 const SECRET: [&str; 2] = ["secrets", "private"];
 
-/// A place that was found: open as a place only, which has no effect on what is there.
+/// A resolved path, held as an `O_PATH` descriptor, which has no effect on the file.
 #[derive(Debug)]
 pub(super) struct Place {
     fd: OwnedFd,
     pub(super) about: FileStat,
-    /// From the allocation's folder, without the links that led there.
+    /// The path relative to the allocation directory, with symlinks resolved.
     pub(super) path: PathBuf,
 }
 
-/// What kind of file the bits of a mode say.
+/// Extracts the file type from a mode.
 pub(super) fn kind(mode: u32) -> SFlag {
     SFlag::from_bits_truncate(mode & SFlag::S_IFMT.bits())
 }
 
-/// Finds `path` below `root`.
+/// Resolves `path` beneath `root`.
 pub(super) fn find(root: &Path, path: &str) -> Result<Place, NodeError> {
     let relative = relative(path)?;
     refuse_secrets(&relative, path)?;
@@ -42,19 +44,19 @@ pub(super) fn find(root: &Path, path: &str) -> Result<Place, NodeError> {
         OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS);
     let fd = loop {
         match openat2(root.as_fd(), &relative, how) {
-            // Something was renamed while the kernel went up and down.
+            // A concurrent rename interfered with the resolution.
             Err(Errno::EAGAIN) => {}
             found => break found.map_err(failed)?,
         }
     };
     let real = inside(&root, &fd).ok_or_else(|| NodeError::NotFound(format!("{path:?} no longer exists")))?;
-    // Asked again of where links led to.
+    // Check again with symlinks resolved.
     refuse_secrets(&real, path)?;
     let about = fstat(&fd).map_err(failed)?;
     Ok(Place { fd, about, path: real })
 }
 
-/// Where `fd` is below `root`, as the kernel knows both now.
+/// The current path of `fd` relative to `root`, according to the kernel.
 fn inside(root: &OwnedFd, fd: &OwnedFd) -> Option<PathBuf> {
     let name = |fd: &OwnedFd| std::fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd())).ok();
     let (root, real) = (name(root)?, name(fd)?);
@@ -71,7 +73,7 @@ impl Place {
         kind(self.about.st_mode) == SFlag::S_IFREG
     }
 
-    /// Opens the folder itself for reading its entries.
+    /// Opens the directory for listing.
     pub(super) fn read_dir(&self, path: &str) -> Result<OwnedFd, NodeError> {
         if !self.is_dir() {
             return Err(NodeError::Invalid(format!("{path:?} is not a directory: ask for the file itself")));
@@ -79,7 +81,7 @@ impl Place {
         self.reopen(OFlag::O_DIRECTORY, path)
     }
 
-    /// Opens the file itself for reading.
+    /// Opens the file for reading.
     pub(super) fn read(&self, path: &str) -> Result<OwnedFd, NodeError> {
         match kind(self.about.st_mode) {
             SFlag::S_IFREG => self.reopen(OFlag::O_NONBLOCK | OFlag::O_NOCTTY, path),
@@ -88,14 +90,14 @@ impl Place {
         }
     }
 
-    /// What was found is pinned: nobody can put anything else into its place.
+    /// Reopens through the descriptor, so that the file cannot have been swapped since it was resolved.
     fn reopen(&self, flags: OFlag, path: &str) -> Result<OwnedFd, NodeError> {
         let pinned = format!("/proc/self/fd/{}", self.fd.as_raw_fd());
         open(pinned.as_str(), OFlag::O_RDONLY | OFlag::O_CLOEXEC | flags, Mode::empty()).map_err(|errno| failure(errno, path))
     }
 }
 
-/// The path without a slash before it. `..` is refused rather than followed: no path needs it.
+/// Normalizes the path to a relative one. `..` is rejected rather than resolved, because no request needs it.
 fn relative(path: &str) -> Result<PathBuf, NodeError> {
     if path.len() > MAX_PATH_BYTES {
         return Err(NodeError::Invalid(format!("the path has {} bytes, and {MAX_PATH_BYTES} are allowed", path.len())));
@@ -116,7 +118,8 @@ fn relative(path: &str) -> Result<PathBuf, NodeError> {
     Ok(if relative.as_os_str().is_empty() { PathBuf::from(".") } else { relative })
 }
 
-/// `<task>/secrets` and `<task>/private`. No task is called "alloc", so the shared folder may have folders of these names.
+/// Rejects `<task>/secrets` and `<task>/private`. No task is named "alloc", so the shared directory may have subdirectories with these
+/// names.
 fn refuse_secrets(relative: &Path, path: &str) -> Result<(), NodeError> {
     let mut names = relative.components().map(Component::as_os_str);
     match (names.next(), names.next()) {

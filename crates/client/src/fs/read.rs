@@ -1,4 +1,4 @@
-//! A file from a place in it, and on while it grows, is cut off, or is put in the place of another.
+//! Reads a file from an offset, and follows it as it grows, is truncated or is replaced.
 
 use super::open::find;
 use bytes::Bytes;
@@ -10,10 +10,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// How much is read at once.
+/// Maximum size of one read.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// Where in a file a reader is.
+/// A reader's position in a file.
 #[derive(Debug)]
 pub(super) struct Cursor {
     root: PathBuf,
@@ -22,22 +22,22 @@ pub(super) struct Cursor {
     /// Device and inode.
     identity: (u64, u64),
     offset: u64,
-    /// How much is still wanted; all when there is none.
+    /// The number of bytes left to read; `None` for no limit.
     left: Option<u64>,
 }
 
-/// What a look at a file gave.
+/// The result of one read.
 #[derive(Debug)]
 pub(super) enum Look {
     Piece(FilePiece),
-    /// Nothing more for now.
+    /// At the end of the file; more data may be appended later.
     AtEnd,
-    /// Nothing more at all.
+    /// The requested number of bytes has been read.
     Over,
 }
 
 impl Cursor {
-    /// At `offset` bytes from the beginning or the end.
+    /// Opens the file at `offset` bytes from its start or end.
     pub(super) fn open(root: &Path, path: &str, offset: u64, from_end: bool, limit: Option<u64>) -> Result<Cursor, NodeError> {
         let place = find(root, path)?;
         let file = File::from(place.read(path)?);
@@ -60,7 +60,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// The next piece, as far as the file goes now.
+    /// Reads the next chunk, up to the current end of the file.
     pub(super) fn read(&mut self) -> Result<Look, NodeError> {
         let wanted = self.left.map_or(PIECE_BYTES, |left| usize::try_from(left).unwrap_or(PIECE_BYTES).min(PIECE_BYTES));
         if wanted == 0 {
@@ -77,7 +77,7 @@ impl Cursor {
         Ok(Look::Piece(FilePiece { offset: self.offset, data: Bytes::from(buffer), event: None }))
     }
 
-    /// As [`Cursor::read`], for a reader that waits for more: at the end it looks whether the file is still the one that has this name.
+    /// Like [`Cursor::read`], but also detects truncation and, at the end of the file, whether the path now names another file.
     pub(super) fn follow(&mut self) -> Result<Look, NodeError> {
         let about = fstat(&self.file).map_err(|errno| self.failed(errno))?;
         if u64::try_from(about.st_size).unwrap_or(0) < self.offset {
@@ -94,7 +94,7 @@ impl Cursor {
         match find(&self.root, &self.path) {
             Ok(place) if (place.about.st_dev, place.about.st_ino) == self.identity => Ok(Look::AtEnd),
             Ok(place) if place.is_file() => {
-                // What was written between the look at the old file and this moment comes first.
+                // First return anything that was written to the old file since the last read.
                 if let Look::Piece(rest) = self.read()? {
                     return Ok(Look::Piece(rest));
                 }

@@ -1,4 +1,4 @@
-//! What is found, what is refused, and what a reader sees while a file changes.
+//! Path resolution, access restrictions, and following a file as it changes.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use super::{
@@ -15,7 +15,7 @@ use std::{
     path::Path,
 };
 
-/// An allocation's folder with one task "t", and something beside it that nobody may reach.
+/// Creates an allocation directory with one task "t", and a sibling directory that must stay unreachable.
 fn folder() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     for path in ["a/alloc/logs", "a/alloc/secrets", "a/t/local", "a/t/secrets", "a/t/private", "outside"] {
@@ -73,7 +73,7 @@ fn nothing_leads_out_of_the_allocation() {
     }
     assert!(matches!(info::info(&root, &"x/".repeat(MAX_PATH_BYTES / 2)), Err(NodeError::NotFound(_))));
     assert!(matches!(info::info(&root, &"x".repeat(MAX_PATH_BYTES + 1)), Err(NodeError::Invalid(_))));
-    // A link that stays inside is as good as what it leads to.
+    // A symlink that stays inside the allocation is followed.
     symlink("f", local.join("inside")).unwrap();
     assert_eq!(text_of(&root, "t/local/inside", 0, false, Some(2)).unwrap(), "01");
 }
@@ -123,7 +123,7 @@ fn a_folder_is_listed_up_to_the_bound() {
     assert!(matches!(info::list(&root, "alloc/logs"), Err(NodeError::Invalid(_))));
 }
 
-/// What a look gave, in short.
+/// Follows the file for one step and summarizes the outcome.
 fn seen(cursor: &mut Cursor) -> String {
     match cursor.follow().unwrap() {
         Look::Piece(piece) => match piece.event {
@@ -146,7 +146,7 @@ fn a_reader_follows_what_becomes_of_a_file() {
     assert_eq!([seen(&mut cursor), seen(&mut cursor)], ["more to 14", "end"]);
     fs::write(&path, "cut").unwrap();
     assert_eq!([seen(&mut cursor), seen(&mut cursor), seen(&mut cursor)], ["file truncated at 0", "cut to 3", "end"]);
-    // Another file in its place; the old one got a last word first.
+    // The file is replaced, and the old one gets a final write.
     let mut old = OpenOptions::new().append(true).open(&path).unwrap();
     fs::rename(&path, root.join("t/local/old")).unwrap();
     fs::write(&path, "new").unwrap();

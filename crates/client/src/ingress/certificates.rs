@@ -1,4 +1,4 @@
-//! The cluster's certificates and those in Caddy's own storage, and what follows from comparing them. Pure.
+//! Compares the cluster's certificates with those in Caddy's own storage, to decide what to load, order and upload. Does no I/O.
 
 use floe_api::rpc::IngressCertificate;
 use floe_catalog::caddy;
@@ -6,7 +6,7 @@ use floe_model::{Nanos, Timestamp};
 use floe_pki::{Validity, web::inspect};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most certificates that are stored by one call.
+/// Maximum number of certificates uploaded per call.
 const MAX_UPLOADS: usize = 20;
 
 /// A renewal is overdue when this fraction of the lifetime is left. It is due at a third.
@@ -14,11 +14,11 @@ const OVERDUE_FRACTION: i64 = 6;
 /// A certificate that expires this soon is checked often.
 const URGENT: Nanos = Nanos::from_mins(5);
 
-/// What Caddy should do about certificates.
+/// The certificates that Caddy should manage, load and order.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) lists: caddy::Certificates,
-    /// The chains and keys that it serves from its own storage.
+    /// The chains and keys that Caddy serves from its own storage.
     pub(super) own: Vec<(String, String)>,
     /// The managed host names for which it has yet to obtain a certificate.
     pub(super) ordered: BTreeSet<String>,
@@ -64,13 +64,13 @@ impl Certificates {
         self.shared.get(host).map_or(0, |known| known.pem.version)
     }
 
-    /// Takes a server's changes. `hosts` is sorted.
+    /// Applies the changes from a server. `hosts` must be sorted.
     pub(super) fn update(&mut self, hosts: &[String], changed: Vec<IngressCertificate>) {
         self.shared.extend(changed.into_iter().map(Checked::new));
         self.shared.retain(|host, known| known.pem.version != 0 && hosts.binary_search(host).is_ok());
     }
 
-    /// Takes what Caddy's storage has now.
+    /// Records the current contents of Caddy's storage.
     pub(super) fn set_own(&mut self, stored: Vec<IngressCertificate>) {
         let mut before = std::mem::take(&mut self.own);
         for pem in stored {
@@ -88,8 +88,9 @@ impl Certificates {
         known.validity.clone().ok()
     }
 
-    /// Caddy's certificates that are better than the cluster's. Only the issuer replaces one from another ACME directory, or two nodes that
-    /// are configured differently would take turns.
+    /// Caddy's certificates that are better than the cluster's. Only the issuer replaces one from another ACME directory; otherwise two
+    /// nodes
+    /// with different configurations would keep overwriting each other's.
     pub(super) fn unshared(&self, is_issuer: bool) -> Vec<IngressCertificate> {
         let is_better = |own: &&Checked| match self.current(&own.pem.host) {
             Some(shared) => own.validity.as_ref().is_ok_and(|own| own.not_after > shared.not_after),
@@ -110,8 +111,9 @@ impl Certificates {
         self.shared.get(host).filter(|shared| shared.validity.is_ok())
     }
 
-    /// Caddy manages what it obtained until another certificate replaces it, even on a node that is no longer the issuer. So no chain is in
-    /// both lists or moves between them. Of the other names, it orders those that are due and that it `may_order`.
+    /// Caddy keeps managing a certificate that it obtained until another replaces it, even on a node that is no longer the issuer, so no
+    /// chain is in
+    /// both lists or moves between them. Among the other host names, Caddy orders those that are due and that `may_order` accepts.
     pub(super) fn plan(&self, hosts: &[String], may_order: impl Fn(&str) -> bool, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         for host in hosts {
@@ -133,7 +135,7 @@ impl Certificates {
         self.best_own(host).or_else(|| self.usable_shared(host))?.validity.clone().ok()
     }
 
-    /// Says when the host's certificate expires, if it should have been renewed, or that it is not valid yet.
+    /// A warning if the host's certificate is overdue for renewal or not valid yet.
     pub(super) fn overdue(&self, host: &str, now: Timestamp) -> Option<String> {
         let Validity { not_before, not_after } = self.served(host)?;
         if now.plus(URGENT) < not_before {
@@ -143,12 +145,12 @@ impl Certificates {
         is_overdue.then(|| format!("{host} {} at {not_after}", if not_after < now { "expired" } else { "expires" }))
     }
 
-    /// Whether the host's certificate is so close to its end that seconds count.
+    /// Whether the host's certificate is about to expire.
     pub(super) fn is_urgent(&self, host: &str, now: Timestamp) -> bool {
         self.served(host).is_some_and(|validity| (now..now.plus(URGENT)).contains(&validity.not_after))
     }
 
-    /// The host's name and the reason, if the cluster has no usable certificate for it.
+    /// If the cluster has no usable certificate for the host, returns the host name with the reason, if any.
     pub(super) fn lack(&self, host: &str) -> Option<String> {
         match self.shared.get(host) {
             Some(known) => known.validity.as_ref().err().map(|why| format!("{host} ({why})")),
@@ -175,7 +177,7 @@ mod tests {
     #[test]
     fn a_certificate_is_ordered_once_and_never_both_managed_and_loaded() {
         let none = BTreeMap::new;
-        // Whether the issuer and another node manage it, the chain that they load, and how many the issuer stores.
+        // Expected: whether the issuer and another node manage it, the chain that they load, and how many certificates the issuer uploads.
         for (case, shared, own, managed, loaded, uploads) in [
             ("missing", none(), none(), [true, false], "", 0),
             ("just obtained", none(), made("ca", 900), [true, true], "", 1),

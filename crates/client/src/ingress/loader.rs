@@ -1,4 +1,4 @@
-//! Decides when Caddy gets a configuration, and by which steps.
+//! Decides when and in which steps Caddy's configuration is reloaded.
 
 use super::{certificates::Plan, proxy::Proxy};
 use floe_catalog::{
@@ -18,9 +18,9 @@ pub(super) struct Loader {
     /// The routes and the orders of the last configuration.
     routes: Routes,
     ordered: BTreeSet<String>,
-    /// The orders that it started and that have not finished, and when it did.
+    /// The unfinished orders that a reload started, and when it started them.
     in_progress: Option<(BTreeSet<String>, Instant)>,
-    /// Caddy has the DNS provider, and refused its settings.
+    /// Whether Caddy has the DNS provider module but rejected its settings.
     is_provider_refused: bool,
 }
 
@@ -30,7 +30,7 @@ impl Loader {
         self.in_progress.is_some()
     }
 
-    /// What the running Caddy can do, and a warning for each thing that it lacks.
+    /// Detects the running Caddy's features, with a warning for each missing one.
     pub(super) async fn features(&self, proxy: &Proxy, settings: &Settings) -> Result<(Features, Vec<String>), String> {
         let (is_supported, mut warnings) = (proxy.convert(VERSION_PROBE).await?.is_ok(), Vec::new());
         if !is_supported {
@@ -91,9 +91,10 @@ fn only_adds_hosts(old: &Routes, new: &Routes) -> bool {
     new.iter().filter(|((host, _), _)| hosts.contains(host)).eq(old)
 }
 
-/// Empties the certificate cache that an older agent or another ACME directory left, without a failed handshake.
+/// Empties the certificate cache left by an older agent or another ACME directory, without failing any handshake.
 ///
-/// Copies with a repeated last certificate serve meanwhile. Clients accept them, and the cache takes them for other chains.
+/// Meanwhile Caddy serves copies of the chains with the last certificate repeated. Clients accept them, and the cache treats them as
+/// different chains.
 async fn reset_cache(proxy: &Proxy, inputs: &Inputs<'_>, plan: &Plan) -> Result<(), String> {
     let copy = |(chain, key): &(String, String)| {
         let last = chain.rfind("-----BEGIN CERTIFICATE-----").and_then(|at| chain.get(at..)).unwrap_or_default();

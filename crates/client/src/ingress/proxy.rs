@@ -1,4 +1,5 @@
-//! Caddy's admin socket and storage. Caddy's user owns the directory and the agent is root, so no link in it is followed and nothing is written.
+//! Access to Caddy's admin socket and storage. Caddy's user owns the directory and the agent is root, so symlinks are not followed and
+//! nothing is written.
 
 use super::IngressSettings;
 use bytes::Bytes;
@@ -20,10 +21,10 @@ use std::{
 use tokio::net::UnixStream;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The most that is read of a certificate, a key or a response.
+/// Maximum size read from a certificate, a key or a response.
 const MAX_BYTES: u16 = 24 << 10;
 
-/// The outer error says why Caddy is unreachable, and the inner one is its refusal.
+/// The outer error means that Caddy is unreachable; the inner one that it rejected the request.
 type Reply = Result<Result<(), String>, String>;
 
 pub(super) struct Proxy {
@@ -39,7 +40,7 @@ fn config_id(config: &Value) -> String {
     format!("floe-{}", digest(&config.to_string()))
 }
 
-/// A handle on `path` below `root`, and a name that leads to it for as long as the handle is kept.
+/// Opens `path` beneath `root`. Returns the handle and a path to it that is valid while the handle is open.
 fn find(root: &Path, path: impl AsRef<Path>) -> io::Result<(File, PathBuf)> {
     let how =
         OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
@@ -70,7 +71,7 @@ impl Proxy {
         &self.storage
     }
 
-    /// What Caddy has obtained for these hosts. It keeps them in `certificates/ISSUER/HOST/`.
+    /// The certificates that Caddy has obtained for these hosts. It keeps them in `certificates/ISSUER/HOST/`.
     pub(super) async fn stored_certificates(&self, hosts: Vec<String>) -> Vec<IngressCertificate> {
         let (root, all) = (self.directory.clone(), Path::new(&self.storage).join("certificates"));
         let scan = move || {
@@ -87,7 +88,7 @@ impl Proxy {
         tokio::task::spawn_blocking(scan).await.ok().flatten().unwrap_or_default()
     }
 
-    /// Converts a Caddyfile without loading it, which shows whether Caddy knows its words.
+    /// Converts a Caddyfile without loading it, which shows whether Caddy knows its directives.
     pub(super) async fn convert(&self, caddyfile: &str) -> Reply {
         self.call(Request::post("/adapt").header(header::CONTENT_TYPE, "text/caddyfile"), caddyfile.to_owned()).await
     }
@@ -107,12 +108,12 @@ impl Proxy {
         Ok(self.call(Request::get(format!("/id/{id}")), String::new()).await?.is_ok())
     }
 
-    /// Loads the configuration unless Caddy has it.
+    /// Loads the configuration unless it is already active.
     pub(super) async fn load(&self, config: Value) -> Reply {
         if self.has(&config_id(&config)).await? { Ok(Ok(())) } else { self.reload(config).await }
     }
 
-    /// Loads the configuration even if Caddy has it. After a refused one, that is needed for renewals to go on.
+    /// Loads the configuration even if it is already active. After a rejected configuration, renewals resume only with such a reload.
     pub(super) async fn reload(&self, mut config: Value) -> Reply {
         for (object, id) in [("/storage", config_id(&config)), ("/logging", self.lists_id())] {
             config.pointer_mut(object).and_then(Value::as_object_mut).and_then(|fields| fields.insert("@id".to_owned(), id.into()));
@@ -120,7 +121,7 @@ impl Proxy {
         self.reload_unmarked(config).await
     }
 
-    /// Loads a configuration that is only a step on the way to another.
+    /// Loads an intermediate configuration, without the `@id` markers.
     pub(super) async fn reload_unmarked(&self, config: Value) -> Reply {
         let request = Request::post("/load").header(header::CONTENT_TYPE, "application/json");
         self.call(request.header(header::CACHE_CONTROL, "must-revalidate"), config.to_string()).await

@@ -5,7 +5,7 @@ use crate::{crash, runner::Shared};
 use floe_model::{Allocation, alloc::AllocNetworkStatus, container_network::namespace_mode, network::NetworkMode};
 use floe_network::{AttachRequest, Attachment, Network, NetworkConfig};
 
-/// `None` for an allocation in the node's network. Nothing remains after a failure.
+/// Sets up the allocation's network namespace. Returns `None` for host networking. A failed attempt is rolled back.
 pub(crate) async fn attach(shared: &Shared, alloc: &Allocation) -> Result<Option<Attachment>, String> {
     shared.dns.free_port_for(alloc).await?;
     let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
@@ -15,7 +15,7 @@ pub(crate) async fn attach(shared: &Shared, alloc: &Allocation) -> Result<Option
         mode => mode,
     };
     let network = shared.network.as_ref().ok_or("this node cannot create allocation network namespaces")?;
-    // A crashed attempt may have left something.
+    // A crashed attempt may have left state behind.
     detach(shared, network, alloc).await?;
     crash::point("start: no network is in the way");
     let attached = connect(shared, network, alloc, mode).await;

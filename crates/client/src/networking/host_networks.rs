@@ -16,16 +16,16 @@ pub struct HostNetworks {
     pub named: BTreeMap<String, HostNetwork>,
     /// Whether ports that name no host network are mapped on all addresses.
     pub binds_wildcard: bool,
-    /// Whether the configuration sets `bind_wildcard_default_host_network`.
+    /// Whether the configuration explicitly sets `bind_wildcard_default_host_network`.
     pub is_wildcard_chosen: bool,
-    /// Whether the configuration sets the default address.
+    /// Whether the configuration explicitly sets the default address.
     pub is_address_chosen: bool,
 }
 
 /// Selects one address of the node: an IPv4 address, unless a CIDR is IPv6.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostNetwork {
-    /// The address is in one of these, if there are any.
+    /// The address must be in one of these ranges, if any are given.
     pub cidrs: Vec<Subnet<IpAddr>>,
     /// The interface that has the address.
     pub interface: HostInterface,
@@ -36,7 +36,7 @@ pub struct HostNetwork {
 /// The interface of a host network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HostInterface {
-    /// Any but floe's bridge.
+    /// Any interface except floe's bridge.
     Any,
     /// The interface of the default route.
     DefaultRoute,
@@ -59,7 +59,7 @@ impl HostNetwork {
     }
 }
 
-/// Each host network with the address that it has now.
+/// Each host network with its current address.
 pub(super) type Resolved = Vec<(HostNetworkInfo, Option<String>)>;
 
 impl HostNetworks {

@@ -1,4 +1,5 @@
-//! The network monitor: has the bridge and the port maps repaired, follows the addresses of host networks, and reports problems in the node.
+//! The network monitor: repairs the bridge and the port maps, tracks the addresses of host networks, and reports problems in a node
+//! attribute.
 //!
 //! It never stops a task, and a problem does not make the node ineligible.
 
@@ -20,10 +21,10 @@ use tokio_util::sync::CancellationToken;
 
 /// The time between checks, which bounds the outage after a firewall reload.
 const PERIOD: Duration = Duration::from_secs(2);
-/// Addresses are read at every so many checks: listing them takes time for each allocation's link.
+/// Addresses are read only on every nth check, because listing them takes time for each allocation's link.
 const CHECKS_PER_ADDRESS_SCAN: u64 = 5;
 
-/// Writes the host networks and the problems into a node that is about to register. `no_bridge` is why `network` is missing.
+/// Writes the host networks and any problems into a node that is about to register. `bridge_error` says why `network` is missing.
 pub(crate) async fn fingerprint(config: &ClientConfig, network: Option<&Network>, no_bridge: Option<&str>, node: &mut Node) {
     config.host_networks.write_into(&config.host_networks.resolve(&config.network.bridge), node);
     let mut problems = no_bridge.map(|why| format!("{why}; restart the agent after fixing this")).unwrap_or_default();
@@ -100,7 +101,7 @@ async fn maintain(network: &Network, uplinks: &[String]) -> Vec<String> {
     result.unwrap_or_else(|error| vec![format!("failed to check or repair the bridge network: {}", floe_errors::chain(&error))])
 }
 
-/// Moves the port maps of all allocations to the node's present addresses. Returns the first failure.
+/// Moves the port maps of all allocations to the node's current addresses. Returns the first failure.
 async fn republish(network: &Network, registry: &Registry, node: &Node) -> Result<(), String> {
     let mut outcome = Ok(());
     for attachment in network.attachments().await.map_err(|e| floe_errors::chain(&e))?.into_iter().filter(|a| !a.ports.is_empty()) {

@@ -5,7 +5,7 @@ use floe_model::{Allocation, Node, host_network, network::DEFAULT_HOST_NETWORK};
 use floe_network::{Attachment, PortMap, Protocol};
 use std::net::Ipv4Addr;
 
-/// Each mapped port for its protocols, on the address of its host network or on all addresses.
+/// One map per mapped port and protocol, on the address of the port's host network or on all addresses.
 pub(crate) fn port_maps(alloc: &Allocation, node: &Node) -> Result<Vec<PortMap>, String> {
     let mut maps = Vec::new();
     for (port, protocols) in floe_model::container_network::mapped_protocols(alloc) {
@@ -23,8 +23,9 @@ pub(crate) fn port_maps(alloc: &Allocation, node: &Node) -> Result<Vec<PortMap>,
     Ok(maps)
 }
 
-/// Restricts stored wildcard port maps to the default address, if the configuration no longer allows them. This comes before the table is written,
-/// so that a restart does not open them for a moment.
+/// Restricts stored wildcard port maps to the default address, if the configuration no longer allows wildcards. This runs before the table
+/// is written,
+/// so that a restart does not briefly expose them.
 pub(crate) fn restrict_wildcards(mut stored: Vec<Attachment>, config: &ClientConfig) -> Vec<Attachment> {
     if config.host_networks.binds_wildcard {
         return stored;

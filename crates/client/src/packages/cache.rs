@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// When a cache is replaced. Nix never prunes it, and systemd-tmpfiles would damage it by removing single old files.
+/// The age at which a cache is replaced. Nix never prunes it, and systemd-tmpfiles would corrupt it by removing individual old files.
 const MAX_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Hands out the current cache directory.
@@ -40,7 +40,7 @@ impl CacheDir {
 }
 
 impl Cache {
-    /// The cache of the agent that keeps its packages in `packages`. Removes what an earlier run of that agent left.
+    /// Opens the cache of the agent that keeps its packages in `packages`, and removes leftovers of that agent's earlier runs.
     pub(super) fn open(packages: &Path) -> Self {
         let digest = Sha256::digest(packages.as_os_str().as_encoded_bytes());
         let name = digest.iter().take(8).fold("floe-flake-cache-".to_owned(), |name, byte| format!("{name}{byte:02x}"));
@@ -52,7 +52,7 @@ impl Cache {
     /// The directory for the next evaluation. Blocks on the disk.
     pub(super) fn get(&self) -> io::Result<Arc<CacheDir>> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        // Any user can take the name while it is free.
+        // Any user can create a directory with this name while it does not exist.
         let is_ours = || self.parent.symlink_metadata().is_ok_and(|found| found.is_dir() && found.uid() == 0);
         if let Some(dir) = current.take().filter(|dir| dir.created.elapsed() < MAX_AGE && is_ours() && dir.path.is_dir()) {
             return Ok(current.insert(dir).clone());

@@ -1,76 +1,76 @@
-//! Why packages did not come, and what to do about it.
+//! Errors from fetching Nix packages, with advice on fixing them.
 
 use std::{io, time::Duration};
 
-/// How much of nix' own words is repeated, in characters.
+/// Maximum length of quoted Nix output, in characters.
 const MAX_WORDS: usize = 1000;
 
-/// Why packages did not come.
+/// Why packages could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PackageError {
-    /// Nobody has it.
+    /// The path is neither in the local store nor in any binary cache.
     #[error(
         "{0} is neither on this node nor in any of its binary caches: copy it to one (nix copy --to CACHE), or add its cache to the node's \
          substituters (nix.settings.substituters)"
     )]
     Missing(String),
-    /// A cache has it, and nobody vouches for it.
+    /// A cache has the path, but without a trusted signature.
     #[error(
         "{0} is not signed by a key that this node trusts: sign it (nix store sign), or add the cache's key to the node's \
          trusted-public-keys (nix.settings.trusted-public-keys); if another node has it, this one can trust all nodes \
          (client.nix.trust_nodes)"
     )]
     Untrusted(String),
-    /// A cache, or the source of a flake.
+    /// A binary cache or a flake's source is unreachable.
     #[error("a nix request failed: unable to download {0}")]
     Away(String),
-    /// The store's disk, or that of temporary files.
+    /// The disk of the store or of the temporary directory is full.
     #[error(
         "this node is out of disk space: remove unused store paths (nix store gc), or move the store to a larger disk; nix reports: {0}"
     )]
     DiskFull(String),
-    /// The operator decides whether jobs may have packages built.
+    /// The operator has not enabled flakes, which let jobs build packages on the node.
     #[error(
         "flakes are disabled on this node: use store paths instead, or enable flakes on the node (nix.settings.experimental-features = [ \
          \"nix-command\" \"flakes\" ])"
     )]
     NoFlakes,
-    /// Whoever is not root needs it.
+    /// The Nix daemon, which unprivileged evaluation needs, is not running.
     #[error("flakes are evaluated without root privileges, which requires the nix daemon: start it (nix-daemon.socket); nix reports: {0}")]
     NoDaemon(String),
-    /// Something else that nix says.
+    /// Any other Nix error.
     #[error("nix reports: {0}")]
     Nix(String),
-    /// Longer than the task waits.
+    /// The task's fetch timeout expired.
     #[error("it took longer than {0:?}: set fetch_timeout to wait longer")]
     TooLate(Duration),
-    /// More than a task may see.
+    /// The closure has more store paths than a task may mount.
     #[error("they need more than {0} store paths: leave some out, or run them in tasks of their own")]
     TooMany(usize),
-    /// The node's own folders.
+    /// A local I/O error.
     #[error("{what}")]
     Io {
-        /// What was to be done.
+        /// The operation that failed.
         what: String,
-        /// Why it was not.
+        /// The cause.
         source: io::Error,
     },
 }
 
 impl PackageError {
-    /// What nix wrote before it gave up.
+    /// Classifies the stderr of a failed Nix command.
     pub(super) fn of(stderr: &str) -> Self {
         let after = |words: &str| stderr.split_once(words).map(|(_, rest)| rest.trim_start());
         let quoted = |words: &str| after(words).and_then(|rest| rest.trim_start_matches('\'').split('\'').next()).map(str::to_owned);
         let said = said(stderr);
-        // A full disk has other errors follow.
+        // Check this first, because a full disk causes follow-on errors.
         if ["No space left on device", "Disk quota exceeded", "database or disk is full"].iter().any(|words| stderr.contains(words)) {
             return Self::DiskFull(said);
         }
         if let Some(path) = quoted("ignoring substitute for").or_else(|| quoted("cannot add path")) {
             return Self::Untrusted(path);
         }
-        // What no other cache has may be in the one that is away.
+        // A path that no other cache has may be in the unreachable one.
         if let Some(what) = stderr.rsplit_once("unable to download ").and_then(|(_, rest)| rest.lines().next()) {
             return Self::Away(what.chars().take(MAX_WORDS).collect());
         }
@@ -84,13 +84,13 @@ impl PackageError {
         }
     }
 
-    /// Whether another try on this node would fail alike.
+    /// Whether a retry on this node would fail the same way.
     pub(crate) fn is_fatal(&self) -> bool {
         matches!(self, Self::Missing(_) | Self::Untrusted(_) | Self::NoFlakes | Self::TooMany(_))
     }
 }
 
-/// The last error among nix' words, without what was in between.
+/// Extracts the last error from Nix's stderr, on one line.
 fn said(stderr: &str) -> String {
     let lines: Vec<&str> = stderr.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let last = lines.iter().rposition(|line| line.starts_with("error: ")).unwrap_or(lines.len().saturating_sub(1));

@@ -1,4 +1,4 @@
-//! Flakes are read by a process without any rights, in a folder for temporary files of its own.
+//! Runs flake evaluations as an unprivileged user, each with its own temporary directory.
 
 use super::{PackageError, blocking};
 use std::{
@@ -8,9 +8,9 @@ use std::{
 };
 use tokio::process::Command;
 
-/// The user and group that own nothing.
+/// The UID and GID of `nobody`.
 pub(super) const NOBODY: u32 = 65_534;
-/// What such a process is told of the agent's environment, which may hold secrets; and all that begins with `NIX_`.
+/// The variables that an evaluation inherits, besides `NIX_*`. The rest of the agent's environment may hold secrets.
 const TOLD: [&str; 9] = ["PATH", "LANG", "SSL_CERT_FILE", "http_proxy", "https_proxy", "no_proxy", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 
 pub(super) struct Evaluation {
@@ -18,7 +18,7 @@ pub(super) struct Evaluation {
 }
 
 impl Evaluation {
-    /// Makes the folder, for the task whose packages are in `folder`.
+    /// Creates the temporary directory for the task whose packages are in `task_dir`.
     pub(super) async fn begin(folder: &Path) -> Result<Self, PackageError> {
         let home = home(folder);
         blocking(move || {
@@ -29,7 +29,7 @@ impl Evaluation {
         .await
     }
 
-    /// A program that runs in it.
+    /// Builds a command that runs as `nobody` with this temporary directory.
     pub(super) fn command(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
         let told = std::env::vars_os().filter(|(key, _)| key.to_str().is_some_and(|k| TOLD.contains(&k) || k.starts_with("NIX_")));
@@ -38,18 +38,18 @@ impl Evaluation {
         command
     }
 
-    /// Removes the folder. One that was given up goes with the task's packages.
+    /// Removes the temporary directory. That of a cancelled evaluation is removed with the task's packages.
     pub(super) async fn end(self) {
         let _ = tokio::task::spawn_blocking(move || remove(&self.home)).await;
     }
 
-    /// Removes what is left of one.
+    /// Removes any temporary directory left by the task's evaluations.
     pub(super) fn forget(folder: &Path) {
         remove(&home(folder));
     }
 }
 
-/// Not below the agent's data: that is closed to everybody else.
+/// The temporary directory's path. It is outside the data directory, which other users cannot enter.
 fn home(folder: &Path) -> PathBuf {
     let user = folder.file_name().unwrap_or_default().to_string_lossy();
     std::env::temp_dir().join(format!("floe-nix-{user}"))

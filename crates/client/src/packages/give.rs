@@ -1,5 +1,6 @@
-//! The node's store for other nodes, as files of a binary cache: what is known of a path, and the path itself as nix archives it. Nix signs and checks
-//! what it always does; nothing is vouched for here.
+//! Serves the node's store to other nodes as a binary cache: narinfo files and NAR archives. Signing and signature checks are left to Nix;
+//! this
+//! module adds no trust.
 
 use super::{Packages, answer_of};
 use bytes::Bytes;
@@ -14,24 +15,24 @@ use std::{
 };
 use tokio::{io::AsyncReadExt, process::Command};
 
-/// How many archives are read at once; who wants more is told to come again.
+/// Maximum number of archives streamed concurrently. Further requests get a busy error.
 pub(super) const ARCHIVES_AT_ONCE: usize = 8;
-/// How many paths are looked for at once; others wait.
+/// Maximum number of concurrent path lookups. Further requests wait.
 pub(super) const LOOKUPS_AT_ONCE: usize = 4;
-/// A piece of an archive.
+/// The chunk size for streaming an archive.
 const PIECE_BYTES: usize = 64 << 10;
-/// The length of the part of a path's name that tells it from all others.
+/// The length of a store path's hash part.
 const HASH_CHARS: usize = 32;
 
 type Pieces = BoxStream<'static, io::Result<Bytes>>;
 
 impl Packages {
-    /// A file of the binary cache that this node's store is.
+    /// Serves a binary cache file from this node's store.
     pub(crate) async fn give(&self, wanted: PackageFile, node: &NodeId) -> Result<Pieces, NodeError> {
         let (PackageFile::About(hash) | PackageFile::Archive(hash)) = &wanted;
         let (store, hash) = (PathBuf::from(&self.store), hash.clone());
         let missing = NodeError::NotFound(format!("{} has no path {hash}", self.store));
-        // Held until nix has answered, too. A refusal would say that the path is not here.
+        // The permit is held until Nix has responded. Wait for it, because a rejection would suggest that the path is not here.
         let _turn = self.lookups.acquire().await.map_err(failed)?;
         let found = tokio::task::spawn_blocking(move || find(&store, &hash)).await;
         let path = found.map_err(failed)?.map_err(failed)?.ok_or(missing)?;
@@ -41,7 +42,7 @@ impl Packages {
                 ask.args(["--extra-experimental-features", "nix-command", "path-info", "--json"])
                     .args(json_format(&self.version))
                     .arg(&path);
-                // What is being written, or removed, is in the store and yet no path of it.
+                // A path that is being written or deleted exists on disk but is not valid.
                 let known = answer_of(ask, |_| {}).await.map_err(|error| {
                     let error = floe_errors::chain(&error);
                     tracing::warn!(path = %path.display(), %error, "nix path-info failed; the path is not shared with other nodes");
@@ -67,7 +68,7 @@ impl Packages {
             let mut piece = Vec::with_capacity(PIECE_BYTES);
             let read = (&mut output).take(PIECE_BYTES as u64).read_to_end(&mut piece).await;
             let piece = match read {
-                // Who reads must not take what came for all of it.
+                // The receiver must not mistake a partial archive for a complete one.
                 Ok(0) if running.wait().await.is_ok_and(|status| status.success()) => return None,
                 Ok(0) => Err(io::Error::other("nix did not read the path to its end")),
                 Ok(_) => Ok(Bytes::from(piece)),
@@ -75,12 +76,13 @@ impl Packages {
             };
             Some((piece, (running, output, turn)))
         };
-        // After an error nobody asks for more.
+        // The receiver stops polling after an error.
         Ok(stream::unfold((running, output, turn), next).boxed())
     }
 }
 
-/// Selects the format that [`about`] reads. Nix 2.33 added the flag and deprecated `--json` without it; Lix, which counts from 2.90, lacks it.
+/// Selects the format that [`narinfo`] reads. Nix 2.33 added the flag and deprecated `--json` without it; Lix, whose versions start at
+/// 2.90, lacks it.
 fn json_format(version: &str) -> &'static [&'static str] {
     let mut numbers = version.split(|c: char| !c.is_ascii_digit()).map(|number| number.parse::<u32>().unwrap_or(0));
     match (numbers.next(), numbers.next()) {
@@ -93,7 +95,7 @@ fn failed(error: impl std::fmt::Display) -> NodeError {
     NodeError::Failed(format!("read the node's store: {error}"))
 }
 
-/// The path whose name begins with this hash.
+/// Finds the store path with this hash.
 fn find(store: &Path, hash: &str) -> io::Result<Option<PathBuf>> {
     let is_hash = hash.len() == HASH_CHARS && hash.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
     if !is_hash {
@@ -109,7 +111,7 @@ fn find(store: &Path, hash: &str) -> io::Result<Option<PathBuf>> {
     Ok(None)
 }
 
-/// What nix knows of a path, as binary caches say it. Nix has answered with a list and with a map of what it was asked for.
+/// Converts the output of `nix path-info --json` to a narinfo file. Depending on its version, Nix prints a list or a map.
 fn about(known: &str, path: &Path, url: &str) -> Option<String> {
     let known: Value = serde_json::from_str(known).ok()?;
     let known = known.as_array().and_then(|list| list.first()).or_else(|| known.as_object()?.values().next())?;

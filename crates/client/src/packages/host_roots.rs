@@ -11,11 +11,11 @@ use std::{
 };
 use tokio::process::Command;
 
-/// How long a task's start waits for its roots.
+/// How long a task's start waits for its GC roots to be added.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Packages {
-    /// Keeps the store paths that these host paths resolve to, until `user` is released. Nix is not called if there are none.
+    /// Adds GC roots for the store paths that these host paths resolve to, until `owner` is released. Nix is not called if there are none.
     pub(crate) async fn keep_host_paths(&self, user: &str, host_paths: Vec<PathBuf>) -> Result<(), PackageError> {
         let (store, dir) = (PathBuf::from(&self.store), self.folder.join(user));
         let root = dir.join("host");

@@ -1,12 +1,12 @@
-//! Packages of Nix for tasks: brought by the node's own nix, kept from its garbage collector as long as a task has them, and put together as the
-//! task sees them.
+//! Nix packages for tasks: fetched by the node's Nix, protected from its garbage collector while a task uses them, and assembled into the
+//! task's view.
 //!
 //! ```text
 //! <data>/client/nix/<allocation>.<task>/
-//!   root, root-2, ...   links that nix counts as roots
-//!   host, host-2, ...   the same for what the task sees of a NixOS host
-//!   bin/                links to the packages' programs; the task's /bin
-//!   record              what was asked for and what came of it: a task that starts again has the same, and asks nobody
+//!   root, root-2, ...   GC roots for the task's packages
+//!   host, host-2, ...   GC roots for the parts of a NixOS host that the task sees
+//!   bin/                symlinks to the packages' executables; the task's /bin
+//!   record              the request and its result: a restarted task gets the same packages without calling Nix
 //! ```
 
 mod cache;
@@ -40,59 +40,59 @@ use tokio::{
     sync::{Semaphore, watch},
 };
 
-/// How many flakes are read at once, for which nix may need gigabytes; the others wait for their turn.
+/// Maximum number of concurrent flake evaluations, each of which may need gigabytes of memory. The others wait.
 const FLAKES_AT_ONCE: usize = 3;
-/// How long nix may take to say what it is.
+/// Timeout for querying Nix's version and store directory.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
-/// Where the installer for other systems than NixOS puts nix, if it is not in the search path.
+/// Where the installer puts Nix on systems other than NixOS. Used if Nix is not in PATH.
 const DEFAULT_PROFILE: &str = "/nix/var/nix/profiles/default/bin";
-/// What is allowed to nix: as many store paths as a task may have, of the longest names. It ends its own helpers and gives back its locks when it is
-/// asked to end.
+/// The output limit fits the maximum number of store paths at the maximum name length. On SIGTERM, Nix stops its child processes and
+/// releases its locks.
 const TERMS: Terms = Terms { answer_bytes: 1 << 20, end_by: Signal::SIGTERM };
-/// Where packages have certificates of authorities.
+/// The path of the CA bundle within a package.
 const CERTIFICATES: &str = "etc/ssl/certs/ca-bundle.crt";
 
-/// The node's nix.
+/// The node's Nix installation.
 #[derive(Debug)]
 pub(crate) struct Packages {
-    /// The folder of its programs.
+    /// The directory with the Nix executables.
     programs: PathBuf,
     pub(crate) version: String,
-    /// The store's folder.
+    /// The store directory.
     pub(crate) store: String,
     folder: PathBuf,
-    /// The stores of the other nodes, as a binary cache.
+    /// The URL of the binary cache that serves the other nodes' stores.
     others: String,
     cache: Arc<Cache>,
     turns: Semaphore,
     archives: Arc<Semaphore>,
-    /// For who asks what is in the store.
+    /// Limits concurrent store path lookups.
     lookups: Semaphore,
 }
 
-/// What a task wants.
+/// The packages that a task requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Wanted {
-    /// Who: no two tasks have the same name here.
+    /// The requesting task's key, unique on this node.
     pub(crate) user: String,
-    /// Store paths and installables whose programs the task finds by name; the first one wins.
+    /// Store paths and installables whose executables the task can run by name. On a name conflict, the first wins.
     pub(crate) packages: Vec<String>,
-    /// Further store paths.
+    /// Additional store paths.
     pub(crate) named: BTreeSet<String>,
-    /// How long it may take.
+    /// The timeout for fetching everything.
     pub(crate) deadline: Duration,
     /// When its job was submitted. Unpinned flakes are revalidated once for each submission.
     pub(crate) submit_time: i64,
 }
 
-/// What it gets.
+/// The packages prepared for a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Closure {
-    /// All store paths that its packages need, and they themselves.
+    /// The store paths of the packages and all their dependencies.
     pub(crate) paths: Vec<PathBuf>,
-    /// A folder with their programs.
+    /// The directory with symlinks to their executables.
     pub(crate) programs: PathBuf,
-    /// Certificates of authorities, if a package brings them.
+    /// The CA bundle, if a package provides one.
     pub(crate) certificates: Option<PathBuf>,
 }
 
@@ -104,11 +104,12 @@ struct Record {
 }
 
 impl Packages {
-    /// Looks for nix on this node, and forgets what was brought for anybody but `users`. `others` is the address of the binary cache that the other nodes
-    /// are.
+    /// Locates Nix on this node, and releases the packages of every task that is not in `owners`. `peer_cache` is the URL of the binary
+    /// cache that
+    /// serves the other nodes' stores.
     ///
     /// # Errors
-    /// Why there is none, and what to do.
+    /// Why Nix is unavailable, and how to fix that.
     pub(crate) async fn open(folder: PathBuf, users: BTreeSet<String>, others: String) -> Result<Self, String> {
         let own = folder.clone();
         let programs = blocking(move || {
@@ -118,7 +119,7 @@ impl Packages {
         let (programs, cache) = programs.await.map_err(|e| e.to_string())?;
         let programs = programs.ok_or("there is no nix on this node: install it, or put it into the agent's PATH")?;
         let mut ask = Command::new(programs.join("nix-instantiate"));
-        // Without a look into the store, whose daemon may not be up yet.
+        // Use a dummy store, because the daemon may not be up yet.
         ask.args(["--store", "dummy://", "--eval", "--strict", "-E", "[ builtins.nixVersion builtins.storeDir ]"]);
         let answer = tokio::time::timeout(ANSWERS_WITHIN, answer_of(ask, |_| {})).await;
         let answer = answer.unwrap_or(Err(PackageError::TooLate(ANSWERS_WITHIN)));
@@ -134,7 +135,7 @@ impl Packages {
         }
     }
 
-    /// Brings what a task wants, unless it has it. What nix says meanwhile is told.
+    /// Fetches a task's packages unless they are already prepared. Nix's log lines are published to `progress`.
     pub(crate) async fn bring(&self, wanted: &Wanted, news: &watch::Sender<Option<String>>) -> Result<Closure, PackageError> {
         let (folder, same) = (self.folder.join(&wanted.user), wanted.clone());
         if let Some(closure) = blocking(move || Ok(recorded(&folder, &same))).await? {
@@ -144,7 +145,7 @@ impl Packages {
         fetched.unwrap_or(Err(PackageError::TooLate(wanted.deadline)))
     }
 
-    /// The task is over: nix may remove what nobody else has.
+    /// Releases a finished task's GC roots, so that Nix may collect whatever no other task uses.
     pub(crate) fn release(&self, user: &str) {
         forget(&self.folder.join(user));
     }
@@ -170,7 +171,7 @@ impl Packages {
         }
         let paths: BTreeSet<&String> = packages.iter().chain(&wanted.named).collect();
         let mut realise = Command::new(self.programs.join("nix-store"));
-        // A cache that did not have it a moment ago may have it now, and a node that had it may be gone.
+        // Do not cache narinfo results: a cache may have gained a path since the last lookup, and a node that had it may be gone.
         realise.args(["--option", "narinfo-cache-negative-ttl", "0", "--option", "narinfo-cache-positive-ttl", "0"]);
         realise.args(["--option", "extra-substituters", &self.others]);
         realise.args(["--realise", "--add-root"]).arg(folder.join("root")).args(&paths);
@@ -190,10 +191,11 @@ impl Packages {
         .await
     }
 
-    /// The store paths of a flake's package. Whoever writes a flake can name any file of the machine that reads it, so this is done as nobody; the
-    /// daemon builds what no cache has.
+    /// Builds a flake's package and returns its store paths. A flake can read any file on the evaluating host, so evaluation runs as
+    /// `nobody`. The
+    /// daemon builds whatever no cache has.
     async fn evaluate(&self, package: &str, wanted: &Wanted, tell: impl Fn(&str)) -> Result<Vec<String>, PackageError> {
-        // It is never closed.
+        // The semaphore is never closed.
         let _turn = self.turns.acquire().await;
         let cache = self.cache.clone();
         let cache =
@@ -235,7 +237,7 @@ fn outputs(json: &str) -> serde_json::Result<Vec<String>> {
     Ok(serde_json::from_str::<Vec<Built>>(json)?.into_iter().flat_map(paths).collect())
 }
 
-/// What a program of nix answers. Each line that it says meanwhile is told.
+/// Runs a Nix command and returns its stdout. Each line of its stderr is passed to `report`.
 async fn answer_of(command: Command, tell: impl Fn(&str)) -> Result<String, PackageError> {
     let name = command.as_std().get_program().display().to_string();
     let ended = program::run(command, TERMS, tell).await;
@@ -251,19 +253,19 @@ fn lines(text: &str) -> impl Iterator<Item = String> {
     text.lines().map(|line| line.trim().to_owned()).filter(|line| !line.is_empty())
 }
 
-/// Does what waits for the disk beside the async workers.
+/// Runs blocking disk I/O off the async worker threads.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, PackageError> + Send + 'static) -> Result<T, PackageError> {
     let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|e| Err(PackageError::Io { what: "prepare packages".to_owned(), source: io::Error::other(e) }))
 }
 
-/// The folder of nix' programs.
+/// Locates the directory with the Nix executables.
 fn find() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).chain([DEFAULT_PROFILE.into()]).find(|dir| dir.is_absolute() && dir.join("nix-store").is_file())
 }
 
-/// What this task has already, if it is all there and just what it wants.
+/// The task's recorded closure, if it matches the request and all its paths still exist.
 fn recorded(folder: &Path, wanted: &Wanted) -> Option<Closure> {
     let record: Record = floe_model::msgpack::from_slice(&fs::read(folder.join("record")).ok()?).ok()?;
     let same = record.packages == wanted.packages && record.named == wanted.named;
@@ -273,7 +275,7 @@ fn recorded(folder: &Path, wanted: &Wanted) -> Option<Closure> {
 fn put_together(folder: &Path, packages: &[String], wanted: &Wanted, needed: BTreeSet<String>) -> io::Result<Closure> {
     let programs = folder.join("bin");
     fs::create_dir(&programs)?;
-    // The umask must not decide.
+    // Set the mode explicitly, regardless of the umask.
     fs::set_permissions(&programs, fs::Permissions::from_mode(0o755))?;
     for package in packages.iter().map(Path::new) {
         let bin = package.join("bin");
@@ -296,7 +298,7 @@ fn put_together(folder: &Path, packages: &[String], wanted: &Wanted, needed: BTr
     Ok(closure)
 }
 
-/// Where something of a package really is. A package may hold links, and they must not make the agent look elsewhere on the node.
+/// Resolves a path within a package. Packages may contain symlinks, which must not lead the agent outside the store.
 fn in_store(package: &Path, inside: &str) -> Option<PathBuf> {
     let (found, store) = (package.join(inside).canonicalize().ok()?, package.parent()?.canonicalize().ok()?);
     found.starts_with(store).then_some(found)
@@ -310,7 +312,7 @@ fn keep_only(folder: &Path, users: &BTreeSet<String>) {
     }
 }
 
-/// Nix sees by itself that its roots are gone.
+/// Removes a task's directory. Nix notices by itself that the GC roots are gone.
 fn forget(folder: &Path) {
     Evaluation::forget(folder);
     match fs::remove_dir_all(folder) {

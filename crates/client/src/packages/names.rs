@@ -1,18 +1,18 @@
-//! Names of paths in a Nix store: `/nix/store/<digest>-<name>`.
+//! Finds Nix store paths, `/nix/store/<digest>-<name>`, in text.
 
-/// Characters of the digest that a name begins with.
+/// The length of the digest that starts a store path's name.
 const DIGEST_CHARS: usize = 32;
-/// Nix leaves four letters out, so that digests spell no words.
+/// The letters that Nix's base-32 alphabet omits, so that digests do not spell words.
 const NO_DIGEST: &str = "eotu";
 
-/// The paths of `store` that a text names, wherever it does: `/nix/store/<digest>-hello/bin/hello` names `/nix/store/<digest>-hello`.
+/// The paths in `store` that appear anywhere in `text`. For `/nix/store/<digest>-hello/bin/hello`, that is `/nix/store/<digest>-hello`.
 pub(crate) fn named_in<'t>(store: &str, text: &'t str) -> impl Iterator<Item = &'t str> {
     let before = store.len() + 1;
     text.match_indices(store).filter_map(move |(at, _)| {
         let rest = text.get(at..)?;
         let name = rest.get(before..).filter(|_| rest.as_bytes().get(store.len()) == Some(&b'/'))?;
         let length = name.bytes().position(|b| !is_of_a_name(b)).unwrap_or(name.len());
-        // A full stop may end a sentence of a configuration file.
+        // A trailing dot may be sentence punctuation in a configuration file.
         let name = name.get(..length)?.trim_end_matches('.');
         is_name(name).then(|| rest.get(..before + name.len())).flatten()
     })
@@ -22,7 +22,7 @@ fn is_of_a_name(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"+-._?=".contains(&byte)
 }
 
-/// Derivations say how something is built, and are nothing to run.
+/// Whether this is a valid store path name. Derivations are excluded: they are build recipes, not something to run.
 fn is_name(name: &str) -> bool {
     let is_digest = |c: char| (c.is_ascii_lowercase() || c.is_ascii_digit()) && !NO_DIGEST.contains(c);
     name.split_once('-').is_some_and(|(digest, rest)| {

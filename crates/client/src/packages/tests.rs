@@ -1,4 +1,4 @@
-//! What is put together of packages that are there; how they come there is tried out with a real nix (crates/cli/tests/e2e/packages.rs).
+//! Assembly of packages that are already in the store. Fetching is tested with a real Nix in crates/cli/tests/e2e/packages.rs.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::*;
@@ -55,7 +55,7 @@ fn links_of_a_package_show_nothing_of_the_node() {
     symlink(outside.join("secret"), Path::new(&odd).join(CERTIFICATES)).unwrap();
     let closure = store.put_together(std::slice::from_ref(&odd));
     assert_eq!((fs::read_dir(&closure.programs).unwrap().count(), closure.certificates), (0, None));
-    // Those to other packages are as they are made.
+    // Symlinks to other packages are followed.
     let cacert = store.package("cacert", &[CERTIFICATES, "bin/c"]);
     let both = store.package("both", &["x"]);
     symlink(Path::new(&cacert).join("bin"), Path::new(&both).join("bin")).unwrap();

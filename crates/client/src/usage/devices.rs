@@ -1,14 +1,14 @@
-//! What devices do, as their vendors' libraries tell it.
+//! Device statistics from the vendors' libraries.
 
 use crate::{clock, devices::Nvidia};
 use floe_api::node::{AllocResourceUsage, DeviceGroupStats};
 use floe_model::{Allocation, Node, resources::AllocatedDeviceResource};
 use std::{sync::Arc, time::Duration};
 
-/// How long a driver may take to say what its devices do. Without an answer nothing is said of them.
+/// How long a driver may take to report statistics. After that, they are omitted.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The usage of an allocation with that of the devices that its tasks have.
+/// Adds the statistics of the tasks' devices to an allocation's usage.
 pub(crate) async fn of_tasks(nvidia: Nvidia, alloc: Arc<Allocation>, mut usage: AllocResourceUsage) -> AllocResourceUsage {
     for (task, used) in &mut usage.tasks {
         let held = alloc.allocated_resources.tasks.get(task).map(|task| task.devices.clone()).unwrap_or_default();
@@ -18,7 +18,7 @@ pub(crate) async fn of_tasks(nvidia: Nvidia, alloc: Arc<Allocation>, mut usage: 
     usage
 }
 
-/// That of all devices of the node.
+/// The statistics of all of the node's devices.
 pub(crate) async fn of_node(nvidia: Nvidia, node: &Node) -> Vec<DeviceGroupStats> {
     let all = node.node_resources.devices.iter().map(|group| AllocatedDeviceResource {
         vendor: group.vendor.clone(),
@@ -29,7 +29,7 @@ pub(crate) async fn of_node(nvidia: Nvidia, node: &Node) -> Vec<DeviceGroupStats
     ask(&nvidia, all.collect()).await
 }
 
-/// A driver may take its time.
+/// Queries the driver on a blocking thread, with a timeout.
 async fn ask(nvidia: &Nvidia, devices: Vec<AllocatedDeviceResource>) -> Vec<DeviceGroupStats> {
     if devices.is_empty() {
         return Vec::new();

@@ -1,20 +1,20 @@
-//! What the machine uses, from what the kernel tells in text.
+//! Host resource usage, parsed from /proc.
 
 use floe_api::node::{HostCpuStats, HostDiskStats, HostMemoryStats, HostStats};
 use floe_model::Timestamp;
 use nix::sys::statvfs::{Statvfs, statvfs};
 use std::{collections::BTreeMap, fs, path::Path};
 
-/// A look at the processors: busy in programs, busy in the kernel, and idle, in ticks since the machine started.
+/// Each core's user, system and idle time, in ticks since boot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Processors(BTreeMap<usize, [u64; 3]>);
 
-/// Looks at the processors.
+/// Samples the CPU times.
 pub(super) fn processors() -> Processors {
     parse_processors(&fs::read_to_string("/proc/stat").unwrap_or_default())
 }
 
-/// Lines are `cpu<n> user nice system idle iowait irq softirq steal ...`; what a guest uses stands in the first two once more.
+/// Lines are `cpu<n> user nice system idle iowait irq softirq steal ...`. Guest time is already included in the first two fields.
 fn parse_processors(stat: &str) -> Processors {
     let line = |line: &str| {
         let mut fields = line.split_ascii_whitespace();
@@ -26,7 +26,7 @@ fn parse_processors(stat: &str) -> Processors {
     Processors(stat.lines().filter_map(line).collect())
 }
 
-/// What each did between two looks, in percent.
+/// Each core's utilization between two samples, in percent.
 fn shares(before: &Processors, now: &Processors) -> Vec<HostCpuStats> {
     let share = |(number, now): (&usize, &[u64; 3])| {
         let before = before.0.get(number).copied().unwrap_or_default();
@@ -39,7 +39,7 @@ fn shares(before: &Processors, now: &Processors) -> Vec<HostCpuStats> {
     now.0.iter().map(share).collect()
 }
 
-/// What the machine uses; of its processors, since `before`.
+/// The host's usage. CPU usage covers the time since `before`.
 pub(super) fn usage(before: &Processors, now: &Processors, core_mhz: f64, allocs: &Path, at: Timestamp) -> HostStats {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let cpu = shares(before, now);
@@ -67,7 +67,7 @@ fn memory(meminfo: &str) -> HostMemoryStats {
     HostMemoryStats { total, available, used: total.saturating_sub(available), free: bytes("MemFree") }
 }
 
-/// Each disk of the machine where it was mounted first. File systems of other machines are left out: they may not answer.
+/// Each local disk with its first mount point. Network file systems are excluded, because they may hang.
 fn disks(mounts: &str) -> Vec<(String, String)> {
     let mut seen = BTreeMap::new();
     let mut disks = Vec::new();
@@ -75,7 +75,7 @@ fn disks(mounts: &str) -> Vec<(String, String)> {
         let mut fields = line.split(' ');
         let (Some(device), Some(point)) = (fields.next(), fields.next()) else { continue };
         if device.starts_with("/dev/") && seen.insert(device.to_owned(), ()).is_none() {
-            // The kernel writes a space as this.
+            // The kernel escapes spaces in octal.
             disks.push((device.to_owned(), point.replace("\\040", " ")));
         }
     }
@@ -97,7 +97,7 @@ fn filled(device: String, mountpoint: &str, about: &Statvfs) -> HostDiskStats {
         size,
         used,
         available,
-        // Of what is not kept for root, as df tells it.
+        // Relative to the space not reserved for root, like df.
         used_percent: percent(used, used.saturating_add(available)),
         inodes_used_percent: percent(about.files().saturating_sub(about.files_free()), about.files()),
     }

@@ -1,7 +1,8 @@
-//! What tasks and the machine use.
+//! Resource usage of tasks and of the host.
 //!
-//! Nothing is measured until somebody asks. A share of a processor takes two looks with time in between: the one of the last question serves
-//! as the first look, if it is neither too fresh nor too old; otherwise the answer takes [`SHORTEST`].
+//! Usage is measured on demand. A CPU percentage needs two samples: the previous request's sample is the baseline if it is neither too
+//! recent nor too
+//! old. Otherwise the request takes [`MIN_INTERVAL`].
 
 pub(crate) mod devices;
 mod host;
@@ -17,19 +18,19 @@ use std::{
 };
 use task::Look;
 
-/// The shortest time between two looks that shares are computed from: the kernel counts in ticks of 10 ms.
+/// Minimum time between the two samples of a CPU percentage. The kernel counts in ticks of 10 ms.
 const SHORTEST: Nanos = Nanos::from_millis(250);
-/// The longest: what was used an hour ago says nothing of now.
+/// Maximum time between them. An older baseline says little about current usage.
 const LONGEST: Nanos = Nanos::from_secs(60);
-/// How many tasks' looks are remembered; at the bound the oldest are forgotten.
+/// Maximum number of cached task samples. The oldest are evicted.
 const REMEMBERED: usize = 1_024;
 
 type Processes = BTreeMap<String, Arc<TaskProcess>>;
 
-/// Whose look it is: one life of a task.
+/// Identifies one run of a task.
 type Key = (AllocId, String, ProcessId);
 
-/// The looks of the last questions. Clones share them.
+/// Measures usage, caching the samples of recent requests. Clones share the cache.
 #[derive(Clone, Default)]
 pub(crate) struct Looks(Arc<Mutex<Memory>>);
 
@@ -39,7 +40,7 @@ struct Memory {
     host: Option<(Timestamp, host::Processors)>,
 }
 
-/// Whether a look serves as the first of two, the second of which is now.
+/// Whether a sample taken at `at` is a usable baseline for one taken `now`.
 fn serves(at: Timestamp, now: Timestamp) -> bool {
     (SHORTEST..=LONGEST).contains(&now.since(at))
 }
@@ -50,7 +51,7 @@ fn core_mhz(node: &Node) -> f64 {
 }
 
 impl Looks {
-    /// What the tasks of an allocation use that run now.
+    /// The usage of an allocation's running tasks.
     pub(crate) async fn of_alloc(self, id: AllocId, processes: Processes, node: Arc<Node>) -> Result<AllocResourceUsage, NodeError> {
         let (mut before, mut now) = self.look(&id, &processes).await?;
         if !before.values().all(|look| serves(look.at, clock::now())) || before.len() < now.len() {
@@ -63,7 +64,7 @@ impl Looks {
         Ok(task::sum(used.collect(), clock::now()))
     }
 
-    /// The looks that are remembered of these tasks, and fresh ones, which are remembered from now on.
+    /// Returns the cached samples of these tasks and fresh ones, which replace them in the cache.
     async fn look(&self, id: &AllocId, processes: &Processes) -> Result<(BTreeMap<Key, Look>, BTreeMap<Key, Look>), NodeError> {
         let (id, processes) = (id.clone(), processes.clone());
         let fresh = tokio::task::spawn_blocking(move || {
@@ -81,7 +82,7 @@ impl Looks {
         Ok((before, fresh))
     }
 
-    /// What the machine uses.
+    /// The host's usage.
     pub(crate) async fn of_host(self, paths: NodePaths, node: Arc<Node>) -> Result<HostStats, NodeError> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).host.take();
         let (_, before) = match known {

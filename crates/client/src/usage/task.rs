@@ -1,21 +1,21 @@
-//! From two looks at a task's cgroup to what it uses. Pure.
+//! Computes a task's resource usage from two cgroup samples. Does no I/O.
 
 use floe_api::node::{AllocResourceUsage, CpuStats, MemoryStats, ResourceUsage, TaskResourceUsage};
 use floe_model::Timestamp;
 use floe_runtime::TaskStats;
 use std::collections::BTreeMap;
 
-/// A look at a task.
+/// A task's cgroup statistics at one point in time.
 #[derive(Clone, Debug)]
 pub(crate) struct Look {
     pub(crate) at: Timestamp,
     pub(crate) stats: TaskStats,
 }
 
-/// What the task used between two looks, and holds at the later one. `core_mhz` is how fast one processor is.
+/// The task's CPU usage between two samples, and its memory usage at the later one. `core_mhz` is the speed of one core.
 pub(crate) fn usage(before: &Look, now: &Look, core_mhz: f64) -> TaskResourceUsage {
     let span = now.at.since(before.at).0.max(1) as f64;
-    // A cgroup that was made anew in between counts from zero again.
+    // A cgroup that was recreated in between counts from zero again.
     let percent = |of: fn(&TaskStats) -> u64| of(&now.stats).saturating_sub(of(&before.stats)) as f64 / span * 100.0;
     let total = percent(|s| s.cpu_ns);
     let cpu = CpuStats {
@@ -29,7 +29,7 @@ pub(crate) fn usage(before: &Look, now: &Look, core_mhz: f64) -> TaskResourceUsa
     };
     let stats = &now.stats;
     let mut measured = words(&["RSS", "Cache", "Swap", "Usage"]);
-    // Kernels before 5.19 do not remember the highest in version 2.
+    // Kernels before 5.19 do not track peak memory in cgroup v2.
     if stats.memory_peak_bytes > 0 {
         measured.push("Max Usage".to_owned());
     }
@@ -50,7 +50,7 @@ fn words(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-/// All tasks together.
+/// Sums the usage of an allocation's tasks.
 pub(crate) fn sum(tasks: BTreeMap<String, TaskResourceUsage>, at: Timestamp) -> AllocResourceUsage {
     let mut all = ResourceUsage::default();
     for ResourceUsage { memory, cpu, pid_count, .. } in tasks.values().map(|task| &task.resource_usage) {

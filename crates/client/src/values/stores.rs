@@ -1,6 +1,7 @@
-//! Looks into stores outside of the cluster: one looker a store asks for each value that templates want of it, when it is new and from time to time.
+//! Polls external stores (Vault and Consul). One poller per store reads each value that templates need, when it is first requested and
+//! periodically.
 //!
-//! What was found stays while a store is away. What is missing or in trouble is looked for sooner than the rest.
+//! Cached values are kept while a store is unavailable. Missing or failing values are retried sooner than the rest.
 
 pub(crate) mod consul;
 mod vault;
@@ -20,33 +21,33 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How many calls a store is sent at once.
+/// Maximum number of concurrent requests to a store.
 const MAX_CALLS: usize = 8;
-/// How long a call may take.
+/// The timeout for one request.
 const DEADLINE: Duration = Duration::from_secs(8);
-/// How long a connection may take to be made.
+/// The timeout for establishing a connection.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(4);
-/// The most bytes of an answer. Consul sends a whole tree in one, in base64.
+/// Maximum response size. Consul sends a whole tree in one response, base64-encoded.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
-/// How long until something that is not well is looked for again; each further pause is twice as long.
+/// Initial retry delay for missing or failing values. It doubles with each retry.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 
-/// An address in the form that calls begin with.
+/// Normalizes a store's address to the origin that request URLs start with.
 ///
 /// # Errors
-/// What is wrong with it, beginning with the option's name.
+/// A description of the problem that starts with the option's name.
 pub fn address(text: &str) -> Result<String, String> {
     service::origin(text, "secrets")
 }
 
-/// Why a value was not read.
+/// Why a value could not be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// The store cannot be asked, for this or anything else.
+    /// The store as a whole is unavailable.
     Away(String),
-    /// It does not say this.
+    /// This request failed, but may succeed later.
     Trouble(String),
-    /// It does not say this, whatever comes.
+    /// This request failed permanently.
     Refused(String),
 }
 
@@ -58,7 +59,7 @@ impl Failure {
         }
     }
 
-    /// The same, beginning with who says it.
+    /// Prefixes the message with `context`.
     pub(crate) fn of(self, who: &str) -> Failure {
         let named = |why: String| format!("{who}: {why}");
         match self {
@@ -69,23 +70,23 @@ impl Failure {
     }
 }
 
-/// What is looked for at a time.
+/// Which values a polling round reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Round {
-    /// What nobody wanted before.
+    /// Newly requested values.
     New,
-    /// That, and what is missing or in trouble.
+    /// New, missing and failing values.
     NotWell,
     All,
 }
 
-/// When it is time for which round.
+/// The schedule of polling rounds.
 struct Pace {
     interval: Duration,
     pause: Duration,
-    /// When everything is looked for.
+    /// When all values are polled next.
     all: Instant,
-    /// When what is not well is, if anything is not.
+    /// When missing or failing values are retried next, if there are any.
     again: Option<Instant>,
 }
 
@@ -104,7 +105,7 @@ impl Pace {
         }
     }
 
-    /// A round is over.
+    /// Schedules the next rounds after one has finished.
     fn after(&mut self, round: Round, is_well: bool, now: Instant) {
         match round {
             Round::New => self.pause = FIRST_PAUSE,
@@ -121,17 +122,17 @@ impl Pace {
     }
 }
 
-/// Who looks into one store.
+/// Polls one store.
 struct Looker {
     store: Store,
     settings: StoreSettings,
-    /// Opened anew after it was away: the authorities may be others by then.
+    /// Recreated after an outage, because the CA certificates may have changed.
     service: Option<Arc<Service>>,
     mounts: vault::Mounts,
 }
 
 impl Values {
-    /// Keeps what is wanted of a store up to date until `stop`.
+    /// Keeps the values requested from a store current until `stop`.
     pub(crate) async fn look_into(self, store: Store, settings: StoreSettings, stop: CancellationToken) {
         stop.run_until_cancelled(self.look(Looker::new(store, settings))).await;
     }
@@ -154,7 +155,7 @@ impl Values {
             }
             tokio::select! {
                 () = tokio::time::sleep_until(pace.next()) => {}
-                // The sender is in `self`, so this is a change.
+                // The sender is in `self`, so this fires only on a change.
                 _ = wanted.changed() => {}
             }
         }
@@ -166,8 +167,9 @@ impl Looker {
         Self { store, settings, service: None, mounts: vault::Mounts::default() }
     }
 
-    /// Asks for all of these, a few at a time. When the store answers none of those, the rest is not asked for. (One that cannot be read takes nobody else's
-    /// turn.)
+    /// Reads all these values in batches. If a whole batch finds the store unavailable, the remaining ones are skipped. A single unreadable
+    /// value does
+    /// not affect the others.
     async fn read_all(&mut self, due: Vec<(Key, bool)>) -> Vec<(Key, Result<Found, Failure>)> {
         let mut read = Vec::with_capacity(due.len());
         let mut away = None;
@@ -198,7 +200,7 @@ impl Looker {
         read
     }
 
-    /// The service. Nobody is called.
+    /// Returns the HTTP client, creating it if needed. No request is made.
     async fn open(&mut self) -> Result<Arc<Service>, Failure> {
         if let Some(service) = &self.service {
             return Ok(service.clone());
@@ -242,7 +244,7 @@ pub(crate) async fn connect(store: Store, settings: StoreSettings) -> Result<Ser
     })
 }
 
-/// How a store is called that wants its token in this header.
+/// The HTTP client settings for a store that expects its token in this header.
 fn terms(settings: &StoreSettings, token_header: &'static str, headers: Vec<(&'static str, String)>) -> Terms {
     Terms {
         token_header,
@@ -255,12 +257,13 @@ fn terms(settings: &StoreSettings, token_header: &'static str, headers: Vec<(&'s
     }
 }
 
-/// The answer to a question, or `None` when there is no such thing. `words` finds what the store says of a refusal, and `right` is what its token needs.
+/// Sends a GET request; `None` means not found. `error_text` extracts the store's error message, and `permission` describes what the token
+/// needs.
 async fn get(service: &Service, path: &str, words: fn(&Answer) -> String, right: &str) -> Result<Option<Answer>, Failure> {
     judge(service.call(Method::GET, path, Bytes::new()).await, words, right)
 }
 
-/// Sorts a response by its status, as [`get`] does.
+/// Classifies a response by its status, as [`get`] does.
 pub(crate) fn judge(result: Result<Answer, CallError>, words: fn(&Answer) -> String, right: &str) -> Result<Option<Answer>, Failure> {
     let answer = match result {
         Ok(answer) => answer,
@@ -281,7 +284,7 @@ pub(crate) fn judge(result: Result<Answer, CallError>, words: fn(&Answer) -> Str
     }
 }
 
-/// A path as it stands in an address.
+/// Percent-encodes a path for use in a URL.
 pub(crate) fn encoded(path: &str) -> String {
     const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
     utf8_percent_encode(path, ENCODED).to_string()

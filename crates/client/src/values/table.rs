@@ -1,4 +1,4 @@
-//! What is wanted by whom, and what is known of it. Nothing here waits or asks.
+//! The table of template dependencies: their subscribers and cached values. Does no I/O.
 
 use super::{
     AWAY, Reader, Why,
@@ -14,7 +14,7 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// How long a server may wait when everything is known, and when something is not.
+/// The wait time of a blocking query: when all values are known, and when some are not.
 const WAIT: Duration = Duration::from_secs(10);
 const SHORT_WAIT: Duration = Duration::from_secs(2);
 
@@ -45,33 +45,33 @@ impl Reader {
 struct Entry {
     readers: BTreeMap<u64, Reader>,
     found: Option<Found>,
-    /// As the server calls it; zero when it is to say it (again).
+    /// The server's version of the value; zero to make the server send it (again).
     version: u64,
-    /// How often it changed here. What is looked for by readers, since versions of servers mean nothing to them.
+    /// A local change counter. Subscribers compare this, because server versions mean nothing to them.
     changes: u64,
     trouble: Option<Why>,
-    /// Since when looks into its store have failed, which is no trouble at first.
+    /// When reads from its store started failing. A short failure is not reported.
     failed_since: Option<Instant>,
 }
 
 impl Entry {
-    /// It is there, and nothing suggests that it is not up to date.
+    /// Whether the value exists and nothing suggests that it is stale.
     fn is_well(&self) -> bool {
         self.found.as_ref().is_some_and(|found| *found != Found::Absent) && self.trouble.is_none() && self.failed_since.is_none()
     }
 }
 
-/// See the module.
+/// All dependencies of the node's templates, with their cached values.
 #[derive(Default)]
 pub(super) struct Table {
     entries: BTreeMap<Key, Entry>,
     ids: u64,
     index: u64,
-    /// Why the last call failed, and whether that has been so for a while.
+    /// The error of the last server query, and whether queries have been failing for a while.
     failed: Option<(String, bool)>,
 }
 
-/// All that is wanted, as it was when it was asked.
+/// A snapshot of the dependencies that one server query covers.
 pub(super) struct Question {
     pub(super) wants: Vec<Want>,
     keys: Vec<Key>,
@@ -80,16 +80,16 @@ pub(super) struct Question {
 }
 
 impl Question {
-    /// Something of it was never heard of: the answer comes soon, and must not be given up.
+    /// Whether some value is still unknown. The response then comes quickly, and the query must not be cancelled.
     pub(super) fn is_urgent(&self) -> bool {
         self.wants.iter().any(|w| w.known == 0)
     }
 }
 
-/// What an answer came to.
+/// The outcome of applying a server response.
 pub(super) struct Taken {
     pub(super) is_news: bool,
-    /// Something cannot be said at present, and is to be asked for again.
+    /// Some value is temporarily unavailable and must be requested again.
     pub(super) has_trouble: bool,
 }
 
@@ -99,7 +99,7 @@ impl Table {
         self.ids
     }
 
-    /// This one wants exactly these from now on. True when one of them was not wanted before.
+    /// Replaces a subscriber's dependencies. Returns whether any of them is new to the table.
     pub(super) fn want(&mut self, id: u64, reader: &Reader, wants: &BTreeSet<Dependency>) -> Result<bool, String> {
         let key = |d: &Dependency| reader.key(d);
         let fresh = wants.iter().filter(|d| !self.entries.contains_key(&key(d))).count();
@@ -125,11 +125,11 @@ impl Table {
         });
     }
 
-    /// What to ask for; nothing when nothing is wanted.
+    /// Builds the next server query; `None` if nothing is needed from the servers.
     pub(super) fn question(&self) -> Option<Question> {
         let mut question = Question { wants: Vec::new(), keys: Vec::new(), index: self.index, wait: WAIT };
         for (key, entry) in &self.entries {
-            // Any of them may read it, or it would not be wanted. The one that came last is the most likely to be there for long.
+            // Every subscriber is allowed to read the value. The newest is the most likely to stay around.
             let Some(reader) = entry.readers.values().next_back() else { continue };
             let (kind, name) = match &key.1 {
                 Dependency::Variable(path) => (rpc::VARIABLE, path.as_str()),
@@ -176,7 +176,7 @@ impl Table {
                     taken.is_news = true;
                     entry.changes += 1;
                 }
-                // What was known stays.
+                // Keep the cached value.
                 (entry.trouble, entry.version) = (trouble, 0);
                 continue;
             }
@@ -191,7 +191,7 @@ impl Table {
         taken
     }
 
-    /// What to look for in a store, each with whether it was found there before.
+    /// The values to read from a store in this round, each with whether it was found there before.
     pub(super) fn of_store(&self, store: Store, round: Round) -> Vec<(Key, bool)> {
         let is_due = |entry: &Entry| match round {
             Round::New => entry.found.is_none() && entry.failed_since.is_none(),
@@ -212,12 +212,13 @@ impl Table {
         own.collect()
     }
 
-    /// Whether everything that is wanted of a store is there.
+    /// Whether all values requested from a store are healthy.
     pub(super) fn is_well(&self, store: Store) -> bool {
         self.entries.iter().all(|(key, entry)| node_store(key) != Some(store) || entry.is_well())
     }
 
-    /// What a look into a store came to just now. True when that is news. A failure is none as long as it is short and something is known.
+    /// Applies the result of a store read. Returns whether subscribers must be notified. A short failure is ignored while a value is
+    /// cached.
     pub(super) fn take_read(&mut self, key: &Key, read: Result<Found, Failure>, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(key) else { return false };
         entry.failed_since = read.is_err().then(|| entry.failed_since.unwrap_or(now));
@@ -254,7 +255,7 @@ impl Table {
         self.stale(reader, dependency, true).or_else(failed)
     }
 
-    /// Why what is known of it may be of the past; with `needed`, also that it is not there.
+    /// Why the cached value may be stale. With `needed`, a value that does not exist also counts.
     pub(super) fn stale(&self, reader: &Reader, dependency: &Dependency, needed: bool) -> Option<Why> {
         let entry = self.entries.get(&reader.key(dependency))?;
         let gone = || (needed && entry.found == Some(Found::Absent)).then_some(Why::Absent);
@@ -266,7 +267,7 @@ impl Table {
     }
 }
 
-/// What stands in for a list of variables while the servers are of a version that cannot make one.
+/// The fallback for a variable listing while the servers' version does not support it: the task's own variable paths.
 fn own_paths(key: &Key) -> Option<Found> {
     let (Scope::Workload(workload), Dependency::Variables(prefix)) = key else { return None };
     Some(Found::VariablePaths(workload.own_variables().into_iter().filter(|path| path.starts_with(prefix)).collect()))
@@ -296,7 +297,7 @@ fn found(dependency: &Dependency, value: rpc::Value) -> Found {
             let names = value.services.unwrap_or_default().into_iter().map(|s| ServiceName { name: s.name, tags: s.tags });
             Found::Services(Arc::new(names.collect()))
         }
-        // Nobody asks a server for one.
+        // These are never requested from a server.
         Dependency::File(_) | Dependency::Secret(_) | Dependency::Key(_) | Dependency::Tree(_) | Dependency::Vault(_) => Found::Absent,
         Dependency::ConsulService(_) | Dependency::ConsulServices => Found::Absent,
     }

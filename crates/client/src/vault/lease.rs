@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::time::Duration;
 
-/// How often a secret is read again that is not in a KV engine and has no lifetime.
+/// How often a secret without a lifetime is re-read if it is not in a KV engine.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(300);
-/// Longer lifetimes count as this, so that no arithmetic overflows.
+/// Lifetimes are capped at this, so that no arithmetic overflows.
 const MAX_SECONDS: i64 = 10 * 366 * 24 * 3600;
-/// The least time between two attempts.
+/// Minimum time between two attempts.
 const MIN_WAIT: Nanos = Nanos::from_secs(1);
 
 /// The lifetime of a token or secret.
@@ -36,7 +36,7 @@ fn after(now: Timestamp, seconds: i64, thousandths: u16) -> Timestamp {
 }
 
 impl Lease {
-    /// A renewable lease is due after 40 to 50 % of its time, and another after 75 to 85 %. Zero seconds are for ever.
+    /// A renewable lease is due after 40 to 50% of its duration, and any other after 75 to 85%. Zero seconds means that it never expires.
     pub(crate) fn granted(now: Timestamp, seconds: i64, renewable: bool, jitter: u16) -> Lease {
         if seconds <= 0 {
             return Lease::default();
@@ -76,7 +76,7 @@ impl Lease {
         }
     }
 
-    /// The same, but neither renewed nor replaced.
+    /// The same lease, but neither renewed nor replaced.
     pub(super) fn left_to_expire(self) -> Lease {
         Lease { renewable: false, due: None, ..self }
     }

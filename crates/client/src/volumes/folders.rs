@@ -1,4 +1,6 @@
-//! Where volumes may be. None may hold the agent's own data, or lie in it: there are keys. One folder in it is for volumes alone.
+//! Rules for volume locations. A volume must not contain or lie inside the agent's data directory, which holds keys. The exception is the
+//! dedicated
+//! volumes directory within it.
 
 use super::MadeVolume;
 
@@ -9,26 +11,27 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The folders of an agent that have to do with volumes.
+/// The agent's volume-related directories.
 #[derive(Clone, Debug)]
 pub(crate) struct Folders {
-    /// What the agent keeps.
+    /// The agent's data directory.
     pub(super) data: PathBuf,
-    /// Where volumes are made, and may be registered.
+    /// The directory in which volumes are created and may be registered.
     pub(super) volumes: PathBuf,
-    /// Programs that make volumes.
+    /// The directory of host volume plugins.
     pub(super) plugins: PathBuf,
 }
 
 impl Folders {
-    /// Those of an agent with this data folder, unless its configuration names others.
+    /// Uses the configured directories, or the defaults inside the data directory.
     pub(crate) fn new(data: &Path, volumes: Option<&Path>, plugins: Option<&Path>) -> Self {
         let data = std::fs::canonicalize(data).unwrap_or_else(|_| data.to_owned());
         let or_own = |given: Option<&Path>, name: &str| given.map_or_else(|| data.join(name), Path::to_owned);
         Self { volumes: or_own(volumes, "host_volumes"), plugins: or_own(plugins, "host_volume_plugins"), data }
     }
 
-    /// Makes the agent's own folder for volumes. One that the configuration names is there, or its disk is not mounted yet.
+    /// Creates the volumes directory if it is inside the data directory. One elsewhere either exists or is on a disk that is not mounted
+    /// yet.
     pub(crate) fn make_own(&self) -> std::io::Result<()> {
         if !self.volumes.starts_with(&self.data) {
             return Ok(());
@@ -36,15 +39,15 @@ impl Folders {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.volumes)
     }
 
-    /// Whether a path can be a volume now.
+    /// Checks that a path can currently be used as a volume.
     ///
     /// # Errors
-    /// In words, why not.
+    /// The reason why it cannot.
     pub(super) fn look_at(&self, path: &Path) -> Result<(), String> {
         self.open(path, open_volume).map(drop)
     }
 
-    /// Opens a path that may be a volume.
+    /// Opens a path, provided that it is allowed as a volume.
     pub(super) fn open(&self, path: &Path, open: fn(&Path) -> Result<OwnedFd, VolumeError>) -> Result<OwnedFd, String> {
         if self.is_own(path) {
             let (path, data) = (path.display(), self.data.display());
@@ -58,18 +61,19 @@ impl Folders {
         self.data.starts_with(path) || (path.starts_with(&self.data) && !is_for_volumes)
     }
 
-    /// A volume as it is written down: one that lies where volumes are goes along when that folder is moved.
+    /// The volume as it is persisted. A path inside the volumes directory becomes relative, so that it stays valid if that directory is
+    /// moved.
     pub(super) fn kept(&self, volume: &MadeVolume) -> MadeVolume {
         let inside = volume.path.strip_prefix(&self.volumes);
         MadeVolume { path: inside.unwrap_or(&volume.path).to_owned(), ..volume.clone() }
     }
 
-    /// The other way round.
+    /// The inverse of [`Self::to_stored`].
     pub(crate) fn found(&self, kept: MadeVolume) -> MadeVolume {
         MadeVolume { path: self.volumes.join(&kept.path), ..kept }
     }
 
-    /// Whether a path is below the folder of volumes.
+    /// Whether a path is strictly inside the volumes directory.
     pub(super) fn is_for_volumes(&self, path: &Path) -> bool {
         path.starts_with(&self.volumes) && path != self.volumes
     }
@@ -96,7 +100,7 @@ mod tests {
             assert!(own(None, path), "{path}");
         }
         assert!(!own(None, "/no/floe/host_volumes/1") && !own(None, "/srv/data") && !own(None, "/no/floes"));
-        // One above the agent's own folder opens nothing in that.
+        // A volumes directory above the data directory does not expose anything inside the latter.
         assert!(own(Some("/no"), "/no/floe/client") && !own(Some("/no"), "/no/1"));
     }
 }

@@ -1,7 +1,8 @@
-//! Volumes that the cluster wants on this node: made by a plugin or taken as they are, remembered, offered, and removed again.
+//! Creates, registers, persists and removes dynamic host volumes on this node.
 //!
-//! What was begun is brought to its end, whoever waits for it. The record is written before the volume is offered, and goes after the folder: an agent that
-//! dies in between leaves nothing that the same request does not find again.
+//! An operation runs to completion even if its caller goes away. A volume's record is written before the volume is advertised, and deleted
+//! after its
+//! directory, so repeating the request recovers from a crash in between.
 
 use super::{Folders, MadeVolume, manifest, mkdir, plugin};
 use crate::{
@@ -17,7 +18,7 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Makes and removes volumes, each by one request at a time.
+/// Creates and removes volumes, allowing one request per volume at a time.
 pub(crate) struct Maker {
     pub(crate) folders: Folders,
     node_id: NodeId,
@@ -26,7 +27,7 @@ pub(crate) struct Maker {
     busy: Mutex<BTreeSet<VolumeId>>,
 }
 
-/// The right to change a volume.
+/// Exclusive access to one volume, released on drop.
 struct Turn<'a>(&'a Maker, VolumeId);
 
 impl Drop for Turn<'_> {
@@ -47,7 +48,7 @@ impl Maker {
     }
 }
 
-/// Makes a volume, or takes the folder that it names, and offers it to tasks.
+/// Creates a volume, or registers the directory that it names, and makes it available to tasks.
 pub(crate) async fn make(maker: Arc<Maker>, volume: HostVolume) -> Result<MadeHostVolume, NodeError> {
     finish(async move {
         let _turn = maker.turn(&volume.id)?;
@@ -67,7 +68,7 @@ pub(crate) async fn make(maker: Arc<Maker>, volume: HostVolume) -> Result<MadeHo
         let made = MadeVolume { id: volume.id.clone(), name: volume.name.clone(), path };
         let host_path = made.path.display().to_string();
         if let Err(why) = offer(&maker, made).await {
-            // Nobody has had it yet.
+            // Roll back a newly created volume, which no task has used yet.
             if volume.host_path.is_empty()
                 && let Err(error) = unmake(folders, &HostVolume { host_path, ..volume.clone() }).await
             {
@@ -81,7 +82,7 @@ pub(crate) async fn make(maker: Arc<Maker>, volume: HostVolume) -> Result<MadeHo
     .await
 }
 
-/// Removes a volume, and offers it no more. Of one that was registered the folder stays.
+/// Removes a volume and stops advertising it. The directory of a registered volume is kept.
 pub(crate) async fn remove(maker: Arc<Maker>, volume: HostVolume) -> Result<(), NodeError> {
     finish(async move {
         let _turn = maker.turn(&volume.id)?;
@@ -107,7 +108,7 @@ async fn unmake(folders: &Folders, volume: &HostVolume) -> Result<(), NodeError>
     }
 }
 
-/// Goes on although nobody may wait for it any more.
+/// Runs `work` in its own task, so that it completes even if the caller is cancelled.
 async fn finish<T: Send + 'static>(work: impl Future<Output = Result<T, NodeError>> + Send + 'static) -> Result<T, NodeError> {
     tokio::spawn(work).await.unwrap_or_else(|error| Err(NodeError::Failed(error.to_string())))
 }
@@ -116,7 +117,8 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + 
     tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string()).flatten().map_err(NodeError::Failed)
 }
 
-/// Whoever may use the API can register a folder, and get it into a task: only those that the operator has put where volumes are.
+/// API users can register a directory and mount it into a task, so only directories that the operator put in the volumes directory are
+/// allowed.
 fn registered(folders: &Folders, path: &Path) -> Result<PathBuf, NodeError> {
     if folders.is_for_volumes(path) {
         return Ok(path.to_owned());
@@ -129,12 +131,12 @@ fn registered(folders: &Folders, path: &Path) -> Result<PathBuf, NodeError> {
     )))
 }
 
-/// Offers a volume to tasks, if its folder can be one.
+/// Checks the volume's directory, persists the volume and makes it available to tasks.
 async fn offer(maker: &Maker, volume: MadeVolume) -> Result<(), NodeError> {
     let (folders, path) = (maker.folders.clone(), volume.path.clone());
     let kept = folders.kept(&volume);
     blocking(move || folders.look_at(&path)).await?;
-    // One of the same name is of a volume that the servers have forgotten: they give a name once.
+    // Another volume with the same name must be one that the servers have deleted, because they keep names unique.
     let known = maker.offered.borrow().made.clone();
     let forgotten: Vec<VolumeId> = known.into_values().filter(|v| v.name == volume.name && v.id != volume.id).map(|v| v.id).collect();
     let changes = forgotten.iter().cloned().map(Change::NoVolume).chain([Change::Volume(kept)]);

@@ -12,7 +12,7 @@ use std::{
 };
 
 const FILE_NAME: &str = "host_volumes.json";
-/// Above the size of a node's maximum number of volumes with the longest paths.
+/// Size limit, large enough for a node's maximum number of volumes with the longest paths.
 const MAX_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub(crate) struct Manifest {
 }
 
 impl Manifest {
-    /// The copy in a data directory. An unreadable one is logged and treated as absent.
+    /// Loads the manifest from a data directory. An unreadable one is logged and treated as absent.
     pub(crate) fn load(data: &Path) -> Option<Self> {
         let path = data.join(FILE_NAME);
         let read = File::open(&path).and_then(|file| Ok(serde_json::from_reader(io::BufReader::new(file.take(MAX_BYTES)))?));

@@ -1,4 +1,4 @@
-//! The plugin that every node has: a volume is a folder, called by its id. How much is in it is bounded by its disk alone.
+//! The built-in `mkdir` plugin: a volume is a directory named after its ID. Its size is limited only by the disk.
 
 use floe_model::{StringMap, host_volume::is_plugin_name};
 use std::{
@@ -8,10 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Who may do what with a folder, where nothing is said.
+/// The default mode of a volume directory.
 const MODE: u32 = 0o700;
 
-/// What the parameters of a volume say.
+/// The mode and ownership from a volume's parameters.
 #[derive(Debug, PartialEq, Eq)]
 struct Owner {
     mode: u32,
@@ -39,12 +39,12 @@ impl Owner {
     }
 }
 
-/// Makes the folder of a volume, or gives the one that is there to whom it is to belong now.
+/// Creates a volume's directory, or updates the mode and ownership of the existing one.
 pub(super) fn make(volumes: &Path, id: &str, parameters: &StringMap) -> Result<PathBuf, String> {
     let owner = Owner::of(parameters)?;
     let path = place(volumes, id)?;
     let fail = |what: &str, error: std::io::Error| format!("{what} {}: {error}", path.display());
-    // A disk that is not mounted yet must not be taken for an empty one.
+    // A disk that is not mounted yet must not be mistaken for an empty one.
     floe_runtime::open_volume(volumes).map_err(|error| floe_errors::chain(&error))?;
     match DirBuilder::new().mode(MODE).create(&path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(fail("make", error)),
@@ -52,13 +52,13 @@ pub(super) fn make(volumes: &Path, id: &str, parameters: &StringMap) -> Result<P
     }
     floe_runtime::open_volume(&path).map_err(|error| floe_errors::chain(&error))?;
     chown(&path, owner.uid, owner.gid).map_err(|e| fail("change the owner of", e))?;
-    // The umask must not decide.
+    // Set the mode explicitly, regardless of the umask.
     fs::set_permissions(&path, Permissions::from_mode(owner.mode)).map_err(|e| fail("change the mode of", e))?;
     File::open(volumes).and_then(|folder| folder.sync_all()).map_err(|e| fail("write", e))?;
     Ok(path)
 }
 
-/// Removes the folder of a volume with all that is in it. It is no fault if there is none.
+/// Removes a volume's directory with its contents. A missing directory is not an error.
 pub(super) fn remove(volumes: &Path, id: &str) -> Result<(), String> {
     let path = place(volumes, id)?;
     match fs::remove_dir_all(&path) {
@@ -67,7 +67,7 @@ pub(super) fn remove(volumes: &Path, id: &str) -> Result<(), String> {
     }
 }
 
-/// Where a volume is. Ids come from servers, and none may lead elsewhere.
+/// A volume's path. The ID comes from a server, and must not escape the volumes directory.
 fn place(volumes: &Path, id: &str) -> Result<PathBuf, String> {
     if is_plugin_name(id) { Ok(volumes.join(id)) } else { Err(format!("{id:?} is not a volume ID")) }
 }

@@ -1,12 +1,13 @@
-//! Programs of the operator that make volumes: called with an operation, asked by their environment, answering in JSON.
+//! Host volume plugins: executables that the operator installs. They get the operation as an argument and its inputs in the environment,
+//! and respond in JSON.
 //!
-//! | operation | is told beside DHV_OPERATION, DHV_PLUGIN_DIR and DHV_VOLUMES_DIR | answers |
+//! | operation | inputs besides DHV_OPERATION, DHV_PLUGIN_DIR and DHV_VOLUMES_DIR | output |
 //! |---|---|---|
-//! | fingerprint | nothing | `{"version": "1.2.3"}` |
+//! | fingerprint | none | `{"version": "1.2.3"}` |
 //! | create | DHV_NAMESPACE, DHV_VOLUME_NAME, DHV_VOLUME_ID, DHV_NODE_ID, DHV_NODE_POOL, DHV_CAPACITY_MIN_BYTES, DHV_CAPACITY_MAX_BYTES, DHV_PARAMETERS | `{"path": "/...", "bytes": 1024}` |
-//! | delete | the same, and DHV_CREATED_PATH | nothing |
+//! | delete | the same, and DHV_CREATED_PATH | none |
 //!
-//! What a plugin gets of the agent is its PATH and nothing else.
+//! A plugin inherits only PATH from the agent's environment.
 
 use super::Folders;
 use crate::program::{self, Terms};
@@ -19,35 +20,35 @@ use nix::sys::signal::Signal;
 use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf, time::Duration};
 use tokio::process::Command;
 
-/// How long a plugin may take to make or remove a volume.
+/// The timeout for creating or deleting a volume.
 const WORKS_WITHIN: Duration = Duration::from_secs(60);
-/// How long it may take to say what it is. The agent waits for that when it starts.
+/// The timeout for fingerprinting a plugin, which delays the agent's startup.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
-/// The most plugins of a node.
+/// Maximum number of plugins per node.
 const MAX_PLUGINS: usize = 32;
-/// The version of the plugin that every node has.
+/// The version of the built-in `mkdir` plugin.
 const MKDIR_VERSION: &str = "1.0.0";
-/// How much of a plugin's words is repeated, in characters.
+/// Maximum length of quoted plugin output, in characters.
 const MAX_WORDS: usize = 1_000;
-/// What is allowed to a plugin.
+/// The output limit and kill signal for plugins.
 const TERMS: Terms = Terms { answer_bytes: 64 << 10, end_by: Signal::SIGKILL };
-/// Where programs are, for an agent that was not told.
+/// The search path if the agent has no PATH.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 wire! {
-    /// What a plugin says of itself.
+    /// The output of `fingerprint`.
     struct Version {
         "version" version: String,
     }
 
-    /// What a plugin says of a volume.
+    /// The output of `create`.
     pub(super) struct Created {
         "path" path: String,
         "bytes" bytes: i64,
     }
 }
 
-/// Makes a volume, or makes it as it is to be now.
+/// Creates a volume, or updates an existing one.
 pub(super) async fn create(folders: &Folders, volume: &HostVolume) -> Result<Created, String> {
     let answer = run(folders, &volume.plugin_id, "create", &told(volume), WORKS_WITHIN).await?;
     let created = wire::from_slice::<Created>(answer.as_bytes());
@@ -81,7 +82,7 @@ fn told(volume: &HostVolume) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// What a plugin answers. One that takes too long is ended with all that it started.
+/// Runs a plugin and returns its stdout. On timeout, its whole process group is killed.
 async fn run(folders: &Folders, plugin: &str, operation: &str, told: &[(&str, String)], within: Duration) -> Result<String, String> {
     if !is_plugin_name(plugin) {
         return Err(format!("{plugin:?} is not a valid plugin name"));
@@ -110,7 +111,7 @@ async fn run(folders: &Folders, plugin: &str, operation: &str, told: &[(&str, St
     }
 }
 
-/// Tells the node which plugins it has.
+/// Records the available plugins and their versions in the node's attributes.
 pub(crate) async fn first_look(folders: &Folders, node: &mut Node) {
     node.attributes.insert(plugin_attribute(MKDIR), MKDIR_VERSION.to_owned());
     let (look, found) = (folders.clone(), folders.clone());
@@ -128,7 +129,7 @@ pub(crate) async fn first_look(folders: &Folders, node: &mut Node) {
     }
 }
 
-/// The programs of the plugins' folder, if there is one.
+/// The names of the executables in the plugin directory, if it exists.
 fn names(plugins: &PathBuf) -> Vec<String> {
     let is_program = |path: PathBuf| fs::metadata(path).is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0);
     let entries = fs::read_dir(plugins).into_iter().flatten().flatten();
@@ -151,7 +152,7 @@ mod tests {
     fn plugin(folders: &Folders, name: &str, script: &str) {
         let path = folders.plugins.join(name);
         fs::create_dir_all(&folders.plugins).unwrap();
-        // Renamed into place: a file that another thread's child holds open for writing cannot be run.
+        // Rename into place: a file that another thread's child holds open for writing cannot be executed.
         fs::write(path.with_extension("new"), format!("#!/bin/sh\n{script}\n")).unwrap();
         fs::set_permissions(path.with_extension("new"), fs::Permissions::from_mode(0o755)).unwrap();
         fs::rename(path.with_extension("new"), path).unwrap();

@@ -12,10 +12,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The largest configuration file or plugin output.
+/// Maximum size of a configuration file or plugin output.
 pub(super) const MAX_BYTES: u64 = 1 << 20;
 
-/// Where CNI plugins and networks are.
+/// The locations of CNI plugins and network configurations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CniSettings {
     /// Directories with plugins, separated by colons.
@@ -39,11 +39,11 @@ pub(super) struct CniNetwork {
     pub(super) plugins: Vec<Map<String, Value>>,
 }
 
-/// Each network by name, or why it is unusable. A file that cannot be parsed is listed under its stem, without a number in front.
+/// Each network by name, or why it is unusable. A file that cannot be parsed is listed under its stem, without any numeric prefix.
 pub(crate) struct Networks(pub(super) BTreeMap<String, Result<CniNetwork, String>>);
 
 impl CniSettings {
-    /// Reads the directory. Of two files for one network, the first by name counts. Blocks.
+    /// Reads the configuration directory. If two files define the same network, the first by name wins. Blocks.
     pub(crate) fn scan(&self, bridge: &[Subnet<IpAddr>]) -> Networks {
         let mut files: Vec<_> = fs::read_dir(&self.config_dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
         files.retain(|path| {
@@ -65,7 +65,7 @@ impl CniSettings {
         Networks(all)
     }
 
-    /// The program of a plugin or IPAM configuration.
+    /// Locates the executable for a plugin or IPAM configuration.
     pub(super) fn program(&self, plugin: &Map<String, Value>) -> Result<PathBuf, String> {
         let name = plugin.get("type").and_then(Value::as_str).filter(|name| is_name(name)).ok_or("a plugin has no valid \"type\"")?;
         let is_program = |path: &PathBuf| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
@@ -109,7 +109,7 @@ fn read(path: &Path) -> Result<CniNetwork, String> {
 }
 
 impl Networks {
-    /// Offers the usable networks, and explains the others.
+    /// Advertises the usable networks, and records the problem of each other one in a node attribute.
     pub(crate) fn write_into(&self, node: &mut Node) {
         node.attributes.retain(|name, _| !name.starts_with(CNI_PROBLEM));
         node.node_resources.networks.retain(|network| !network.mode.starts_with("cni/"));

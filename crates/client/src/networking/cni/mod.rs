@@ -70,7 +70,7 @@ fn status(interfaces: &[CniAttachment]) -> Option<AllocNetworkStatus> {
     })
 }
 
-/// Releases what the allocation holds in CNI networks. A failure is tried again when the agent next starts.
+/// Releases the allocation's CNI interfaces and addresses. A failure is retried when the agent next starts.
 pub(crate) async fn detach(shared: &Shared, alloc: &AllocId) {
     let path = record(shared, alloc);
     let Ok(bytes) = fs::read(&path).await else { return };

@@ -1,4 +1,4 @@
-//! Keys and services of Consul.
+//! Reads keys and services from Consul.
 
 use super::{Failure, encoded, get};
 use crate::config::StoreSettings;
@@ -26,7 +26,7 @@ pub(super) async fn key(service: &Service, path: &str) -> Result<Found, Failure>
     Ok(answer.map_or(Found::Absent, |answer| Found::Key(answer.body.as_slice().into())))
 }
 
-/// All that is below `folder`. Keys that end with a slash only hold a place.
+/// All keys under `prefix`. Keys that end with a slash are only directory placeholders.
 pub(super) async fn tree(service: &Service, folder: &str) -> Result<Found, Failure> {
     let asked = format!("/v1/kv/{}/?recurse", encoded(folder));
     let Some(answer) = get(service, &asked, words, &right(folder)).await? else { return Ok(Found::Tree(Arc::default())) };
@@ -69,7 +69,7 @@ fn right(path: &str) -> String {
     format!("\"read\" on {path}")
 }
 
-/// It explains itself in plain words.
+/// Consul's error responses are plain text.
 fn words(answer: &Answer) -> String {
     answer.clean(&String::from_utf8_lossy(&answer.body))
 }

@@ -1,4 +1,4 @@
-//! Stores that answer as they are told to, and what looking into them comes to.
+//! Store polling against fake Vault and Consul servers.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 use super::*;
@@ -16,7 +16,7 @@ use tokio::{
     net::TcpListener,
 };
 
-/// A store that says what it is told to, by path; everything else is not there.
+/// A fake store with canned responses by path. Any other path returns 404.
 #[derive(Clone, Default)]
 struct Fake {
     answers: Arc<Mutex<BTreeMap<String, (u16, String)>>>,
@@ -46,13 +46,13 @@ impl Fake {
         self.answers.lock().unwrap().insert(path.to_owned(), (status, body.to_owned()));
     }
 
-    /// An engine at `secret/`, for a path in it.
+    /// Reports a secrets engine mounted at `secret/` for this path.
     fn mounts(&self, path: &str, kind: &str, version: &str) {
         let body = format!(r#"{{"data":{{"path":"secret/","type":"{kind}","options":{{"version":"{version}"}}}}}}"#);
         self.says(&format!("/v1/sys/internal/ui/mounts/{path}"), 200, &body);
     }
 
-    /// The paths that were asked for since this was last asked.
+    /// Returns and clears the paths requested so far.
     fn paths(&self) -> Vec<String> {
         let requests = std::mem::take(&mut *self.requests.lock().unwrap());
         requests.iter().map(|r| r.split(' ').nth(1).unwrap().to_owned()).collect()
@@ -71,7 +71,7 @@ fn settings(address: &str, token_file: Option<&Path>) -> StoreSettings {
     }
 }
 
-/// What one look into a store comes to.
+/// Polls one dependency once.
 async fn look(looker: &mut Looker, dependency: Dependency) -> Result<Found, Failure> {
     looker.read_all(vec![((Scope::Namespace("default".into()), dependency), false)]).await.remove(0).1
 }
@@ -102,7 +102,7 @@ async fn secrets_are_those_of_the_engines_for_keys_and_values() {
     assert_eq!(look(&mut vault, secret("secret/a")).await.unwrap(), Found::Absent);
     assert!(fake.requests.lock().unwrap()[1].contains("hvs.second"), "the token is read at every call");
     assert!(why(look(&mut vault, secret("secret/none")).await).contains("is this the address of a Vault?"));
-    // Reading one of another engine would make it, so it is not read.
+    // Reading from another engine would generate a secret, so it is not read.
     fake.mounts("secret/creds/a", "database", "");
     fake.paths();
     let dynamic = look(&mut vault, secret("secret/creds/a")).await;
@@ -241,7 +241,7 @@ async fn what_changes_in_a_store_reaches_who_reads_it() {
 }
 
 proptest! {
-    /// Whatever a job is called, it reads below its own name and nowhere else.
+    /// Whatever its name, a job can read only under its own prefix.
     #[test]
     fn no_job_reads_the_folder_of_another(job in "[a-c./{}]{0,4}", path in "[a-c./]{0,6}") {
         let paths = vec!["kv/data/{{namespace}}/{{job}}".to_owned()];

@@ -1,5 +1,6 @@
-//! Secrets of Vault and OpenBao: those of its engines for keys and values, both versions. Others make each secret for whoever reads it, with a lease
-//! that somebody has to renew; they are found out before anything is read.
+//! Reads secrets from the KV engine (versions 1 and 2) of Vault and OpenBao. Other engines generate a secret on each read, with a lease
+//! that must be
+//! renewed, so they are detected and refused before anything is read.
 
 use super::{Failure, encoded, get};
 use crate::config::StoreSettings;
@@ -20,7 +21,7 @@ struct Data<T> {
     lease_duration: u64,
 }
 
-/// Where an engine is mounted, and what it is.
+/// A secrets engine's mount point and type.
 #[derive(Deserialize)]
 struct Mount {
     path: String,
@@ -59,11 +60,11 @@ pub(super) fn terms(settings: &StoreSettings) -> Terms {
     super::terms(settings, "x-vault-token", headers)
 }
 
-/// The secret at `path`. One that was read before is of the right engine.
+/// Reads the secret at `path`. The engine check is skipped for a secret that was read before.
 pub(super) async fn secret(service: &Service, mounts: &Mounts, path: &str, is_known: bool) -> Result<Found, Failure> {
     if !is_known {
         let asked = format!("/v1/sys/internal/ui/mounts/{}", encoded(path));
-        // Every token may ask for the engines that it may use. Some policies hide that.
+        // Any token may query the mounts that it can use, although some policies hide them.
         let right = format!("\"read\" on {path} or on sys/internal/ui/mounts/{path}");
         let answer = get(service, &asked, Answer::errors, &right).await?;
         let mount = answer.ok_or_else(|| {
@@ -83,7 +84,7 @@ pub(super) async fn secret(service: &Service, mounts: &Mounts, path: &str, is_kn
     Ok(Found::Secret(Arc::new(secret.data), secret.lease_duration))
 }
 
-/// Refuses what no later look makes a secret of keys and values.
+/// Permanently refuses engines other than KV.
 fn check(mount: &Mount, path: &str) -> Result<(), Failure> {
     if !matches!(mount.kind.as_str(), "kv" | "generic") {
         return Err(Failure::Refused(not_yet(path, &format!("of the engine {:?}", mount.kind))));
@@ -96,6 +97,6 @@ fn not_yet(path: &str, what: &str) -> String {
 }
 
 fn read<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<Data<T>, Failure> {
-    // Not the reader's words: they may quote what was read.
+    // Omit the parser's message, which may quote the secret.
     serde_json::from_slice(body).map_err(|_| Failure::Trouble("not a Vault response: check the address".to_owned()))
 }
