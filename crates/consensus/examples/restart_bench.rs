@@ -1,6 +1,6 @@
-//! Measures how long a server that was killed takes until its first linearizable read, by how many allocations it holds (P20).
+//! Measures the time from a server's restart to its first linearizable read, for a given number of allocations.
 //!
-//! usage: restart_bench [ALLOCATIONS] [folder]
+//! usage: restart_bench [ALLOCATIONS] [directory]
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::cast_possible_truncation, reason = "a program for people")]
 
 use floe_consensus::{Config, Consensus, DataFolder, ServerAddress};
@@ -13,12 +13,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Allocations in one plan.
+/// Allocations per plan.
 const PLAN: u64 = 500;
-/// Allocations on one node.
+/// Allocations per node.
 const NODE: u64 = 100;
 
-/// The first argument of the process that restarts, before the folder: what another one left of its memory must not count.
+/// Argument that precedes the directory and selects the restart phase. The phase runs in a fresh process so that leftover memory is not
+/// counted.
 const RESTART: &str = "restart";
 
 fn main() {
@@ -110,14 +111,14 @@ fn id(n: u64) -> String {
     format!("{:08x}-{:04x}-4000-8000-{n:012x}", n as u32, n as u16)
 }
 
-/// The process' resident memory in KiB.
+/// Resident memory of this process in KiB.
 fn resident() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|l| l.starts_with("VmRSS")).unwrap().to_owned();
     line.split_whitespace().nth(1).unwrap().parse().unwrap()
 }
 
-/// Time that this process spent on processors.
+/// CPU time used by this process.
 fn cpu_time() -> Duration {
     let text = std::fs::read_to_string("/proc/self/stat").unwrap();
     let ticks = text.rsplit_once(')').unwrap().1.split_whitespace().skip(11).take(2).map(|n| n.parse::<u64>().unwrap());

@@ -1,4 +1,4 @@
-//! Measures durable writes through Raft, one server, beside the disk's own fdatasync. usage: write_bench [folder]
+//! Measures durable writes through Raft on one server against the disk's raw fdatasync rate. usage: write_bench [directory]
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_precision_loss, reason = "a program for people")]
 
 use floe_consensus::{Config, Consensus, DataFolder, ServerAddress};
@@ -43,8 +43,8 @@ fn row(what: &str, mut latencies: Vec<Duration>, took: Duration, syncs: u64) {
     println!("| {what} | {rate:.0} | {:.2} | {:.2} | {syncs} | {each:.1} |", at(50), at(99));
 }
 
-/// What the disk can do, one write after the other. Appending changes the file's length, which the file system must write down too; redb
-/// writes into room that it made before.
+/// Baseline of sequential synced writes. Appending changes the file length, which the file system must also persist; redb writes into
+/// preallocated space.
 fn raw(dir: &Path, what: &str, step: u64) {
     let file = File::create(dir.join("raw")).unwrap();
     file.write_all_at(&vec![0; 1 << 20], 0).unwrap();
@@ -63,7 +63,7 @@ fn raw(dir: &Path, what: &str, step: u64) {
     row(what, latencies, started.elapsed(), syncs);
 }
 
-/// What an idle server costs. Every thread has a file of its own.
+/// Measures the CPU use and syncs of an idle server. Each thread has its own `schedstat` file.
 async fn idle(server: &Consensus) {
     let all = || {
         let threads = std::fs::read_dir("/proc/self/task").unwrap();
@@ -117,7 +117,7 @@ async fn bench(dir: &Path, proposers: usize) {
     println!("<!-- shut down in {stopped:.1?}, opened at entry {index} in {opened:.1?} -->");
 }
 
-/// A node with an allocation, so that reports change something.
+/// Registers a node and places an allocation on it, so that status updates change the state.
 async fn place(server: &Consensus) {
     let task = Task { name: "server".to_owned(), driver: "exec".to_owned(), ..Task::default() };
     let group = TaskGroup { name: "web".to_owned(), count: Some(1), tasks: vec![task], ..TaskGroup::default() };

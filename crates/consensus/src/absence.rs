@@ -1,12 +1,13 @@
-//! Noticing that a leader's process has ended, before its lease does.
+//! Detects that the leader's process has exited before its lease expires.
 //!
-//! A follower that has not heard the leader for one and a half heartbeats asks it. When nobody listens at its address, or the one that does says that
-//! it does not lead in that term, the leader is absent: its lease protects nobody any more, and waiting for its end would only cost time. A machine
-//! that is off or cut off does not answer at all, which says nothing: then the lease and the election timeout decide, as always.
+//! A follower that has not heard from the leader for 1.5 heartbeats probes it. The leader is absent if nothing listens at its address, or
+//! if the server there reports that it is not the leader of that term. The lease then protects nothing, and waiting for it to expire only
+//! costs time. A machine that is powered off or partitioned does not respond at all, which is inconclusive, so the lease and the election
+//! timeout apply as usual.
 //!
-//! A follower that finds the leader absent asks the other voters whether they do too, and would elect it: when that makes a majority it calls an
-//! election to which leases do not count, as when a leader hands over. A follower whose own way to the leader is closed, while the others hear
-//! it, changes nothing. Followers begin in the order of their ids, half a heartbeat apart, so that two seldom begin at once.
+//! A follower that finds the leader absent asks the other voters whether they agree and would vote for it. With a majority it starts an
+//! election that ignores leases, as in a leadership transfer. A follower that alone cannot reach the leader therefore has no effect.
+//! Followers try in ID order, half a heartbeat apart, so that two rarely campaign at once.
 
 use crate::{
     Consensus, Rpc, Server,
@@ -17,22 +18,22 @@ use crate::{
 use futures::future::join_all;
 use tokio::time::sleep;
 
-/// After how many heartbeats without one a leader is asked, in halves: one and a half.
+/// Time without a heartbeat after which the leader is probed, in half heartbeat intervals.
 const OVERDUE_HALVES: u32 = 3;
 
-/// A leader that is followed, by its vote.
+/// An overdue leader, identified by its vote.
 struct Followed {
     vote: Vote,
     leader: Server,
-    /// How many voters there are.
+    /// Total number of voters.
     voters: usize,
-    /// How many of them, without the leader, come before this server.
+    /// This server's position among the voters, not counting the leader.
     rank: usize,
-    /// The voters but the leader and this server.
+    /// All voters except the leader and this server.
     others: Vec<Server>,
 }
 
-/// Runs until this server stops.
+/// Monitors the leader until this server stops.
 pub(crate) async fn watch(server: Consensus) {
     let stop = server.stop().clone();
     tokio::select! {
@@ -44,7 +45,7 @@ pub(crate) async fn watch(server: Consensus) {
 
 async fn look(server: &Consensus) {
     let turn = server.timings().heartbeat / 2;
-    // The vote of an absent leader, and how many turns ago that was noticed.
+    // The absent leader's vote, and the number of rounds since its absence was detected.
     let mut absent: Option<(Vote, usize)> = None;
     let mut metrics = server.raft().server_metrics();
     loop {
@@ -61,7 +62,7 @@ async fn look(server: &Consensus) {
             continue;
         }
         let turns = before.filter(|(vote, _)| *vote == followed.vote).map_or(0, |(_, turns)| turns.saturating_add(1));
-        // In turns: the others, and this server.
+        // Round-robin over all followers, including this server.
         if turns % (followed.others.len() + 1) == followed.rank {
             stand(server, &followed).await;
         }
@@ -69,7 +70,7 @@ async fn look(server: &Consensus) {
     }
 }
 
-/// Has this server elected, if the others agree.
+/// Starts an election if a majority of voters agrees.
 async fn stand(server: &Consensus, followed: &Followed) {
     let request = Candidacy { absent: followed.vote.clone(), last: server.log_end().map(log_id) };
     let asked = followed.others.iter().map(|other| server.peers().call(other, Rpc::Candidacy, &request, server.timings().heartbeat));
@@ -81,17 +82,17 @@ async fn stand(server: &Consensus, followed: &Followed) {
     }
     tracing::info!(leader = %followed.leader.id, agree, voters, "the leader's process has exited; starting an election");
     let request = TransferRequest::new(followed.vote.clone(), server.id().clone(), None);
-    // Only a stopped core does not take it; and when this server follows another by now, it does nothing.
+    // Fails only if the Raft core has stopped. Has no effect if this server follows another leader by now.
     let _stopped = server.raft().handle_transfer_leader(request).await;
 }
 
-/// Answers [`Rpc::Candidacy`]: whether the leader is absent for this server too, and the caller's log would get its vote.
+/// Handles [`Rpc::Candidacy`]. Returns true if this server also finds the leader absent and the caller's log is recent enough for its vote.
 pub(crate) async fn agrees(server: &Consensus, request: &Candidacy) -> bool {
     let Some(followed) = followed(server).filter(|f| f.vote == request.absent) else { return false };
     request.last.as_ref().map(position) >= server.log_end() && is_absent(server, &followed).await
 }
 
-/// The leader that this server, a voter, follows and has not heard for too long, while its lease still counts.
+/// Returns the current leader if this server is a voter that follows it and its heartbeat is overdue.
 fn followed(server: &Consensus) -> Option<Followed> {
     let timings = server.timings();
     let unheard = server.peers().leader_heard()?;
@@ -113,7 +114,7 @@ fn followed(server: &Consensus) -> Option<Followed> {
     Some(Followed { vote, leader, voters, rank, others })
 }
 
-/// Asks the leader, for at most half a heartbeat: who is there answers sooner, and so does a machine without the process.
+/// Probes the leader for at most half a heartbeat. A live leader responds sooner, and so does a machine on which the process has exited.
 async fn is_absent(server: &Consensus, followed: &Followed) -> bool {
     let term = followed.vote.leader_id.term;
     match server.peers().call::<_, Option<u64>>(&followed.leader, Rpc::Leads, &(), server.timings().heartbeat / 2).await {
@@ -124,7 +125,7 @@ async fn is_absent(server: &Consensus, followed: &Followed) -> bool {
 }
 
 impl Consensus {
-    /// The term in which this server leads, as far as it knows.
+    /// The term in which this server believes it is the leader, if any.
     pub(crate) fn leads_in(&self) -> Option<u64> {
         let metrics = self.raft().metrics().borrow_watched().clone();
         metrics.state.is_leader().then_some(metrics.vote.leader_id.term)

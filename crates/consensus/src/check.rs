@@ -1,16 +1,16 @@
-//! Whether the servers still hold the same state. Pure.
+//! Detects state divergence between servers. Pure.
 //!
-//! Every [`CHECK_ENTRIES`] entries each voter reports, through the log, the digest that its state had at that entry. So all servers see the
-//! same reports, the leader's is one among them, and whose state counts is what a majority of the voters has:
+//! Every [`CHECK_ENTRIES`] entries, each voter reports its state digest at that entry through the log. All servers therefore see the same
+//! reports, and the leader's has no special weight. The state held by a majority of voters is authoritative:
 //!
-//! | reports of one entry | what follows |
+//! | reports for one entry | result |
 //! |---|---|
-//! | a majority has one digest | whoever has another stops, the leader too |
-//! | no digest can reach a majority any more | nobody can tell who is right: whoever hears it stops, the leader first, until those that are left are no majority and can take nothing. Of two servers that differ this is always so |
-//! | they differ, and reports of other voters may still decide | an error is logged, and the servers go on |
+//! | a majority has the same digest | every server with a different digest stops, even the leader |
+//! | no digest can reach a majority any more | the correct state is unknown. Each server stops on applying the report, the leader first, until the rest lack a quorum and cannot commit. This is always the case for two servers that differ |
+//! | digests differ, but outstanding reports may still decide | an error is logged and the servers keep running |
 //!
-//! A server that took its state from a snapshot after that entry has nothing to compare with, and waits for the next report. Reports of
-//! another build's form are not compared: a row may be written in another way there. So a check never stops a server during an upgrade.
+//! A server that installed a snapshot after that entry has nothing to compare and waits for the next report. Reports with a different
+//! digest version are ignored, because that build may encode rows differently. The check therefore never stops a server during an upgrade.
 
 use crate::ServerId;
 use floe_state::{
@@ -20,47 +20,47 @@ use floe_state::{
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// After how many entries the servers compare their states.
+/// Number of entries between state comparisons.
 pub const CHECK_ENTRIES: u64 = 1_000;
-/// How many of the newest comparisons are remembered. A report that comes later than as many are is not compared.
+/// Number of recent comparisons to retain. Reports for older ones are ignored.
 const REMEMBERED: usize = 8;
 
-/// This server does not hold what the others hold, or nobody knows which of them is right.
+/// This server's state differs from the other servers', or the correct state cannot be determined.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Divergence {
-    /// The majority has another state.
+    /// The majority has a different state.
     #[error(
         "the state of this server differs from that of {agreed} of {voters} voters at entry {index}, in {tables}; nothing is applied any more. Its \
          state must not be used: stop the agent and run `floe operator reset -data-dir DIR`, which keeps host volumes and shows how to rejoin"
     )]
     Minority {
-        /// The entry.
+        /// Log index of the comparison.
         index: u64,
-        /// How many voters agree with each other.
+        /// Number of voters in the majority.
         agreed: usize,
-        /// How many voters there are.
+        /// Total number of voters.
         voters: usize,
-        /// The names of the tables that differ, separated by commas.
+        /// Comma-separated names of the tables that differ.
         tables: String,
     },
-    /// The reports cannot make a majority.
+    /// No digest can reach a majority.
     #[error(
         "the states of the servers differ at entry {index}, in {tables}, and no majority of the {voters} voters agrees, so nobody can tell which is \
          right; nothing is applied any more on any of them. Stop all servers. On the one whose state you want to keep, run \
          `floe operator recover -data-dir DIR` and start it. On the others, run `floe operator reset -data-dir DIR`"
     )]
     Undecided {
-        /// The entry.
+        /// Log index of the comparison.
         index: u64,
-        /// How many voters there are.
+        /// Total number of voters.
         voters: usize,
-        /// The names of the tables that differ, separated by commas.
+        /// Comma-separated names of the tables that differ.
         tables: String,
     },
 }
 
 impl Divergence {
-    /// The entry at which states differ.
+    /// Log index at which the states differ.
     pub fn index(&self) -> u64 {
         match self {
             Divergence::Minority { index, .. } | Divergence::Undecided { index, .. } => *index,
@@ -68,17 +68,17 @@ impl Divergence {
     }
 }
 
-/// What was reported of one entry, by who reported it.
+/// Reports for one log index, keyed by reporting server.
 type Reports = BTreeMap<ServerId, DigestReport>;
 
-/// What one server knows of the comparisons.
+/// One server's record of recent digest comparisons.
 #[derive(Debug)]
 pub(crate) struct Check {
     own: ServerId,
     every: u64,
-    /// What this server had, oldest first.
+    /// This server's own digests, oldest first.
     marks: VecDeque<DigestReport>,
-    /// What was reported, by entry.
+    /// Received reports, keyed by log index.
     reports: BTreeMap<u64, Reports>,
 }
 
@@ -87,9 +87,9 @@ impl Check {
         Self { own, every: every.max(1), marks: VecDeque::new(), reports: BTreeMap::new() }
     }
 
-    /// This server applied an entry. Returns what it has to report, when that is due.
+    /// Called after each applied entry. Returns this server's report if one is due.
     pub(crate) fn applied(&mut self, state: &State) -> Option<DigestReport> {
-        // Entry zero is the first membership; there is nothing to compare.
+        // Entry zero is the initial membership, so there is nothing to compare.
         if state.log_index() == 0 || !state.log_index().is_multiple_of(self.every) {
             return None;
         }
@@ -107,12 +107,12 @@ impl Check {
         Some(mark)
     }
 
-    /// The state came from elsewhere: what this server had before says nothing of it.
+    /// Called after a snapshot replaced the state, which invalidates the earlier local digests.
     pub(crate) fn replaced(&mut self) {
         self.marks.clear();
     }
 
-    /// A report was applied. `voters` are those in effect at its entry.
+    /// Called when a report is applied. `voters` is the voter set in effect at the report's own log entry.
     pub(crate) fn heard(&mut self, report: &DigestReport, voters: &BTreeSet<ServerId>) -> Result<(), Divergence> {
         let reports = self.reports.entry(report.index).or_default();
         reports.insert(ServerId::from(report.server.clone()), report.clone());
@@ -127,7 +127,7 @@ impl Check {
     }
 }
 
-/// Whether the server that had `own` may go on.
+/// Fails if the server with digest `own` must stop.
 fn judge(own: &DigestReport, reports: &Reports, voters: &BTreeSet<ServerId>) -> Result<(), Divergence> {
     let comparable = || reports.iter().filter(|(id, r)| voters.contains(*id) && r.form == own.form).map(|(_, r)| r);
     let mut counts: BTreeMap<Digest, usize> = BTreeMap::new();
@@ -155,7 +155,7 @@ fn judge(own: &DigestReport, reports: &Reports, voters: &BTreeSet<ServerId>) -> 
     Ok(())
 }
 
-/// The names of the tables in which one of these differs.
+/// Names of the tables in which any of `others` differs from `own`.
 fn differing<'a>(own: &DigestReport, others: impl Iterator<Item = &'a DigestReport>) -> String {
     let mut names = BTreeSet::new();
     for other in others.filter(|o| o.digest != own.digest) {
@@ -183,7 +183,7 @@ mod tests {
         names.iter().map(|n| id(n)).collect()
     }
 
-    /// A state at entry 10 with this refused agent.
+    /// A state at index 10 in which `agent` is refused.
     fn state(agent: &str) -> State {
         let mut state = State::default();
         let command = Command::RefuseAgent { id: agent.to_owned() };
@@ -191,14 +191,14 @@ mod tests {
         state
     }
 
-    /// A server that had this state, and what it reports.
+    /// A checker that applied the state for `agent`, and its report.
     fn server(name: &str, agent: &str) -> (Check, DigestReport) {
         let mut check = Check::new(id(name), 10);
         let report = check.applied(&state(agent)).expect("due");
         (check, report)
     }
 
-    /// What each of these servers, with its state, comes to when all report.
+    /// Each server's verdict after all servers except `silent` have reported.
     fn verdicts(servers: &[(&str, &str)], voters: &[&str], silent: &[&str]) -> Vec<Option<Divergence>> {
         let reports: Vec<_> = servers.iter().filter(|(n, _)| !silent.contains(n)).map(|(n, s)| server(n, s).1).collect();
         let verdict = |(name, state): &(&str, &str)| {

@@ -1,32 +1,32 @@
-//! Which cluster a log and a call belong to.
+//! Identifies the cluster that a log or an RPC belongs to.
 
 use crate::ServerId;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fmt;
 
-/// How many bytes of the hash make the id: enough that two clusters never have the same one by chance.
+/// Number of hash bytes in an ID, enough to rule out accidental collisions.
 const ID_BYTES: usize = 16;
 
-/// A cluster's id: a hash of the ids of the servers that began it. Servers that begin together so come to the same one without talking, and
-/// two clusters that know nothing of each other never do. It stays when all of those servers are gone.
+/// A cluster ID: the hash of the initial servers' IDs. Servers that bootstrap together derive the same ID without communicating, and
+/// unrelated clusters never do. The ID stays the same after all initial servers are gone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterId(String);
 
 impl ClusterId {
-    /// The id of the cluster that these servers begin, each named once, in their order.
+    /// Derives the ID from the initial servers, which must be distinct and in order.
     pub(crate) fn of<'a>(founders: impl Iterator<Item = &'a ServerId>) -> Self {
         let mut hasher = Sha256::new();
         for id in founders {
-            // The length keeps ["ab"] and ["a", "b"] apart.
+            // The length prefix distinguishes ["ab"] from ["a", "b"].
             hasher.update((id.as_str().len() as u64).to_be_bytes());
             hasher.update(id.as_str());
         }
         Self(hasher.finalize().iter().take(ID_BYTES).map(|byte| format!("{byte:02x}")).collect())
     }
 
-    /// The id as text.
+    /// The ID as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }

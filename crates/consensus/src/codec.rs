@@ -1,7 +1,7 @@
-//! The bytes of log entries, votes and what is said of a snapshot. Pure.
+//! Encoding of log entries, votes and snapshot metadata. Pure.
 //!
-//! An entry is one byte for its kind and then MessagePack with field names, so that a later build can add fields. The store has checked that
-//! the bytes are those that were written: what cannot be decoded was written by a newer build.
+//! An entry is one kind byte followed by MessagePack with field names, so that later builds can add fields. The store has already verified
+//! the integrity of the bytes, so anything that fails to decode was written by a newer build.
 
 use crate::{
     raft_types::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, Vote, log_id, position},
@@ -16,12 +16,12 @@ const BLANK: u8 = 0;
 const COMMAND: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// How MessagePack begins a map of two fields.
+/// MessagePack marker for a map with two entries.
 const MAP_OF_TWO: u8 = 0x82;
-/// The most bytes that a record has beside its command.
+/// Maximum size of a record excluding its command, in bytes.
 pub(crate) const STAMP_ROOM: usize = 64;
 
-/// Bytes that this build cannot read.
+/// Data that this build cannot decode.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DecodeError {
     #[error(
@@ -47,7 +47,7 @@ pub(crate) enum DecodeError {
     },
 }
 
-/// A value that MessagePack cannot express.
+/// A value that cannot be encoded as MessagePack.
 #[derive(Debug, thiserror::Error)]
 #[error("encode {what}")]
 pub(crate) struct EncodeError {
@@ -69,7 +69,7 @@ pub(crate) fn is_command(payload: &[u8]) -> bool {
     payload.first() == Some(&COMMAND)
 }
 
-/// The payload of the record of a command that was encoded before: the bytes of a [`floe_state::Entry`].
+/// Builds the record payload, an encoded [`floe_state::Entry`], around an already encoded command.
 pub(crate) fn command_record(stamp: Stamp, command: &[u8]) -> Result<Bytes, EncodeError> {
     let fail = |source| EncodeError { what: "log entry", source };
     let mut payload = Vec::with_capacity(command.len() + STAMP_ROOM);
@@ -86,13 +86,13 @@ pub(crate) fn command_record(stamp: Stamp, command: &[u8]) -> Result<Bytes, Enco
     Ok(payload.into())
 }
 
-/// What the record of a command says.
+/// Decodes the payload of a command record.
 pub(crate) fn decode_command(index: u64, payload: &[u8]) -> Result<floe_state::Entry, DecodeError> {
     let (_, body) = payload.split_first().ok_or(DecodeError::Empty { index })?;
     floe_model::msgpack::from_slice(body).map_err(|source| DecodeError::FutureEntry { index, source })
 }
 
-/// The entry as the log keeps it.
+/// Converts an entry to a log record.
 pub(crate) fn encode_entry(entry: &Entry) -> Result<LogRecord, EncodeError> {
     let payload = match &entry.payload {
         Payload::Blank => vec![BLANK].into(),
@@ -107,7 +107,7 @@ pub(crate) fn encode_entry(entry: &Entry) -> Result<LogRecord, EncodeError> {
     Ok(LogRecord { position: position(&entry.log_id), payload })
 }
 
-/// The entry that the log kept. A command is not looked into.
+/// Converts a log record to an entry. Commands stay encoded.
 pub(crate) fn decode_entry(record: &LogRecord) -> Result<Entry, DecodeError> {
     let index = record.index();
     let (kind, body) = record.payload.split_first().ok_or(DecodeError::Empty { index })?;
@@ -129,7 +129,7 @@ pub(crate) fn decode_vote(bytes: &[u8]) -> Result<Vote, DecodeError> {
     decode("vote", bytes)
 }
 
-/// What a snapshot's file says of it beside the state.
+/// Metadata stored in a snapshot file next to the state.
 #[derive(Serialize, Deserialize)]
 struct Meta {
     last: Option<LogId>,

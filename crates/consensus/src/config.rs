@@ -1,4 +1,4 @@
-//! How a server is opened, and the bounds it keeps.
+//! Server configuration and limits.
 
 use crate::{
     Clock, Entropy, NoTransport, OpenError, OsEntropy, ServerAddress, ServerId, SystemClock, Timings, Transport, check::CHECK_ENTRIES,
@@ -7,80 +7,79 @@ use floe_state::{State, command::CLUSTER_VERSION};
 use floe_store::DataFolder;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// The most bytes of one entry: what fits into one RPC frame.
+/// Maximum size of an entry in bytes, chosen to fit into one RPC frame.
 pub const ENTRY_BYTES: usize = 8 << 20;
-/// How many proposals of this server may wait at once; the next one waits for its turn until its deadline.
+/// Maximum number of pending proposals on this server. Further proposals wait for a permit until their deadline.
 pub const PROPOSALS_IN_FLIGHT: usize = 8192;
-/// Entries since the last snapshot after which the next one is made. Replaying as many takes well under a second.
+/// Number of entries between snapshots. Replaying this many takes well under a second.
 pub const SNAPSHOT_ENTRIES: u64 = 8192;
-/// Entries that stay in the log behind the newest snapshot: enough that the snapshot before it and the log still make the whole state, should
-/// the newest one be damaged, and that a server that was away for a moment needs no snapshot.
+/// Number of entries retained in the log behind the newest snapshot. Enough to rebuild the state from the previous snapshot if the newest
+/// is damaged, and to catch up a briefly absent server without a snapshot.
 pub const LOG_ENTRIES_KEPT: u64 = 2 * SNAPSHOT_ENTRIES;
 
-/// The most bytes of entries in one call to a follower, unless a single entry has more.
+/// Maximum entry bytes in one append RPC, unless a single entry is larger.
 pub const APPEND_BYTES: usize = 1 << 20;
-/// The most bytes of a call or of its answer: an entry at its bound, with what is said around it. A transport carries that many.
+/// Maximum size of an RPC request or response in bytes: a maximum-size entry plus its envelope. Transports must support this size.
 pub const CALL_BYTES: usize = ENTRY_BYTES + (1 << 20);
-/// How much of a snapshot one call carries.
+/// Snapshot bytes per RPC.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
-/// The most bytes of a snapshot that another server may send. The state is in memory, so this is far more than one has.
+/// Maximum size of a received snapshot in bytes. The state lives in memory, so real snapshots are far smaller.
 pub const SNAPSHOT_BYTES: u64 = 4 << 30;
-/// A learner that is further behind the leader's last entry than this is not promoted.
+/// Maximum number of entries that a learner may lag behind the leader and still be promoted.
 pub const PROMOTE_LAG: u64 = 250;
-/// How long a leader that shuts down tries to hand over.
+/// Timeout for the leadership transfer when a leader shuts down.
 pub const HAND_OVER: Duration = Duration::from_secs(2);
 
-/// How an entry changes the state.
+/// Function that applies an entry to the state.
 pub type Apply = fn(&mut State, u64, &floe_state::Entry) -> floe_state::Applied;
 
-/// Whether the server makes a cluster. A server that has a log goes on with it and heeds none of this.
+/// Whether the server bootstraps a cluster or joins one. Ignored if the server already has a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// A server without a log makes a new cluster of these voters, itself among them: alone, or with others that are all started with the same
-    /// set.
+    /// Creates a new cluster with the given voters, which must include this server. All of them must be started with the same set.
     Bootstrap {
-        /// The voters, and where each is.
+        /// The initial voters and their addresses.
         voters: BTreeMap<ServerId, ServerAddress>,
     },
-    /// A server without a log waits until a cluster takes it in.
+    /// Waits to be added to an existing cluster.
     Join,
 }
 
-/// How a server is opened.
+/// Server configuration.
 #[derive(Clone)]
 pub struct Config {
-    /// The server's id, from its key pair. The log keeps it at the first start; a log of another server is refused.
+    /// The server's ID, derived from its key pair. Stored in the log on first start; another server's log is rejected.
     pub id: ServerId,
-    /// The data folder, locked by whoever opens the agent.
+    /// The data directory, already locked by the agent.
     pub data: DataFolder,
-    /// The server's name, for people, and where other servers reach it.
+    /// The server's display name and RPC address.
     pub address: ServerAddress,
-    /// Whether it makes a cluster.
+    /// Whether to bootstrap or join a cluster.
     pub start: Start,
-    /// How long things take.
+    /// Intervals and timeouts.
     pub timings: Timings,
-    /// Entries between snapshots; [`SNAPSHOT_ENTRIES`] unless a test wants fewer.
+    /// Entries between snapshots; [`SNAPSHOT_ENTRIES`] except in tests.
     pub snapshot_entries: u64,
-    /// Entries kept behind a snapshot; [`LOG_ENTRIES_KEPT`] unless a test wants otherwise. At least `snapshot_entries`.
+    /// Entries retained behind a snapshot; [`LOG_ENTRIES_KEPT`] except in tests. Must be at least `snapshot_entries`.
     pub log_entries_kept: u64,
-    /// How much of a snapshot one call carries, in bytes; [`SNAPSHOT_CHUNK_BYTES`] unless a test wants more pieces. At least one.
+    /// Snapshot bytes per RPC; [`SNAPSHOT_CHUNK_BYTES`] except in tests. At least one.
     pub snapshot_piece_bytes: usize,
-    /// Entries between comparisons of the servers' states; [`CHECK_ENTRIES`] unless a test wants fewer. The same on all servers.
+    /// Entries between state comparisons; [`CHECK_ENTRIES`] except in tests. Must be the same on all servers.
     pub check_entries: u64,
-    /// The newest version of commands that it knows; [`CLUSTER_VERSION`] unless a test wants an older server.
+    /// Highest supported command version; [`CLUSTER_VERSION`] unless a test simulates an older server.
     pub known_version: u32,
-    /// How an entry changes the state: [`State::apply`], but for tests of servers that go wrong.
+    /// Applies an entry to the state; [`State::apply`] unless a test simulates a faulty server.
     pub apply: Apply,
-    /// How servers call each other.
+    /// Transport for RPCs between servers.
     pub transport: Arc<dyn Transport>,
-    /// The time.
+    /// Source of the current time.
     pub clock: Arc<dyn Clock>,
-    /// Random numbers.
+    /// Source of random numbers.
     pub entropy: Arc<dyn Entropy>,
 }
 
 impl Config {
-    /// The only server of a cluster, on this machine's clock.
+    /// Configuration for a single-server cluster that uses the system clock.
     pub fn single(id: ServerId, data: DataFolder, address: ServerAddress) -> Self {
         Self {
             data,
@@ -100,7 +99,7 @@ impl Config {
         }
     }
 
-    /// Refuses what makes no sense.
+    /// Rejects inconsistent settings.
     fn check(&self) -> Result<(), OpenError> {
         self.timings.check()?;
         if self.log_entries_kept < self.snapshot_entries {
@@ -113,7 +112,7 @@ impl Config {
         Ok(())
     }
 
-    /// The voters that begin a cluster, if this server is to begin one.
+    /// The initial voters, if this server bootstraps a cluster.
     pub(crate) fn founders(&self) -> Result<Option<&BTreeMap<ServerId, ServerAddress>>, OpenError> {
         match &self.start {
             Start::Join => Ok(None),
@@ -135,16 +134,16 @@ impl Config {
             heartbeat_interval: ms(timings.heartbeat),
             election_timeout_min: ms(timings.election_min),
             election_timeout_max: ms(timings.election_max),
-            // A leader whose calls come through one way only would keep the others from an election for ever: without a quorum it falls silent
-            // for as long as they need for one.
+            // A leader that can send but not receive would suppress elections forever. Without a quorum it therefore pauses long enough for
+            // the others to hold one.
             quorum_loss_probe_interval: Some(ms(timings.silence())),
             enable_pre_vote: Some(true),
-            // A leader that crashed may have sent entries that others have and its own disk has not. Leading on in the same term, it would
-            // make other entries under the same ids. A new election costs one more write of the vote.
+            // A crashed leader may have replicated entries that never reached its own disk. If it resumed in the same term, it would create
+            // different entries with the same log IDs. A new election costs only one more vote write.
             enable_leader_restore: Some(false),
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
             max_in_snapshot_log_to_keep: self.log_entries_kept,
-            // A server that comes back is tried often enough to be caught up within a second.
+            // Retry often enough that a returning server catches up within a second.
             backoff: "50ms 100ms 200ms ..500ms".to_owned(),
             ..openraft::Config::default()
         };

@@ -1,24 +1,24 @@
-//! What a caller can be told.
+//! Errors returned to callers.
 
 use crate::{ChangeError, Divergence, ServerId, codec::EncodeError};
 use floe_store::{LogError, SnapshotError};
 use std::time::Duration;
 
-/// Why this server does not take part any more.
+/// The reason this server stopped participating in Raft.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StopReason {
-    /// It was shut down.
+    /// The server was shut down.
     #[error("this server was shut down")]
     Closed,
-    /// The disk failed, or an entry could not be applied. To go on would be to diverge.
+    /// The disk failed or an entry could not be applied. Continuing would make the state diverge.
     #[error("{0}")]
     Failed(String),
-    /// Its state is not what the other servers have.
+    /// The server's state differs from the other servers'.
     #[error("{0}")]
     Diverged(Divergence),
 }
 
-/// The cluster writes commands that a server does not know.
+/// The cluster version is newer than this server supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the cluster runs version {cluster}, but this server supports versions up to {known}; upgrade floe on this server: downgrades are \
@@ -27,12 +27,12 @@ pub enum StopReason {
 pub struct TooOld {
     /// The cluster's version.
     pub cluster: u32,
-    /// The newest that the server knows.
+    /// The highest version that the server supports.
     pub known: u32,
 }
 
 impl TooOld {
-    /// Refuses a cluster version that is not known.
+    /// Fails if the cluster version is unsupported.
     pub(crate) fn check(cluster: u32, known: u32) -> Result<(), Self> {
         if cluster > known { Err(Self { cluster, known }) } else { Ok(()) }
     }
@@ -47,158 +47,158 @@ pub enum OpenError {
     /// The snapshots cannot be opened.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// A snapshot is whole but cannot be understood.
+    /// A snapshot is intact but cannot be decoded.
     #[error("restore snapshot {index}-{term}")]
     Restore {
-        /// The index of the last entry in it.
+        /// Index of the snapshot's last entry.
         index: u64,
-        /// The term of that entry.
+        /// Term of the snapshot's last entry.
         term: u64,
-        /// Why not.
+        /// The decoding error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The log begins after the state ends: entries between are gone.
+    /// Entries are missing between the snapshot and the start of the log.
     #[error(
         "open server: the log begins after entry {purged}, but the newest intact snapshot ends at {snapshot}; stop the agent and run \
          `floe operator reset -data-dir DIR`, which keeps host volumes and shows how to rejoin the cluster or restore a backup"
     )]
     Hole {
-        /// The last entry that the log does not have any more.
+        /// Index of the last purged entry.
         purged: u64,
-        /// The last entry of the snapshot; zero when there is none.
+        /// Index of the snapshot's last entry, or zero without a snapshot.
         snapshot: u64,
     },
-    /// The log is of another server than the key.
+    /// The log belongs to a different server than the key pair.
     #[error(
         "open server: the Raft log belongs to server {kept}, but this server's identity is {own}; restore the matching identity file, or remove \
          {kept} from its cluster, stop the agent and run `floe operator reset -data-dir DIR`"
     )]
     OtherServer {
-        /// The server of the log.
+        /// The ID stored in the log.
         kept: ServerId,
-        /// The server of the key.
+        /// The ID derived from the key pair.
         own: ServerId,
     },
-    /// The configuration makes no sense.
+    /// The configuration is invalid.
     #[error("open server: the configuration is not usable: {0}")]
     Config(String),
-    /// It had to stop while it recovered.
+    /// The server had to stop during recovery.
     #[error("open server: {0}")]
     Stopped(StopReason),
-    /// A single server did not come to lead within the time given.
+    /// A sole voter did not become leader in time.
     #[error("open server: it did not become ready within {0:?}; check the log for disk problems")]
     NotReady(Duration),
     /// The first entry of a new cluster could not be written.
     #[error("open server: write the cluster's version")]
     Bootstrap(#[source] Box<ProposeError>),
-    /// A single server could not write its address into the membership.
+    /// A sole voter could not write its address into the membership.
     #[error("open server: write its address into the membership")]
     Announce(#[source] Box<ChangeError>),
-    /// The cluster has gone on to commands that this server does not know.
+    /// The cluster version is newer than this server supports.
     #[error("open server: {0}")]
     TooOld(#[from] TooOld),
-    /// A thread of the runtime could not be had.
+    /// The runtime is shutting down and cannot run blocking work.
     #[error("open server: the runtime is shutting down")]
     Runtime,
 }
 
-/// A command was not carried out, or nobody knows.
+/// A proposal failed, or its outcome is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum ProposeError {
-    /// No leader took it while one was waited for. Nothing was done.
+    /// No leader accepted the command in time. It had no effect.
     #[error("propose {command}: no cluster leader; {advice}")]
     Unavailable {
-        /// The command's kind.
+        /// The command's name.
         command: &'static str,
-        /// Which servers do not answer, and what to do.
+        /// The unreachable servers and the suggested action.
         advice: String,
     },
-    /// It was decided as the leader, and this server does not lead (any more). Nothing was done.
+    /// The command was a leader's decision, but this server is not the leader. It had no effect.
     #[error("propose {command}: this server lost leadership, so its proposal was discarded")]
     NotLeading {
-        /// The command's kind.
+        /// The command's name.
         command: &'static str,
     },
-    /// Not all servers know the command yet. Nothing was done.
+    /// Some servers do not support the command yet. It had no effect.
     #[error(
         "propose {command}: this needs cluster version {needed}, and the cluster runs version {present} until all of its servers are \
          upgraded; upgrade or remove the older servers (floe server members)"
     )]
     NotYet {
-        /// The command's kind.
+        /// The command's name.
         command: &'static str,
-        /// The version that it needs.
+        /// The cluster version that the command requires.
         needed: u32,
-        /// The version that the cluster runs.
+        /// The current cluster version.
         present: u32,
     },
-    /// Too much waits. Nothing was done.
+    /// Too many proposals are pending. The command had no effect.
     #[error("propose {command}: {limit} proposals are already pending and none finished within {after:?}; try again later")]
     Overloaded {
-        /// The command's kind.
+        /// The command's name.
         command: &'static str,
-        /// How many may wait.
+        /// Maximum number of pending proposals.
         limit: usize,
-        /// How long it waited for its turn.
+        /// Time spent waiting for a permit.
         after: Duration,
     },
-    /// It is too large. Nothing was done.
+    /// The command is too large. It had no effect.
     #[error("propose {command}: it has {bytes} bytes, but at most {limit} fit into one entry; split it")]
     TooLarge {
-        /// The command's kind.
+        /// The command's name.
         command: &'static str,
-        /// Its size.
+        /// The entry size in bytes.
         bytes: usize,
-        /// The most that is taken.
+        /// The maximum size in bytes.
         limit: usize,
     },
-    /// No answer in time. It may have been done or may still be done.
+    /// No response arrived in time. The command may have been applied or may still be.
     #[error("propose {command}: no response within {after:?}; it may still be applied, so check before retrying")]
     Timeout {
-        /// The command's kind.
+        /// The command's name.
         command: &'static str,
-        /// How long it waited.
+        /// Time spent waiting.
         after: Duration,
     },
-    /// The leader changed or could not be reached meanwhile. It may have been done or may still be done.
+    /// The leader changed or became unreachable. The command may have been applied or may still be.
     #[error("propose {command}: the leader was lost; it may still be applied, so check before retrying")]
     OutcomeUnknown {
-        /// The command's kind.
+        /// The command's name.
         command: &'static str,
     },
-    /// It was done, but this server does not show it yet.
+    /// The command was committed, but this server has not applied it yet.
     #[error("propose {command}: it was committed as entry {index}, but this server has not applied it within {after:?}; do not retry")]
     Behind {
-        /// The command's kind.
+        /// The command's name.
         command: &'static str,
-        /// The index of its entry.
+        /// The entry's log index.
         index: u64,
-        /// How long it waited.
+        /// Time spent waiting.
         after: Duration,
     },
-    /// This server stopped. Nothing was done.
+    /// This server has stopped. The command had no effect.
     #[error("propose {command}: {reason}")]
     Stopped {
-        /// The command's kind.
+        /// The command's name.
         command: &'static str,
-        /// Why.
+        /// The reason the server stopped.
         reason: StopReason,
     },
-    /// This server stopped in the middle of it. It may have been done or may still be done: others may have the entry.
+    /// This server stopped during the proposal. Other servers may have the entry, so the command may have been applied or may still be.
     #[error("propose {command}: {reason}; it may still be applied, so check before retrying")]
     Interrupted {
-        /// The command's kind.
+        /// The command's name.
         command: &'static str,
-        /// Why.
+        /// The reason the server stopped.
         reason: StopReason,
     },
-    /// It cannot be written as MessagePack.
+    /// The command cannot be encoded as MessagePack.
     #[error("propose {command}: it cannot be encoded")]
     Encode {
-        /// The command's kind.
+        /// The command's name.
         command: &'static str,
-        /// Why not.
+        /// The encoding error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
@@ -210,31 +210,31 @@ impl ProposeError {
     }
 }
 
-/// A read could not be made sure to be up to date, or a snapshot was not made.
+/// A linearizable read or a snapshot request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// No leader answered while one was waited for.
+    /// No leader responded in time.
     #[error("{action}: no cluster leader; {advice}")]
     Unavailable {
-        /// What was asked.
+        /// The requested operation.
         action: &'static str,
-        /// Which servers do not answer, and what to do.
+        /// The unreachable servers and the suggested action.
         advice: String,
     },
-    /// No answer in time.
+    /// No response arrived in time.
     #[error("{action}: no response within {after:?}; try again")]
     Timeout {
-        /// What was asked.
+        /// The requested operation.
         action: &'static str,
-        /// How long it waited.
+        /// Time spent waiting.
         after: Duration,
     },
-    /// This server stopped.
+    /// This server has stopped.
     #[error("{action}: {reason}")]
     Stopped {
-        /// What was asked.
+        /// The requested operation.
         action: &'static str,
-        /// Why.
+        /// The reason the server stopped.
         reason: StopReason,
     },
 }

@@ -1,9 +1,10 @@
-//! Where a server's tasks run and what blocks a thread goes: tokio, unless a simulation drives this thread.
+//! Runs a server's tasks and blocking work: on tokio, unless a simulation drives the current thread.
 //!
-//! A simulation runs a whole cluster in one thread, by one seed. It must decide which task goes on next, when what blocks is done, and which
-//! numbers openraft draws for its election timeouts; it must also be able to drop all tasks of one server, wherever they wait. Everything of this
-//! crate that starts a task, blocks or draws goes through here, and [`Runtime`] does the same for openraft. Without a simulation each call costs
-//! one look at a thread-local. Who runs tasks beside a server, such as the leader's desk, starts them here as well.
+//! A simulation runs a whole cluster on one thread from one seed. It must control task scheduling, the completion of blocking work and the
+//! random numbers behind openraft's election timeouts. It must also be able to drop all tasks of one server at any await point. All
+//! spawning, blocking and randomness in this crate therefore goes through this module, and [`Runtime`] does the same for openraft. Outside
+//! a simulation each call costs one thread-local lookup. Code that runs tasks alongside a server, such as the leader control loop, spawns
+//! them here too.
 
 use futures::future::{BoxFuture, Either};
 use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime};
@@ -20,13 +21,13 @@ use std::{
 };
 use tokio::{sync::oneshot, task::JoinHandle};
 
-/// Stands in for tokio's tasks and threads, on the thread of a simulation. Time stays tokio's, which can be paused.
+/// Replaces tokio's tasks and threads on a simulation thread. Time still comes from tokio's clock, which can be paused.
 pub trait Executor {
-    /// Runs a task. What starts tasks in a task of a server is of the same server.
+    /// Spawns a task. A task belongs to the same server as the task that spawned it.
     fn spawn(&self, task: BoxFuture<'static, ()>);
-    /// Runs what would block a thread, at once or when the simulation lets it. The work is dropped when the server crashes before.
+    /// Runs blocking work, immediately or when the simulation schedules it. The work is dropped if the server crashes first.
     fn block(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
-    /// Whether work that may be lost is lost this time.
+    /// Decides whether to drop a piece of expendable work.
     fn loses_work(&self) -> bool;
     /// A random number.
     fn random(&self) -> u64;
@@ -36,13 +37,13 @@ thread_local! {
     static SIMULATED: RefCell<Option<Rc<dyn Executor>>> = const { RefCell::new(None) };
 }
 
-/// As long as this lives, everything on this thread runs on the given executor.
+/// Routes all work on this thread to a simulated executor until dropped.
 pub struct Simulated {
     before: Option<Rc<dyn Executor>>,
 }
 
 impl Simulated {
-    /// From now on.
+    /// Installs `executor` on the current thread.
     pub fn on(executor: Rc<dyn Executor>) -> Self {
         Self { before: SIMULATED.replace(Some(executor)) }
     }
@@ -78,7 +79,7 @@ impl From<tokio::task::JoinError> for TaskError {
     }
 }
 
-/// A running task. It goes on when this is dropped.
+/// A handle to a running task. Dropping it detaches the task.
 pub struct Task<T>(Running<T>);
 
 enum Running<T> {
@@ -97,7 +98,7 @@ impl<T> Future for Task<T> {
     }
 }
 
-/// Starts a task.
+/// Spawns a task.
 pub fn spawn<F>(future: F) -> Task<F::Output>
 where
     F: Future + Send + 'static,
@@ -105,12 +106,12 @@ where
 {
     let Some(executor) = simulated() else { return Task(Running::Tokio(tokio::spawn(future))) };
     let (tell, told) = oneshot::channel();
-    // Nobody may be waiting for it.
+    // The handle may have been dropped.
     executor.spawn(Box::pin(async move { drop(tell.send(future.await)) }));
     Task(Running::Simulated(told))
 }
 
-/// Runs what blocks, where it holds up nobody. It is begun at once, whether somebody waits for it or not. What waits gets an error when the work
+/// Runs blocking work off the async workers. The work starts immediately, even if the future is never polled. The future fails if the work
 /// panicked or the runtime shut down.
 pub fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
@@ -133,7 +134,7 @@ pub fn blocking<T: Send + 'static>(
     }
 }
 
-/// As [`blocking`], for work whose loss costs nothing but another try. In a simulation it may be lost, as in a thread that panics.
+/// Like [`blocking`], for work that can simply be retried. A simulation may drop it, as if its thread had panicked.
 pub fn blocking_or_lost<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, TaskError>> + Send + 'static {
@@ -142,7 +143,7 @@ pub fn blocking_or_lost<T: Send + 'static>(
     async { done.await?.ok_or(TaskError { is_panic: true }) }
 }
 
-/// A random number, for what is no part of the state.
+/// A random number for uses outside the replicated state.
 pub(crate) fn random() -> u64 {
     match simulated() {
         Some(executor) => executor.random(),
@@ -150,7 +151,7 @@ pub(crate) fn random() -> u64 {
     }
 }
 
-/// Tokio's runtime for openraft, with tasks and chance from here.
+/// Tokio runtime for openraft that takes its tasks and randomness from this module.
 #[derive(Debug)]
 pub(crate) struct Runtime(TokioRuntime);
 

@@ -1,6 +1,6 @@
-//! Who leads. A server that was elected counts as leader here only when it has applied everything of the terms before: what runs on the
-//! leader may then take its view for the truth. One that hears from no quorum for the longest election timeout does not count any more, though
-//! openraft still calls it leader: another may lead already. A leader that a follower does not hear is none that it knows.
+//! Leadership tracking. An elected server counts as leader only after it has applied all entries of earlier terms, so code that runs on the
+//! leader can trust its view. It stops counting as leader after the maximum election timeout without a quorum, even though openraft still
+//! reports it as leader, because another may have been elected. A follower reports a leader only while it hears from it.
 
 use crate::{
     Consensus, Server, ServerId, StopReason, Timings,
@@ -11,17 +11,17 @@ use floe_store::planted::{self, Bug};
 use std::time::Duration;
 use tokio::{sync::watch, time::sleep};
 
-/// How long to wait before asking again whether this server still leads, when that could not be confirmed.
+/// Delay before retrying a failed leadership confirmation.
 const CONFIRM_AGAIN: Duration = Duration::from_millis(50);
 
-/// Who leads, as far as this server knows.
+/// This server's view of the current leadership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// This server leads, has applied all that was committed before it did, and hears from a quorum.
+    /// This server is the leader, has applied everything committed before its term, and is in contact with a quorum.
     pub is_leader: bool,
-    /// The leader, when one is known and heard.
+    /// The leader, if it is known and in contact.
     pub leader: Option<Server>,
-    /// The term.
+    /// The current term.
     pub term: u64,
 }
 
@@ -35,16 +35,16 @@ pub(crate) fn is_sole_member(metrics: &ServerMetrics) -> bool {
     is_sole && metrics.state.is_leader()
 }
 
-/// What [`follow`] remembers.
+/// State of the [`track`] task.
 struct Follower {
     server: Consensus,
-    /// The term in which this server was confirmed as leader, and has not lost its quorum since.
+    /// The term in which this server's leadership was confirmed, unless it has lost quorum since.
     confirmed_term: Option<u64>,
-    /// The last term in which openraft called this server leader, and when that was first seen.
+    /// The last term in which openraft reported this server as leader, and when that was first observed.
     elected: Option<(u64, tokio::time::Instant)>,
 }
 
-/// Runs until openraft stops. Also keeps the address book up to date with the membership.
+/// Publishes leadership changes until openraft stops. Also keeps the address book in sync with the membership.
 pub(crate) async fn follow(server: Consensus, tell: watch::Sender<Leadership>) {
     let (raft, stop) = (server.raft().clone(), server.stop().clone());
     let tick = server.timings().heartbeat;
@@ -55,9 +55,9 @@ pub(crate) async fn follow(server: Consensus, tell: watch::Sender<Leadership>) {
         let now = metrics.borrow_watched().clone();
         let next = follower.look(&now);
         let must_confirm = now.state.is_leader() && !next.is_leader;
-        // openraft names a new leader a moment before it counts as heard.
+        // openraft reports a new leader slightly before the contact with it is recorded.
         let may_be_heard = !now.state.is_leader() && next.leader.is_none();
-        // Without other servers nothing depends on time, so the timers rest until the membership changes.
+        // Without other servers nothing depends on time, so the timers are suspended until the membership changes.
         let is_resting = next.is_leader && is_sole_member(&now);
         raft.runtime_config().tick(!is_resting);
         tell.send_if_modified(|present| {
@@ -107,7 +107,7 @@ impl Follower {
         Leadership { is_leader, leader, term }
     }
 
-    /// How long ago a quorum answered this leader, or it was elected.
+    /// Time since a quorum last acknowledged this leader or, if none has, since its election.
     fn without_quorum(&mut self, term: u64) -> Duration {
         if self.server.is_alone() {
             return Duration::ZERO;
@@ -119,15 +119,15 @@ impl Follower {
     }
 }
 
-/// Whether a leader that no quorum answered for this long says nothing to the others, so that they can elect another: one whose calls arrive,
-/// and the answers do not, would be followed for ever. openraft holds back heartbeats, by turns, for as long as an election may take; entries
-/// it does not, so they keep to the same turns here.
+/// Whether a leader that has had no quorum for `unheard` should stop sending, so that the others can elect a new one. A leader that can
+/// send but not receive would otherwise be followed forever. openraft withholds heartbeats in alternating periods long enough for an
+/// election. It does not withhold entries, so they are muted here on the same schedule.
 fn is_quiet(unheard: Duration, timings: &Timings) -> bool {
     let Some(over) = unheard.checked_sub(timings.election_max) else { return false };
     (over.as_nanos() / timings.silence().as_nanos().max(1)).is_multiple_of(2)
 }
 
-/// Asks the others, and waits until everything committed so far is applied here.
+/// Confirms leadership with a quorum and waits until all committed entries are applied locally.
 async fn confirm(raft: &Raft) -> bool {
     let confirmed = raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok();
     if !confirmed {
@@ -136,7 +136,7 @@ async fn confirm(raft: &Raft) -> bool {
     confirmed
 }
 
-/// openraft ended. When nobody asked it to, that is the reason to stop.
+/// Records openraft's exit as a failure unless a stop reason is already set.
 fn note_end(raft: &Raft, stop: &StopCell) {
     if stop.get().is_some() {
         return;

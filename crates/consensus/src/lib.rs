@@ -1,48 +1,49 @@
-//! The servers' agreement: proposals, reads, leadership. The only crate that names openraft, and only `raft_types` spells its types out.
+//! Raft consensus: proposals, reads and leadership. This is the only crate that depends on openraft, and only `raft_types` spells out its
+//! types.
 //!
 //! ```text
-//! propose(Command) -> the leader: stamp -> openraft -> log (append, one fdatasync a batch) -> quorum -> apply -> views, events -> answer
-//!                  \-> any other server: call the leader -> wait until it is applied here too -> answer
+//! propose(Command) -> leader: stamp -> openraft -> log (append, one fdatasync per batch) -> quorum -> apply -> views, events -> result
+//!                  \-> other server: forward to the leader -> wait until applied locally -> result
 //! ```
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | [`consensus`] | [`Consensus`]: open, propose, read, watch, shut down; finding the leader |
-//! | [`membership`] | adding, promoting, demoting, removing servers; handing over |
-//! | [`config`], [`timings`] | [`Config`], bounds, and which timings make sense |
-//! | [`error`] | what a caller can be told |
-//! | [`executor`] | where tasks run, and what blocks: tokio, or a simulation |
+//! | [`consensus`] | [`Consensus`]: open, propose, read, watch, shut down; leader lookup |
+//! | [`membership`] | adding, promoting, demoting and removing servers; leadership transfer |
+//! | [`config`], [`timings`] | [`Config`], limits, and timing validation |
+//! | [`error`] | errors returned to callers |
+//! | [`executor`] | task spawning and blocking work, on tokio or in a simulation |
 //! | [`stamp`] | [`Clock`] and [`Entropy`], which a simulation replaces |
-//! | [`check`] | whether the servers still hold the same state |
+//! | [`divergence`] | detection of state divergence between servers |
 //! | [`publish`] | views and events for watchers |
-//! | [`leadership`] | who leads, and who does not any more |
-//! | `absence` | noticing early that a leader's process has ended |
-//! | [`status`] | numbers for `/v1/status` and metrics |
-//! | [`network`] | [`Transport`]: how servers call each other, and what they say |
-//! | [`recover`](mod@recover) | going on without a majority that is gone for good |
-//! | [`server_id`], [`cluster_id`] | who a server is, and which cluster it is in |
-//! | `together` | asking once for all who want to know |
-//! | `log`, `machine`, `codec` | adapters: our log, our state machine, and their bytes |
-//! | `wish` | a command on its way, as bytes |
+//! | [`leadership`] | leadership tracking |
+//! | `leader_probe` | early detection of an exited leader process |
+//! | [`status`] | data for `/v1/status` and metrics |
+//! | [`network`] | [`Transport`] and the RPCs between servers |
+//! | [`recover`](mod@recover) | recovery from permanent loss of quorum |
+//! | [`server_id`], [`cluster_id`] | server and cluster identity |
+//! | `coalesce` | sharing one request among concurrent callers |
+//! | `log`, `machine`, `codec` | openraft adapters for the log and state machine, and their encoding |
+//! | `encoded_command` | commands in serialized form |
 //!
 //! | task | input | output |
 //! |---|---|---|
-//! | openraft's core, ticker, state machine worker, and one for each other server | proposals, calls, the log's callbacks, time | appends, applies, calls |
-//! | `leadership::follow` | openraft's metrics, time | [`Leadership`]; the address book; silence without a quorum; notices that openraft stopped |
-//! | `absence::watch` | time; what a leader that falls silent answers | an election, before its lease ends |
-//! | `consensus::upkeep` | leadership and membership; digests that are due | the first command of a cluster; this server's address in the membership; its reports |
+//! | openraft's core, ticker, state machine worker, and one task per peer | proposals, RPCs, log callbacks, time | appends, applies, RPCs |
+//! | `leadership::track` | openraft's metrics, time | [`Leadership`]; the address book; muting without a quorum; detects that openraft stopped |
+//! | `leader_probe::watch` | time; probes of an overdue leader | an election before the leader's lease expires |
+//! | `consensus::maintenance` | leadership and membership; pending digests | the cluster version; this server's address in the membership; digest reports |
 //! | `raft-log-writer` (a thread, in `floe-store`) | appends | fdatasyncs, callbacks |
 //!
 //! Invariants:
-//! - An answer to a proposal is given when the entry is durable on a quorum and applied here, and the view shows it.
-//! - A command is appended at most once, however often and wherever it is passed on.
-//! - An entry that cannot be decoded or applied stops the server; nothing after it is applied, and no view shows anything of it.
-//! - A server whose state differs from the majority's applies nothing more.
-//! - A command is written only when every member knows it.
-//! - No membership is ever joint: each change is one entry with at most one voter more or less.
-//! - A call of another cluster, for another server, or to a voter that lost its log, changes nothing.
-//! - No async worker waits for a disk: the log has a thread, and reads of old entries and snapshots run on blocking threads.
-//! - Every wait has an end: a deadline, or the end of this server.
+//! - A proposal returns once its entry is durable on a quorum, applied locally and visible in the view.
+//! - A command is appended at most once, no matter how often or where it is forwarded.
+//! - An entry that cannot be decoded or applied stops the server. No later entry is applied, and no view shows its effects.
+//! - A server whose state differs from the majority's stops applying entries.
+//! - A command is written only when every member supports it.
+//! - Joint configurations are never used: each change is one entry that adds or removes at most one voter.
+//! - An RPC from another cluster, for another server, or to a voter that lost its log has no effect.
+//! - No async worker blocks on disk I/O: the log has its own thread, and old entries and snapshots are read on blocking threads.
+//! - Every wait is bounded by a deadline or by server shutdown.
 #![forbid(unsafe_code)]
 
 mod absence;
@@ -94,5 +95,5 @@ pub use watchers::Subscription;
 #[doc(hidden)]
 pub use floe_store::planted;
 
-/// Whether this build can have defects switched on, which only floe-sim's may.
+/// Whether this build supports injected bugs. Only floe-sim's build may.
 pub const PLANTED_BUGS: bool = floe_store::planted::ARE_BUILT_IN;

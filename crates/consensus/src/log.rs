@@ -1,4 +1,4 @@
-//! Our log as openraft wants it.
+//! Adapts the log store to openraft's storage traits.
 
 use crate::{
     codec,
@@ -16,10 +16,10 @@ use futures::{Stream, TryStreamExt, stream};
 use std::{fmt::Debug, io, ops::Bound, ops::Range, ops::RangeBounds};
 use tokio::sync::oneshot;
 
-/// How many entries are read at once when many are to be applied: what is in memory then is bounded, however far behind the state is.
+/// Entries per read when applying. Bounds memory use however far the state lags.
 const READ_ENTRIES: u64 = 256;
 
-/// How many entries are read at once to be sent: with each at its bound they are still few enough for memory.
+/// Entries per read when replicating. Small enough to fit in memory even if every entry has the maximum size.
 const SEND_ENTRIES: u64 = 32;
 
 /// Clones share the log.
@@ -52,7 +52,7 @@ impl Log {
         read.map_err(io::Error::other)?.map_err(|e| self.stop.fail(&e))
     }
 
-    /// For writes that nobody waits for: their order keeps them safe, and a failure stops the server.
+    /// Callback for writes that are not awaited. Write ordering keeps them safe, and a failure stops the server.
     fn unattended(&self) -> Done {
         let stop = self.stop.clone();
         Box::new(move |result| {
@@ -63,10 +63,10 @@ impl Log {
     }
 }
 
-/// A callback that a task can wait for.
+/// Returns a write callback and a receiver for its result.
 pub(crate) fn awaited() -> (Done, oneshot::Receiver<Result<(), floe_store::LogError>>) {
     let (tell, told) = oneshot::channel();
-    // Nobody may be waiting any more.
+    // The receiver may have been dropped.
     (Box::new(move |result| drop(tell.send(result))), told)
 }
 
@@ -163,7 +163,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        // It is written with the entries of the same batch or later ones, but a cut log may end before it.
+        // The commit index is written with the same or a later batch of entries, but a truncated log may end before it.
         let last = self.store.bounds().last;
         if planted::is_on(Bug::WholeLogIsCommitted) {
             return Ok(last.map(log_id));

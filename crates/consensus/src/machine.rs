@@ -1,7 +1,7 @@
-//! Our state as openraft's state machine: entries in order, snapshots from a clone.
+//! openraft's state machine over the cluster state: applies entries in order and builds snapshots from a clone.
 //!
-//! The state is in memory and belongs to openraft's worker alone; others get clones, which are O(1). Answers are given after the view shows what
-//! they speak of. An entry that panics leaves a state that nobody may see: the machine is broken from then on and applies nothing more.
+//! The state is in memory and owned by openraft's worker; readers get O(1) clones. Proposers get their results only after the view includes
+//! them. An entry that panics leaves a state that must not be exposed, so the machine is marked broken and applies nothing more.
 
 use crate::{
     Divergence, OpenError, StopReason, TooOld,
@@ -37,10 +37,10 @@ use tokio::{
     sync::watch,
 };
 
-/// How many entries are applied before the view moves on and answers are given.
+/// Maximum number of entries applied before the view is published and results are sent.
 const APPLY_ENTRIES: usize = 256;
 
-/// An entry cannot be applied. What it left of the state must not be used.
+/// An entry cannot be applied. The partially updated state must not be used.
 #[derive(Debug, thiserror::Error)]
 enum ApplyError {
     #[error("apply entry {index} ({command}): {message}; this is a bug in floe, please report it with the server's log")]
@@ -59,7 +59,7 @@ enum ApplyError {
     Diverged(#[from] Divergence),
 }
 
-/// What the proposer of an entry is told.
+/// The result returned to an entry's proposer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Answered {
     /// The state's index right after the entry.
@@ -67,7 +67,7 @@ pub(crate) struct Answered {
     pub(crate) outcome: Outcome,
 }
 
-/// The state with its place in the log.
+/// The state together with its log position and membership.
 #[derive(Clone, Debug, Default)]
 struct Applied {
     state: State,
@@ -77,13 +77,13 @@ struct Applied {
 
 type Current = Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>;
 
-/// See the module.
+/// The Raft state machine.
 pub(crate) struct Machine {
     pub(crate) apply: Apply,
-    /// The newest version of commands that may be applied.
+    /// The highest command version that may be applied.
     pub(crate) known_version: u32,
     check: Check,
-    /// What this server has to report, until it is seen in the log.
+    /// This server's digest report, kept until it appears in the log.
     pub(crate) due: watch::Sender<Option<DigestReport>>,
     applied: Applied,
     snapshots: SnapshotStore,
@@ -94,14 +94,14 @@ pub(crate) struct Machine {
     is_broken: bool,
 }
 
-/// What a start found on disk.
+/// The state loaded from disk at startup.
 pub(crate) struct Restored {
     applied: Applied,
     current: Option<(SnapshotMeta, SnapshotFile)>,
 }
 
 impl Restored {
-    /// The newest whole snapshot. Blocks.
+    /// Loads the newest intact snapshot. Blocks.
     pub(crate) fn load(snapshots: &SnapshotStore) -> Result<Self, OpenError> {
         let Some(found) = snapshots.newest()? else { return Ok(Self { applied: Applied::default(), current: None }) };
         let id = found.id;
@@ -142,7 +142,7 @@ impl Machine {
         }
     }
 
-    /// Applies a batch, shows the outcome, answers.
+    /// Applies a batch, publishes the new view, then responds to the proposers.
     fn apply_batch(&mut self, batch: Vec<EntryResponder>) -> Result<(), ApplyError> {
         let (mut changes, mut events) = (Vec::new(), Vec::new());
         let mut answers: Vec<(ApplyResponder, Answered)> = Vec::new();
@@ -188,7 +188,7 @@ impl Machine {
         Ok(done)
     }
 
-    /// A server says what its state amounted to. Should this one's be wrong, nothing is applied any more.
+    /// Compares a reported digest with this server's. On divergence no further entries are applied.
     fn compare(&mut self, report: &DigestReport) -> Result<(), Divergence> {
         self.due.send_if_modified(|due| {
             let is_own = due.as_ref().is_some_and(|d| d.server == report.server && d.index <= report.index);
@@ -199,7 +199,7 @@ impl Machine {
         self.check.heard(report, &voters).inspect_err(|_| self.is_broken = true)
     }
 
-    /// Stops the server for good.
+    /// Stops the server permanently.
     fn halt(&self, error: &ApplyError) -> io::Error {
         if let ApplyError::Diverged(divergence) = error {
             self.stop.set(StopReason::Diverged(divergence.clone()));
@@ -254,10 +254,10 @@ impl Machine {
     }
 }
 
-/// Does what may take seconds, as reading a whole backup does, without holding up the other tasks of this thread: heartbeats among them.
+/// Runs work that may take seconds, such as decoding a whole backup, without stalling this thread's other tasks, which include heartbeats.
 fn aside<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
-        // There is no other thread that could take over.
+        // There is no other worker thread to take over.
         RuntimeFlavor::CurrentThread => work(),
         _ => tokio::task::block_in_place(work),
     }
@@ -268,7 +268,7 @@ fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     format!("it panicked: {}", text.unwrap_or_else(|| "without a message".to_owned()))
 }
 
-/// Takes what is ready, up to a bound, after waiting for the first.
+/// Waits for one entry, then takes those that are ready, up to the batch limit.
 async fn next_batch<S>(entries: &mut S) -> io::Result<Vec<EntryResponder>>
 where
     S: Stream<Item = io::Result<EntryResponder>> + Unpin + OptionalSend,
@@ -336,13 +336,13 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-/// Writes the state, as it was when the builder was made, to disk.
+/// Writes the state captured at the builder's creation to disk.
 pub(crate) struct Builder {
     applied: Applied,
     snapshots: SnapshotStore,
     current: Current,
     stop: StopCell,
-    /// The state is half changed by an entry that failed.
+    /// A failed entry left the state partially updated.
     is_broken: bool,
 }
 
@@ -363,7 +363,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let saved = executor::blocking(save).await.map_err(io::Error::other)?;
         let snapshot = saved.map_err(|e| self.stop.fail(&e))?;
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        // A newer one may have come from the leader meanwhile.
+        // A newer snapshot may have been installed from the leader in the meantime.
         if current.as_ref().is_none_or(|(present, _)| present.last_log_id <= meta.last_log_id) {
             *current = Some((meta.clone(), snapshot.clone()));
         }

@@ -1,31 +1,31 @@
-//! What watchers see: the newest state, and what each entry changed, in order.
+//! Publishes the newest state and the ordered changes of each entry to watchers.
 
 use crate::watchers::{Subscription, Watchers};
 use floe_state::{Change, Effects, State, Topic};
 use std::sync::{Arc, Weak};
 use tokio::sync::{broadcast, watch};
 
-/// How many events a subscriber may be behind. One past it and the subscriber is told that it lagged.
+/// Number of events that a subscriber may fall behind before it gets a lag error.
 pub const EVENT_BACKLOG: usize = 1024;
 
-/// What an entry changed.
+/// The changes made by one entry.
 #[derive(Clone, Debug)]
 pub struct Event {
-    /// The entry's place in the log.
+    /// The entry's log index.
     pub index: u64,
-    /// What it changed; never empty.
+    /// The entry's changes. Never empty.
     pub effects: Effects,
-    /// The state right after it.
+    /// The state right after the entry.
     pub state: State,
 }
 
-/// Why there is no event.
+/// The next event cannot be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EventError {
-    /// The subscriber was too slow: events are lost to it. It must take a view and go on from there.
+    /// The subscriber was too slow and missed events. It must take a new view and resume from there.
     #[error("read events: {missed} were missed; read the current state and resume from there")]
     Lagged {
-        /// How many.
+        /// Number of missed events.
         missed: u64,
     },
     /// The server stopped.
@@ -33,16 +33,16 @@ pub enum EventError {
     Closed,
 }
 
-/// A subscription. A view taken after subscribing may include events that are still to come: skip those up to its place in the log.
+/// An event subscription. A view taken after subscribing may already include upcoming events; skip those up to the view's log index.
 pub struct Events {
     receiver: broadcast::Receiver<Arc<Event>>,
 }
 
 impl Events {
-    /// The next event. Cancel safe.
+    /// Receives the next event. Cancel safe.
     ///
     /// # Errors
-    /// When events were missed, or the server stopped.
+    /// If events were missed or the server has stopped.
     pub async fn next(&mut self) -> Result<Arc<Event>, EventError> {
         self.receiver.recv().await.map_err(|e| match e {
             broadcast::error::RecvError::Lagged(missed) => EventError::Lagged { missed },
@@ -51,7 +51,7 @@ impl Events {
     }
 }
 
-/// The side that apply writes to.
+/// The sending half, used by the state machine.
 #[derive(Clone)]
 pub(crate) struct Publisher {
     views: watch::Sender<State>,
@@ -59,7 +59,7 @@ pub(crate) struct Publisher {
     events: broadcast::Sender<Arc<Event>>,
 }
 
-/// The side that hands out subscriptions. It does not keep the channel of events open.
+/// The receiving half, which creates subscriptions. It does not keep the event channel open.
 #[derive(Clone)]
 pub(crate) struct Published {
     views: watch::Receiver<State>,
@@ -76,18 +76,18 @@ pub(crate) fn channel(state: State) -> (Publisher, Published) {
 }
 
 impl Publisher {
-    /// Shows the state, then the events that led to it: who hears of an event finds it in the view.
+    /// Publishes the state before its events, so that a subscriber always finds an event's effects in the view.
     pub(crate) fn publish(&self, state: State, changes: Vec<Change>, events: Vec<Event>) {
         let topics = Topic::changed(changes, &self.views.borrow(), &state);
         self.views.send_replace(state);
         self.watchers.wake(topics);
         for event in events {
-            // Nobody need listen.
+            // There may be no subscribers.
             let _ = self.events.send(Arc::new(event));
         }
     }
 
-    /// Whether events are worth making.
+    /// Whether any subscriber needs events.
     pub(crate) fn has_subscribers(&self) -> bool {
         self.events.receiver_count() > 0
     }
@@ -106,7 +106,7 @@ impl Published {
     pub(crate) fn events(&self) -> Events {
         let receiver = match self.events.upgrade() {
             Some(sender) => sender.subscribe(),
-            // A subscription to nothing: the first read says that it is closed.
+            // Return a closed channel, so that the first read reports the stop.
             None => broadcast::channel(1).1,
         };
         Events { receiver }

@@ -1,10 +1,10 @@
-//! openraft's types with ours filled in, so that a new openraft changes one file. Nothing outside this crate needs them.
+//! Aliases for openraft's generic types, so that an openraft upgrade touches one file. Private to this crate.
 
 use crate::{ServerAddress, ServerId, executor::Runtime, machine::Machine, wish::Wish};
 use floe_store::Position;
 
 openraft::declare_raft_types!(
-    /// Which types openraft works with.
+    /// The type parameters for openraft.
     pub(crate) TypeConfig:
         D = Wish,
         R = crate::machine::Answered,

@@ -1,13 +1,13 @@
-//! Going on without a majority that is gone for good: what a data folder knows, and making a new cluster of it. For a server that does not run.
+//! Offline recovery from permanent loss of quorum: inspects a stopped server's data directory and turns it into a new cluster.
 //!
-//! The log is kept whole. Its last entries may not have been acknowledged to anybody; they may also have been, by a majority that this server was
-//! part of, and nobody can tell. So they count. What was acknowledged by others alone is lost. Among several that are left, the log that goes on is
-//! the one whose last entry has the highest term, and among those the highest index: it holds every acknowledged entry that any of them holds, for
-//! the leader of that term had all that were acknowledged before.
+//! The whole log is kept. Its last entries may be uncommitted, or may have been committed by a majority that included this server. There is
+//! no way to tell, so they are retained. Entries committed only by other servers are lost. Among several survivors, recover from the log
+//! whose last entry has the highest term, then the highest index. It contains every committed entry that any survivor has, because the
+//! leader of that term had all entries committed before it.
 //!
-//! Behind the log come, in one transaction: a membership of this server alone, in a term after all that it knows of; refusals of the members that
-//! are not to come back; and another cluster id. Servers of the old cluster, should they run again, share no call with the new one. When the server
-//! starts, it puts all of that into a snapshot and forgets the entries, so that no other server is ever told, entry by entry, of the old voters.
+//! One transaction then appends a membership with only this server, in a term higher than any it has seen; refusals for the members that
+//! must not return; and a new cluster ID. Servers of the old cluster that come back cannot exchange RPCs with the new one. On its next
+//! start the server snapshots all of this and purges the entries, so that no other server ever replays the old memberships.
 
 use crate::{
     ClusterId, Member, OpenError, ServerAddress, ServerId, codec,
@@ -25,56 +25,56 @@ use floe_store::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Entries are read so many at once.
+/// Entries per read.
 const READ_ENTRIES: u64 = 256;
 
-/// The data folder cannot be read, or no new cluster be made of it.
+/// The data directory cannot be read or recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// It cannot be opened.
+    /// The data directory cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The log cannot be read or written.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The folder holds no server that was in a cluster.
+    /// The data directory has no log of a cluster member.
     #[error("recover: this data directory has no Raft log of a cluster member; there is nothing to recover")]
     Empty,
-    /// There is nothing to recover from.
+    /// The server is already the sole voter, so no recovery is needed.
     #[error("recover: this server is the only voter of its cluster already; start its agent")]
     Alone,
-    /// A survivor is none of the members.
+    /// A listed survivor is not a member.
     #[error("recover: {0} is not a member of this server's cluster; check the member list")]
     NotMember(ServerId),
-    /// Something is written in a way that this build does not know.
+    /// The data is in a format that this build does not support.
     #[error("recover: {0}")]
     Unreadable(String),
 }
 
-/// What a data folder knows.
+/// Summary of the Raft state in a data directory.
 #[derive(Clone, Debug)]
 pub struct Survey {
-    /// Whose folder it is.
+    /// The server that owns the directory.
     pub id: ServerId,
-    /// The cluster of its entries.
+    /// The cluster that the entries belong to.
     pub cluster: Option<ClusterId>,
-    /// The members, as the last change in the log made them, whether it was acknowledged or not.
+    /// The members according to the last membership entry, committed or not.
     pub members: Vec<Member>,
-    /// The term and index of its last entry.
+    /// Term and index of the last entry.
     pub last: Position,
-    /// How far it knew entries to be acknowledged. A little more was, as a rule.
+    /// The last entry known to be committed. The true commit index is usually slightly higher.
     pub committed: Option<Position>,
-    /// The term in which it voted last.
+    /// The term of the last vote.
     pub term: u64,
-    /// The newest whole snapshot.
+    /// The newest intact snapshot.
     pub snapshot: Option<SnapshotId>,
 }
 
 impl Survey {
-    /// What the data folder of a server that does not run knows. Blocks, and reads the whole log.
+    /// Inspects a stopped server's data directory. Blocks and reads the whole log.
     ///
     /// # Errors
-    /// When the folder cannot be read, is damaged, or has no server.
+    /// If the directory is unreadable or damaged, or holds no server data.
     pub fn of(data: &DataFolder) -> Result<Self, RecoverError> {
         let store = LogStore::open(data)?;
         let survey = SnapshotStore::open(data).map_err(OpenError::from).map_err(RecoverError::from).and_then(|s| Self::on(&store, &s));
@@ -82,10 +82,10 @@ impl Survey {
         survey
     }
 
-    /// As [`Survey::of`], of a log and snapshots that the caller opened.
+    /// Like [`LogSummary::read`], with stores that the caller opened.
     ///
     /// # Errors
-    /// As [`Survey::of`].
+    /// Same as [`LogSummary::read`].
     pub fn on(store: &LogStore, snapshots: &SnapshotStore) -> Result<Self, RecoverError> {
         let restored = restore(store, snapshots)?;
         let mut membership = restored.membership().clone();
@@ -98,7 +98,7 @@ impl Survey {
                 let entry = codec::decode_entry(&record).map_err(|e| unreadable(&e))?;
                 match entry.payload {
                     Payload::Membership(found) => membership = StoredMembership::new(Some(entry.log_id), found),
-                    // What this build cannot read, it must not go on from.
+                    // Never recover from a log that this build cannot decode.
                     Payload::Normal(wish) => drop(wish.decode(record.index()).map_err(|e| unreadable(&e))?),
                     Payload::Blank => {}
                 }
@@ -118,10 +118,10 @@ impl Survey {
         })
     }
 
-    /// Who of the members is not to come back: all but this server and the survivors.
+    /// The members that must not return: all except this server and the survivors.
     ///
     /// # Errors
-    /// When there is nothing to recover from, or a survivor is no member.
+    /// If no recovery is needed or possible, or a survivor is not a member.
     pub fn given_up(&self, survivors: &BTreeSet<ServerId>) -> Result<Vec<&Member>, RecoverError> {
         if self.members.is_empty() {
             return Err(RecoverError::Empty);
@@ -136,20 +136,20 @@ impl Survey {
         Ok(self.members.iter().filter(|m| m.id != self.id && !survivors.contains(&m.id)).collect())
     }
 
-    /// Makes the new cluster, as [`recover`] does, in the log that this survey is of and that the caller opened.
+    /// Like [`recover`], on the already opened log that this summary describes.
     ///
     /// # Errors
-    /// As [`recover`].
+    /// Same as [`recover`].
     pub async fn go_on(&self, store: &LogStore, survivors: &BTreeSet<ServerId>, stamp: Stamp) -> Result<(), RecoverError> {
         let succession = self.succession(survivors, stamp)?;
         let (done, told) = awaited();
         store.go_on(succession, done).await?;
-        // Who writes ended without a word only if the power went.
+        // The writer exits without reporting a result only on power loss.
         told.await.unwrap_or(Ok(()))?;
         Ok(())
     }
 
-    /// How the log goes on.
+    /// Builds the entries, vote and cluster ID that start the new cluster.
     fn succession(&self, survivors: &BTreeSet<ServerId>, stamp: Stamp) -> Result<Succession, RecoverError> {
         let refused: Vec<ServerId> = self.given_up(survivors)?.into_iter().map(|m| m.id.clone()).collect();
         let address = self.members.iter().find(|m| m.id == self.id).map_or_else(ServerAddress::default, |m| m.address.clone());
@@ -176,11 +176,12 @@ impl Survey {
     }
 }
 
-/// Makes a new cluster of this server alone, from what it has; `survivors` of the old one may come back under their ids, with empty logs, and nobody
-/// else may. `stamp` gives time and chance. A crash leaves the old or the new. Returns what the folder knows then.
+/// Creates a new single-server cluster from this server's data. Only `survivors` of the old cluster may rejoin under their IDs, with empty
+/// logs. `stamp` supplies the time and randomness. A crash leaves either the old or the new cluster. Returns a summary of the resulting
+/// log.
 ///
 /// # Errors
-/// When the folder cannot be read or written, or there is nothing to recover from. Then nothing was changed.
+/// If the directory cannot be read or written, or no recovery is needed or possible. Nothing is changed in that case.
 pub async fn recover(data: DataFolder, survivors: BTreeSet<ServerId>, stamp: Stamp) -> Result<Survey, RecoverError> {
     let folder = data.clone();
     let stopped = |e: tokio::task::JoinError| RecoverError::Unreadable(floe_errors::chain(&e));

@@ -1,27 +1,27 @@
-//! Who a server is, and where. The id never changes; the address may at any time.
+//! Server identity and address. The ID never changes; the address may change at any time.
 
 use floe_state::command::CLUSTER_VERSION;
 use floe_store::{DataFolder, LogError, LogStore};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::{fmt, sync::Arc};
 
-/// A server's id. The agent derives it from the server's key pair; the log keeps it too, so that a log is never used under another id, and a
-/// server that lost its log needs a new key pair and is another server.
-/// Clones share the text: openraft makes them all the time.
+/// A server ID, which the agent derives from the server's key pair. It is also stored in the log, so that a log is never used under another
+/// ID. A server that lost its log needs a new key pair and becomes a different server.
+/// Clones share the string, because openraft clones IDs constantly.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServerId(Arc<str>);
 
 impl ServerId {
-    /// An id that no other server has.
+    /// Generates a unique ID.
     pub fn random() -> Self {
         uuid::Uuid::new_v4().to_string().into()
     }
 
-    /// For an agent without a key pair, such as one of a development cluster of one: the id that the log in this folder has, or a new one, which
-    /// the log keeps once the server was opened with it. Blocks, and reads the whole log.
+    /// Returns the ID stored in the directory's log, or a new one that the log stores when the server is opened. For agents without a key
+    /// pair, such as a single-server development cluster. Blocks and reads the whole log.
     ///
     /// # Errors
-    /// When the log cannot be opened.
+    /// If the log cannot be opened.
     pub fn kept_in(data: &DataFolder) -> Result<Self, LogError> {
         let log = LogStore::open(data)?;
         let kept = log.server_id();
@@ -29,7 +29,7 @@ impl ServerId {
         Ok(kept.map_or_else(Self::random, Self::from))
     }
 
-    /// The id as text.
+    /// The ID as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -59,28 +59,28 @@ impl fmt::Display for ServerId {
     }
 }
 
-/// Where a server is found and what it knows, as the membership says.
+/// A server's name, address and supported version, as recorded in the membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerAddress {
-    /// Its name, for people.
+    /// Display name.
     pub name: String,
-    /// Host and port of its RPC.
+    /// RPC host and port.
     pub rpc: String,
-    /// The newest version of commands that it knows; zero when it did not say. See [`ServerAddress::known_version`].
+    /// The highest supported command version, or zero if not reported. See [`ServerAddress::known_version`].
     #[serde(default)]
     pub version: u32,
 }
 
-/// What a server knows that does not say it: it is of a build from before servers did.
+/// The version assumed for builds that predate version reporting.
 const UNSAID: u32 = 1;
 
 impl ServerAddress {
-    /// Where a server of this build is.
+    /// Creates an address with this build's version.
     pub fn new(name: String, rpc: String) -> Self {
         Self { name, rpc, version: CLUSTER_VERSION }
     }
 
-    /// The newest version of commands that the server knows.
+    /// The highest command version that the server supports.
     pub fn known_version(&self) -> u32 {
         self.version.max(UNSAID)
     }
@@ -89,9 +89,9 @@ impl ServerAddress {
 /// A server with its address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Server {
-    /// Which.
+    /// The server's ID.
     pub id: ServerId,
-    /// Where.
+    /// The server's address.
     pub address: ServerAddress,
 }
 

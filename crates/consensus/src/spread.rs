@@ -1,4 +1,4 @@
-//! Work on all processors, for what a start waits for.
+//! Runs startup-critical work in parallel on all cores.
 
 use floe_state::encode::Work;
 use std::{
@@ -7,10 +7,11 @@ use std::{
     thread,
 };
 
-/// More threads than that would wait for memory, not for processors.
+/// With more threads the work would be bound by memory rather than CPU.
 const THREADS: usize = 8;
 
-/// Does all the work and returns when it is done. This thread takes part, so it is done even when there is no other to be had.
+/// Runs all work items and returns when they are done. The calling thread takes part, so the work finishes even if no thread can be
+/// spawned.
 pub(crate) fn side_by_side(work: Vec<Work<'_>>) {
     let processors = thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let helpers = work.len().min(processors).min(THREADS).saturating_sub(1);

@@ -1,4 +1,4 @@
-//! The time and the chance that the leader puts into an entry. Traits, so that a simulation can decide both.
+//! The timestamp and random seed that the leader adds to each entry. Both sources are traits so that a simulation can control them.
 
 use floe_model::Timestamp;
 use floe_state::Stamp;
@@ -10,19 +10,19 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-/// Tells the time.
+/// A source of wall-clock time.
 pub trait Clock: Send + Sync + 'static {
-    /// The time now.
+    /// The current time.
     fn now(&self) -> Timestamp;
 }
 
-/// Draws random numbers.
+/// A source of random numbers.
 pub trait Entropy: Send + Sync + 'static {
     /// 128 random bits.
     fn seed(&self) -> (u64, u64);
 }
 
-/// The machine's clock.
+/// The system clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -33,7 +33,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// The kernel's random numbers.
+/// The kernel's random number generator.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsEntropy;
 
@@ -50,7 +50,8 @@ impl Entropy for OsEntropy {
 /// How far the clock may fall behind the last stamp before stamps follow it back.
 const MAX_HELD_NS: i64 = 1_000_000_000;
 
-/// Makes stamps. Their time does not go back for a small adjustment of the clock, but follows a step: the clock may have been wrong before.
+/// Creates stamps. Timestamps stay monotonic across small clock adjustments but follow a large backward step, since the clock may have been
+/// wrong before.
 pub(crate) struct Stamper {
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
@@ -62,12 +63,12 @@ impl Stamper {
         Self { clock, entropy, last: AtomicI64::new(0) }
     }
 
-    /// 128 random bits that tell one thing from another.
+    /// 128 random bits, for unique IDs.
     pub(crate) fn draw(&self) -> (u64, u64) {
         self.entropy.seed()
     }
 
-    /// The time now, which may go back.
+    /// The current time. Not monotonic.
     pub(crate) fn now(&self) -> Timestamp {
         self.clock.now()
     }

@@ -1,4 +1,4 @@
-//! A server's numbers, for `/v1/status` and metrics.
+//! A server's Raft status, for `/v1/status` and metrics.
 
 use crate::{
     Server, ServerId, StopReason,
@@ -7,66 +7,66 @@ use crate::{
 use floe_store::{Position, log::LogStats};
 use std::time::Duration;
 
-/// What a server does in the cluster.
+/// A server's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It takes entries but has no vote (or is in no cluster yet).
+    /// Replicates entries without voting, or has not joined a cluster yet.
     Learner,
-    /// It follows a leader.
+    /// Follows a leader.
     Follower,
-    /// It asks for votes.
+    /// Requests votes.
     Candidate,
-    /// It leads.
+    /// Leads the cluster.
     Leader,
-    /// It stopped.
+    /// Has stopped.
     Stopped,
 }
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Which, and where.
+    /// The member's ID and address.
     pub server: Server,
-    /// Whether it votes.
+    /// Whether the member votes.
     pub is_voter: bool,
-    /// The last entry that it is known to have; only the leader knows.
+    /// The last entry that the member is known to have. Only set on the leader.
     pub matched: Option<Position>,
-    /// How long ago it answered; only the leader knows, and of itself it says nothing.
+    /// Time since the member last responded. Only set on the leader, and not for the leader itself.
     pub last_contact: Option<Duration>,
 }
 
-/// A server's numbers at one moment.
+/// A point-in-time view of a server's Raft status.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// This server.
+    /// This server's ID.
     pub id: ServerId,
-    /// What it does.
+    /// This server's role.
     pub role: Role,
-    /// The term.
+    /// The current term.
     pub term: u64,
-    /// The leader, when one is known and heard.
+    /// The leader, if it is known and in contact.
     pub leader: Option<Server>,
     /// The last entry in the log.
     pub last_log_index: Option<u64>,
-    /// The last entry known to be on a quorum.
+    /// The last entry known to be committed.
     pub committed: Option<Position>,
-    /// The last entry that the state includes; 0 before the first one.
+    /// The last applied entry, or 0 before the first.
     pub applied_index: u64,
     /// The last entry that the newest snapshot includes.
     pub snapshot: Option<Position>,
-    /// The last entry that the log has forgotten.
+    /// The last entry purged from the log.
     pub purged: Option<Position>,
-    /// The members, by id. Empty before the server is in a cluster.
+    /// The members, ordered by ID. Empty before the server joins a cluster.
     pub peers: Vec<Peer>,
-    /// What the log did since the server was opened.
+    /// Log statistics since the server was opened.
     pub log: LogStats,
-    /// This server was a member and was removed. It goes on as it is, but hears of nothing any more.
+    /// This server was removed from the cluster. It keeps running but receives no more updates.
     pub is_removed: bool,
-    /// Why it stopped, if it did.
+    /// The reason the server stopped, if it has.
     pub stopped: Option<StopReason>,
 }
 
-/// What the metrics do not say.
+/// Status fields that do not come from openraft's metrics.
 pub(crate) struct Beside {
     pub(crate) leader: Option<Server>,
     pub(crate) applied_index: u64,

@@ -1,10 +1,10 @@
-//! The first reason why this server had to stop, for everybody who waits or asks.
+//! Records the first reason this server stopped and shares it with all waiters.
 
 use crate::StopReason;
 use std::{error::Error, io, sync::Arc};
 use tokio::sync::watch;
 
-/// Set once. Clones share it.
+/// A write-once stop reason. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct StopCell {
     reason: Arc<watch::Sender<Option<StopReason>>>,
@@ -15,7 +15,7 @@ impl StopCell {
         Self { reason: Arc::new(watch::Sender::new(None)) }
     }
 
-    /// Keeps the first reason; says it in the log.
+    /// Stores and logs the reason, unless one is already set.
     pub(crate) fn set(&self, reason: StopReason) {
         let first = self.reason.send_if_modified(|present| {
             let first = present.is_none();
@@ -30,7 +30,7 @@ impl StopCell {
         }
     }
 
-    /// Notes that the server was asked to stop, unless it had to already.
+    /// Records a requested shutdown, unless a reason is already set.
     pub(crate) fn close(&self) {
         self.reason.send_if_modified(|present| {
             let first = present.is_none();
@@ -39,7 +39,7 @@ impl StopCell {
         });
     }
 
-    /// Stops because of `error`, and gives it to openraft in the only form that it takes.
+    /// Stops the server because of `error` and converts it to the `io::Error` that openraft requires.
     pub(crate) fn fail(&self, error: &(dyn Error + 'static)) -> io::Error {
         let text = floe_errors::chain(error);
         self.set(StopReason::Failed(text.clone()));
@@ -50,12 +50,12 @@ impl StopCell {
         self.reason.borrow().clone()
     }
 
-    /// Waits until there is a reason.
+    /// Waits until a reason is set.
     pub(crate) async fn wait(&self) -> StopReason {
         let mut receiver = self.reason.subscribe();
         match receiver.wait_for(Option::is_some).await.map(|found| found.clone()) {
             Ok(Some(reason)) => reason,
-            // The sender lives in `self`, and the condition says that there is one.
+            // Unreachable: `self` owns the sender, and the predicate guarantees a reason.
             _ => StopReason::Closed,
         }
     }

@@ -1,22 +1,22 @@
-//! How long things take, and what of it makes sense.
+//! Raft intervals and timeouts, and their validation.
 
 use crate::OpenError;
 use std::time::Duration;
 
-/// How long things take.
+/// Raft intervals and timeouts.
 #[derive(Clone, Debug)]
 pub struct Timings {
-    /// Between two heartbeats of a leader. An answer that takes longer counts as none, so it must be longer than a round trip.
+    /// Interval between heartbeats. Also the heartbeat response timeout, so it must exceed a round trip.
     pub heartbeat: Duration,
-    /// A follower that hears nothing for a time between this and `election_max` calls an election. More than two heartbeats.
+    /// Minimum election timeout. The actual timeout lies between this and `election_max`. Must exceed two heartbeats.
     pub election_min: Duration,
-    /// See `election_min`. Also how long a leader that hears from no quorum goes on taking entries.
+    /// Maximum election timeout. Also how long a leader without a quorum keeps accepting entries.
     pub election_max: Duration,
-    /// How long [`crate::Consensus::propose`], [`crate::Consensus::linearizable`] and a change of membership wait.
+    /// Timeout for [`crate::Consensus::propose`], [`crate::Consensus::linearizable`] and membership changes.
     pub deadline: Duration,
-    /// How long of that they wait for a leader while there is none. Longer than an election.
+    /// The part of `deadline` that may be spent waiting for a leader. Must be longer than an election.
     pub leader_wait: Duration,
-    /// How long the only server of a cluster may take to apply its log when it is opened.
+    /// Time allowed for a sole server to apply its log at startup.
     pub recovery: Duration,
 }
 
@@ -34,10 +34,10 @@ impl Default for Timings {
 }
 
 impl Timings {
-    /// The largest factor for [`Timings::times`].
+    /// The largest factor for [`Timings::scaled`].
     pub const MAX_FACTOR: u8 = 10;
 
-    /// Everything between servers this many times as long, for networks and machines that are slow: at most [`Timings::MAX_FACTOR`].
+    /// Multiplies all inter-server timings by `factor`, for slow networks and machines. `factor` must be at most [`Timings::MAX_FACTOR`].
     #[must_use]
     pub fn times(mut self, factor: u8) -> Self {
         let factor = u32::from(factor);
@@ -48,12 +48,12 @@ impl Timings {
         self
     }
 
-    /// How long a server may be silent before it counts as one that does not answer: two elections could have been held.
+    /// Time without a response after which a server counts as unreachable: long enough for two elections.
     pub(crate) fn silence(&self) -> Duration {
         2 * self.election_max
     }
 
-    /// Refuses what cannot work.
+    /// Rejects combinations that cannot work.
     pub(crate) fn check(&self) -> Result<(), OpenError> {
         let refuse = |text: String| Err(OpenError::Config(text));
         if self.heartbeat < Duration::from_millis(1) {

@@ -1,7 +1,8 @@
-//! Asking once for all who want to know.
+//! Coalesces concurrent requests.
 //!
-//! Whoever comes before a question is asked may share its answer. So while one question is on its way, all who come wait together and ask the next
-//! one when the first is answered, or when that takes too long. Under load most do not ask at all; who comes alone asks at once.
+//! All callers that arrive before a request starts may share its response. While one request is in flight, new callers wait together and
+//! start the next one when the first completes or takes too long. Under load most callers send no request of their own; a lone caller sends
+//! one immediately.
 
 use futures::{
     FutureExt,
@@ -17,13 +18,13 @@ use std::{
 };
 use tokio::time::timeout;
 
-/// How long those who wait leave an earlier question be the only one. What is slower than this is not sped up by fewer questions.
+/// Maximum time to wait for the previous request. Requests slower than this do not benefit from coalescing.
 const ALONE: Duration = Duration::from_millis(5);
 
-/// A question that is asked or about to be. Whoever waits for it drives it, and it is given up when nobody does.
+/// A pending or in-flight request. Its waiters drive it, and it is cancelled when none are left.
 type Question<T> = Shared<BoxFuture<'static, T>>;
 
-/// The newest question of one kind.
+/// Tracks the latest request of one kind.
 pub(crate) struct Together<T>(Mutex<Option<Newest<T>>>);
 
 struct Newest<T> {
@@ -38,7 +39,7 @@ impl<T> Default for Together<T> {
 }
 
 impl<T: Clone + Send + Sync + 'static> Together<T> {
-    /// The answer to a question that is asked after this call. `ask` is heeded when nobody else is about to ask.
+    /// Returns the response to a request that starts after this call. `send` is used only if no other request is pending.
     pub(crate) fn ask<F>(&self, ask: impl FnOnce() -> F + Send + 'static) -> Question<T>
     where
         F: Future<Output = T> + Send + 'static,
@@ -54,7 +55,7 @@ impl<T: Clone + Send + Sync + 'static> Together<T> {
         let begins = Arc::clone(&is_asked);
         let asking = async move {
             if let Some(before) = before {
-                // Answered or not: it is this one's turn.
+                // Start now, whether or not the previous request has completed.
                 let _ = timeout(ALONE, before).await;
             }
             begins.store(true, Ordering::SeqCst);
@@ -75,7 +76,7 @@ mod tests {
 
     const SLOW: Duration = Duration::from_millis(1);
 
-    /// Answers which question it was, after a while.
+    /// A request that returns its sequence number after a delay.
     fn asks(asked: &Arc<AtomicU32>, takes: Duration) -> impl FnOnce() -> BoxFuture<'static, u32> + Send + 'static {
         let asked = Arc::clone(asked);
         move || {

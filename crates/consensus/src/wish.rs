@@ -1,6 +1,6 @@
-//! A command on its way: encoded once, where it is proposed, and decoded once on each server, where it is applied. Pure.
+//! Commands in serialized form. A command is encoded once by its proposer and decoded once on each server when it is applied. Pure.
 //!
-//! The log keeps, and servers send each other, the bytes that the proposer made: what lies between knows that they are a command, and no more.
+//! The log and the RPCs carry the proposer's bytes unchanged and treat them as an opaque command.
 
 use crate::codec::{self, DecodeError, EncodeError};
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use floe_state::{Command, Entry, Stamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A command that is to be proposed, and its bytes.
+/// An unstamped command together with its encoding.
 #[derive(Clone, Debug)]
 pub(crate) struct Encoded {
     pub(crate) command: Command,
@@ -21,13 +21,13 @@ impl Encoded {
         Ok(Self { command, bytes })
     }
 
-    /// One that another server passed on.
+    /// Decodes a command forwarded by another server.
     pub(crate) fn received(bytes: Bytes) -> Result<Self, DecodeError> {
         Ok(Self { command: codec::decode("command", &bytes)?, bytes })
     }
 }
 
-/// A stamped command: the payload of its log record.
+/// A stamped, encoded command: the payload of its log record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Bytes")]
 pub(crate) struct Wish(Bytes);
@@ -37,17 +37,17 @@ impl Wish {
         codec::command_record(stamp, &command.bytes).map(Self)
     }
 
-    /// The payload of a log record that holds a command.
+    /// Wraps a log record's payload, or returns `None` if it is not a command.
     pub(crate) fn of_record(payload: &Bytes) -> Option<Self> {
         codec::is_command(payload).then(|| Self(payload.clone()))
     }
 
-    /// What the log keeps.
+    /// The payload to store in the log.
     pub(crate) fn record(&self) -> Bytes {
         self.0.clone()
     }
 
-    /// What it says; `index` is its place in the log, for the error.
+    /// Decodes the command. `index` is its log index, used in errors.
     pub(crate) fn decode(&self, index: u64) -> Result<Entry, DecodeError> {
         codec::decode_command(index, &self.0)
     }
@@ -60,7 +60,7 @@ impl TryFrom<Bytes> for Wish {
     }
 }
 
-/// openraft wants one for its own logs.
+/// Required by openraft for its logging.
 impl fmt::Display for Wish {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a command of {} bytes", self.0.len())

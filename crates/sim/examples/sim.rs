@@ -1,4 +1,4 @@
-//! Runs seeds of the simulation: `sim SEED` shows everything that happens in one, `sim FROM TO` runs many.
+//! Runs simulation seeds. `sim SEED` prints the full trace of one seed; `sim FROM TO` runs a range.
 
 use std::process::ExitCode;
 

@@ -1,29 +1,29 @@
-//! Faults that wait for their moment: what must coincide to do harm does so seldom by chance.
+//! Faults timed to coincide with a specific event, a combination that random timing rarely hits.
 
 use crate::{executor::Owner, host::Host, nodes::node_id, plan::Fault, world::World};
 use std::{cell::Cell, rc::Rc, time::Duration};
 use tokio::time::{Instant, sleep};
 
-/// What is to happen at the next moment that fits.
+/// Faults that are armed to fire at the next opportunity.
 #[derive(Default)]
 pub(crate) struct Aims {
-    /// So many more times what a worker does is lost, as in a thread that panics.
+    /// Number of worker computations still to drop, as if their thread had panicked.
     lost_works: Cell<u64>,
-    /// The leader stands still while a worker plans.
+    /// Pause the leader while a worker is planning.
     pause_in_work: Cell<bool>,
-    /// The leader is cut off with the last entry of a restore in its log.
+    /// Partition the leader when the final entry of a restore is in its log.
     cut_in_restore: Cell<bool>,
 }
 
 impl World {
-    /// The server that counts as leader, if there is one.
+    /// The name of the confirmed leader, if there is one.
     pub(crate) fn leading(&self) -> Option<String> {
         let era = self.present_era.get();
         let leads = |host: &Host| host.era == era && host.server.as_ref().is_some_and(|server| server.leadership().borrow().is_leader);
         self.names(leads).pop()
     }
 
-    /// Whom a fault strikes: one time in three the leader, else any server that runs.
+    /// Picks a fault's target: the leader one time in three, otherwise any running server.
     pub(crate) fn victim(&self) -> Option<String> {
         let leader = if self.below(3) == 0 { self.leading() } else { None };
         leader.or_else(|| self.pick(&self.running()))
@@ -53,12 +53,12 @@ impl World {
         }
     }
 
-    /// From now on little work is lost, or none: less than makes a worker give an evaluation up.
+    /// Limits dropped work from now on to fewer failures than make a worker give up on an evaluation.
     pub(crate) fn lose_work_at_last(&self) {
         self.aims.lost_works.set(self.below(3));
     }
 
-    /// A worker of this owner begins to plan. Whether that is lost.
+    /// Called when one of this owner's workers starts planning. Returns whether to drop that work.
     pub(crate) fn loses_work(self: &Rc<Self>, owner: Owner) -> bool {
         if !self.is_over.get() && self.aims.pause_in_work.take() {
             let name = self.names(|host| host.owner == Some(owner)).pop().unwrap_or_default();
@@ -78,7 +78,7 @@ impl World {
         true
     }
 
-    /// The entry that ends a restore came to the log of a server. When that is the leader, nobody else has it yet.
+    /// Called when a restore's final entry is appended to a server's log. On the leader, no other server has the entry yet.
     pub(crate) fn restore_appended(self: &Rc<Self>, host: &Host) {
         let leads = host.server.as_ref().is_some_and(|server| server.leadership().borrow().is_leader);
         if self.is_over.get() || !leads || self.hosts.borrow().len() < 2 || !self.aims.cut_in_restore.take() {
@@ -98,7 +98,7 @@ impl World {
         });
     }
 
-    /// A machine goes that was a node and led.
+    /// Fails a node and the leader together, as if they shared a machine.
     fn lose_node_with_leader(self: &Rc<Self>) {
         let nth = usize::try_from(self.below(self.nodes.len() as u64)).unwrap_or(0);
         let (Some(own), Some(leader)) = (self.nodes.get(nth).filter(|own| own.is_alive.get()).cloned(), self.leading()) else { return };
@@ -109,7 +109,7 @@ impl World {
         self.power_cycle(&leader);
     }
 
-    /// What a snapshot from the leader needs, and what disturbs it.
+    /// Forces a snapshot install, or arms a crash during one.
     pub(crate) fn inject_install(self: &Rc<Self>, fault: Fault) {
         if fault == Fault::CrashInInstall {
             self.hosts.borrow_mut().values_mut().for_each(|host| host.crashes_in_install = true);
@@ -145,7 +145,7 @@ impl World {
         self.net.heal();
     }
 
-    /// A piece of a snapshot came to a server.
+    /// Called when a snapshot chunk reaches a server.
     pub(crate) fn piece_arrived(&self, name: &str) {
         let is_wanted = self.hosts.borrow().get(name).is_some_and(|host| host.crashes_in_install);
         if is_wanted && !self.is_over.get() && self.below(2) == 0 {

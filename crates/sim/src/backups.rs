@@ -1,6 +1,6 @@
-//! Backups: one is taken of what is there, and restored later, in pieces through the log, while everything goes on and fails.
+//! Takes backups and later restores them in chunks through the log, under load and faults.
 //!
-//! For who reads and writes, a restore writes all keys at once: what the backup has of each.
+//! In the client history, a restore writes the backup's value to every key at once.
 
 use crate::{clients::read, executor::Owner, plan::Fault, world::World};
 use floe_consensus::Consensus;
@@ -9,23 +9,23 @@ use floe_state::archive::{self, Origin};
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 use tokio::time::{sleep, timeout};
 
-/// After this long nobody waits for a restore any more.
+/// Timeout for a restore.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Who restores, to the history.
+/// The client ID under which restores appear in the history.
 const OPERATOR: u64 = u64::MAX - 1;
-/// Into how many pieces a backup is cut at most.
+/// Maximum number of chunks per backup.
 const PIECES: u64 = 6;
 
-/// What was kept.
+/// A backup and its expected contents.
 #[derive(Clone)]
 pub(crate) struct Backup {
     bytes: Vec<u8>,
-    /// What stands under each key in it.
+    /// The value of each key in the backup.
     values: BTreeMap<String, Option<String>>,
 }
 
 impl World {
-    /// Keeps what a server shows to a linearizable read.
+    /// Takes a backup from a linearizable read on a server.
     async fn back_up(self: &Rc<Self>, owner: Owner, server: &Consensus) -> Option<Backup> {
         let (asked, cluster_id) = (server.clone(), server.cluster()?.to_string());
         let ask = async move { asked.linearizable().await.ok() };
@@ -36,7 +36,7 @@ impl World {
         Some(Backup { bytes, values })
     }
 
-    /// Takes a backup, or restores one that was taken before.
+    /// Takes a backup or restores an earlier one.
     pub(crate) async fn restore(self: Rc<Self>, name: String, owner: Owner, server: Consensus) {
         let kept = self.pick(&self.backups.borrow());
         self.busy.set(self.busy.get() + 1);
@@ -51,7 +51,7 @@ impl World {
         self.busy.set(self.busy.get() - 1);
     }
 
-    /// Restores a backup, if need be of this moment.
+    /// Restores an earlier backup, or a fresh one if there is none.
     pub(crate) async fn back_up_and_restore(self: Rc<Self>, name: String, owner: Owner, server: Consensus) {
         self.busy.set(self.busy.get() + 1);
         let kept = self.pick(&self.backups.borrow());
@@ -65,17 +65,17 @@ impl World {
         self.busy.set(self.busy.get() - 1);
     }
 
-    /// Keeps what the leader has, if one is there.
+    /// Takes a backup from the leader, if there is one.
     pub(crate) async fn back_up_the_leader(self: &Rc<Self>) -> Option<Backup> {
         let (owner, server) = self.server(&self.leading()?)?;
         self.back_up(owner, &server).await
     }
 
-    /// Restores a backup when nothing fails any more. True when it is done.
+    /// Restores a backup after all faults have ended. Returns true on success.
     pub(crate) async fn put_back_at_last(self: &Rc<Self>, backup: Backup) -> bool {
         let Some((name, (owner, server))) = self.leading().and_then(|name| Some((name.clone(), self.server(&name)?))) else { return false };
         let done = self.put_back(&name, owner, server, backup).await;
-        // The entry is looked at when this instant is over.
+        // Let the observer process the entry at the end of this instant.
         sleep(Duration::from_millis(1)).await;
         self.observer.borrow().check_restores(self);
         done
@@ -100,7 +100,7 @@ impl World {
                 self.observer.borrow_mut().told_restored(restored);
                 true
             }
-            // It may be done all the same, later.
+            // The restore may still complete later.
             other => {
                 self.trace.count("restore in doubt");
                 let why = other.ok().flatten().and_then(Result::err).map(|error| error.to_string());

@@ -1,7 +1,7 @@
-//! Clients: each asks any server, one thing at a time, and writes down what it was told.
+//! Simulated clients. Each sends one operation at a time to a random server and records the response.
 //!
-//! A node of the cluster is a register: to register it with a name is to write, its name is what is read. Jobs and variables are too, and can be
-//! swapped: one is replaced only if it is still what the client saw. Variables are deleted, too. Every value is written once.
+//! A node acts as a register: registering it writes its name, and a read returns that name. Jobs and variables are registers too and also
+//! support compare-and-swap. Variables can be deleted as well. Every written value is unique.
 
 use crate::{executor::Owner, invariant::Invariant, world::World};
 use floe_consensus::{Consensus, ProposeError, Proposed};
@@ -21,42 +21,42 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 
-/// How many there are.
+/// Number of clients.
 pub(crate) const CLIENTS: u64 = 8;
-/// After this long a client does not wait for its answer any more.
+/// Client request timeout.
 const PATIENCE: Duration = Duration::from_secs(8);
 
-/// After so many steps a history is left unchecked: a few in a hundred, in which much is in doubt.
+/// Step limit of the linearizability check. A few percent of histories, those with many unknown outcomes, exceed it and stay unchecked.
 const STEPS: u64 = 400_000;
 
 type Operations = History<RegisterInput<String>, RegisterOutput<String>>;
 
-/// What all of them know.
+/// State shared by all clients.
 #[derive(Default)]
 pub(crate) struct Clients {
-    /// By key: what is done to one has nothing to do with another.
+    /// One history per key, since keys are independent.
     histories: RefCell<BTreeMap<String, Operations>>,
-    /// The highest index that anybody was answered with.
+    /// The highest log index returned to any client.
     seen: Cell<u64>,
     written: Cell<u64>,
-    /// Writes of which nobody knows whether they were done, and what was read.
+    /// Writes with an unknown outcome. `read_values` holds the values that reads returned.
     in_doubt: RefCell<Vec<(String, Call, Option<String>)>>,
     found: RefCell<BTreeSet<String>>,
     pub(crate) answered: Cell<u64>,
 }
 
-/// Keys that begin so are jobs.
+/// Key prefix for jobs.
 const JOB: &str = "j";
-/// Keys that begin so are variables; the others are nodes.
+/// Key prefix for variables. All other keys are nodes.
 const VARIABLE: &str = "x";
-/// The root key of the cluster. What it seals is sealed in name only: nobody here looks into it but the clients.
+/// The cluster's root key. Values are not really encrypted, since only the clients read them.
 const ROOT_KEY: &str = "root";
 
 fn variable_key(key: &str) -> VariableKey {
     VariableKey { namespace: Namespace::default(), path: key.to_owned() }
 }
 
-/// Whether what is under a key can be swapped.
+/// Whether the key supports compare-and-swap.
 fn is_swapped(key: &str) -> bool {
     key.starts_with(JOB) || key.starts_with(VARIABLE)
 }
@@ -65,10 +65,10 @@ fn job_key(key: &str) -> JobKey {
     JobKey { namespace: Namespace::default(), id: key.into() }
 }
 
-/// How every value begins.
+/// Prefix of every written value.
 const VALUE: char = 'v';
 
-/// The name of a key.
+/// The key with the given number.
 fn key(number: u64) -> String {
     let kind = match number % 3 {
         0 => JOB,
@@ -78,12 +78,13 @@ fn key(number: u64) -> String {
     format!("{kind}{number}")
 }
 
-/// The key that is written when everything is well again.
+/// The key written after all faults have ended.
 pub(crate) const LAST: &str = "last";
-/// The same, after a recovery.
+/// The key written after a recovery.
 pub(crate) const AFTER: &str = "after";
 
-/// A command that writes `value` under `key`, or deletes the variable there, if what can be swapped is still what it was at `only_at`.
+/// A command that writes `value` to `key`, or deletes the variable if `value` is `None`. With `check_index`, a job or variable must still
+/// have that modify index.
 fn write(key: &str, value: Option<&str>, only_at: Option<u64>) -> Command {
     let Some(value) = value else {
         return Command::Variable(Box::new(VariableChange::Delete { key: variable_key(key), check_index: only_at }));
@@ -96,12 +97,12 @@ fn write(key: &str, value: Option<&str>, only_at: Option<u64>) -> Command {
         return Command::RegisterNode { node: Box::new(Node { id: key.into(), name: value.to_owned(), ..Node::default() }) };
     }
     let JobKey { namespace, id } = job_key(key);
-    // A template makes no evaluations, which nobody here would work on.
+    // A parameterized job creates no evaluations, which nothing here would process.
     let job = Job { id, namespace, name: value.to_owned(), parameterized_job: Some(ParameterizedJobConfig::default()), ..Job::default() };
     Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: only_at, eval_priority: None })
 }
 
-/// What must be there before a command, if it is not.
+/// The command that must run before `command`, if its prerequisite is missing.
 fn needed_before(command: &Command, state: &State) -> Option<Command> {
     let Command::Variable(change) = command else { return None };
     if matches!(**change, VariableChange::Delete { .. }) || state.active_root_key().is_some() {
@@ -112,7 +113,7 @@ fn needed_before(command: &Command, state: &State) -> Option<Command> {
     Some(Command::Keyring(Box::new(KeyringChange::Put(new))))
 }
 
-/// What a command writes, if it is one of these.
+/// The value that a client's command writes, or `None` for other commands.
 pub(crate) fn written(command: &Command) -> Option<&str> {
     let name = match command {
         Command::Variable(change) => match &**change {
@@ -123,11 +124,11 @@ pub(crate) fn written(command: &Command) -> Option<&str> {
         Command::RegisterJob(request) => request.job.name.as_str(),
         _ => return None,
     };
-    // What runs work has other names.
+    // The scheduling workload uses other names.
     name.starts_with(VALUE).then_some(name)
 }
 
-/// What is under `key`, and at which index it was written.
+/// The value of `key` and its modify index.
 pub(crate) fn read(state: &State, key: &str) -> (Option<String>, u64) {
     if key.starts_with(JOB) {
         let job = state.job(&job_key(key));
@@ -141,22 +142,23 @@ pub(crate) fn read(state: &State, key: &str) -> (Option<String>, u64) {
     (state.node(&key.into()).map(|node| node.name.clone()), 0)
 }
 
-/// One write of one client.
+/// One client operation.
 pub(crate) struct Wish {
     pub(crate) client: u64,
     pub(crate) key: String,
-    /// Swap: only if this is there, which was written at this index.
+    /// For compare-and-swap: the expected value and its modify index.
     pub(crate) only_if: Option<(Option<String>, u64)>,
-    /// Delete what is there.
+    /// Delete the key instead of writing it.
     pub(crate) is_delete: bool,
 }
 
 impl World {
-    /// A client's life.
+    /// Main loop of a client.
     pub(crate) async fn client(self: Rc<Self>, number: u64) {
         while !self.is_over.get() {
             sleep(Duration::from_millis(self.executor.below(self.plan.think_ms))).await;
-            // A cluster that was recovered has forgotten what nobody that is left had: clients of the old one are not answered by it, nor by the old one.
+            // Stop once faults end. A recovered cluster has lost whatever no survivor had, so earlier clients must use neither it nor the
+            // old cluster.
             if self.is_over.get() {
                 return;
             }
@@ -167,7 +169,7 @@ impl World {
             match self.executor.below(6) {
                 0 | 1 => self.read(wish, &name, owner, server).await,
                 2 | 3 if is_swapped(&wish.key) => {
-                    // What this server shows may be old: then somebody else was faster, and the swap must fail.
+                    // This server's view may be stale. Another client has then written first, and the swap must fail.
                     let only_if = Some(read(&server.view(), &wish.key));
                     let _ = self.write(Wish { only_if, ..wish }, &name, owner, server).await;
                 }
@@ -190,7 +192,7 @@ impl World {
         up.get(nth).cloned()
     }
 
-    /// Writes once. The index of the entry, when it was acknowledged.
+    /// Performs one write. Returns its log index if it was acknowledged.
     pub(crate) async fn write(self: &Rc<Self>, wish: Wish, name: &str, owner: Owner, server: Consensus) -> Option<u64> {
         let Wish { client, key, only_if, is_delete } = wish;
         let value = (!is_delete).then(|| format!("{VALUE}{}", self.clients.written.replace(self.clients.written.get() + 1)));
@@ -203,7 +205,7 @@ impl World {
         let call = self.clients.of(&key, |history| history.call(client, input.clone()));
         let ask = async move {
             if let Some(first) = needed_before(&command, &server.view()) {
-                // Should it not be taken, the write is refused.
+                // If this fails, the write is refused.
                 let _ = server.propose(first).await;
             }
             let proposed = server.propose(command).await;
@@ -278,10 +280,10 @@ impl World {
         }
     }
 
-    /// Whether what all clients saw could have happened one operation at a time.
+    /// Checks that the clients' history is linearizable.
     pub(crate) fn check_history(&self) {
-        // A write in doubt that nobody read changes nothing: an order with it is as good without, and each would double the search. Not so where
-        // somebody swaps, whom it may have stood in the way of.
+        // Drop writes with an unknown outcome that no read observed: they cannot affect the verdict, and each would double the search. Keys
+        // with compare-and-swap are exempt, because such a write may have made a swap fail.
         let found = self.clients.found.borrow();
         let unseen = self
             .clients
@@ -310,7 +312,7 @@ impl Clients {
     }
 }
 
-/// Whether it certainly was not done, and never will be.
+/// Whether the command definitely was not applied and never will be.
 fn is_refusal(error: &ProposeError) -> bool {
     !matches!(
         error,

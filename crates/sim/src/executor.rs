@@ -1,10 +1,10 @@
-//! The scheduler of a simulation: all tasks of all servers, in one thread, in an order that the seed decides.
+//! The simulation's scheduler. Runs all tasks of all servers on one thread, in an order determined by the seed.
 //!
-//! Of the tasks that could go on, one is drawn. So the order in which they were woken does not matter, which also makes tokio's channels
-//! deterministic: `watch` wakes its readers in an order that it draws itself. Each task belongs to an owner, and what it starts belongs to the
-//! same one. An owner can be paused, and its tasks can be dropped wherever they wait: that is a crash.
+//! The next task is drawn at random from the runnable ones, so wake-up order is irrelevant. This also makes tokio's channels deterministic,
+//! even though `watch` wakes its receivers in its own random order. Each task has an owner, which the tasks that it spawns inherit. An
+//! owner can be paused, or crashed by dropping its tasks at their current await points.
 //!
-//! Time is tokio's, paused: when no task can go on, it jumps to the next timer.
+//! Time is tokio's paused clock, which jumps to the next timer when no task is runnable.
 
 use floe_store::twin::Chance;
 use futures::future::{BoxFuture, LocalBoxFuture};
@@ -20,21 +20,21 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-/// So many polls without a step of the clock are tasks that wake each other for ever.
+/// This many polls without the clock advancing count as a livelock.
 const POLLS_IN_AN_INSTANT: u64 = 200_000;
 
-/// Whose task it is.
+/// Identifies the owner of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Owner(u64);
 
 impl Owner {
-    /// The network, the clients, and who breaks things.
+    /// Owns the network, the clients and the fault injector.
     pub(crate) const WORLD: Owner = Owner(0);
 }
 
 type TaskId = u64;
 
-/// The tasks that could go on. Shared with wakers, which must be `Send`.
+/// The runnable tasks. Shared with wakers, which must be `Send`.
 #[derive(Default)]
 struct Ready {
     tasks: Mutex<BTreeSet<TaskId>>,
@@ -72,14 +72,14 @@ struct Task {
 
 #[derive(Default)]
 struct OwnerState {
-    /// The most milliseconds that the owner's disk takes.
+    /// Maximum latency of the owner's disk in milliseconds.
     disk_ms: u64,
     is_paused: bool,
-    /// Tasks that could go on, were the owner not paused.
+    /// Runnable tasks held back while the owner is paused.
     held: BTreeSet<TaskId>,
 }
 
-/// See the module.
+/// Deterministic single-threaded task executor.
 pub(crate) struct Executor {
     ready: Arc<Ready>,
     tasks: RefCell<BTreeMap<TaskId, Task>>,
@@ -96,16 +96,16 @@ thread_local! {
     static CURRENT: RefCell<Option<Rc<Executor>>> = const { RefCell::new(None) };
 }
 
-/// The executor of the simulation that runs on this thread.
+/// The executor of the simulation running on this thread.
 pub(crate) fn current() -> Rc<Executor> {
     CURRENT.with_borrow(Clone::clone).expect("invariant: this is called by tasks of a simulation alone")
 }
 
-/// What the simulation looks at while it runs.
+/// Callbacks through which the simulation observes execution.
 pub(crate) trait Watch {
-    /// A task of this owner went on. False ends the simulation.
+    /// Called after each poll of a task. Returning false ends the simulation.
     fn polled(&self, owner: Owner, task: u64) -> bool;
-    /// No task can go on before the clock does. False ends the simulation.
+    /// Called when no task can run until the clock advances. Returning false ends the simulation.
     fn settled(&self) -> bool;
 }
 
@@ -124,7 +124,7 @@ impl Executor {
         })
     }
 
-    /// Makes this the executor of this thread, for the simulation and for floe's own code, until what is returned is dropped.
+    /// Installs this executor on the current thread, for the simulation and for floe's own code, until the returned guard is dropped.
     pub(crate) fn enter(self: &Rc<Self>) -> impl Drop + use<> {
         struct Entered(#[expect(dead_code, reason = "ends when it is dropped")] floe_consensus::executor::Simulated);
         impl Drop for Entered {
@@ -136,14 +136,14 @@ impl Executor {
         Entered(floe_consensus::executor::Simulated::on(Rc::new(Handle(Rc::clone(self)))))
     }
 
-    /// A new owner of tasks, whose disk takes up to this long.
+    /// Creates a task owner with the given maximum disk latency.
     pub(crate) fn owner(&self, disk_ms: u64) -> Owner {
         let owner = Owner(self.next_owner.replace(self.next_owner.get() + 1));
         self.owners.borrow_mut().insert(owner, OwnerState { disk_ms, ..OwnerState::default() });
         owner
     }
 
-    /// A number below `limit`.
+    /// A random number below `limit`.
     pub(crate) fn below(&self, limit: u64) -> u64 {
         self.chance.borrow_mut().below(limit)
     }
@@ -152,12 +152,12 @@ impl Executor {
         self.chance.borrow_mut().draw()
     }
 
-    /// A generator of its own, so that how much is drawn in one place changes nothing in another.
+    /// Forks an independent generator, so that the number of draws in one place does not affect another.
     pub(crate) fn fork(&self) -> Chance {
         Chance::new(self.draw())
     }
 
-    /// Starts a task of that owner. Of one that is gone, it never runs.
+    /// Spawns a task for `owner`. Does nothing if the owner was killed.
     pub(crate) fn spawn(&self, owner: Owner, future: impl Future<Output = ()> + 'static) {
         if !self.owners.borrow().contains_key(&owner) {
             return;
@@ -168,7 +168,7 @@ impl Executor {
         self.ready.add(id);
     }
 
-    /// Runs a task of that owner and waits for its result; nothing when the owner goes before.
+    /// Runs a task as `owner` and awaits its result. Returns `None` if the owner is killed first.
     pub(crate) async fn ask<T: 'static>(self: Rc<Self>, owner: Owner, future: impl Future<Output = T> + 'static) -> Option<T> {
         let (tell, told) = oneshot::channel();
         self.spawn(owner, async move { drop(tell.send(future.await)) });
@@ -176,7 +176,7 @@ impl Executor {
         told.await.ok()
     }
 
-    /// How long the owner's disk takes this time.
+    /// A random latency for the owner's next disk operation.
     pub(crate) fn disk_delay(&self, owner: Owner) -> Duration {
         let most = self.owners.borrow().get(&owner).map_or(0, |o| o.disk_ms);
         Duration::from_millis(self.below(most + 1))
@@ -188,7 +188,7 @@ impl Executor {
         }
     }
 
-    /// The owner's tasks do not go on until [`Executor::resume`].
+    /// Suspends the owner's tasks until [`Executor::resume`].
     pub(crate) fn pause(&self, owner: Owner) {
         if let Some(state) = self.owners.borrow_mut().get_mut(&owner) {
             state.is_paused = true;
@@ -203,7 +203,7 @@ impl Executor {
         held.into_iter().flatten().for_each(|task| self.ready.add(task));
     }
 
-    /// Drops all tasks of the owner where they wait.
+    /// Drops all of the owner's tasks at their current await points.
     pub(crate) fn kill(&self, owner: Owner) {
         self.owners.borrow_mut().remove(&owner);
         let before = self.current.replace(owner);
@@ -215,12 +215,12 @@ impl Executor {
         self.current.set(before);
     }
 
-    /// Panics of tasks since this was last called.
+    /// Takes the task panics recorded since the last call.
     pub(crate) fn take_panics(&self) -> Vec<(Owner, String)> {
         std::mem::take(&mut self.panics.borrow_mut())
     }
 
-    /// Runs until `watch` ends it.
+    /// Runs until `hooks` ends the simulation.
     pub(crate) async fn run(&self, watch: &dyn Watch) {
         let root = poll_fn(|cx| {
             *self.ready.root.lock().unwrap_or_else(PoisonError::into_inner) = Some(cx.waker().clone());
@@ -257,7 +257,7 @@ impl Executor {
         }
     }
 
-    /// Lets a task go on, and says whose it is.
+    /// Polls a task and returns its owner.
     fn poll_task(&self, id: TaskId) -> Option<Owner> {
         let mut task = self.tasks.borrow_mut().remove(&id)?;
         self.current.set(task.owner);
@@ -265,7 +265,7 @@ impl Executor {
         let polled = catch_unwind(AssertUnwindSafe(|| task.future.as_mut().poll(&mut Context::from_waker(&waker))));
         let owner = task.owner;
         match polled {
-            // Its owner may be gone by its own doing.
+            // The task may have killed its own owner.
             Ok(Poll::Pending) if self.owners.borrow().contains_key(&owner) => drop(self.tasks.borrow_mut().insert(id, task)),
             Ok(_) => drop(task),
             Err(panic) => {
@@ -279,7 +279,7 @@ impl Executor {
     }
 }
 
-/// What floe's own code sees of it.
+/// The executor as seen by floe's own code.
 struct Handle(Rc<Executor>);
 
 impl floe_consensus::executor::Executor for Handle {
@@ -295,7 +295,7 @@ impl floe_consensus::executor::Executor for Handle {
             tokio::time::sleep(before).await;
             work();
             tokio::time::sleep(after).await;
-            // Nobody may be waiting any more.
+            // The receiver may have been dropped.
             let _ = tell.send(());
         });
         Box::pin(async move { drop(told.await) })

@@ -1,4 +1,4 @@
-//! Breaking things while the clients go on.
+//! Fault injection while the clients keep running.
 
 use crate::{
     executor::Owner,
@@ -36,7 +36,7 @@ impl World {
         Some((host.owner?, host.server.clone()?))
     }
 
-    /// Injects one fault after another, as long as the plan says.
+    /// Injects random faults for the duration set in the plan.
     pub(crate) async fn break_things(self: Rc<Self>) {
         let end = Instant::now() + self.plan.lasts;
         while Instant::now() < end {
@@ -99,7 +99,7 @@ impl World {
         }
     }
 
-    /// A server did something that it does rarely. What follows it is what crashes seldom meet by chance.
+    /// Records a rare event on a server and sometimes crashes the server right after it, a window that random crashes seldom hit.
     pub(crate) fn happened(self: &Rc<Self>, name: &str, what: &'static str) {
         self.trace.count(what);
         if !self.plan.crashes_after_events || self.is_over.get() || self.below(4) > 0 {
@@ -121,14 +121,14 @@ impl World {
         self.restart_later(name);
     }
 
-    /// The power goes after some more steps of a server's tasks.
+    /// Schedules a power loss after the given number of polls of the server's tasks.
     pub(crate) fn crash_after(&self, name: &str, steps: u64, because: Fault) {
         if let Some(host) = self.hosts.borrow_mut().get_mut(name) {
             host.steps_left = host.steps_left.or(Some((steps, because)));
         }
     }
 
-    /// A task of a server went on. True when the power goes now.
+    /// Counts down one poll of a server's task. Returns the server and the fault if the power fails now.
     pub(crate) fn is_last_step(&self, owner: Owner) -> Option<(String, Fault)> {
         let mut hosts = self.hosts.borrow_mut();
         let host = hosts.values_mut().find(|host| host.owner == Some(owner))?;
@@ -141,7 +141,7 @@ impl World {
         }
     }
 
-    /// Shuts a server down in order, and starts it again.
+    /// Shuts a server down gracefully and restarts it.
     fn stop(self: &Rc<Self>, name: &str) {
         let Some((owner, server)) = self.server(name) else { return };
         let agent = self.hosts.borrow().get(name).and_then(|host| host.agent.clone());
@@ -174,7 +174,7 @@ impl World {
         });
     }
 
-    /// What cannot be undone happens to one server at most, and only where the others are a majority.
+    /// Injects permanent disk damage, on at most one server and only if the others still form a majority.
     fn lose(self: &Rc<Self>, fault: Fault) {
         let is_first = self.hosts.borrow().values().all(|host| host.fate == Fate::Well);
         let founders: Vec<String> = self.names(|host| host.owner.is_some() && host.start != Start::Join);
@@ -192,7 +192,7 @@ impl World {
         self.restart_later(&name);
     }
 
-    /// How many voters there are at least, whatever becomes of the changes that are on their way.
+    /// Lower bound for the number of voters, whatever the outcome of pending membership changes.
     fn fewest_voters(&self) -> usize {
         let count = |server: &Consensus| server.members().iter().filter(|member| member.is_voter).count();
         let known = self.hosts.borrow().values().filter_map(|host| host.server.as_ref()).map(count).filter(|voters| *voters > 0).min();
@@ -214,7 +214,7 @@ impl World {
         self.pause(&name, Duration::from_millis(100 + self.below(4000)), fault);
     }
 
-    /// A server does nothing for a while.
+    /// Pauses a server for the given duration.
     pub(crate) fn pause(self: &Rc<Self>, name: &str, lasts: Duration, because: Fault) {
         let Some(owner) = self.hosts.borrow().get(name).and_then(|host| host.owner) else { return };
         self.trace.say(format_args!("{name} does nothing for {lasts:?}"));
@@ -270,7 +270,7 @@ impl World {
             Fault::OneWay if self.below(2) == 0 => others.iter().for_each(|other| self.net.cut(&one, other)),
             Fault::OneWay => others.iter().for_each(|other| self.net.cut(other, &one)),
             _ => {
-                // A bridge reaches both halves; without one it is on the other side.
+                // As a bridge, the chosen server reaches both halves. In a split it joins the other side.
                 let rest = others.iter().filter(|name| !half.contains(*name)).chain((fault == Fault::Split).then_some(&one));
                 rest.for_each(|a| half.iter().for_each(|b| both(a, b)));
             }
@@ -299,10 +299,10 @@ impl World {
         }
     }
 
-    /// A new server joins, and a member is removed.
+    /// Adds a new server and removes a member.
     pub(crate) async fn replace(self: Rc<Self>, owner: Owner, server: Consensus) {
         let name = format!("s{}", self.hosts.borrow().len() + 1);
-        // More servers than that take longer without showing more.
+        // More servers slow the run without finding more bugs.
         const MOST: usize = 8;
         if self.hosts.borrow().len() >= MOST {
             return;
@@ -334,7 +334,7 @@ impl World {
                 }
             }
         };
-        // The server that was asked may crash meanwhile.
+        // The server that handles the request may crash in the meantime.
         let _ = Rc::clone(&self.executor).ask(owner, ask).await;
         self.busy.set(self.busy.get() - 1);
         self.replacing.set(self.replacing.get() - 1);

@@ -1,4 +1,4 @@
-//! Mending everything at the end: then the servers must agree, in bounded time.
+//! Ends all faults and checks that the servers converge in bounded time.
 
 use crate::{
     clients::{AFTER, LAST, Wish},
@@ -12,11 +12,11 @@ use floe_consensus::{Consensus, Start};
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long servers have to agree once nothing fails any more.
+/// Time allowed for convergence after the last fault.
 const HEALED: Duration = Duration::from_secs(10);
 
 impl World {
-    /// Mends everything; then the servers have a bounded time to take a write and agree.
+    /// Repairs all faults, then requires the servers to accept a write and converge in bounded time.
     pub(crate) async fn heal(self: &Rc<Self>) {
         self.trace.say(format_args!("all faults end"));
         self.net.heal();
@@ -33,7 +33,7 @@ impl World {
         self.must_come_to_rest().await;
     }
 
-    /// The servers of the cluster that is looked at take a write and agree, in time.
+    /// Checks that the current cluster's servers accept a write and converge in time.
     pub(crate) async fn must_agree(self: &Rc<Self>) {
         if timeout(HEALED, self.agree()).await.is_err() {
             let servers: Vec<String> = self.hosts.borrow().values().map(describe).collect();
@@ -41,7 +41,8 @@ impl World {
         }
     }
 
-    /// One server joins, another goes. Only where all are there: where some are gone for good, changes may be refused.
+    /// Checks that one server can join and another can be removed. Skipped if any server is damaged or down, since changes may then be
+    /// refused.
     async fn must_change_members(self: &Rc<Self>) {
         const PATIENCE: Duration = Duration::from_secs(20);
         let all_well = self.names(|host| host.fate != Fate::Well || host.server.is_none()).is_empty();
@@ -55,7 +56,7 @@ impl World {
         if !self.join(owner, &server, &new).await {
             return self.violated(Invariant::MembersCanChange, format!("{new} could not join {name} when all faults were over"));
         }
-        // One that has been removed cannot say whether it was.
+        // Do not remove the server that handles the request: once removed, it cannot confirm the removal.
         let others: Vec<_> = server.members().into_iter().filter(|member| member.id != *server.id()).collect();
         let Some(old) = self.pick(&others).map(|member| member.id) else { return };
         let (asked, end) = (server.clone(), Instant::now() + PATIENCE);
@@ -107,7 +108,7 @@ impl World {
         }
     }
 
-    /// Writes somewhere until it works, and returns the index of that entry.
+    /// Retries a write on random servers until it succeeds, and returns its log index.
     async fn write_at_last(self: &Rc<Self>) -> u64 {
         loop {
             let names = self.names(|host| host.server.is_some() && host.fate == Fate::Well && host.era == self.present_era.get());
@@ -128,7 +129,7 @@ impl World {
         }
     }
 
-    /// The states of all members that can be asked for one; nothing for one that must still come.
+    /// The states of all members that are expected to run, with `None` for those that have not started yet.
     fn member_views(&self) -> Vec<Option<floe_state::State>> {
         let hosts = self.hosts.borrow();
         let era = self.present_era.get();

@@ -1,4 +1,4 @@
-//! A server with its disk, which outlives it.
+//! A simulated machine: a server and its disk, which survives restarts.
 
 use crate::{executor::Owner, net::Wire, plan, world::World};
 use floe_consensus::{
@@ -24,50 +24,50 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-/// Some day in 2023, in nanoseconds: when simulations begin.
+/// Wall-clock start time of every simulation, in nanoseconds (a day in 2023).
 const EPOCH: i64 = 1_700_000_000_000_000_000;
 
-/// After how many entries servers compare their states here.
+/// Entries between state comparisons in the simulation.
 const CHECKED_ENTRIES: u64 = 64;
 
-/// What happened to a server that cannot be undone.
+/// Permanent damage to a server's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// Nothing.
+    /// The disk is undamaged.
     Well,
-    /// A bit on its disk changed.
+    /// A bit on the disk was flipped.
     Flipped,
-    /// It noticed that its disk is damaged, and stays down.
+    /// The server detected the damage and stays down.
     Refuses,
-    /// Its disk is another, empty one.
+    /// The disk was replaced with an empty one.
     LostLog,
 }
 
-/// See the module.
+/// A simulated machine.
 pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) start: Start,
     pub(crate) disk: Disk,
     pub(crate) folder: Folder,
-    /// The running server's tasks. None while it is down.
+    /// Owner of the running server's tasks. `None` while the server is down.
     pub(crate) owner: Option<Owner>,
-    /// None while it opens.
+    /// `None` until the server has opened.
     pub(crate) server: Option<Consensus>,
-    /// What runs on it beside the agreement, where the plan has nodes.
+    /// The control plane running on top of Raft, if the plan has nodes.
     pub(crate) agent: Option<Server>,
     pub(crate) log: Option<LogStore>,
     pub(crate) snapshots: Option<SnapshotStore>,
     pub(crate) fate: Fate,
-    /// Its disk is not well, so it may stop.
+    /// A disk fault was injected, so the server is allowed to stop.
     pub(crate) is_disk_faulty: bool,
-    /// Whether its log was, when the power went last.
+    /// Whether the log was settled at the last power loss.
     is_settled: bool,
     pub(crate) disk_ms: u64,
-    /// Zero before a recovery; one in the cluster that it made.
+    /// Cluster generation: zero before a recovery, one in the recovered cluster.
     pub(crate) era: u32,
-    /// The power goes after so many more steps of its tasks, because of that.
+    /// Remaining task polls until a scheduled power loss, and the fault that caused it.
     pub(crate) steps_left: Option<(u64, plan::Fault)>,
-    /// The power goes at the next piece of a snapshot, or soon after.
+    /// The power fails at or shortly after the next snapshot chunk.
     pub(crate) crashes_in_install: bool,
     clock_ns: Arc<AtomicI64>,
 }
@@ -99,7 +99,7 @@ impl Host {
         id(&self.name)
     }
 
-    /// Its disk is another, empty one.
+    /// Replaces the disk with an empty one.
     pub(crate) fn empty(&mut self) {
         (self.disk, self.folder) = (Disk::new(Fault::None), Folder::new(Fault::None));
         self.start = Start::Join;
@@ -109,13 +109,13 @@ impl Host {
         self.disk.is_out() || self.folder.is_out()
     }
 
-    /// From now on both disks fail so.
+    /// Sets a fault on both the log disk and the snapshot directory.
     pub(crate) fn set_fault(&mut self, fault: impl Fn(u64) -> Fault) {
         self.disk.set_fault(fault(self.disk.operations()));
         self.folder.set_fault(fault(self.folder.operations()));
     }
 
-    /// Moves the wall clock.
+    /// Shifts the wall clock.
     pub(crate) fn jump(&self, by: i64) {
         self.clock_ns.fetch_add(by, Ordering::Relaxed);
     }
@@ -129,7 +129,7 @@ pub(crate) fn address(name: &str) -> ServerAddress {
     ServerAddress::new(name.to_owned(), format!("{name}.test:4647"))
 }
 
-/// The founders of a cluster.
+/// Bootstrap settings for the given initial servers.
 pub(crate) fn bootstrap(names: &[String]) -> Start {
     Start::Bootstrap { voters: names.iter().map(|name| (id(name), address(name))).collect::<BTreeMap<_, _>>() }
 }
@@ -155,7 +155,7 @@ impl Entropy for SimEntropy {
     }
 }
 
-/// The timings of floe, but that a caller is answered sooner.
+/// floe's default timings with a shorter request deadline.
 fn timings() -> Timings {
     Timings { deadline: Duration::from_secs(4), ..Timings::default() }
 }
@@ -182,7 +182,7 @@ impl World {
         }
     }
 
-    /// Starts a server that is down. Returns when it is open, or is down again.
+    /// Starts a stopped server. Returns once it has opened or is down again.
     pub(crate) async fn start(self: Rc<Self>, name: String) {
         let Some((owner, config, store, snapshots)) = self.power_on(&name) else { return };
         let has_desk = self.plan.nodes > 0;
@@ -193,7 +193,7 @@ impl World {
         };
         let opened = Rc::clone(&self.executor).ask(owner, open).await;
         match opened {
-            // It crashed meanwhile.
+            // The server crashed while opening.
             None => {}
             Some(Ok((server, agent))) => {
                 self.trace.say(format_args!("{name} is open"));
@@ -206,7 +206,7 @@ impl World {
         }
     }
 
-    /// Opens the files and starts what writes them.
+    /// Opens the stores and starts the log writer.
     fn power_on(self: &Rc<Self>, name: &str) -> Option<(Owner, Config, LogStore, SnapshotStore)> {
         let opened = {
             let mut hosts = self.hosts.borrow_mut();
@@ -235,7 +235,7 @@ impl World {
         }
     }
 
-    /// The power goes: the tasks are dropped where they wait, and of what was not synced the chance decides what is left.
+    /// Simulates a power loss: drops the server's tasks and randomly decides which unsynced data survives.
     pub(crate) fn crash(self: &Rc<Self>, name: &str) {
         let (owner, gone) = {
             let mut hosts = self.hosts.borrow_mut();
@@ -260,8 +260,8 @@ impl World {
         }
     }
 
-    /// A bit of a server's disk changes while it is down. A log that was not settled when the power went is opened once before: damage to the last
-    /// commit there is like one that was cut off in the middle, and nobody could tell.
+    /// Flips a bit on a stopped server's disk. A log that was unsettled at the power loss is opened once first, because damage to its last
+    /// commit would be indistinguishable from a torn write.
     pub(crate) fn flip(&self, name: &str) {
         let mut hosts = self.hosts.borrow_mut();
         let Some(host) = hosts.get_mut(name).filter(|host| host.owner.is_none()) else { return };
@@ -287,7 +287,7 @@ impl World {
         self.trace.say(format_args!("a bit flips in the {what} of {name} at {at:?}"));
     }
 
-    /// A server's disk is replaced by an empty one while it is down.
+    /// Replaces a stopped server's disk with an empty one.
     pub(crate) fn wipe(&self, name: &str) {
         let mut hosts = self.hosts.borrow_mut();
         let Some(host) = hosts.get_mut(name).filter(|host| host.owner.is_none()) else { return };
@@ -297,7 +297,7 @@ impl World {
     }
 }
 
-/// Writes the log of a server, as slowly as its disk is.
+/// Drives a server's log writer at the speed of its disk.
 pub(crate) async fn drive(mut writer: LogWriter, owner: Owner) {
     while let Some(first) = writer.next().await {
         sleep(crate::executor::current().disk_delay(owner)).await;

@@ -1,8 +1,8 @@
-//! What must hold at every moment, whatever fails. Each has a name, which a violation says, and a reason.
+//! Invariants that must hold at all times under any fault. Each has a name, which violations report, and a rationale.
 
 use std::fmt;
 
-/// Something that must hold.
+/// A property that the simulation checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "each says what it is in `rule`")]
 pub enum Invariant {
@@ -55,7 +55,7 @@ pub enum Invariant {
 }
 
 impl Invariant {
-    /// What must hold, and why.
+    /// The invariant and its rationale.
     pub fn rule(self) -> &'static str {
         match self {
             Self::ElectionSafety => "a term has at most one leader: two would commit different entries under one index",
@@ -116,12 +116,12 @@ impl Invariant {
     }
 }
 
-/// An invariant does not hold.
+/// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which.
+    /// The violated invariant.
     pub invariant: Invariant,
-    /// How it shows.
+    /// Details of the violation.
     pub text: String,
 }
 

@@ -1,4 +1,4 @@
-//! Jobs: somebody runs them, changes how many are wanted, and stops them. When faults end, everything must come to rest as it was wanted last.
+//! The job workload: an operator runs, scales and stops jobs. After faults end, the cluster must converge to the last desired state.
 
 use crate::{
     executor::Owner,
@@ -16,9 +16,10 @@ use floe_state::{Command, State, command::RegisterJob};
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 use tokio::time::{sleep, timeout};
 
-/// How many jobs there are.
+/// Number of jobs.
 const JOBS: u64 = 3;
-/// How long everything has to come to rest: a silent node counts as down after up to 13 seconds, and what failed is tried again after five.
+/// Time allowed for the workload to settle. A silent node is marked down after up to 13 seconds, and failed allocations are rescheduled
+/// after five.
 const AT_REST: Duration = Duration::from_secs(90);
 
 fn key(number: u64) -> JobKey {
@@ -39,7 +40,7 @@ fn job(number: u64, count: u64) -> Command {
         count: Some(i64::try_from(count).unwrap_or(0)),
         tasks: vec![task],
         reschedule_policy: Some(again),
-        // Some silences are shorter than this, and some longer.
+        // Node outages are sometimes shorter and sometimes longer than this.
         disconnect: (number == 0).then(|| DisconnectStrategy { lost_after: Some(Nanos::from_secs(8)), ..DisconnectStrategy::default() }),
         ..TaskGroup::default()
     };
@@ -49,7 +50,7 @@ fn job(number: u64, count: u64) -> Command {
 }
 
 impl World {
-    /// Somebody who runs jobs.
+    /// Main loop of the operator that submits jobs.
     pub(crate) async fn operate(self: Rc<Self>) {
         self.busy.set(self.busy.get() + 1);
         while !self.is_over.get() {
@@ -64,7 +65,7 @@ impl World {
         self.busy.set(self.busy.get() - 1);
     }
 
-    /// Has a server write a command. True when that is certain.
+    /// Proposes a command on a random server. Returns true if it was acknowledged.
     pub(crate) async fn wish(self: &Rc<Self>, command: Command) -> bool {
         const PATIENCE: Duration = Duration::from_secs(8);
         let era = self.present_era.get();
@@ -74,17 +75,17 @@ impl World {
         timeout(PATIENCE, Rc::clone(&self.executor).ask(owner, ask)).await == Ok(Some(true))
     }
 
-    /// Everything that is wanted last runs where it can, and nothing else, in time.
+    /// Sets final job counts and checks that exactly those allocations are running in time.
     pub(crate) async fn must_come_to_rest(self: &Rc<Self>) {
         let Some(last) = self.nodes.len().checked_sub(1) else { return };
         self.must_be_quiet().await;
-        // What somebody gave up waiting for may still be done, for a moment.
+        // A request that timed out may still be applied shortly afterwards.
         sleep(Duration::from_secs(2)).await;
-        // Where others have room for its work, one node never comes back.
+        // If the other nodes have capacity for its allocations, one node may stay down for good.
         let stays_dead = last >= 2 && self.below(2) == 0;
         self.nodes.iter().enumerate().for_each(|(number, node)| node.is_alive.set(!(stays_dead && number == last)));
         let alive = (last + 1 - usize::from(stays_dead)) as u64;
-        // It may have been the machine on which the leader ran, too.
+        // The dead machine may also have been running the leader.
         if stays_dead
             && self.below(2) == 0
             && let Some(leader) = self.leading()
@@ -94,14 +95,14 @@ impl World {
         }
         let counts: Vec<u64> = (0..JOBS).map(|_| self.below(1 + alive * FIT / JOBS)).collect();
         self.trace.say(format_args!("wanted in the end: {counts:?} on {alive} nodes"));
-        // However it ended before, no evaluation is lost more often than it is tried again.
+        // Regardless of earlier faults, do not drop an evaluation more often than it is retried.
         self.lose_work_at_last();
         for (number, count) in (0..).zip(&counts) {
             while !self.wish(job(number, *count)).await {
                 sleep(Duration::from_millis(100)).await;
             }
         }
-        // Of a moment at which not all of it is placed yet.
+        // Take the backup while some allocations are not placed yet.
         let kept = if self.below(3) == 0 { self.back_up_the_leader().await } else { None };
         self.comes_to_rest(&counts, "the last fault").await;
         if let Some(backup) = kept
@@ -126,7 +127,7 @@ impl World {
         self.trace.count("at rest");
     }
 
-    /// Waits until nobody changes jobs or members, or restores a backup, any more.
+    /// Waits until no job change, membership change or restore is in progress.
     pub(crate) async fn must_be_quiet(&self) {
         while self.busy.get() > 0 {
             sleep(Duration::from_millis(100)).await;
@@ -178,7 +179,7 @@ impl World {
         Ok(())
     }
 
-    /// Starts the nodes, and who runs jobs on them.
+    /// Starts the nodes and the operator.
     pub(crate) fn begin_work(self: &Rc<Self>) {
         for number in 0..self.nodes.len() {
             self.executor.spawn(Owner::WORLD, Rc::clone(self).node(number));

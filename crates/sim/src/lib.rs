@@ -1,29 +1,31 @@
-//! A whole cluster of the real consensus, store and state, on a fake clock, network and disk, in one thread, by one seed. For tests.
+//! Deterministic simulation for tests. Runs a whole cluster of the real consensus, store and state code on a fake clock, network and disk,
+//! in one thread, from one seed.
 //!
 //! ```text
-//! seed -> plan (servers, faults) -> world: servers on twins of disks, a network that fails, clients, who breaks things
-//!                                    | each instant: the observer checks what must hold     | each answer: votes, acknowledgements, history
+//! seed -> plan (servers, faults) -> world: servers on fake disks, a faulty network, clients, the fault injector
+//!                                    | each instant: the observer checks invariants     | each response: votes, acknowledgements, history
 //!                                    v
-//!         report: the first violation, the trace, one number for everything that happened
+//!         report: the first violation, the trace, a hash of all events
 //! ```
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | `executor` | the tasks of all servers, and the order in which they go on |
-//! | `world` | everything that one seed runs |
-//! | `plan`, `faults`, `aimed`, `heal` | what a seed decides, breaking, by chance and at a moment, and mending |
-//! | `host` | a server with its disk; crash, start |
+//! | `executor` | the tasks of all servers and their scheduling |
+//! | `world` | the state of one simulation run |
+//! | `plan`, `faults`, `targeted`, `heal` | the seed's parameters, random and targeted fault injection, and final healing |
+//! | `host` | a server and its disk; crash and start |
 //! | `net` | messages between servers |
-//! | `recovery` | going on without a majority |
-//! | `nodes`, `jobs` | machines that run work, who wants it, and that it comes to rest |
-//! | `backups` | backups, and restoring them |
-//! | `clients` | what asks, and the history of answers |
-//! | [`invariant`] | what must hold, with names and reasons |
-//! | `observer` | looks whether it does |
-//! | `wire` | what is read of messages and logs |
-//! | `trace` | what happened |
+//! | `recovery` | recovery from permanent loss of quorum |
+//! | `nodes`, `jobs` | client nodes, the job workload, and its convergence |
+//! | `backups` | backup and restore |
+//! | `clients` | simulated callers and their operation history |
+//! | [`invariant`] | the invariants and their rationale |
+//! | `observer` | checks the invariants |
+//! | `wire` | partial decoding of messages and logs |
+//! | `trace` | the event trace |
 //!
-//! Nothing here knows how floe does what it does: it sees messages, logs, states and answers. Two runs of a seed are the same, poll by poll.
+//! The simulation treats floe as a black box and sees only messages, logs, states and responses. Two runs of a seed are identical, poll by
+//! poll.
 #![forbid(unsafe_code)]
 
 mod aimed;
@@ -53,22 +55,22 @@ pub use rollouts::FIRST_ROLLOUT_SEED;
 use floe_consensus::DataFolder;
 use std::{collections::BTreeMap, fmt};
 
-/// What came of a seed.
+/// The result of running one seed.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The seed.
     pub seed: u64,
-    /// The first thing that did not hold.
+    /// The first invariant violation.
     pub violation: Option<Violation>,
-    /// A number for everything that happened, poll by poll.
+    /// Hash of the whole run, covering every poll.
     pub trace_hash: u64,
-    /// How many events a person might want to read of.
+    /// Number of logged trace events.
     pub events: u64,
-    /// How many operations of clients were answered.
+    /// Number of client operations that got a response.
     pub answered: u64,
-    /// How often things happened that make a run worth its time.
+    /// Coverage counters for notable events.
     pub counts: BTreeMap<&'static str, u64>,
-    /// The last events.
+    /// The most recent trace events.
     pub last: Vec<String>,
 }
 
@@ -87,15 +89,15 @@ impl fmt::Display for Report {
     }
 }
 
-/// What [`Report::counts`] calls each kind of fault, wherever one came to pass.
+/// The keys in [`Report::counts`] for all fault kinds. A fault is counted when it takes effect.
 pub fn kinds_of_faults() -> Vec<&'static str> {
     plan::Fault::names()
 }
 
-/// Runs a seed, and prints each event when asked to.
+/// Runs a seed. Prints every event if `verbose` is set.
 ///
 /// # Panics
-/// When the machine gives no temporary folder or no runtime.
+/// If a temporary directory or a runtime cannot be created.
 pub fn run(seed: u64, prints: bool) -> Report {
     let folder = tempfile::tempdir().expect("make a temporary folder");
     let data = DataFolder::open(folder.path()).expect("lock a new folder");

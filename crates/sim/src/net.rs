@@ -1,4 +1,4 @@
-//! The network between the servers: each call is a message there and one back, and anything may happen to either.
+//! The simulated network. Each RPC is a request and a response, and faults can affect either.
 
 use crate::{executor::Owner, world::World};
 use floe_consensus::{Consensus, Delivery, Rpc, ServerAddress, ServerId, Transport, TransportError};
@@ -15,18 +15,18 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// How long a message takes at most, in milliseconds, when nothing is wrong.
+/// Maximum message latency without faults, in milliseconds.
 const CALM_MS: u64 = 4;
 
-/// What goes wrong, besides cuts in hundredths of all messages.
+/// Network faults other than partitions. Rates are percentages of all messages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Weather {
-    /// A message that is slow takes up to so many milliseconds.
+    /// Maximum latency of a slow message in milliseconds.
     pub(crate) slow_ms: u64,
     pub(crate) slow: u64,
     pub(crate) lost: u64,
     pub(crate) twice: u64,
-    /// The connection breaks while the other end works on it, which ends that work.
+    /// Rate of connections that break while the receiver is handling the request, which cancels the handler.
     pub(crate) broken: u64,
 }
 
@@ -36,18 +36,18 @@ struct Listener {
     server: Consensus,
 }
 
-/// See the module.
+/// The simulated network between servers.
 pub(crate) struct Net {
     listeners: RefCell<BTreeMap<String, Listener>>,
-    /// No message from the first to the second arrives.
+    /// Blocked directions, as (sender, receiver) pairs.
     cuts: RefCell<BTreeSet<(String, String)>>,
     pub(crate) weather: RefCell<Weather>,
     chance: RefCell<Chance>,
-    /// How many messages left, and the newest that arrived, from the first to the second.
+    /// Per direction, the number of messages sent and the highest sequence number delivered.
     order: RefCell<BTreeMap<(String, String), (u64, u64)>>,
 }
 
-/// What becomes of one message.
+/// What happens to one message.
 enum Way {
     Lost,
     Arrives(Duration),
@@ -55,7 +55,7 @@ enum Way {
 
 type Answered = Result<Vec<u8>, (Delivery, String)>;
 
-/// Who waits for an answer. The first one counts.
+/// The caller awaiting a response. Only the first response is delivered.
 #[derive(Clone)]
 struct Caller(Rc<RefCell<Option<oneshot::Sender<Answered>>>>);
 
@@ -67,11 +67,11 @@ impl Caller {
     }
 }
 
-/// A call on its way.
+/// An RPC in flight.
 #[derive(Clone)]
 struct Message {
     from: String,
-    /// The era of that server when it was sent: it may be in another when an answer comes.
+    /// The sender's generation at send time. It may have changed when the response arrives.
     era: u32,
     to: String,
     at: String,
@@ -125,7 +125,7 @@ impl Net {
         self.below(100) < hundredths
     }
 
-    /// The number of a message that leaves now.
+    /// Assigns a sequence number to an outgoing message.
     fn leaves(&self, from: &str, to: &str) -> u64 {
         let mut order = self.order.borrow_mut();
         let (left, _) = order.entry((from.to_owned(), to.to_owned())).or_default();
@@ -133,7 +133,7 @@ impl Net {
         *left
     }
 
-    /// Whether a later message arrived before this one.
+    /// Records a delivery and returns whether a later message arrived first.
     fn is_overtaken(&self, from: &str, to: &str, number: u64) -> bool {
         let mut order = self.order.borrow_mut();
         let (_, arrived) = order.entry((from.to_owned(), to.to_owned())).or_default();
@@ -190,7 +190,7 @@ impl World {
                     return caller.tell(Err((Delivery::Unknown, "no answer".to_owned())));
                 }
             }
-            // Some networks say at once that nobody can be reached.
+            // Some networks report an unreachable host immediately.
             Way::Lost if is_only && self.net.happens(50) => {
                 sleep(Duration::from_millis(1 + self.net.below(CALM_MS))).await;
                 return caller.tell(Err((Delivery::Refused, "unreachable".to_owned())));
@@ -203,7 +203,7 @@ impl World {
         }
         let answer = self.arrive(&message).await;
         let answer = match answer {
-            // The other copy may have been taken.
+            // The duplicate may have been handled.
             Err((Delivery::Refused | Delivery::Absent, reason)) if !is_only => Err((Delivery::Unknown, reason)),
             other => other,
         };
@@ -246,7 +246,7 @@ impl World {
     }
 }
 
-/// A server's way out.
+/// One server's transport.
 pub(crate) struct Wire {
     pub(crate) from: String,
 }

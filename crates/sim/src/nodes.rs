@@ -1,6 +1,7 @@
-//! Nodes: each registers, says that it is there, runs what the servers want of it, reports, is silent for a while and comes back.
+//! Simulated client nodes. Each registers, heartbeats, runs its assigned allocations, reports their status, and sometimes goes silent for a
+//! while.
 //!
-//! A server that does not lead passes on what a node asks; here the node finds the leader by what that server knows.
+//! A real follower forwards a node's requests. Here the node calls the leader that the follower knows.
 
 use crate::{executor::Owner, host::Host, plan::Fault, world::World};
 use floe_api::rpc::{Lease, Report};
@@ -14,21 +15,21 @@ use std::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-/// After this long a node asks another server.
+/// Timeout after which a node tries another server.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// What a node has, in megahertz and mebibytes, and what an allocation of these jobs takes: four fit.
+/// A node's capacity in MHz and MiB, and the CPU that one allocation requests: four fit.
 pub(crate) const NODE_SHARES: i64 = 4000;
 pub(crate) const ALLOC_SHARES: i64 = 900;
-/// How many allocations fit on a node.
+/// Number of allocations that fit on a node.
 pub(crate) const FIT: u64 = 4;
 
-/// One of them, as its machine sees it.
+/// The local state of a simulated node.
 #[derive(Default)]
 pub(crate) struct SimNode {
     pub(crate) is_alive: Cell<bool>,
-    /// What it runs or ran, until the servers forget it.
+    /// Running and finished allocations, kept until the servers purge them.
     has: RefCell<BTreeMap<AllocId, AllocClientStatus>>,
-    /// What the servers have not heard yet.
+    /// Allocations with unreported status changes.
     unsaid: RefCell<BTreeSet<AllocId>>,
     told: RefCell<Told>,
 }
@@ -38,7 +39,7 @@ impl SimNode {
         Self { is_alive: Cell::new(true), told: RefCell::new(Told::already(BTreeMap::new(), 0)), ..Self::default() }
     }
 
-    /// What runs on it.
+    /// IDs of the running allocations.
     pub(crate) fn running(&self) -> BTreeSet<AllocId> {
         self.has.borrow().iter().filter(|(_, status)| **status == AllocClientStatus::Running).map(|(id, _)| id.clone()).collect()
     }
@@ -48,7 +49,7 @@ impl SimNode {
         self.unsaid.borrow_mut().insert(id.clone());
     }
 
-    /// Does what it was told.
+    /// Applies the desired state received from a server.
     fn follow(&self, desired: floe_api::rpc::Desired) {
         self.has.borrow_mut().retain(|id, _| desired.allocs.contains_key(id));
         self.unsaid.borrow_mut().retain(|id| desired.allocs.contains_key(id));
@@ -58,7 +59,7 @@ impl SimNode {
             match present {
                 None if is_wanted => self.set(&alloc.id, AllocClientStatus::Running),
                 Some(AllocClientStatus::Running) if !is_wanted => self.set(&alloc.id, AllocClientStatus::Complete),
-                // The servers know less than they were told: a backup was restored.
+                // The servers have lost a reported status, because a backup was restored.
                 Some(status) if alloc.client_status != status => self.set(&alloc.id, status),
                 _ => {}
             }
@@ -88,7 +89,7 @@ impl World {
         self.hosts.borrow().values().filter(|host| host.era == era).filter_map(of).collect()
     }
 
-    /// Whom a server passes a node's wish on to.
+    /// The leader to which `server` would forward a node's request.
     fn leader_by(&self, asked: &(Owner, Server)) -> Option<(Owner, Server)> {
         let leadership = asked.1.consensus().leadership().borrow().clone();
         if leadership.is_leader {
@@ -98,7 +99,7 @@ impl World {
         self.agents().into_iter().find(|(_, agent)| *agent.consensus().id() == leader.id)
     }
 
-    /// A node's life.
+    /// Main loop of a node.
     pub(crate) async fn node(self: Rc<Self>, number: usize) {
         let Some(own) = self.nodes.get(number).cloned() else { return };
         let mut due: Option<Instant> = None;
@@ -113,7 +114,7 @@ impl World {
                 && let Some(lease) = self.ask_lease(leader, number, due.is_none()).await
             {
                 if due.is_none() {
-                    // Servers that did not know it may not know what became of its allocations either.
+                    // Servers that did not know this node may not know its allocations' status either.
                     own.unsaid.borrow_mut().extend(own.has.borrow().keys().cloned());
                 }
                 due = (!lease.unknown).then(|| Instant::now() + Duration::from_millis(lease.ttl_ms / 2));
@@ -124,7 +125,7 @@ impl World {
             {
                 own.follow(desired);
             }
-            // What failed is tried again at a moment that the leader names, by its clock, which must not be an hour wrong then.
+            // Rescheduling waits for a time on the leader's clock, so skip failures if the clock may be an hour off.
             if self.below(100) == 0 && !self.is_over.get() && !self.plan.has(Fault::ClockJump) {
                 self.fail_one(&own);
             }
@@ -161,13 +162,13 @@ impl World {
         let agent = agent.clone();
         let ask = async move { agent.take_report(report).await.is_ok() };
         if timeout(PATIENCE, Rc::clone(&self.executor).ask(*owner, ask)).await == Ok(Some(true)) {
-            // What changed meanwhile is said next time.
+            // Changes made in the meantime go into the next report.
             let has = own.has.borrow();
             own.unsaid.borrow_mut().retain(|id| !statuses.contains_key(id) || has.get(id) != statuses.get(id));
         }
     }
 
-    /// A node is silent for a while.
+    /// Silences a random node for a while.
     pub(crate) fn silence_node(self: &Rc<Self>) {
         let nth = usize::try_from(self.below(self.nodes.len() as u64)).unwrap_or(0);
         let Some(own) = self.nodes.get(nth).filter(|own| own.is_alive.get()).cloned() else { return };
@@ -177,7 +178,7 @@ impl World {
         self.silence(own, lasts);
     }
 
-    /// Nothing is heard of a node, until that time is over or it is looked whether all comes to rest.
+    /// Silences a node for the given duration. If faults have ended by then, the final settling check revives it instead.
     pub(crate) fn silence(self: &Rc<Self>, own: Rc<SimNode>, lasts: Duration) {
         own.is_alive.set(false);
         let world = Rc::clone(self);

@@ -1,74 +1,74 @@
-//! What a seed decides before anything runs: how many servers, which kinds of faults, how long.
+//! The parameters that a seed determines up front: number of servers, fault kinds and duration.
 //!
-//! Each seed has some kinds of faults and not others: where everything fails all the time, little else happens.
+//! Each seed enables only some fault kinds, because a cluster in which everything fails constantly makes little progress.
 
 use floe_store::twin::Chance;
 use std::time::Duration;
 
-/// What can be made to fail.
+/// The kinds of injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The power goes, at whatever the server is doing.
+    /// Immediate power loss.
     Crash,
-    /// The power goes after some more steps of the server's tasks: between any two, wherever they wait.
+    /// Power loss after a random number of task polls, so at any await point.
     CrashAtStep,
-    /// The power goes at one of the next operations of the disk: in the middle of a transaction, or of a snapshot.
+    /// Power loss during an upcoming disk operation, in the middle of a transaction or snapshot.
     CrashOnDisk,
     /// All servers lose power at once.
     Blackout,
-    /// The server is shut down as one does.
+    /// Graceful shutdown.
     Stop,
     /// The disk is full.
     FullDisk,
     /// A sync fails.
     FailedSync,
-    /// The disk takes long.
+    /// The disk is slow.
     SlowDisk,
-    /// A bit changes on the disk of a server that is down.
+    /// A bit flips on a stopped server's disk.
     BitFlip,
-    /// A server that is down loses its disk.
+    /// A stopped server loses its disk.
     LostLog,
-    /// The server does nothing for a while.
+    /// The server is paused for a while.
     Pause,
     /// The wall clock jumps.
     ClockJump,
-    /// Messages are slow, lost, delivered twice; connections break.
+    /// Messages are delayed, dropped or duplicated, and connections break.
     Weather,
-    /// One server reaches nobody, or nobody reaches it.
+    /// One server is partitioned from all others.
     Isolation,
-    /// Messages go one way only between two servers.
+    /// One server can only send or only receive.
     OneWay,
-    /// Two halves reach each other through one server.
+    /// Two partitions are connected only through one server.
     Bridge,
-    /// Two halves do not reach each other.
+    /// The cluster is split into two partitions.
     Split,
-    /// The leader is asked to hand over.
+    /// A leadership transfer is requested.
     Transfer,
     /// A member is removed and another joins.
     Replace,
-    /// A snapshot is asked for.
+    /// A snapshot is requested.
     Snapshot,
-    /// One server is cut off until the others have forgotten what it lacks: it needs a snapshot.
+    /// One server is isolated until the others have purged the entries that it lacks, so it needs a snapshot.
     LeftBehind,
-    /// The power goes while a server takes or installs a snapshot.
+    /// Power loss while a server receives or installs a snapshot.
     CrashInInstall,
-    /// A backup is taken, or restored.
+    /// A backup is taken or restored.
     Restore,
-    /// A node says nothing for a while.
+    /// A node stops communicating for a while.
     NodeSilent,
-    /// A node and the leader go at once.
+    /// A node and the leader fail together.
     NodeWithLeader,
-    /// What a worker plans is lost, as in a thread that panics.
+    /// A worker's planning is dropped, as if its thread had panicked.
     LostWork,
-    /// The leader stands still while a worker plans, so long that another is elected.
+    /// The leader is paused during planning for long enough that another is elected.
     PauseInWork,
-    /// The leader is cut off with the entry that ends a restore in its log, and in no other.
+    /// The leader is partitioned while only its log has the final entry of a restore.
     CutInRestore,
     /// Two members are replaced at once.
     TwoReplaced,
 }
 
-/// All of them, with how often each is drawn.
+/// All fault kinds with their relative weights.
 const FAULTS: &[(Fault, u64)] = &[
     (Fault::Crash, 6),
     (Fault::CrashAtStep, 4),
@@ -102,7 +102,7 @@ const FAULTS: &[(Fault, u64)] = &[
 ];
 
 impl Fault {
-    /// What a run's counts call it, where it came to pass.
+    /// The key under which a run counts this fault when it takes effect.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Crash => "fault: crash",
@@ -137,33 +137,33 @@ impl Fault {
         }
     }
 
-    /// The names of all.
+    /// The names of all fault kinds.
     pub(crate) fn names() -> Vec<&'static str> {
         FAULTS.iter().map(|(fault, _)| fault.name()).collect()
     }
 }
 
-/// See the module.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) servers: usize,
-    /// Machines that run work. Without any, the leader's desk is not there either.
+    /// Number of client nodes. With none, the leader control loop does not run either.
     pub(crate) nodes: usize,
     pub(crate) snapshot_entries: u64,
-    /// How much of a snapshot goes in one message.
+    /// Snapshot bytes per message.
     pub(crate) piece_bytes: usize,
-    /// Entries stay in memory after they are written.
+    /// Whether the log caches written entries in memory.
     pub(crate) keeps_tail: bool,
     pub(crate) faults: Vec<(Fault, u64)>,
-    /// The power goes right after a server did something that it does rarely.
+    /// Whether servers may lose power right after a rare event.
     pub(crate) crashes_after_events: bool,
-    /// At the end a majority is gone for good, and the others go on without it.
+    /// Whether the run ends with a permanent loss of quorum and a recovery.
     pub(crate) loses_quorum: bool,
-    /// How long things fail.
+    /// Duration of the fault phase.
     pub(crate) lasts: Duration,
-    /// The longest time between two faults, in milliseconds.
+    /// Maximum time between two faults, in milliseconds.
     pub(crate) pace_ms: u64,
-    /// The longest time between two operations of a client, in milliseconds.
+    /// Maximum time between two operations of a client, in milliseconds.
     pub(crate) think_ms: u64,
     pub(crate) keys: u64,
     pub(crate) disk_ms: u64,
@@ -192,12 +192,12 @@ impl Plan {
         }
     }
 
-    /// Whether there is this kind of fault.
+    /// Whether this fault kind is enabled.
     pub(crate) fn has(&self, fault: Fault) -> bool {
         self.faults.iter().any(|(of, _)| *of == fault)
     }
 
-    /// One of the kinds of faults.
+    /// Picks an enabled fault kind by weight.
     pub(crate) fn fault(&self, chance: &mut Chance) -> Option<Fault> {
         let total = self.faults.iter().map(|(_, weight)| weight).sum();
         let mut at = chance.below(total);

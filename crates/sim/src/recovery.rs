@@ -1,5 +1,5 @@
-//! A majority is gone for good: a survivor makes a new cluster of what it has, others come back with empty disks, and the old ones, should they
-//! run again, have no part in it.
+//! Permanent loss of quorum. One survivor creates a new cluster from its log, others rejoin with empty disks, and old servers that run
+//! again must stay out of it.
 
 use crate::{
     executor::Owner,
@@ -16,10 +16,10 @@ use floe_store::{
 use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
-/// How long the recovered server may take to open, and each that joins it to get its vote.
+/// Timeout for the recovered server to open, and for each joining server to become a voter.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What a survivor has.
+/// A surviving server's log.
 struct Left {
     name: String,
     survey: Survey,
@@ -27,9 +27,9 @@ struct Left {
 }
 
 impl World {
-    /// The power goes everywhere, and comes back for a minority. False when nobody could go on.
+    /// Cuts the power to all servers and recovers from a minority. Returns false if no recovery was possible.
     pub(crate) async fn lose_quorum(self: &Rc<Self>) -> bool {
-        // What was answered in this instant is looked at before the next.
+        // Let the observer process this instant's responses first.
         sleep(Duration::from_millis(1)).await;
         self.observer.borrow().check_restores(self);
         self.trace.say(format_args!("all servers lose power, and a majority never comes back"));
@@ -42,7 +42,7 @@ impl World {
         let Some(best) = left.iter().max_by_key(|left| left.survey.last) else { return false };
         let ids: BTreeSet<_> = left.iter().filter(|l| l.name != best.name).map(|l| l.survey.id.clone()).collect();
         let mut done = self.recover_once(&best.name, &ids, true).await;
-        // Nothing is left half done: whoever does it once more gets to the end.
+        // Recovery is atomic, so a second attempt after a crash must succeed.
         if !done {
             done = self.recover_once(&best.name, &ids, false).await;
         }
@@ -56,12 +56,12 @@ impl World {
         true
     }
 
-    /// A minority of the voters, with what each has.
+    /// Picks a minority of the voters and reads their logs.
     fn survivors(self: &Rc<Self>) -> Vec<Left> {
         let mut all: Vec<Left> = self.names(|host| host.fate == Fate::Well).into_iter().filter_map(|name| self.survey(name)).collect();
         let Some(newest) = all.iter().max_by_key(|left| left.survey.last) else { return Vec::new() };
         let voters: BTreeSet<_> = newest.survey.members.iter().filter(|m| m.is_voter).map(|m| m.id.clone()).collect();
-        // Who was removed, or does not know that it votes, is not asked.
+        // Skip servers that were removed or do not know that they are voters.
         let knows = |survey: &Survey| survey.members.iter().filter(|m| m.is_voter).map(|m| &m.id).any(|id| *id == survey.id);
         all.retain(|left| voters.contains(&left.survey.id) && knows(&left.survey) && left.survey.given_up(&BTreeSet::new()).is_ok());
         while all.len() > (voters.len() - 1) / 2 && all.len() > 1 {
@@ -86,7 +86,7 @@ impl World {
         Some(Left { name, survey, records: log.read(0..u64::MAX).ok()? })
     }
 
-    /// Recovers on one server, whose power may go in the middle. True when it is done.
+    /// Runs the recovery on one server, possibly with a power loss in the middle. Returns true if it completed.
     async fn recover_once(self: &Rc<Self>, name: &str, survivors: &BTreeSet<floe_consensus::ServerId>, may_crash: bool) -> bool {
         let opened = {
             let hosts = self.hosts.borrow();
@@ -122,7 +122,7 @@ impl World {
         }
     }
 
-    /// From now on the new cluster is looked at.
+    /// Checks that no committed entry was lost, and switches the observer to the new cluster.
     fn succeed(self: &Rc<Self>, best: &Left, left: &[Left], records: &[LogRecord]) {
         let has = |record: &LogRecord| {
             let purged = best.survey.snapshot.is_some_and(|snapshot| snapshot.index >= record.index());
@@ -141,7 +141,7 @@ impl World {
         *self.observer.borrow_mut() = next;
     }
 
-    /// The recovered server runs; others join it, and the old ones may run again beside it.
+    /// Starts the recovered server and lets an old member rejoin. The old servers may run alongside it.
     pub(crate) async fn go_on(self: &Rc<Self>) {
         let era = self.present_era.get();
         let Some(first) = self.names(|host| host.era == era).pop() else { return };
@@ -174,7 +174,7 @@ impl World {
         self.must_come_to_rest().await;
     }
 
-    /// A server with an empty disk becomes a voter.
+    /// Adds a server with an empty disk and promotes it to voter.
     pub(crate) async fn join(self: &Rc<Self>, owner: Owner, server: &Consensus, name: &str) -> bool {
         let (server, name) = (server.clone(), name.to_owned());
         let ask = async move {

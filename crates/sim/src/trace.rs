@@ -1,4 +1,4 @@
-//! What happened, in words, and one number for all of it: two runs of a seed must come to the same one.
+//! The event log of a run and a hash of everything that happened. Two runs of a seed must produce the same hash.
 
 use std::{
     cell::RefCell,
@@ -7,10 +7,10 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// How many of the last events are kept.
+/// Number of recent events to retain.
 const KEPT: usize = 400;
 
-/// See the module.
+/// The event trace of one run.
 pub(crate) struct Trace {
     begun: Instant,
     prints: bool,
@@ -30,7 +30,7 @@ impl Trace {
         Self { begun: Instant::now(), prints, inner: RefCell::new(Inner { hash: 0xcbf2_9ce4_8422_2325, ..Inner::default() }) }
     }
 
-    /// Something happened that a person wants to read of.
+    /// Logs a human-readable event.
     pub(crate) fn say(&self, text: fmt::Arguments<'_>) {
         let line = format!("{:>9.3} {text}", self.begun.elapsed().as_secs_f64());
         self.mix(line.as_bytes());
@@ -48,14 +48,14 @@ impl Trace {
         inner.last.push_back(line);
     }
 
-    /// Something happened that only the number need show.
+    /// Adds data to the hash without logging it.
     pub(crate) fn mix(&self, bytes: &[u8]) {
         let mut inner = self.inner.borrow_mut();
-        // FNV-1a: short, and the same everywhere.
+        // FNV-1a, because it is short and platform-independent.
         inner.hash = bytes.iter().fold(inner.hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3));
     }
 
-    /// Something happened that makes a run worth its time.
+    /// Increments a coverage counter.
     pub(crate) fn count(&self, what: &'static str) {
         *self.inner.borrow_mut().counts.entry(what).or_default() += 1;
     }
@@ -72,13 +72,13 @@ impl Trace {
         self.inner.borrow().events
     }
 
-    /// The last events, oldest first.
+    /// The most recent events, oldest first.
     pub(crate) fn last(&self) -> Vec<String> {
         self.inner.borrow().last.iter().cloned().collect()
     }
 }
 
-/// A short number for some bytes.
+/// A 64-bit FNV-1a hash.
 pub(crate) fn digest(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }

@@ -1,11 +1,11 @@
-//! What the simulation reads of messages and logs: the fields that invariants speak of, and no more.
+//! Partial decoding of messages and log entries: only the fields that the invariants need.
 
 use floe_consensus::Rpc;
 use floe_store::LogRecord;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A vote as it is written.
+/// A vote in its serialized form.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct Vote {
     pub(crate) leader_id: LeaderId,
@@ -13,7 +13,7 @@ pub(crate) struct Vote {
     pub(crate) committed: bool,
 }
 
-/// For whom, and when.
+/// The term and candidate of a vote.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct LeaderId {
     pub(crate) term: u64,
@@ -65,7 +65,7 @@ struct MembershipEntry {
     nodes: BTreeMap<String, serde::de::IgnoredAny>,
 }
 
-/// A membership as a log has it.
+/// A membership as stored in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Membership {
     pub(crate) configs: Vec<BTreeSet<String>>,
@@ -78,7 +78,7 @@ impl Membership {
     }
 }
 
-/// What an entry says.
+/// The decoded content of a log entry.
 #[derive(Clone, Debug)]
 pub(crate) enum Content {
     Blank,
@@ -102,7 +102,7 @@ pub(crate) fn vote(bytes: &[u8]) -> Option<Vote> {
     rmp_serde::from_slice(bytes).ok()
 }
 
-/// The vote that a server gave, if it gave one.
+/// The vote that a server granted, if any.
 pub(crate) fn granted(request: &[u8], answer: &[u8]) -> Option<Vote> {
     match rmp_serde::from_slice::<Answer<VoteResponse>>(answer).ok()? {
         Answer::Done(VoteResponse { vote_granted: true }) => {}
@@ -111,7 +111,7 @@ pub(crate) fn granted(request: &[u8], answer: &[u8]) -> Option<Vote> {
     rmp_serde::from_slice::<Call<VoteRequest>>(request).ok().map(|call| call.request.vote)
 }
 
-/// The name of the command that one server passes on to another, if it does.
+/// The name of the forwarded command, if the RPC is a proposal.
 pub(crate) fn proposed(rpc: Rpc, request: &[u8]) -> Option<&'static str> {
     #[derive(Deserialize)]
     struct Proposal {
@@ -124,7 +124,7 @@ pub(crate) fn proposed(rpc: Rpc, request: &[u8]) -> Option<&'static str> {
     rmp_serde::from_slice::<floe_state::Command>(&proposal.command).ok().map(|command| command.name())
 }
 
-/// The last index that a follower acknowledged, if it did.
+/// The last index that a follower acknowledged, if the append succeeded.
 pub(crate) fn acknowledged(request: &[u8], answer: &[u8]) -> Option<u64> {
     match rmp_serde::from_slice::<Answer<AppendResponse>>(answer).ok()? {
         Answer::Done(AppendResponse::Success) => {}
@@ -138,7 +138,7 @@ pub(crate) fn acknowledged(request: &[u8], answer: &[u8]) -> Option<u64> {
     }
 }
 
-/// The membership that a snapshot's header names: the index of its entry.
+/// The log index and voters of the membership in a snapshot's header.
 pub(crate) fn snapshot_membership(meta: &[u8]) -> Option<(Option<u64>, BTreeSet<String>)> {
     #[derive(Deserialize)]
     struct Meta {

@@ -1,4 +1,4 @@
-//! A simulation: everything that one seed runs, and the loop around it.
+//! The state of one simulation run and its main loop.
 
 use crate::{
     aimed::Aims,
@@ -24,7 +24,7 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-/// See the module.
+/// Everything that one seed simulates.
 pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) executor: Rc<Executor>,
@@ -36,31 +36,31 @@ pub(crate) struct World {
     pub(crate) backups: RefCell<Vec<Backup>>,
     pub(crate) observer: RefCell<Observer>,
     pub(crate) aims: Aims,
-    /// Servers of which a task went on since they were looked at.
+    /// Servers whose tasks have run since the last check.
     touched: RefCell<BTreeSet<Owner>>,
     violation: RefCell<Option<Violation>>,
-    /// Faults have ended.
+    /// The fault phase has ended.
     pub(crate) is_over: Cell<bool>,
     pub(crate) is_done: Cell<bool>,
-    /// Who still changes jobs or members, or restores a backup.
+    /// Number of running tasks that change jobs or members or restore a backup.
     pub(crate) busy: Cell<u32>,
-    /// How many members are being replaced.
+    /// Number of member replacements in progress.
     pub(crate) replacing: Cell<usize>,
-    /// The cluster that is looked at: see [`Host::era`].
+    /// The generation of the observed cluster. See [`Host::generation`].
     pub(crate) present_era: Cell<u32>,
     pub(crate) begun: Instant,
-    /// Only its lock is held.
+    /// Used only to hold its lock.
     pub(crate) data: DataFolder,
 }
 
-/// The commands that a leader's desk, or one of its workers, makes and nobody else here.
+/// Commands that only the leader control loop or its workers propose in the simulation.
 const DECIDED: &[&str] = &["plan", "update-node-status", "update-evals", "update-deployment", "collect"];
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<World>>> = const { RefCell::new(None) };
 }
 
-/// The simulation that runs on this thread.
+/// The simulation running on this thread.
 pub(crate) fn current() -> Rc<World> {
     CURRENT.with_borrow(Clone::clone).expect("invariant: this is called by servers of a simulation alone")
 }
@@ -93,7 +93,7 @@ impl World {
         })
     }
 
-    /// Runs all of it, on a paused clock.
+    /// Runs the whole simulation on a paused clock.
     pub(crate) async fn run(seed: u64, prints: bool, data: DataFolder) -> (Rc<Self>, Option<Violation>) {
         let world = Self::new(seed, prints, data);
         world.trace.say(format_args!("seed {seed}: {:?}", world.plan));
@@ -116,7 +116,7 @@ impl World {
         (world, violation)
     }
 
-    /// Takes everything apart: tasks hold the world, and the world holds them.
+    /// Breaks the reference cycle between the world and its tasks.
     fn end(&self) {
         let hosts = std::mem::take(&mut *self.hosts.borrow_mut());
         for host in hosts.values() {
@@ -139,7 +139,7 @@ impl World {
             self.executor.spawn(Owner::WORLD, Rc::clone(&self).client(number));
         }
         self.begin_work();
-        // Some clusters are let begin in peace.
+        // Let most clusters bootstrap before the faults start.
         if self.executor.below(4) > 0 {
             sleep(Duration::from_secs(3)).await;
         }
@@ -153,7 +153,7 @@ impl World {
         self.is_done.set(true);
     }
 
-    /// Notes that something does not hold. The first one counts.
+    /// Records an invariant violation. Only the first one is kept.
     pub(crate) fn violated(&self, invariant: Invariant, text: String) {
         let mut present = self.violation.borrow_mut();
         if present.is_none() {
@@ -162,7 +162,7 @@ impl World {
         }
     }
 
-    /// A server answered a call.
+    /// Called when a server responds to an RPC.
     pub(crate) fn answered(&self, (from, asked): (&str, u32), host: &str, rpc: Rpc, body: (&[u8], &[u8])) {
         let (request, answer) = body;
         self.trace.mix(answer);
@@ -184,7 +184,7 @@ impl World {
         self.hosts.borrow().get(name).map_or(0, |host| host.era)
     }
 
-    /// A server opened its log.
+    /// Called when a server has opened its log.
     pub(crate) fn reopened(&self, name: &str, log: &floe_store::LogStore, era: u32) {
         if era < self.present_era.get() {
             return;
@@ -192,7 +192,7 @@ impl World {
         self.observer.borrow_mut().reopened(self, name, log);
     }
 
-    /// A server did not start.
+    /// Called when a server fails to start.
     pub(crate) fn could_not_open(self: &Rc<Self>, name: &str, reason: &str) {
         use crate::host::Fate;
         self.trace.say(format_args!("{name} does not start: {reason}"));
@@ -214,7 +214,7 @@ impl World {
         }
     }
 
-    /// Starts a server again after a while.
+    /// Restarts a server after a random delay.
     pub(crate) fn restart_later(self: &Rc<Self>, name: &str) {
         let after = Duration::from_millis(50 + self.executor.below(2500));
         let (world, name) = (Rc::clone(self), name.to_owned());
@@ -224,7 +224,7 @@ impl World {
         });
     }
 
-    /// Servers whose disk lost power crash; those that stopped because of their disk are started again.
+    /// Crashes and later restarts a server whose disk has lost power.
     fn see_to_disks(self: &Rc<Self>, owner: Owner) {
         let found = {
             let hosts = self.hosts.borrow();
@@ -262,7 +262,7 @@ impl World {
     }
 }
 
-/// The executor wants an owned handle for crashes.
+/// Implemented on `Rc<World>` because crashing a server needs an owned handle.
 impl Watch for Rc<World> {
     fn polled(&self, owner: Owner, task: u64) -> bool {
         self.trace.mix(&task.to_be_bytes());

@@ -1,15 +1,16 @@
-//! The simulation catches defects: each one that is planted, within a bounded number of seeds. A defect that is not caught is a hole in the
-//! net, and fails here. `FLOE_PLANTED_FIRST=1000` begins the search there, for a new number for [`first_seed`]; it goes on until one is caught.
+//! Checks that the simulation catches every injected bug within a bounded number of seeds. An uncaught bug is a coverage gap and fails the
+//! test. To find a new value for [`first_seed`], set for example `FLOE_PLANTED_FIRST=1000`: the search then starts there and continues
+//! until the bug is caught.
 #![allow(clippy::panic)]
 
 use floe_sim::Invariant;
 use floe_store::planted::{Bug, Planted};
 
-/// How many seeds a defect may survive.
+/// Number of seeds within which a bug must be caught.
 const SEEDS: u64 = 40;
 
-/// A seed that caught it when this was written; the search begins there. Should the code have changed so much that it is another run now, the
-/// search goes on, and this number is to be brought up to date.
+/// A seed known to catch the bug, where the search starts. If code changes alter that run, the search continues and this number should be
+/// updated.
 fn first_seed(bug: Bug) -> u64 {
     match bug {
         Bug::FailedEvaluationIsDone | Bug::NewDeskForgetsEvaluations => 2,
@@ -29,7 +30,7 @@ fn first_seed(bug: Bug) -> u64 {
     }
 }
 
-/// Runs seeds until one notices, and says what it noticed.
+/// Runs seeds until one detects the bug, and returns that seed and its violation.
 fn caught_by(bug: Bug) -> Option<(u64, Invariant, String)> {
     let _planted = Planted::on(bug);
     let wanted = std::env::var("FLOE_PLANTED_FIRST").ok().and_then(|first| first.parse().ok());

@@ -1,10 +1,10 @@
-//! Seeds of the simulation: some that are always the same, new ones as long as there is time, and those that once showed a defect.
+//! Runs simulation seeds: a fixed set, new seeds while time remains, and regression seeds.
 //!
-//! | variable | says |
+//! | variable | meaning |
 //! |---|---|
-//! | `FLOE_SIM_SEEDS` | how many seeds from 1 on are run always |
-//! | `FLOE_SIM_SECONDS` | how long new ones are run after them; none without it |
-//! | `FLOE_SIM_FIRST` | the first of the new ones |
+//! | `FLOE_SIM_SEEDS` | number of fixed seeds, starting at 1 |
+//! | `FLOE_SIM_SECONDS` | time to spend on new seeds afterwards; none are run if unset |
+//! | `FLOE_SIM_FIRST` | the first new seed |
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use floe_sim::Report;
@@ -18,12 +18,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How many seeds are always run, from 1 on.
+/// Number of fixed seeds, starting at 1.
 const SEEDS: u64 = 62;
-/// The first of the new ones, where nobody says otherwise.
+/// Default for the first new seed.
 const FIRST: u64 = 1_000;
 
-/// What must happen in that many seeds; without it they would show little.
+/// Events that the fixed seeds must cover to be meaningful.
 const WORTH_IT: &[&str] = &[
     "allocation failed",
     "answer lost",
@@ -60,7 +60,7 @@ const WORTH_IT: &[&str] = &[
     "unsynced torn",
 ];
 
-/// Seeds that failed once, and what for.
+/// Regression seeds and the bugs that they exposed.
 const FAILED_BEFORE: &[(u64, &str)] = &[
     (21, "a write was said to be refused when the server stopped in the middle of it: shut down"),
     (27, "a write was said to be refused when the server stopped in the middle of it: failed sync"),
@@ -86,20 +86,19 @@ fn must_be_well(seed: u64) {
     assert!(report.violation.is_none(), "{report}");
 }
 
-/// What came of many seeds.
+/// Combined results of many seeds.
 #[derive(Default)]
 struct Ran {
     seeds: u64,
     seen: BTreeMap<&'static str, u64>,
-    /// The first that failed. No more are begun then.
+    /// The first failure. No further seeds are started after it.
     failed: Option<Report>,
-    /// Seeds whose second run was another one.
+    /// Seeds whose second run differed from the first.
     unsteady: Vec<String>,
 }
 
-/// Runs seeds on all processors until `next` has none any more, or one fails. A new one, after `always`, is run again when it fails: only what can be
-/// run again is a finding about floe. The other kind says something about the simulation, and [`a_seed_run_twice_gives_the_same_trace`] is there
-/// for that.
+/// Runs seeds on all cores until `next` is exhausted or one fails. A failing seed above `fixed` is run again, because only a reproducible
+/// failure is a finding about floe. Any other points at the simulation itself, which [`a_seed_run_twice_gives_the_same_trace`] covers.
 fn run_all(always: u64, next: impl Fn() -> Option<u64> + Sync) -> Ran {
     let ran = Mutex::new(Ran::default());
     let (is_over, next) = (AtomicBool::new(false), &next);
@@ -125,7 +124,7 @@ fn run_all(always: u64, next: impl Fn() -> Option<u64> + Sync) -> Ran {
     ran.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The seeds that are always run, and then new ones, as long as there is time.
+/// Runs the fixed seeds, then new ones while time remains.
 #[test]
 fn every_seed_is_well() {
     let always = number("FLOE_SIM_SEEDS").unwrap_or(SEEDS);
@@ -149,7 +148,7 @@ fn every_seed_is_well() {
         }
         panic!("{report}");
     }
-    // A fault that never comes to pass is a hole in the net.
+    // A fault that never takes effect is a coverage gap.
     let wanted = WORTH_IT.iter().copied().chain(floe_sim::kinds_of_faults());
     let missing: Vec<_> = wanted.filter(|what| always >= SEEDS && !seen.contains_key(what)).collect();
     assert!(missing.is_empty(), "in {seeds} seeds there was none of {missing:?}: the faults do not reach what they are for");
@@ -160,7 +159,7 @@ fn seeds_that_failed_before_are_well() {
     FAILED_BEFORE.iter().for_each(|(seed, _)| must_be_well(*seed));
 }
 
-/// Poll by poll, message by message: without this a failing seed could not be run again.
+/// Runs must match poll by poll and message by message, or a failing seed could not be reproduced.
 #[test]
 fn a_seed_run_twice_gives_the_same_trace() {
     for seed in [2, 14, 31] {

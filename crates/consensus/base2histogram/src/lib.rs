@@ -1,17 +1,17 @@
-//! Histograms that record nothing.
+//! No-op replacement for the `base2histogram` crate.
 //!
-//! openraft counts into histograms how large its batches are, and shows them only when it is built with its feature `runtime-stats`, which floe
-//! does not have. The crate that they are from fills 24 MiB of tables for it, in each server. This one has its name and as much of its interface
-//! as openraft uses (docs/decisions/0054-statistics-of-raft.md).
+//! openraft records batch sizes in histograms but exposes them only with its `runtime-stats` feature, which floe does not enable. The real
+//! crate allocates 24 MiB of tables for them in every server. This crate has the same name and the part of the API that openraft uses
+//! (docs/decisions/0054-statistics-of-raft.md).
 
 use std::{fmt, marker::PhantomData};
 
-/// Records nothing.
+/// A histogram that discards all samples.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()>(PhantomData<T>);
 
 impl<T> Histogram<T> {
-    /// An empty one, which stays empty.
+    /// Creates an empty histogram.
     #[expect(clippy::new_without_default, reason = "openraft asks for no more")]
     #[must_use]
     pub fn new() -> Self {
@@ -24,14 +24,14 @@ impl<T> Histogram<T> {
     /// Does nothing.
     pub fn record_n(&mut self, _value: u64, _times: u64) {}
 
-    /// Those of no samples.
+    /// Returns all-zero statistics.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats::default()
     }
 }
 
-/// How values are spread: `p99` is what 99 of 100 do not exceed.
+/// Percentiles of a distribution: 99% of the samples are at most `p99`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub struct PercentileStats {
@@ -52,18 +52,18 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// A picture of nothing.
+/// A chart that renders as an empty string.
 #[derive(Debug, Clone, Default)]
 pub struct AsciiChart;
 
 impl AsciiChart {
-    /// An empty one.
+    /// Creates an empty chart.
     #[must_use]
     pub fn new() -> Self {
         Self
     }
 
-    /// Leaves it empty.
+    /// Ignores the histogram and returns the chart unchanged.
     #[must_use]
     pub fn add(self, _name: &str, _histogram: Histogram) -> Self {
         self

@@ -1,4 +1,4 @@
-//! How a server begins: what it finds on disk, and the first entries of a cluster.
+//! Server startup: restoring from disk and bootstrapping a cluster.
 
 use super::Consensus;
 use crate::{
@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::timeout;
 
 impl Consensus {
-    /// Makes the cluster if there is none, and waits until the only voter leads.
+    /// Bootstraps the cluster if needed. A sole voter also waits until it is the leader.
     pub(super) async fn begin(&self, config: &Config) -> Result<(), OpenError> {
         let raft = self.raft();
         let stopped = |_| OpenError::Stopped(self.stop_reason());
@@ -23,7 +23,7 @@ impl Consensus {
             _ => {
                 self.name_cluster().await?;
                 if self.is_alone() {
-                    // Nobody else can lead, so there is nothing to wait for.
+                    // No other server can become leader, so skip the election timeout.
                     raft.trigger().elect(false).await.map_err(stopped)?;
                 }
             }
@@ -39,10 +39,10 @@ impl Consensus {
         Ok(())
     }
 
-    /// Writes the first entry of a cluster of these voters.
+    /// Writes the initial membership entry of a new cluster.
     async fn found(&self, voters: &BTreeMap<ServerId, ServerAddress>, within: Duration) -> Result<(), OpenError> {
         self.enter(ClusterId::of(voters.keys())).await.map_err(OpenError::Stopped)?;
-        // All founders must write the same entry, and none knows the versions of the others.
+        // All initial servers must write an identical entry, and none knows the others' versions.
         let is_alone = voters.len() == 1;
         let unsaid = |(id, address): (&ServerId, &ServerAddress)| {
             let version = if is_alone { self.inner.address.version } else { 0 };
@@ -52,14 +52,14 @@ impl Consensus {
             .initialize(voters.iter().map(unsaid).collect::<BTreeMap<_, _>>())
             .await
             .map_err(|_| OpenError::Stopped(self.stop_reason()))?;
-        // openraft's numbers follow a moment later.
+        // openraft's metrics are updated slightly later.
         let is_begun = |m: &Metrics| m.membership_config.membership().get_node(self.id()).is_some();
         let begun = self.raft().wait(Some(within)).metrics(is_begun, "the first entry").await;
         begun.map(drop).map_err(|_| OpenError::NotReady(within))
     }
 
-    /// The log of a build that knew no clusters has one server, and gets the name that it would have now. A server that joins may have heard of
-    /// a leader and still have no entries: it is in no cluster yet.
+    /// Assigns a cluster ID to a single-server log written before cluster IDs existed, derived as for a new cluster. A joining server may
+    /// have heard from a leader but have no entries yet; it belongs to no cluster.
     async fn name_cluster(&self) -> Result<(), OpenError> {
         let founders: Vec<ServerId> = self.raft().voter_ids().collect();
         if founders.is_empty() || self.cluster().is_some() {
@@ -68,9 +68,9 @@ impl Consensus {
         self.enter(ClusterId::of(founders.iter())).await.map_err(OpenError::Stopped)
     }
 
-    /// After a recovery: puts what came before it into a snapshot, and forgets those entries, before any other server can be given them. They tell of
-    /// the old cluster's voters. A survivor that comes back under its id, and is told entry by entry, would for a moment take itself for one of
-    /// them; the founder, for the only one, which needs nobody to lead. A crash before the end is made up for by the next start.
+    /// After a recovery, snapshots and purges the older entries before they can be replicated. They contain the old cluster's memberships.
+    /// A survivor that rejoins under its ID and replays them would briefly consider itself a voter; the initial server would consider
+    /// itself the sole voter, which can elect itself. If this is interrupted by a crash, the next start finishes it.
     async fn seal(&self, within: Duration) -> Result<(), OpenError> {
         let store = &self.inner.store;
         let Some(sealed) = store.sealed().filter(|sealed| store.bounds().purged < Some(*sealed)) else { return Ok(()) };
@@ -85,7 +85,7 @@ impl Consensus {
         raft.wait(Some(within)).metrics(is_gone, "the pre-recovery log to be purged").await.map(drop).map_err(late)
     }
 
-    /// Waits until this server leads and has applied its whole log.
+    /// Waits until this server is the leader and has applied its whole log.
     async fn lead(&self, within: Duration) -> Result<(), OpenError> {
         let mut leadership = self.leadership();
         let led = async { leadership.wait_for(|l| l.is_leader).await.map(|_| ()) };
@@ -98,7 +98,7 @@ impl Consensus {
     }
 }
 
-/// The newest whole snapshot, if it and the log belong together. Blocks.
+/// Loads the newest intact snapshot and checks that the log continues it without a gap. Blocks.
 pub(crate) fn restore(store: &LogStore, snapshots: &SnapshotStore) -> Result<Restored, OpenError> {
     let restored = Restored::load(snapshots)?;
     let purged = store.bounds().purged.map(|p| p.index);
@@ -109,7 +109,7 @@ pub(crate) fn restore(store: &LogStore, snapshots: &SnapshotStore) -> Result<Res
     Ok(restored)
 }
 
-/// Sees that the log is this server's; a new one is from now on.
+/// Verifies that the log belongs to this server, or stores the server's ID in a new log.
 pub(super) async fn take_id(store: &LogStore, own: &ServerId) -> Result<(), OpenError> {
     match store.server_id() {
         Some(kept) if kept == own.as_str() => Ok(()),

@@ -1,4 +1,4 @@
-//! A server's part in the agreement.
+//! The handle to this server's Raft instance.
 
 mod begin;
 mod propose;
@@ -33,7 +33,7 @@ use propose::Seen;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{Semaphore, watch};
 
-/// A server of the cluster. Clones share it.
+/// A Raft server. Clones share the same instance.
 #[derive(Clone)]
 pub struct Consensus {
     inner: Arc<Inner>,
@@ -47,30 +47,30 @@ struct Inner {
     stop: StopCell,
     stamper: Stamper,
     in_flight: Semaphore,
-    /// The question how far a read must have seen, to the others as their leader.
+    /// Coalesces read index requests that this server, as leader, confirms with a quorum.
     asked_here: Together<ReadAnswer>,
-    /// The same, to the leader.
+    /// Coalesces read index requests sent to the leader.
     asked_there: Together<ReadAnswer>,
     seen: Mutex<Seen>,
     timings: Timings,
     address: ServerAddress,
-    /// What this server has to report of its state.
+    /// This server's pending digest report.
     due: watch::Receiver<Option<DigestReport>>,
     peers: Arc<Peers>,
     receiving: Receiving,
-    /// Changes of the membership, one at a time.
+    /// Serializes membership changes.
     changing: tokio::sync::Mutex<()>,
     tasks: Mutex<Vec<Task<()>>>,
-    /// Held as long as the files are open.
+    /// Holds the data directory lock while the files are open.
     _data: DataFolder,
 }
 
 impl Consensus {
-    /// Opens the server: the newest whole snapshot, then the log after it. The only voter of a cluster leads and has applied its whole log when
-    /// this returns; any other server goes on catching up. In a new cluster the first command is its version.
+    /// Opens the server from the newest intact snapshot and the log after it. A sole voter is leader and has applied its whole log when
+    /// this returns; any other server catches up in the background. The first command of a new cluster sets its version.
     ///
     /// # Errors
-    /// When the files are damaged, in use, of a newer build or of another server, or the server had to stop while it recovered.
+    /// If the files are damaged, in use, or from a newer build or another server, or if the server had to stop during recovery.
     pub async fn open(config: Config) -> Result<Self, OpenError> {
         let data = config.data.clone();
         let open = move || -> Result<_, OpenError> {
@@ -82,11 +82,11 @@ impl Consensus {
         Self::open_on(config, store, snapshots).await
     }
 
-    /// As [`Consensus::open`], on a log and snapshots that the caller opened, such as ones on [`floe_store::twin`]. Of `config.data` only the lock
-    /// is held.
+    /// Like [`Consensus::open`], but with stores that the caller opened, for example on [`floe_store::twin`]. `config.data` is used only to
+    /// hold the lock.
     ///
     /// # Errors
-    /// As [`Consensus::open`]. The log is closed then.
+    /// Same as [`Consensus::open`]. The log is closed on failure.
     pub async fn open_on(config: Config, store: LogStore, snapshots: SnapshotStore) -> Result<Self, OpenError> {
         let log = store.clone();
         let opened = Self::start(config, store, snapshots).await;
@@ -101,7 +101,8 @@ impl Consensus {
         let (log, files) = (store.clone(), snapshots.clone());
         let restored = executor::blocking(move || begin::restore(&log, &files)).await.map_err(|_| OpenError::Runtime)??;
         TooOld::check(restored.state().cluster_version(), config.known_version)?;
-        // Without entries, what it was about to enter does not bind it. A snapshot that came before any entry does: a crash may leave nothing else.
+        // A stored cluster ID binds the server only once it has data. A snapshot counts even without entries, since a crash may leave
+        // nothing else.
         let has_any = store.bounds().last.is_some() || restored.last_index().is_some();
         begin::take_id(&store, &config.id).await?;
         let stop = StopCell::new();
@@ -155,27 +156,27 @@ impl Consensus {
         }
     }
 
-    /// This server's id.
+    /// This server's ID.
     pub fn id(&self) -> &ServerId {
         self.inner.raft.node_id()
     }
 
-    /// The cluster that this server is in; none before a cluster took it in.
+    /// This server's cluster ID, or `None` before it has joined a cluster.
     pub fn cluster(&self) -> Option<&ClusterId> {
         self.inner.peers.cluster()
     }
 
-    /// The state as this server has it. On a server that does not lead it may be behind.
+    /// The locally applied state, which may be stale on a follower.
     pub fn view(&self) -> State {
         self.inner.published.view()
     }
 
-    /// The time by this server's clock. It may go back.
+    /// The current time on this server's clock. Not monotonic.
     pub fn now(&self) -> Timestamp {
         self.inner.stamper.now()
     }
 
-    /// 128 random bits, for what this server decides.
+    /// 128 random bits for local decisions.
     pub fn draw(&self) -> (u64, u64) {
         self.inner.stamper.draw()
     }
@@ -185,27 +186,28 @@ impl Consensus {
         self.inner.published.subscribe(topics)
     }
 
-    /// The state whenever it changes. Clone what `borrow` gives at once: apply waits as long as it is held.
+    /// Watches the state. Clone the result of `borrow` immediately, because holding it blocks apply.
     pub fn watch(&self) -> watch::Receiver<State> {
         self.inner.published.watch()
     }
 
-    /// What each entry changes, in order, from now on. A subscriber that is [`publish::EVENT_BACKLOG`] events behind is told that it lagged.
+    /// Subscribes to the changes of all future entries, in order. A subscriber that falls [`publish::EVENT_BACKLOG`] events behind gets a
+    /// lag error.
     pub fn events(&self) -> Events {
         self.inner.published.events()
     }
 
-    /// Who leads, and whenever that changes.
+    /// Watches leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
 
-    /// This server's numbers.
+    /// This server's current Raft status.
     pub fn status(&self) -> Status {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let beside = status::Beside {
             leader: self.inner.leadership.borrow().leader.clone(),
-            // openraft's numbers may lag behind what was already answered; what is applied must not.
+            // openraft's metrics may lag behind responses already sent, but the applied index must not.
             applied_index: self.view().log_index(),
             log: self.inner.store.stats(),
             is_removed: self.inner.peers.is_removed(),
@@ -214,10 +216,10 @@ impl Consensus {
         status::status(&metrics, beside)
     }
 
-    /// Makes a snapshot of everything applied so far and returns its place. Without new entries since the last one, that one.
+    /// Snapshots everything applied so far and returns the snapshot's ID. Returns the last snapshot if there are no new entries.
     ///
     /// # Errors
-    /// When it is not done in time, or this server stopped.
+    /// On timeout, or if this server has stopped.
     pub async fn snapshot(&self) -> Result<Option<SnapshotId>, ReadError> {
         const ACTION: &str = "make a snapshot";
         let stopped = || ReadError::Stopped { action: ACTION, reason: self.stop_reason() };
@@ -236,16 +238,17 @@ impl Consensus {
         Ok(made.snapshot.as_ref().map(position).map(|p| SnapshotId { index: p.index, term: p.term }))
     }
 
-    /// A server says where it is. This counts at once, for every call, until the membership has a newer address of it. To be called whenever
-    /// a server told its address, by whatever way; the caller must be sure of who said so.
+    /// Records an address that a server reported for itself. All RPCs use it immediately, until the membership has a newer one. Call this
+    /// for every such report, however it arrived. The caller must have authenticated the sender.
     pub fn learn_address(&self, id: ServerId, address: ServerAddress) {
         self.inner.peers.learn(id, address);
     }
 
-    /// Answers a call of another server, that a transport received for `target`.
+    /// Handles an RPC from another server that the transport received for `target`.
     ///
     /// # Errors
-    /// When the call is for another server or of another cluster, cannot be understood, or this server stopped. Then nothing was done.
+    /// If the RPC is for another server, is from another cluster or is malformed, or if this server has stopped. The RPC then had no
+    /// effect.
     pub async fn handle(&self, target: &ServerId, rpc: Rpc, body: &[u8]) -> Result<Vec<u8>, HandleError> {
         if target != self.id() {
             return Err(HandleError::WrongTarget { target: target.clone(), own: self.id().clone() });
@@ -259,37 +262,38 @@ impl Consensus {
         answer::answer(self, rpc, body).await
     }
 
-    /// The cluster refuses this server for good, as a server of it said. It calls nobody any more and answers nobody, so that it makes no second
-    /// cluster with others that are refused; what runs beside it goes on.
+    /// Marks this server as permanently refused by its cluster, as reported by a member. It stops sending and handling RPCs, so that it
+    /// cannot form a second cluster with other refused servers. The rest of the agent keeps running.
     pub fn retire(&self) {
         self.inner.peers.retire();
     }
 
-    /// Who said that this server is out of the cluster says that it is a member again. Ends what [`Consensus::retire`] began.
+    /// Undoes [`Consensus::retire`] after the cluster reports that this server is a member again.
     pub fn reinstate(&self) {
         self.inner.peers.reinstate();
     }
 
-    /// Waits until this server stops, and says why. An agent ends when this returns [`StopReason::Failed`].
+    /// Waits until this server stops and returns the reason. The agent exits on [`StopReason::Failed`].
     pub async fn stopped(&self) -> StopReason {
         self.inner.stop.wait().await
     }
 
-    /// Lets another server lead, if this one does and that takes no longer than [`HAND_OVER`]. To be called while the others still reach this server,
-    /// for it hears from the next leader that there is one.
+    /// Transfers leadership if this server is the leader, waiting at most [`TRANSFER_TIMEOUT`]. Call this while the other servers can still
+    /// reach this one, because it learns of the transfer from the new leader.
     pub async fn step_down(&self) {
         if self.inner.stop.get().is_none() {
             self.hand_over(HAND_OVER).await;
         }
     }
 
-    /// Stops. A leader hands over first, if that takes no longer than [`HAND_OVER`]. What was proposed but not answered fails, what was acknowledged
-    /// is on disk. When this returns the files are closed; the data folder stays locked until the last clone is gone. May be called again.
+    /// Stops the server. A leader first tries to transfer leadership for at most [`TRANSFER_TIMEOUT`]. Pending proposals fail; acknowledged
+    /// ones are on disk. The files are closed when this returns, but the data directory stays locked until the last clone is dropped.
+    /// Idempotent.
     pub async fn shutdown(&self) {
         self.step_down().await;
         self.inner.stop.close();
-        // In a task of its own: openraft panics when its core failed and a call that waited for the reason was given up. The files must be closed
-        // all the same.
+        // Use a separate task: openraft panics if its core failed and a call waiting for the reason was cancelled. The files must be closed
+        // regardless.
         let raft = self.inner.raft.clone();
         match executor::spawn(async move { raft.shutdown().await }).await {
             Ok(Ok(())) => {}
@@ -308,7 +312,7 @@ impl Consensus {
         }
     }
 
-    /// Waits for the task when this server is shut down.
+    /// Registers a task to be awaited at shutdown.
     fn keep(&self, task: Task<()>) {
         self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(task);
     }
@@ -338,7 +342,7 @@ impl Consensus {
         &self.inner.timings
     }
 
-    /// The last entry of this server's log, on disk or on its way there.
+    /// The last entry in this server's log, which may not be durable yet.
     pub(crate) fn log_end(&self) -> Option<Position> {
         self.inner.store.bounds().last
     }
@@ -352,7 +356,7 @@ impl Consensus {
         self.inner.raft.voter_ids().eq([self.id().clone()])
     }
 
-    /// This server is in that cluster from now on, and its log keeps it.
+    /// Persists the cluster ID in the log and adopts it.
     pub(crate) async fn enter(&self, cluster: ClusterId) -> Result<(), StopReason> {
         let (done, told) = awaited();
         let saved = self.inner.store.save_cluster_id(cluster.as_str().to_owned(), done).await;
@@ -363,7 +367,7 @@ impl Consensus {
         Ok(())
     }
 
-    /// Why openraft ended. It may have ended a moment before its reason was noted.
+    /// The reason openraft stopped. Falls back to its metrics, because it may stop shortly before the reason is recorded.
     pub(crate) fn stop_reason(&self) -> StopReason {
         let ended = || match self.inner.raft.metrics().borrow_watched().running_state.clone() {
             Err(fatal) => StopReason::Failed(fatal.to_string()),

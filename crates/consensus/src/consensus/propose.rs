@@ -1,7 +1,7 @@
-//! Having the cluster carry out a command, from any server.
+//! Proposing a command from any server.
 //!
-//! The leader stamps a command and appends it; any other server passes it on to the leader. What is passed on is tried again only when it
-//! certainly was not appended: then nobody took it, or the one that did said no. Anything else is [`ProposeError::OutcomeUnknown`].
+//! The leader stamps and appends the command; other servers forward it to the leader. A forwarded command is retried only if it was
+//! definitely not appended, because it was not delivered or was rejected. Any other failure is [`ProposeError::OutcomeUnknown`].
 
 use super::{
     Consensus,
@@ -31,18 +31,17 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-/// How many proposals of other servers are remembered, so that one that a network delivers twice is done once. A network that does so does it
-/// within moments.
+/// Number of forwarded proposal IDs retained to detect duplicate delivery. Network duplicates arrive shortly after the original.
 const SEEN: usize = 2 * PROPOSALS_IN_FLIGHT;
 
-/// What became of a proposal.
+/// The result of a successful proposal.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Proposed {
-    /// The state's index right after its entry, as rows and answers count: see [`floe_state::State::index`].
+    /// The state index right after the entry, as used in rows and API responses. See [`floe_state::State::index`].
     pub index: u64,
-    /// The place of its entry in the log.
+    /// The entry's log index.
     pub log_index: u64,
-    /// What it came to.
+    /// The outcome of applying the command.
     pub outcome: Outcome,
 }
 
@@ -52,15 +51,15 @@ impl Proposed {
     }
 }
 
-/// What became of one try.
+/// The result of one attempt to write a command.
 enum Try {
     Done(Proposed),
-    /// It was not appended.
+    /// The command was not appended.
     NotTaken,
     Failed(ProposeError),
 }
 
-/// The newest proposals that other servers passed on.
+/// IDs of the most recent proposals forwarded by other servers.
 #[derive(Default)]
 pub(super) struct Seen {
     ids: BTreeSet<(u64, u64)>,
@@ -68,7 +67,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// Whether this is the first time.
+    /// Records `id` and returns whether it is new.
     fn is_first(&mut self, id: (u64, u64)) -> bool {
         let is_first = self.ids.insert(id);
         if is_first {
@@ -84,20 +83,20 @@ impl Seen {
 }
 
 impl Consensus {
-    /// Has the cluster carry out a command, within the configured deadline. When this returns, the entry is durable on a quorum and
-    /// [`Consensus::view`] shows what it did, here, whichever server leads.
+    /// Proposes a command with the configured deadline. On success the entry is durable on a quorum and visible in this server's
+    /// [`Consensus::view`], whichever server is the leader.
     ///
     /// # Errors
-    /// See [`ProposeError`]; only with [`ProposeError::Timeout`], [`ProposeError::OutcomeUnknown`] and [`ProposeError::Interrupted`] may it have
-    /// been done all the same, and with [`ProposeError::Behind`] it was.
+    /// See [`ProposeError`]. The command may still take effect only after [`ProposeError::Timeout`], [`ProposeError::OutcomeUnknown`] or
+    /// [`ProposeError::Interrupted`]. After [`ProposeError::Behind`] it has been committed.
     pub async fn propose(&self, command: Command) -> Result<Proposed, ProposeError> {
         self.propose_within(command, self.timings().deadline).await
     }
 
-    /// As [`Consensus::propose`], within a deadline of the caller's.
+    /// Like [`Consensus::propose`], with a caller-supplied deadline.
     ///
     /// # Errors
-    /// As [`Consensus::propose`].
+    /// Same as [`Consensus::propose`].
     pub async fn propose_within(&self, command: Command, deadline: Duration) -> Result<Proposed, ProposeError> {
         let name = command.name();
         self.check_version(&command)?;
@@ -122,11 +121,11 @@ impl Consensus {
         }
     }
 
-    /// Writes what this server decided as the leader. When it does not lead any more the decision is void: the present leader decides anew, from
-    /// what it knows, and must not be handed the old one.
+    /// Proposes a decision that this server made as leader, without forwarding. Losing leadership voids the decision: the new leader must
+    /// decide from its own state and must not receive the stale one.
     ///
     /// # Errors
-    /// [`ProposeError::NotLeading`] when this server does not lead; else as [`Consensus::propose`].
+    /// [`ProposeError::NotLeading`] if this server is not the leader; otherwise the same as [`Consensus::propose`].
     pub async fn propose_as_leader(&self, command: Command) -> Result<Proposed, ProposeError> {
         let (name, deadline) = (command.name(), self.timings().deadline);
         if planted::is_on(Bug::DeskPassesOn) {
@@ -147,14 +146,15 @@ impl Consensus {
         }
     }
 
-    /// Waits for the turn of a command.
+    /// Waits for an in-flight proposal permit.
     async fn turn(&self, name: &'static str, deadline: Duration) -> Result<SemaphorePermit<'_>, ProposeError> {
         let turn = timeout(deadline, self.inner.in_flight.acquire()).await;
         let overloaded = |_| ProposeError::Overloaded { command: name, limit: PROPOSALS_IN_FLIGHT, after: deadline };
         turn.map_err(overloaded)?.map_err(|_| ProposeError::Stopped { command: name, reason: StopReason::Closed })
     }
 
-    /// Refuses what not all servers know. Before the first command of a cluster everything waits for its version.
+    /// Rejects a command that the cluster version does not support yet. Before the version is set, commands pass here and wait for it
+    /// later.
     fn check_version(&self, command: &Command) -> Result<(), ProposeError> {
         match (command.since(), self.view().cluster_version()) {
             (needed, present) if present > 0 && needed > present => Err(ProposeError::NotYet { command: command.name(), needed, present }),
@@ -162,7 +162,7 @@ impl Consensus {
         }
     }
 
-    /// Appends it to this server's log, as the leader. One that was just elected takes nothing before a quorum has answered it.
+    /// Appends the command as leader. A newly elected leader accepts writes only after a quorum has acknowledged it.
     async fn write_here(&self, command: &Encoded, end: Instant, deadline: Duration) -> Try {
         match self.append(command, end, deadline).await {
             Try::NotTaken if self.first_quorum(end).await => self.append(command, end, deadline).await,
@@ -170,7 +170,7 @@ impl Consensus {
         }
     }
 
-    /// Waits for the first answers of a quorum to this server as a new leader. False when it is none, or they do not come.
+    /// Waits for a new leader's first quorum acknowledgement. Returns false if this server is not a new leader or none arrives.
     async fn first_quorum(&self, end: Instant) -> bool {
         let mut metrics = self.raft().metrics();
         let end = end.min(after(self.timings().election_min));
@@ -189,7 +189,7 @@ impl Consensus {
     async fn append(&self, command: &Encoded, end: Instant, deadline: Duration) -> Try {
         let name = command.command.name();
         if self.view().cluster_version() == 0 && !matches!(command.command, Command::SetClusterVersion { .. }) {
-            // The first command of a cluster is its version; the leader is about to write it.
+            // A cluster's first command must set its version, which the leader is about to do.
             return Try::NotTaken;
         }
         if let Err(refused) = self.check_version(&command.command) {
@@ -214,7 +214,7 @@ impl Consensus {
             Ok(Err(RaftError::Fatal(_))) if planted::is_on(Bug::InterruptedIsRefused) => {
                 Try::Failed(ProposeError::Stopped { command: name, reason: self.stop_reason() })
             }
-            // openraft does not say whether it had taken the command before it ended.
+            // openraft does not report whether it accepted the command before it stopped.
             Ok(Err(RaftError::Fatal(_))) => Try::Failed(ProposeError::Interrupted { command: name, reason: self.stop_reason() }),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => Try::NotTaken,
             Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) => {
@@ -227,7 +227,7 @@ impl Consensus {
         }
     }
 
-    /// Passes it on to the leader, and waits until this server has applied it too.
+    /// Forwards the command to the leader and waits until it is applied locally.
     async fn write_there(&self, leader: &Server, command: &Encoded, search: &Search, deadline: Duration) -> Try {
         let name = command.command.name();
         let unknown = || Try::Failed(ProposeError::OutcomeUnknown { command: name });
@@ -255,7 +255,8 @@ impl Consensus {
         }
     }
 
-    /// Waits until this server has applied the entry at this place in the log: true, or false when that takes too long, or nothing when this server stopped.
+    /// Waits until log entry `index` is applied locally. Returns `Some(true)` on success, `Some(false)` on timeout and `None` if this
+    /// server stopped.
     pub(super) async fn applied(&self, index: u64, end: Instant) -> Option<bool> {
         let mut views = self.watch();
         tokio::select! {
@@ -269,7 +270,7 @@ impl Consensus {
         }
     }
 
-    /// Carries out what another server passed on. It is that server that looks for another leader, should this one not lead.
+    /// Handles a forwarded proposal. If this server is not the leader, the sender is responsible for finding the leader.
     pub(crate) async fn propose_for(&self, proposal: Proposal) -> Result<ProposeAnswer, DecodeError> {
         let command = Encoded::received(proposal.command)?;
         let deadline = Duration::from_millis(proposal.within_ms);
@@ -287,7 +288,7 @@ impl Consensus {
     }
 }
 
-/// The command with its bytes, if they are not too many: whatever its stamp will be, its entry is not larger then.
+/// Encodes the command and checks that its entry stays within the size limit for any stamp.
 fn encoded(command: Command) -> Result<Encoded, ProposeError> {
     let name = command.name();
     let encoded = Encoded::new(command).map_err(|e| ProposeError::encode(name, e))?;

@@ -1,4 +1,4 @@
-//! Reading what was acknowledged anywhere before.
+//! Linearizable reads.
 
 use super::{
     Consensus,
@@ -16,11 +16,11 @@ use tokio::time::{timeout, timeout_at};
 const ACTION: &str = "linearizable read";
 
 impl Consensus {
-    /// The state with everything that was acknowledged anywhere before this call. Works on every server: one that does not lead asks the leader
-    /// how far it must have read.
+    /// Returns a state that includes every write acknowledged by any server before this call. A follower gets the read index from the
+    /// leader.
     ///
     /// # Errors
-    /// When no leader is found, none can reach a quorum in time, or this server stopped.
+    /// If no leader is found, the leader cannot reach a quorum in time, or this server has stopped.
     pub async fn linearizable(&self) -> Result<State, ReadError> {
         let after = self.timings().deadline;
         let late = || ReadError::Timeout { action: ACTION, after };
@@ -46,10 +46,10 @@ impl Consensus {
         }
     }
 
-    /// The only server of a cluster acknowledges and shows a write only once it is in its view, so it need not ask for a read index.
+    /// The only server of a cluster acknowledges and exposes a write only once it is in its view, so it needs no read index.
     fn has_all_writes(&self) -> bool {
         let metrics = self.raft().server_metrics().borrow_watched().clone();
-        // Until the removal of the last other server is committed, the old majority still counts.
+        // Until the removal of the last other server is committed, the old majority still applies.
         let is_committed = || {
             let membership = metrics.membership_config.log_id().as_ref();
             membership.is_some_and(|id| position(id).index <= self.view().log_index())
@@ -69,8 +69,8 @@ impl Consensus {
         }
     }
 
-    /// The entry that a read must have seen, as a leader that asked a quorum knows; nothing when this server does not lead, or stopped. Reads of other
-    /// servers share the question with those made here.
+    /// Confirms the read index with a quorum. Returns `None` if this server is not the leader or has stopped. Local and forwarded reads
+    /// share the same confirmation round.
     async fn index_here(&self) -> ReadAnswer {
         if planted::is_on(Bug::MissingReadIndex) {
             return Some(self.view().log_index());
@@ -83,7 +83,7 @@ impl Consensus {
         self.inner.asked_here.ask(ask).await
     }
 
-    /// As the leader says. To ask again costs nothing, so it is asked for no longer than one waits for a leader.
+    /// Gets the read index from the leader. Retrying is cheap, so the RPC times out after `leader_wait`.
     async fn index_there(&self, leader: Server) -> ReadAnswer {
         let server = self.clone();
         let ask = async move || {
@@ -97,7 +97,7 @@ impl Consensus {
         self.inner.asked_there.ask(ask).await
     }
 
-    /// What a leader answers to another server.
+    /// Handles a read index request from another server.
     pub(crate) async fn read_index_for(&self) -> ReadAnswer {
         timeout(self.timings().leader_wait, self.index_here()).await.ok().flatten()
     }

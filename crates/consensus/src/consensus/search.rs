@@ -1,4 +1,4 @@
-//! Finding the leader, and saying why there is none.
+//! Leader lookup with retries, and advice for when there is no leader.
 
 use super::Consensus;
 use crate::{
@@ -11,49 +11,49 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-/// How long to wait before trying again, when nothing said that something changed: at most, and at first. A server that others follow already
-/// takes nothing for some milliseconds yet.
+/// Maximum and initial delay between retries while leadership is unchanged. A new leader rejects writes for a few milliseconds after the
+/// others start following it.
 const TRY_AGAIN: Duration = Duration::from_millis(50);
 const TRY_SOON: Duration = Duration::from_millis(2);
 
-/// Longer than anybody waits; also what a wait without an end becomes.
+/// Upper bound for any wait, including unbounded ones.
 const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The moment after this span from now.
+/// The instant `span` from now.
 pub(crate) fn after(span: Duration) -> Instant {
     Instant::now() + span.min(LONGEST)
 }
 
-/// Who is to be asked.
+/// Where to send a request for the leader.
 pub(crate) enum Leader {
-    /// This server, as far as openraft knows.
+    /// This server is the leader, according to openraft.
     Own,
-    /// That one.
+    /// Another server is the leader.
     Other(Server),
-    /// Nobody is known.
+    /// No leader is known.
     Unknown,
 }
 
-/// How long somebody who waits has left.
+/// Deadlines and backoff for one request that needs the leader.
 pub(crate) struct Search {
     end: Instant,
-    /// After this nothing is tried any more.
+    /// No retries are made after this instant.
     patience: Instant,
-    /// Who led when the leader was last looked up.
+    /// Leadership at the last lookup.
     seen: Leadership,
-    /// How long to wait the next time: twice as long as the last time.
+    /// Delay before the next retry. Doubles each time.
     pause: Duration,
 }
 
 impl Search {
-    /// Who is to be asked now.
+    /// Looks up the current leader.
     pub(crate) fn leader(&mut self, server: &Consensus) -> Leader {
-        // Before it is looked up, so that no change is missed.
+        // Record this before the lookup, so that no change is missed.
         self.seen = server.leadership().borrow().clone();
         server.leader()
     }
 
-    /// Waits a moment, or until another leads than when it was last looked up. False when it has taken too long already.
+    /// Waits for the backoff delay or a leadership change since the last lookup. Returns false if the caller should give up.
     pub(crate) async fn wait(&mut self, server: &Consensus) -> bool {
         if Instant::now() >= self.patience || server.is_outside() {
             return false;
@@ -63,31 +63,31 @@ impl Search {
         true
     }
 
-    /// Waits for a leader anew: one just made way for another.
+    /// Restarts the retry period after a leadership transfer.
     pub(crate) fn renew(&mut self, server: &Consensus) {
         self.patience = self.end.min(after(server.timings().leader_wait));
     }
 
-    /// When the answer must be there.
+    /// The request's deadline.
     pub(crate) fn end(&self) -> Instant {
         self.end
     }
 
-    /// How long until then.
+    /// Time remaining until the deadline.
     pub(crate) fn left(&self) -> Duration {
         self.end.saturating_duration_since(Instant::now())
     }
 }
 
 impl Consensus {
-    /// Begins to look for a leader. For how long there has been none counts: when a quorum is gone, nobody waits again and again.
+    /// Starts a leader search. Time already spent without a leader counts against it, so requests fail fast once quorum is lost.
     pub(crate) fn search(&self, deadline: Duration) -> Search {
         let patience = self.timings().leader_wait.saturating_sub(self.last_contact());
         let patience = after(deadline.min(patience));
         Search { end: after(deadline), patience, seen: Leadership::default(), pause: TRY_SOON }
     }
 
-    /// How long ago this server heard of a leader that can write; a leader itself, of a quorum. Since it was opened, if it never did.
+    /// Time since the last contact with a functioning leader or, on a leader, with a quorum. Measured from startup if there was none.
     pub fn last_contact(&self) -> Duration {
         if self.inner.leadership.borrow().leader.as_ref().is_some_and(|leader| leader.id == *self.id()) {
             return Duration::ZERO;
@@ -96,7 +96,7 @@ impl Consensus {
         acked.map_or_else(|| self.peers().unheard(), |at| at.elapsed())
     }
 
-    /// Who is to be asked now.
+    /// The current leader.
     pub(crate) fn leader(&self) -> Leader {
         if self.raft().metrics().borrow_watched().state.is_leader() {
             return Leader::Own;
@@ -105,8 +105,8 @@ impl Consensus {
         leader.filter(|leader| leader.id != *self.id()).map_or(Leader::Unknown, Leader::Other)
     }
 
-    /// Returns once no leader was known for so long that whoever waits for one should not wait any more. Never, once this server stopped: then
-    /// openraft says so.
+    /// Resolves once no leader has been known for `leader_wait`. Never resolves after this server has stopped; openraft reports that
+    /// instead.
     pub(crate) async fn stranded(&self) {
         let mut leadership = self.leadership();
         let patience = self.timings().leader_wait;
@@ -125,7 +125,7 @@ impl Consensus {
         }
     }
 
-    /// Returns once another server leads than the one that was asked, and an answer of that one would be here if there was any.
+    /// Resolves once a server other than `target` is the leader and any response from `target` would have arrived.
     pub(super) async fn succeeded(&self, asked: &ServerId) {
         let mut leadership = self.leadership();
         if leadership.wait_for(|now| now.leader.as_ref().is_some_and(|leader| leader.id != *asked)).await.is_err() {
@@ -134,7 +134,7 @@ impl Consensus {
         sleep(self.timings().election_min).await;
     }
 
-    /// Returns once an answer of another server need not be waited for any more.
+    /// Resolves once waiting for another server's response is pointless: there is no leader, or this server has stopped.
     pub(crate) async fn given_up(&self) {
         tokio::select! {
             biased;
@@ -143,12 +143,12 @@ impl Consensus {
         }
     }
 
-    /// Whether waiting for a leader is of no use, because this server is in no cluster, or not any more.
+    /// Whether this server has not joined a cluster or was removed, so that waiting for a leader is pointless.
     fn is_outside(&self) -> bool {
         self.peers().is_removed() || self.raft().metrics().borrow_watched().membership_config.membership().nodes().next().is_none()
     }
 
-    /// What to do when nobody leads.
+    /// Advice for the operator when there is no leader.
     pub(crate) fn advice(&self) -> String {
         if self.peers().is_removed() {
             return "this server was removed from the cluster; to rejoin, stop the agent and run `floe operator reset -data-dir DIR`"
@@ -173,16 +173,16 @@ impl Consensus {
     }
 }
 
-/// Returns when not the same leads as `seen` says, or at a given time: whether it changed, the next try shows.
+/// Waits until leadership differs from `seen` or until the given instant. The next attempt shows which happened.
 async fn changed(mut leadership: watch::Receiver<Leadership>, seen: &Leadership, until: Instant) {
     let other = async { leadership.wait_for(|now| now != seen).await.is_ok() };
     if let Ok(false) = timeout_at(until, other).await {
-        // Nobody will tell any more.
+        // The sender is gone, so no change will be reported.
         sleep(TRY_AGAIN).await;
     }
 }
 
-/// Names the servers that do not answer, if they are missed.
+/// Lists the unreachable servers if quorum is lost without them.
 fn quorum_advice(silent: &[&Server], voters: usize) -> String {
     let needed = voters / 2 + 1;
     let here = voters.saturating_sub(silent.len());

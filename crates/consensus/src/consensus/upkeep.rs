@@ -1,5 +1,4 @@
-//! What a server sees to by itself: the cluster's version, that the membership has its address, and that the others can
-//! compare its state with theirs.
+//! Background maintenance: raises the cluster version, keeps this server's address current in the membership, and reports its state digest.
 
 use super::Consensus;
 use crate::{ChangeError, ProposeError, leadership::server_of, membership::members_of, network::wire::Change, raft_types::WatchReceiver};
@@ -7,11 +6,11 @@ use floe_state::Command;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long to wait before trying again what did not work.
+/// Delay before retrying a failed step.
 const AGAIN: Duration = Duration::from_millis(500);
 
 impl Consensus {
-    /// Runs until this server stops.
+    /// Runs maintenance until this server stops.
     pub(super) async fn look_after(self) {
         let stop = self.stop().clone();
         tokio::select! {
@@ -40,7 +39,7 @@ impl Consensus {
         }
     }
 
-    /// Does what is to be done, and says whether all of it is.
+    /// Runs all pending steps and returns whether they all succeeded.
     async fn settle(&self) -> bool {
         let leadership = self.leadership().borrow().clone();
         if leadership.is_leader
@@ -62,9 +61,9 @@ impl Consensus {
         }
     }
 
-    /// As the leader, has the cluster run the newest version that all of its members know. In a new cluster this is the first command.
+    /// As leader, raises the cluster version to the highest that all members support. This is a new cluster's first command.
     pub(super) async fn raise_version(&self) -> Result<(), ProposeError> {
-        // No server is taken in meanwhile.
+        // Prevent servers from being added in the meantime.
         let _one_at_a_time = self.changing().lock().await;
         let own = self.inner.address.known_version();
         let known = if self.is_alone() { own } else { self.known_by_all().unwrap_or(0).min(own) };
@@ -75,13 +74,13 @@ impl Consensus {
         Ok(())
     }
 
-    /// The newest version that every member knows, as far as it has said.
+    /// The highest version that every member has reported support for.
     fn known_by_all(&self) -> Option<u32> {
         let metrics = self.raft().metrics().borrow_watched().clone();
         members_of(&metrics.membership_config).iter().map(|member| member.address.known_version()).min()
     }
 
-    /// Reports what this server's state amounted to, if that is due and there is somebody to compare it with. Says whether nothing is left to do.
+    /// Proposes this server's pending digest report if there are other voters to compare with. Returns false if a retry is needed.
     async fn report(&self) -> bool {
         let due = self.inner.due.borrow().clone();
         let is_one_of_many = !self.is_alone() && self.raft().voter_ids().any(|id| id == *self.id());
@@ -99,7 +98,7 @@ impl Consensus {
         }
     }
 
-    /// Writes this server's name and address into the membership, when they are not what it says.
+    /// Updates this server's name and address in the membership if they have changed.
     pub(super) async fn announce(&self) -> Result<(), ChangeError> {
         let metrics = self.raft().metrics().borrow_watched().clone();
         let own = &self.inner.address;

@@ -1,4 +1,4 @@
-//! Carrying out a change on the leader.
+//! Executes membership changes on the leader.
 
 use super::{
     ChangeError, members_of,
@@ -19,22 +19,22 @@ use std::{
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// How long to wait for an earlier entry before a change is tried again.
+/// Delay before retrying a change that is blocked, for example by an uncommitted entry.
 const TRY_AGAIN: Duration = Duration::from_millis(20);
-/// How long a server is asked or waited for before it counts as away, and a removed one is told so.
+/// Time to wait for a server before treating it as unreachable. Also the timeout for notifying a removed server.
 const COURTESY: Duration = Duration::from_secs(1);
 
-/// Why a step was not taken.
+/// The reason a step failed.
 enum Obstacle {
-    /// This server does not lead (any more); nothing was written.
+    /// This server is not the leader. Nothing was written.
     NotLeader,
-    /// The membership is not the one that the step was made for, or an earlier entry is not committed yet.
+    /// The membership has changed since the step was prepared, or an earlier entry is still uncommitted.
     TooEarly,
-    /// Nobody knows whether it was.
+    /// The outcome is unknown.
     Unknown,
 }
 
-/// The membership that a step is to make.
+/// The membership that a step produces.
 struct Next {
     voters: BTreeSet<ServerId>,
     nodes: BTreeMap<ServerId, ServerAddress>,
@@ -43,7 +43,7 @@ struct Next {
 type Written = Result<LogId, RaftError<TypeConfig, ClientWriteError>>;
 
 impl Consensus {
-    /// Carries out a change, if this server leads.
+    /// Executes a change if this server is the leader.
     pub(super) async fn carry_out(&self, change: &Change, end: Instant) -> ChangeAnswer {
         let turn = timeout_at(end, self.changing().lock()).await;
         let Ok(_one_at_a_time) = turn.map(|turn| (!planted::is_on(Bug::ChangeOfOldMembership)).then_some(turn)) else {
@@ -56,13 +56,13 @@ impl Consensus {
         }
     }
 
-    /// What to do for a change; nothing for who does not lead.
+    /// Plans a change. Returns `None` if this server is not the leader.
     pub(super) async fn planned(&self, change: &Change, end: Instant) -> Result<Option<Plan>, ChangeError> {
         let patience = end.min(Instant::now() + COURTESY);
         while self.leadership().borrow().is_leader {
             match self.knowledge().plan(change) {
                 Ok(plan) => return Ok(Some(plan)),
-                // A server that has just come back, or that a busy machine holds up, need not be refused.
+                // Allow a grace period for a server that has just returned or runs on a busy machine.
                 Err(error) if error.may_pass() && Instant::now() < patience => sleep(TRY_AGAIN).await,
                 Err(error) => return Err(error),
             }
@@ -108,7 +108,7 @@ impl Consensus {
         }
     }
 
-    /// Has another server lead, so that it can change this one.
+    /// Transfers leadership so that the new leader can apply the change to this server.
     async fn make_way(&self, change: &Change, end: Instant) -> ChangeAnswer {
         let to = match self.knowledge().plan(&Change::Transfer(None)) {
             Ok(Plan::Transfer(to)) => to,
@@ -121,7 +121,7 @@ impl Consensus {
         }
     }
 
-    /// Writes a member's address, or takes it in.
+    /// Adds a new member or updates an existing member's address.
     async fn put(&self, id: &ServerId, address: &ServerAddress, is_new: bool, end: Instant) -> Result<(), Obstacle> {
         if is_new {
             return self
@@ -160,7 +160,7 @@ impl Consensus {
         StoredMembership::clone(&self.raft().metrics().borrow_watched().membership_config)
     }
 
-    /// Changes voters and members in one entry. The change is of one voter at most.
+    /// Updates voters and members in one entry. At most one voter may change.
     async fn step(&self, edit: impl Fn(&mut Next), end: Instant) -> Result<(), Obstacle> {
         let old = planted::is_on(Bug::ChangeOfOldMembership).then(|| self.effective());
         self.again(end, || async {
@@ -177,7 +177,8 @@ impl Consensus {
         .await
     }
 
-    /// A planted defect. It asks for what openraft makes a joint membership of: a single entry without two voters it refuses by itself.
+    /// Injected bug that removes two voters at once. It uses a joint configuration, because openraft itself rejects doing so in a single
+    /// entry.
     async fn take_two(&self, id: &ServerId, end: Instant) -> Result<(), Obstacle> {
         let other = self.effective().voter_ids().find(|voter| voter != id && voter != self.id());
         let leave: BTreeSet<ServerId> = [id.clone()].into_iter().chain(other).collect();
@@ -188,7 +189,7 @@ impl Consensus {
         .await
     }
 
-    /// Tries until no earlier entry is in the way.
+    /// Retries a write until no earlier entry blocks it.
     async fn again<F: Future<Output = Written>>(&self, end: Instant, write: impl Fn() -> F) -> Result<(), Obstacle> {
         loop {
             let written = tokio::select! {
@@ -207,7 +208,7 @@ impl Consensus {
         }
     }
 
-    /// Waits until [`Consensus::members`] shows a change: openraft's numbers may lag behind its answers.
+    /// Waits until [`Consensus::members`] reflects a change, because openraft's metrics may lag behind its responses.
     async fn shown(&self, at: LogId, end: Instant) {
         let is_shown = |m: &Metrics| *m.committed_membership_config.log_id() >= Some(at);
         let left = end.saturating_duration_since(Instant::now());
@@ -216,14 +217,14 @@ impl Consensus {
         }
     }
 
-    /// Has the first of these lead that is there.
+    /// Transfers leadership to the first reachable server in `to`.
     async fn transfer(&self, change: &Change, to: Vec<ServerId>, end: Instant) -> ChangeAnswer {
         let known = self.effective();
         let mut silent = String::new();
         for id in to {
             let Some(address) = known.get_node(&id).cloned() else { continue };
             let server = Server { id: id.clone(), address };
-            // A leader that hands over takes nothing any more, so the other must be there.
+            // The leader stops accepting writes once the transfer starts, so check first that the target is reachable.
             if self.peers().call::<_, ReadAnswer>(&server, Rpc::ReadIndex, &(), COURTESY).await.is_ok() {
                 return self.transfer_to(change, id, end).await;
             }

@@ -1,128 +1,128 @@
-//! Why a change of the membership was not made.
+//! Membership change errors.
 
 use crate::ServerId;
 use serde::{Deserialize, Serialize};
 
-/// A change of the membership was not made, or nobody knows. It travels between servers, so causes are texts.
+/// A membership change failed, or its outcome is unknown. The error is sent between servers, so causes are strings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ChangeError {
-    /// The server is none of this cluster.
+    /// The server is not a member of this cluster.
     #[error("{change}: {id} is not a member of this cluster; check the ID against the member list, or add it as a learner first")]
     NotMember {
-        /// What was asked.
+        /// The requested change.
         change: String,
-        /// The server.
+        /// The server's ID.
         id: ServerId,
     },
-    /// It has no vote, so it cannot lead.
+    /// The server is a learner, so it cannot become leader.
     #[error("{change}: {id} is a learner; promote it first")]
     NotVoter {
-        /// What was asked.
+        /// The requested change.
         change: String,
-        /// The server.
+        /// The server's ID.
         id: ServerId,
     },
-    /// It does not know the commands that the cluster writes.
+    /// The server does not support the cluster version.
     #[error("{change}: it supports versions up to {known}, but the cluster runs version {cluster}; upgrade floe on that server first")]
     TooOld {
-        /// What was asked.
+        /// The requested change.
         change: String,
-        /// The newest version that the server knows.
+        /// The highest version that the server supports.
         known: u32,
         /// The cluster's version.
         cluster: u32,
     },
-    /// It would vote about entries that it does not have.
+    /// The learner lags too far behind to be promoted.
     #[error(
         "{change}: it is {behind} entries behind the leader, and at most {limit} are allowed; wait until it has caught up and try again"
     )]
     Behind {
-        /// What was asked.
+        /// The requested change.
         change: String,
-        /// How many entries it lacks.
+        /// The lag in entries.
         behind: u64,
-        /// How many it may lack.
+        /// The maximum allowed lag.
         limit: u64,
     },
-    /// It has nothing to vote about.
+    /// The learner has not replicated any entries.
     #[error("{change}: it has not replicated any entries yet; wait until it has caught up and try again")]
     Empty {
-        /// What was asked.
+        /// The requested change.
         change: String,
     },
-    /// The server does not answer.
+    /// The server is unreachable.
     #[error("{change}: {server} does not respond; check that it is running and that the other servers can reach that address")]
     Silent {
-        /// What was asked.
+        /// The requested change.
         change: String,
-        /// The server.
+        /// The unreachable server.
         server: String,
     },
-    /// Nobody would be left to vote.
+    /// The change would leave no voters.
     #[error("{change}: it is the only voter; promote another server first")]
     LastVoter {
-        /// What was asked.
+        /// The requested change.
         change: String,
     },
-    /// The voters after the change that answer would be no majority: the cluster would stand still.
+    /// The reachable voters would not be a majority after the change, so the cluster would stall.
     #[error(
         "{change}: would lose quorum: {here} of the resulting {voters} voters are reachable, {needed} required; first restore or remove: \
          {silent}"
     )]
     NoQuorum {
-        /// What was asked.
+        /// The requested change.
         change: String,
-        /// How many voters there would be.
+        /// Number of voters after the change.
         voters: usize,
-        /// How many of them answer.
+        /// Number of those voters that are reachable.
         here: usize,
-        /// How many must.
+        /// The quorum size.
         needed: usize,
-        /// Those that do not answer.
+        /// The unreachable voters.
         silent: String,
     },
-    /// The other server did not come to lead.
+    /// The target of a leadership transfer did not become leader.
     #[error("{change}: {to} did not become leader within {after_ms} ms; check its log, and try again or choose another server")]
     NotTakenOver {
-        /// What was asked.
+        /// The requested change.
         change: String,
-        /// Who should have.
+        /// The transfer target.
         to: ServerId,
-        /// How long it was waited for, in milliseconds.
+        /// Time spent waiting, in milliseconds.
         after_ms: u64,
     },
-    /// Nobody leads. Nothing was changed.
+    /// There is no leader. Nothing was changed.
     #[error("{change}: no cluster leader; {advice}")]
     NoLeader {
-        /// What was asked.
+        /// The requested change.
         change: String,
-        /// What to do.
+        /// The suggested action.
         advice: String,
     },
-    /// Earlier changes take too long. Nothing was changed.
+    /// An earlier change is still in progress. Nothing was changed.
     #[error("{change}: another membership change is in progress; try again when it is done")]
     Busy {
-        /// What was asked.
+        /// The requested change.
         change: String,
     },
-    /// No answer in time, or the leader changed meanwhile.
+    /// The outcome is unknown: the request timed out or the leader changed.
     #[error("{change}: the outcome is unknown; check the member list and retry if needed")]
     Unknown {
-        /// What was asked.
+        /// The requested change.
         change: String,
     },
-    /// This server stopped.
+    /// This server has stopped.
     #[error("{change}: {reason}")]
     Stopped {
-        /// What was asked.
+        /// The requested change.
         change: String,
-        /// Why.
+        /// The reason the server stopped.
         reason: String,
     },
 }
 
 impl ChangeError {
-    /// Whether it rests on what the leader heard of others until now, so that a moment may mend it.
+    /// Whether the error depends on the leader's latest contact with its peers and may clear shortly.
     pub(super) fn may_pass(&self) -> bool {
         matches!(self, Self::Behind { .. } | Self::Empty { .. } | Self::Silent { .. } | Self::NoQuorum { .. })
     }

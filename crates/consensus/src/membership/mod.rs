@@ -1,7 +1,7 @@
-//! Who belongs to the cluster, and how that is changed.
+//! Cluster membership and membership changes.
 //!
-//! One change at a time, by the leader; any other server passes it on. Every step adds or removes one voter, which needs no joint
-//! configuration: whatever fails in the middle, the cluster is in the membership before the step or in the one after it.
+//! The leader makes one change at a time; other servers forward their requests to it. Each step adds or removes one voter, so no joint
+//! configuration is needed. After any failure the cluster has either the membership before the step or the one after it.
 
 mod carry_out;
 mod error;
@@ -23,11 +23,11 @@ use std::{fmt, time::Duration};
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Which.
+    /// The server's ID.
     pub id: ServerId,
-    /// Where, as the membership says.
+    /// The address recorded in the membership.
     pub address: ServerAddress,
-    /// Whether it votes. One that does not is a learner: it takes entries.
+    /// Whether the member votes. A non-voter is a learner, which only replicates entries.
     pub is_voter: bool,
 }
 
@@ -40,12 +40,13 @@ pub(crate) fn members_of(membership: &StoredMembership) -> Vec<Member> {
 }
 
 impl Consensus {
-    /// The members by id, as the last committed change that this server knows made them. Empty before it is in a cluster.
+    /// The members of the last committed membership known to this server, ordered by ID. Empty before it joins a cluster.
     pub fn members(&self) -> Vec<Member> {
         members_of(&self.raft().metrics().borrow_watched().committed_membership_config)
     }
 
-    /// Takes a server in as a learner. It then catches up; [`Consensus::promote`] gives it a vote. For a member this only corrects the address.
+    /// Adds a server as a learner. Once it has caught up, [`Consensus::promote`] makes it a voter. For an existing member this only updates
+    /// the address.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -53,39 +54,41 @@ impl Consensus {
         self.change(Change::AddLearner { id, address }).await
     }
 
-    /// Gives a learner a vote. For a voter this does nothing.
+    /// Promotes a learner to voter. Does nothing for a voter.
     ///
     /// # Errors
-    /// See [`ChangeError`]: above all when it is not caught up, or does not answer.
+    /// See [`ChangeError`]; mainly if the learner is lagging or unreachable.
     pub async fn promote(&self, id: ServerId) -> Result<(), ChangeError> {
         self.change(Change::Promote(id)).await
     }
 
-    /// Removes a server, voter or not. A leader hands over first. The removed server is told, if it is there.
+    /// Removes a voter or learner. A leader that is being removed transfers leadership first. The removed server is notified if it is
+    /// reachable.
     ///
     /// # Errors
-    /// See [`ChangeError`]: above all when it is the last voter, or too few of the others answer.
+    /// See [`ChangeError`]; mainly if it is the last voter or too few of the others are reachable.
     pub async fn remove(&self, id: ServerId) -> Result<(), ChangeError> {
         self.change(Change::Remove(id)).await
     }
 
-    /// Whether [`Consensus::remove`] would begin, as far as this server knows: who leads knows who answers.
+    /// Checks whether [`Consensus::remove`] would be accepted. Only the leader knows which servers are reachable; other servers return
+    /// `Ok`.
     ///
     /// # Errors
-    /// What it would refuse the removal for.
+    /// The reason the removal would be rejected.
     pub async fn may_remove(&self, id: ServerId) -> Result<(), ChangeError> {
         self.planned(&Change::Remove(id), after(self.timings().deadline)).await.map(drop)
     }
 
-    /// Has another voter lead: this one, or the one that has the most entries.
+    /// Transfers leadership to `to`, or to the most up-to-date voter.
     ///
     /// # Errors
-    /// See [`ChangeError`]: above all when the other does not answer or does not take over.
+    /// See [`ChangeError`]; mainly if the target is unreachable or does not become leader.
     pub async fn transfer_leadership(&self, to: Option<ServerId>) -> Result<(), ChangeError> {
         self.change(Change::Transfer(to)).await
     }
 
-    /// Has the leader carry out a change, within the configured deadline.
+    /// Executes a change on the leader within the configured deadline.
     pub(crate) async fn change(&self, change: Change) -> Result<(), ChangeError> {
         let mut search = self.search(self.timings().deadline);
         loop {
@@ -122,12 +125,12 @@ impl Consensus {
         }
     }
 
-    /// Carries out what another server passed on.
+    /// Handles a change forwarded by another server.
     pub(crate) async fn change_for(&self, request: ChangeRequest) -> ChangeAnswer {
         self.carry_out(&request.change, after(Duration::from_millis(request.within_ms))).await
     }
 
-    /// Lets another voter lead, if this server does and another takes over in time.
+    /// If this server is the leader, tries to transfer leadership to another voter within the given time.
     pub(crate) async fn hand_over(&self, within: Duration) {
         let others = self.raft().voter_ids().any(|id| id != *self.id());
         if others && let ChangeAnswer::Failed(error) = self.carry_out(&Change::Transfer(None), after(within)).await {

@@ -1,52 +1,52 @@
-//! Which memberships may follow which: decided from what is known, without doing anything.
+//! Validates and plans membership changes. Pure.
 
 use super::{ChangeError, Member};
 use crate::{ServerId, config::PROMOTE_LAG, network::wire::Change};
 use floe_store::planted::{self, Bug};
 use std::collections::BTreeMap;
 
-/// What a leader knows of a member.
+/// The leader's view of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Known {
     pub(super) member: Member,
-    /// It answered a moment ago; the leader itself does.
+    /// The member responded recently. Always true for the leader itself.
     pub(super) answers: bool,
-    /// How many entries it lacks; nothing when it has taken none yet, as far as this leader knows.
+    /// The member's lag in entries, or `None` if this leader has not seen it replicate any.
     pub(super) behind: Option<u64>,
 }
 
-/// All that a decision rests on.
+/// All inputs needed to plan a change.
 #[derive(Clone, Debug)]
 pub(super) struct Knowledge {
     pub(super) own: ServerId,
-    /// The version of commands that the cluster writes.
+    /// The cluster's command version.
     pub(super) cluster_version: u32,
     pub(super) members: BTreeMap<ServerId, Known>,
 }
 
-/// What to do for a change.
+/// The action that implements a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Plan {
-    /// It is so already.
+    /// The change is already in effect.
     Nothing,
-    /// Have another server lead, which then does it.
+    /// Transfer leadership so that the new leader makes the change.
     HandOver,
-    /// Write this into the membership as the address of that member.
+    /// Update the member's address.
     Move,
-    /// Take it in as a learner.
+    /// Add the server as a learner.
     Add,
-    /// Give it a vote.
+    /// Promote a learner to voter.
     GiveVote(ServerId),
-    /// Take its vote, then remove it.
+    /// Demote a voter, then remove it.
     TakeVoteAndRemove(ServerId),
     /// Remove a learner.
     Remove(ServerId),
-    /// Have one of these lead, the first that can.
+    /// Transfer leadership to the first available of these servers.
     Transfer(Vec<ServerId>),
 }
 
 impl Knowledge {
-    /// Decides about a change.
+    /// Validates a change and returns its plan.
     pub(super) fn plan(&self, change: &Change) -> Result<Plan, ChangeError> {
         self.check_version(change)?;
         match change {
@@ -66,7 +66,7 @@ impl Knowledge {
         }
     }
 
-    /// Refuses a server that would have to stop at the next command.
+    /// Rejects a server that does not support the cluster version, since it would stop at the next command.
     fn check_version(&self, change: &Change) -> Result<(), ChangeError> {
         let (Change::AddLearner { address, .. } | Change::Move { address, .. }) = change else { return Ok(()) };
         let (known, cluster) = (address.known_version(), self.cluster_version);
@@ -97,7 +97,7 @@ impl Knowledge {
         Ok(Plan::GiveVote(id.clone()))
     }
 
-    /// Takes a voter's vote and removes it, if the others can go on without it.
+    /// Plans the removal of a voter, provided that the remaining voters have a quorum.
     fn without(&self, change: &Change, id: &ServerId) -> Result<Plan, ChangeError> {
         let others: Vec<&Known> = self.voters().filter(|known| known.member.id != *id).collect();
         if others.is_empty() {
@@ -135,7 +135,7 @@ impl Knowledge {
         ChangeError::Silent { change: change.to_string(), server: name(known) }
     }
 
-    /// Refuses voters of which too few answer.
+    /// Fails unless a majority of `voters` is reachable.
     fn check_quorum(&self, change: &Change, voters: Vec<&Known>) -> Result<(), ChangeError> {
         let needed = voters.len() / 2 + 1;
         let silent: Vec<String> = voters.iter().filter(|known| !known.answers).map(|known| name(known)).collect();
@@ -161,7 +161,8 @@ mod tests {
         name.to_owned().into()
     }
 
-    /// A leader "a" with these members: a capital letter votes, "!" does not answer, "+" is too far behind, "0" has nothing.
+    /// A planner for leader "a". In `members`, a capital letter is a voter, "!" means unreachable, "+" lagging too far and "0" an empty
+    /// log.
     fn knowing(members: &str) -> Knowledge {
         let known = |word: &str| {
             let letter: String = word.chars().take(1).collect();

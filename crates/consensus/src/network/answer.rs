@@ -1,4 +1,4 @@
-//! What this server answers to the others.
+//! Handlers for incoming Raft RPCs.
 
 use super::{
     HandleError, Rpc,
@@ -14,7 +14,7 @@ use floe_store::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-/// Answers a call that was for this server.
+/// Dispatches an RPC addressed to this server.
 pub(crate) async fn answer(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<Vec<u8>, HandleError> {
     let stopped = || HandleError::Stopped(server.stop_reason());
     match rpc {
@@ -65,8 +65,8 @@ pub(crate) async fn answer(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<
     }
 }
 
-/// Waits for what the leader had written when it made way for this server. The last entries come by other calls, which this one may overtake;
-/// openraft would take no notice of it then, and nobody would lead until the others miss a leader.
+/// Waits for the entries that the leader had written when it transferred leadership to this server. They arrive in separate RPCs, which the
+/// transfer request may overtake. openraft would then ignore the request, leaving no leader until an election timeout.
 async fn catch_up(server: &Consensus, request: &TransferRequest) {
     let Some(last) = request.last_log_id().filter(|_| request.to_node_id() == server.id()) else { return };
     let within = server.timings().election_min;
@@ -75,7 +75,7 @@ async fn catch_up(server: &Consensus, request: &TransferRequest) {
     }
 }
 
-/// What another server was asked and passes on to the leader.
+/// Handles requests that another server forwards to the leader.
 async fn forwarded(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<Vec<u8>, HandleError> {
     match rpc {
         Rpc::Propose => {
@@ -103,7 +103,7 @@ async fn forwarded(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<Vec<u8>,
     }
 }
 
-/// Reads a call and checks that it may be answered. A server that is in no cluster enters the one that sends it entries.
+/// Decodes and validates an RPC. A server without a cluster joins the one that sends it entries or a snapshot.
 async fn admit<Q: DeserializeOwned>(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<Received<Q>, HandleError> {
     let call: Received<Q> = codec::decode("call", body).map_err(|e| HandleError::Malformed { rpc, source: Box::new(e) })?;
     match (server.peers().cluster(), &call.cluster) {
@@ -125,7 +125,7 @@ async fn admit<Q: DeserializeOwned>(server: &Consensus, rpc: Rpc, body: &[u8]) -
     }
 }
 
-/// Whether a candidate was removed, and has not heard of it: what it says it has in its log ends before the change that it is not in.
+/// Whether a candidate was removed without knowing it: its log ends before the committed membership that excludes it.
 fn is_gone(server: &Consensus, candidate: &ServerId, last: Option<&LogId>) -> bool {
     let metrics = server.raft().metrics().borrow_watched().clone();
     let membership = &metrics.committed_membership_config;
@@ -133,7 +133,7 @@ fn is_gone(server: &Consensus, candidate: &ServerId, last: Option<&LogId>) -> bo
     is_newer && membership.membership().get_node(candidate).is_none()
 }
 
-/// Whether a caller is no member, as a leader knows for sure.
+/// Whether the caller is definitely not a member, which only the leader can tell.
 fn is_stranger(server: &Consensus, caller: &ServerId) -> bool {
     let metrics = server.raft().metrics().borrow_watched().clone();
     server.leadership().borrow().is_leader && metrics.committed_membership_config.membership().get_node(caller).is_none()

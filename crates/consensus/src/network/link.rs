@@ -1,4 +1,4 @@
-//! openraft's messages, over the way to one server.
+//! Implements openraft's network traits on top of [`Peers`].
 
 use super::{
     Rpc,
@@ -19,7 +19,7 @@ use floe_store::{
 use serde::{Serialize, de::DeserializeOwned};
 use std::{future::Future, sync::Arc, time::Duration};
 
-/// Makes links for openraft.
+/// Creates links for openraft.
 #[derive(Clone)]
 pub(crate) struct Network {
     peers: Arc<Peers>,
@@ -41,12 +41,12 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The way to one server.
+/// openraft's RPC client for one peer.
 pub(crate) struct Link {
     pub(super) peers: Arc<Peers>,
     pub(super) target: Server,
     append_deadline: Duration,
-    /// How much of a snapshot one call carries.
+    /// Snapshot bytes per RPC.
     pub(super) piece_bytes: usize,
 }
 
@@ -68,8 +68,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
     type SnapshotData = SnapshotFile;
 
     async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Result<AppendResponse, RpcError> {
-        // openraft allows a heartbeat's time, but a follower's disk may take longer to keep entries. An answer that comes after we gave up
-        // would have the same entries sent again and again.
+        // openraft allows one heartbeat interval, but a follower may need longer to persist entries. If the response always arrived after
+        // the timeout, the same entries would be resent indefinitely.
         let deadline = if request.entries.is_empty() { option.soft_ttl() } else { self.append_deadline.max(option.soft_ttl()) };
         let answer = self.call(Rpc::Append, &request, deadline).await;
         if planted::is_on(Bug::LostAnswerIsSuccess) || (planted::is_on(Bug::QuorumOffByOne) && self.peers.is_first(&self.target.id)) {

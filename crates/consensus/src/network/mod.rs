@@ -1,15 +1,15 @@
-//! How servers call each other: a transport carries bytes, this module knows what they say.
+//! RPCs between servers. A transport carries the bytes; this module defines the messages.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | `wire` | what calls and answers say, beyond openraft's own messages |
-//! | `peers` | the address book, who answered last, and the one way to call another server |
-//! | `link` | openraft's messages over it |
-//! | `answer` | what this server answers |
-//! | `sending`, `receiving` | snapshots in pieces |
+//! | `wire` | request and response types beyond openraft's own |
+//! | `peers` | the address book, last-contact times, and the single path for outgoing RPCs |
+//! | `link` | openraft's network traits on top of `peers` |
+//! | `handler` | handlers for incoming RPCs |
+//! | `snapshot_sender`, `snapshot_receiver` | chunked snapshot transfer |
 //!
-//! A transport implements [`Transport`] and hands what it receives to [`crate::Consensus::handle`]. It carries up to [`CALL_BYTES`] each way.
-//! Each call says which cluster and which server it is from: a call of another cluster, or for another server, is refused.
+//! A transport implements [`Transport`] and passes incoming RPCs to [`crate::Consensus::handle`]. It must carry up to [`MAX_CALL_BYTES`] in
+//! each direction. Each RPC names its cluster and sender. RPCs from another cluster or for another server are rejected.
 
 pub(crate) mod answer;
 pub(crate) mod link;
@@ -24,35 +24,35 @@ use crate::{ClusterId, ServerAddress, ServerId, StopReason};
 use futures::future::BoxFuture;
 use std::time::Duration;
 
-/// What one server asks of another.
+/// The kinds of RPC between servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Rpc {
-    /// Take entries, or just hear that the leader lives.
+    /// Appends entries, or acts as a heartbeat.
     Append,
-    /// Vote.
+    /// Requests a vote.
     Vote,
-    /// Say whether you would vote.
+    /// Asks whether the target would grant a vote.
     PreVote,
-    /// Lead in my place.
+    /// Transfers leadership.
     TransferLeader,
-    /// Take a piece of a snapshot; after the last one, install it.
+    /// Sends a snapshot chunk. The snapshot is installed after the last chunk.
     Snapshot,
-    /// Carry out a command.
+    /// Forwards a command to the leader.
     Propose,
-    /// Say which entry a read must have seen.
+    /// Requests the read index for a linearizable read.
     ReadIndex,
-    /// Say in which term you lead.
+    /// Asks in which term the target is the leader.
     Leads,
-    /// Say whether the leader has ended for you too, and I could follow it.
+    /// Asks whether the target also finds the leader absent and would vote for the caller.
     Candidacy,
-    /// Change the membership, or hand over the leadership.
+    /// Forwards a membership change or leadership transfer to the leader.
     Change,
-    /// Know that you were removed.
+    /// Notifies the target that it was removed.
     Removed,
 }
 
 impl Rpc {
-    /// All of them, for a transport that gives each a name of its own.
+    /// All RPC kinds, for transports that route each one by name.
     pub const ALL: [Rpc; 11] = [
         Rpc::Append,
         Rpc::Vote,
@@ -67,7 +67,7 @@ impl Rpc {
         Rpc::Removed,
     ];
 
-    /// Its name on the wire, such as a part of a path.
+    /// The RPC's wire name, for example as a path segment.
     pub fn name(self) -> &'static str {
         match self {
             Rpc::Append => "append",
@@ -85,34 +85,34 @@ impl Rpc {
     }
 }
 
-/// What is known of a call that failed.
+/// Delivery status of a failed RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// Nobody listens at the target's address, as its machine said. It certainly did not act on it.
+    /// The target's machine reported that nothing listens at the address. The RPC definitely had no effect.
     Absent,
-    /// The target certainly did not act on it: no connection was made, or [`crate::Consensus::handle`] there returned an error.
+    /// The RPC definitely had no effect: no connection was made, or the target's [`crate::Consensus::handle`] returned an error.
     Refused,
-    /// It was sent, or may have been; the target may have acted on it.
+    /// The RPC was or may have been sent, and the target may have acted on it.
     Unknown,
 }
 
-/// A call did not come through.
+/// An RPC failed in the transport.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("call server {target}: {reason}")]
 pub struct TransportError {
-    /// The server.
+    /// The target server.
     pub target: ServerId,
-    /// Why.
+    /// The cause of the failure.
     pub reason: String,
-    /// Whether the target may have acted on it. When in doubt [`Delivery::Unknown`]: a write that is refused is tried again.
+    /// Whether the target may have acted on the RPC. Use [`Delivery::Unknown`] when in doubt, because refused writes are retried.
     pub delivery: Delivery,
 }
 
-/// Carries calls. An implementation tells the receiver for whom the call is. It gives up connecting well before the deadline: a caller tries
-/// other ways when it knows early that a server is not there.
+/// Carries RPCs between servers. An implementation must pass the intended target to the receiver. It should give up connecting well before
+/// the deadline, so that the caller has time to try elsewhere.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends `body` to [`crate::Consensus::handle`] of the target and returns its answer, within `deadline`. `address` is the newest that is
-    /// known at this moment: a connection to another address must not be used any more.
+    /// Sends `body` to the target's [`crate::Consensus::handle`] and returns the response within `deadline`. `address` is the newest known
+    /// address; connections to other addresses must not be reused.
     fn call<'a>(
         &'a self,
         target: &'a ServerId,
@@ -122,13 +122,13 @@ pub trait Transport: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<'a, Result<Vec<u8>, TransportError>>;
 
-    /// What this machine should set right so that others are reached, if that is known. It is said where nobody leads.
+    /// A known local problem that keeps this machine from reaching other servers. Included in "no leader" errors.
     fn trouble(&self) -> Option<String> {
         None
     }
 }
 
-/// Reaches nobody: for a cluster of one.
+/// A transport that reaches no server, for single-server clusters.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoTransport;
 
@@ -146,15 +146,15 @@ impl Transport for NoTransport {
     }
 }
 
-/// A call from another server cannot be answered. Nothing was done.
+/// An incoming RPC was rejected and had no effect.
 #[derive(Debug, thiserror::Error)]
 pub enum HandleError {
-    /// It is for another server: the caller has an old address.
+    /// The RPC is for another server, so the caller has a stale address.
     #[error("handle Raft RPC: it is for server {target}, but this is {own}")]
     WrongTarget {
-        /// For whom it is.
+        /// The intended target.
         target: ServerId,
-        /// Who this is.
+        /// This server's ID.
         own: ServerId,
     },
     /// The caller is in another cluster.
@@ -165,33 +165,33 @@ pub enum HandleError {
     ForeignCluster {
         /// The caller.
         from: ServerId,
-        /// Its cluster.
+        /// The caller's cluster.
         theirs: String,
         /// This server's cluster.
         own: ClusterId,
     },
-    /// This server has no log, but the cluster has it as a voter: what it had acknowledged is gone.
+    /// The cluster lists this server as a voter, but it has no log, so the entries it acknowledged are lost.
     #[error(
         "answer call: server {own} is a voter, but has no log; a server that lost its log must not vote under its old id: remove {own} from \
          the cluster, give this server a new key pair, and let it join"
     )]
     LostLog {
-        /// This server.
+        /// This server's ID.
         own: ServerId,
     },
-    /// The bytes say nothing that this build understands.
+    /// This build cannot decode the body.
     #[error("handle Raft RPC {rpc:?}: cannot decode its body")]
     Malformed {
-        /// What was asked.
+        /// The RPC kind.
         rpc: Rpc,
-        /// Why not.
+        /// The decoding error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A cluster that this server was in refuses it for good.
+    /// This server was permanently removed from its cluster.
     #[error("handle Raft RPC: server {0} was permanently removed from its cluster")]
     Retired(ServerId),
-    /// This server stopped.
+    /// This server has stopped.
     #[error("handle Raft RPC: {0}")]
     Stopped(StopReason),
 }

@@ -1,8 +1,8 @@
-//! The other servers: where each is, whether it answers, and the one way to call it.
+//! Peer addresses and reachability, and the single path for outgoing RPCs.
 //!
-//! An address in the membership can be old: the one that a server gave itself ([`Peers::learn`]) counts more, until the membership has a newer
-//! one. Who answers is known from the calls that are made anyway; a leader calls everybody with each heartbeat, and a server without a leader
-//! asks everybody for votes.
+//! An address in the membership can be stale, so one that a server reported itself ([`Peers::learn`]) takes precedence until the membership
+//! has a newer one. Reachability is derived from regular traffic: a leader contacts every peer with each heartbeat, and a server without a
+//! leader requests votes from all of them.
 
 use super::{Delivery, Rpc, Transport, wire};
 use crate::{ClusterId, Server, ServerAddress, ServerId, codec, raft_types::Membership};
@@ -20,54 +20,54 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// A call that brought nothing.
+/// A failed RPC.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
-    /// Nobody listens at the target's address, so it did not act on it.
+    /// Nothing listens at the target's address, so the RPC had no effect.
     #[error("{0}")]
     Absent(String),
-    /// The target did not act on it.
+    /// The target did not act on the RPC.
     #[error("{0}")]
     Refused(String),
-    /// The target may have acted on it.
+    /// The target may have acted on the RPC.
     #[error("{0}")]
     Unknown(String),
-    /// The target says that this server was removed.
+    /// The target reports that this server was removed.
     #[error("this server was removed from the cluster")]
     Removed,
 }
 
-/// What is known of a server.
+/// An address book entry.
 #[derive(Clone, Debug, Default)]
 struct Peer {
-    /// What the membership says.
+    /// The address in the membership.
     member: Option<ServerAddress>,
-    /// What the server itself said since then.
+    /// A newer address that the server reported itself.
     learned: Option<ServerAddress>,
     is_voter: bool,
-    /// When it answered last.
+    /// Time of the last response.
     answered: Option<Instant>,
 }
 
-/// See the module.
+/// Address book and RPC client for the other servers.
 pub(crate) struct Peers {
     own: ServerId,
     transport: Arc<dyn Transport>,
     cluster: OnceLock<ClusterId>,
     book: Mutex<BTreeMap<ServerId, Peer>>,
     opened: Instant,
-    /// When a leader was heard last.
+    /// Time of the last contact with a leader.
     heard: watch::Sender<Option<Instant>>,
     is_removed: AtomicBool,
     is_mute: AtomicBool,
-    /// A cluster that this server was in goes on without it: it takes part in none.
+    /// This server was permanently removed from its cluster and takes part in none.
     is_retired: AtomicBool,
-    /// One snapshot is sent at a time.
+    /// Limits outgoing snapshot transfers to one at a time.
     pub(super) sending: Semaphore,
 }
 
 impl Peers {
-    /// What this machine should set right so that others are reached, if that is known.
+    /// A known local problem that keeps this machine from reaching other servers.
     pub(crate) fn trouble(&self) -> Option<String> {
         self.transport.trouble()
     }
@@ -91,34 +91,34 @@ impl Peers {
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The cluster that this server is in.
+    /// This server's cluster ID.
     pub(crate) fn cluster(&self) -> Option<&ClusterId> {
         self.cluster.get()
     }
 
-    /// This server is in that cluster from now on. The first one counts.
+    /// Sets this server's cluster ID. Only the first call has an effect.
     pub(crate) fn enter(&self, cluster: ClusterId) {
         if self.cluster.set(cluster).is_err() {
             tracing::debug!("this server is in a cluster already");
         }
     }
 
-    /// A server says where it is.
+    /// Records an address that a server reported for itself.
     pub(crate) fn learn(&self, id: ServerId, address: ServerAddress) {
         self.book().entry(id).or_default().learned = Some(address);
     }
 
-    /// The membership in effect.
+    /// Updates the address book from the effective membership.
     pub(crate) fn set_membership(&self, membership: &Membership) {
         let mut book = self.book();
         let voters: Vec<ServerId> = membership.voter_ids().collect();
-        // Who is no member any more is forgotten; who is none yet is kept.
+        // Drop former members, but keep servers that have not become members yet.
         book.retain(|id, peer| peer.member.is_none() || membership.get_node(id).is_some());
         for (id, address) in membership.nodes() {
             let peer = book.entry(id.clone()).or_default();
             peer.is_voter = voters.contains(id);
             if peer.member.as_ref() != Some(address) {
-                // Newer than what the server said before, unless this is the first that is heard of it from the membership.
+                // A changed membership address supersedes the self-reported one, unless it is the server's first membership address.
                 peer.learned = peer.learned.take().filter(|_| peer.member.is_none());
                 peer.member = Some(address.clone());
             }
@@ -131,44 +131,44 @@ impl Peers {
         known.unwrap_or_else(|| fallback.clone())
     }
 
-    /// Whether a server answered within this time. This server does.
+    /// Whether a server responded within the given time. Always true for this server.
     pub(crate) fn answers(&self, id: &ServerId, within: Duration) -> bool {
         *id == self.own || self.last_contact(id).is_some_and(|ago| ago <= within)
     }
 
-    /// How long ago a server answered.
+    /// Time since a server last responded.
     pub(crate) fn last_contact(&self, id: &ServerId) -> Option<Duration> {
         self.book().get(id).and_then(|peer| peer.answered).map(|at| at.elapsed())
     }
 
-    /// A leader was heard, and this server follows it.
+    /// Records contact with a leader that this server follows.
     pub(crate) fn hear_leader(&self) {
         self.heard.send_replace(Some(Instant::now()));
         self.is_removed.store(false, Ordering::Relaxed);
     }
 
-    /// Changes whenever a leader is heard.
+    /// Notifies on every contact with a leader.
     pub(crate) fn watch_leader(&self) -> watch::Receiver<Option<Instant>> {
         self.heard.subscribe()
     }
 
-    /// How long ago a leader was heard.
+    /// Time since the last contact with a leader.
     pub(crate) fn leader_heard(&self) -> Option<Duration> {
         self.heard.borrow().map(|at| at.elapsed())
     }
 
-    /// Whether it is the first of the other voters.
+    /// Whether `id` is the first voter other than this server.
     pub(crate) fn is_first(&self, id: &ServerId) -> bool {
         let first = self.book().iter().find(|(other, peer)| peer.is_voter && **other != self.own).map(|(first, _)| first.clone());
         first.as_ref() == Some(id)
     }
 
-    /// For how long no leader has been heard, since this server was opened.
+    /// Time since the last contact with a leader, or since startup if there was none.
     pub(crate) fn unheard(&self) -> Duration {
         self.leader_heard().unwrap_or_else(|| self.opened.elapsed())
     }
 
-    /// Somebody who must know says that this server was removed.
+    /// Records an authoritative report that this server was removed.
     pub(crate) fn set_removed(&self) {
         if !self.is_removed.swap(true, Ordering::Relaxed) {
             tracing::warn!("this server was removed from the cluster");
@@ -179,13 +179,13 @@ impl Peers {
         self.is_removed.load(Ordering::Relaxed)
     }
 
-    /// The cluster refuses this server for good: it calls nobody and answers nobody until it is reinstated.
+    /// Marks this server as permanently refused. It neither sends nor handles RPCs until it is reinstated.
     pub(crate) fn retire(&self) {
         self.set_removed();
         self.is_retired.store(true, Ordering::Relaxed);
     }
 
-    /// The cluster that refused this server takes it in again.
+    /// Resumes RPCs after the cluster has readmitted this server.
     pub(crate) fn reinstate(&self) {
         self.is_retired.store(false, Ordering::Relaxed);
     }
@@ -194,7 +194,7 @@ impl Peers {
         self.is_retired.load(Ordering::Relaxed)
     }
 
-    /// Whether this server, as a leader, says nothing to the others.
+    /// Sets whether this server, as leader, withholds replication traffic.
     pub(crate) fn mute(&self, is_mute: bool) {
         self.is_mute.store(is_mute, Ordering::Relaxed);
     }
@@ -204,7 +204,7 @@ impl Peers {
         self.is_mute.load(Ordering::Relaxed)
     }
 
-    /// Asks another server, within the deadline.
+    /// Sends an RPC and waits for the response until the deadline.
     pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         target: &Server,

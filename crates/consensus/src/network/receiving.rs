@@ -1,7 +1,7 @@
-//! Taking a snapshot from the leader, in pieces.
+//! Receives a snapshot from the leader in chunks.
 //!
-//! The pieces gather in memory, where the state will be anyway. When all are there they are checked and kept as a file that is not this
-//! server's snapshot yet; openraft then decides, and only then the file gets its name. Whatever fails, at any moment, leaves nothing behind.
+//! Chunks are buffered in memory, where the state will live anyway. The complete data is verified and staged in a temporary file, which
+//! gets its final name only if openraft decides to install it. A failure at any point leaves nothing behind.
 
 use super::wire::{Piece, PieceAnswer};
 use crate::{
@@ -14,10 +14,10 @@ use floe_store::{SnapshotFile, SnapshotStore};
 use std::time::Duration;
 use tokio::{sync::Mutex, time::Instant};
 
-/// After this long without a piece, what there is of a snapshot is thrown away.
+/// A partial snapshot is discarded after this long without a chunk.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What there is of a snapshot.
+/// A partially received snapshot.
 struct Partial {
     transfer: (u64, u64),
     total: u64,
@@ -25,7 +25,7 @@ struct Partial {
     at: Instant,
 }
 
-/// Takes one snapshot at a time; the newest transfer counts.
+/// Receives one snapshot at a time. A newer transfer replaces an older one.
 pub(crate) struct Receiving {
     snapshots: SnapshotStore,
     partial: Mutex<Option<Partial>>,
@@ -36,7 +36,7 @@ impl Receiving {
         Self { snapshots, partial: Mutex::new(None) }
     }
 
-    /// Throws away what nobody goes on with.
+    /// Discards an abandoned transfer.
     pub(crate) fn expire(&self) {
         if let Ok(mut partial) = self.partial.try_lock()
             && partial.as_ref().is_some_and(|partial| partial.at.elapsed() > PATIENCE)
@@ -46,7 +46,7 @@ impl Receiving {
         }
     }
 
-    /// Takes a piece; after the last one, installs the snapshot.
+    /// Accepts a chunk and installs the snapshot after the last one.
     pub(crate) async fn take(&self, raft: &Raft, piece: Piece) -> PieceAnswer {
         let own = raft.metrics().borrow_watched().vote.clone();
         if own > piece.vote {
@@ -78,7 +78,7 @@ impl Receiving {
     }
 }
 
-/// Adds a piece, and returns all of them after the last one.
+/// Appends a chunk. Returns the complete data after the last one.
 fn gather(partial: &mut Option<Partial>, piece: Piece) -> Result<Option<Vec<u8>>, String> {
     if piece.total > SNAPSHOT_BYTES {
         return Err(format!("the snapshot has {} bytes; the limit is {SNAPSHOT_BYTES}", piece.total));
@@ -99,7 +99,7 @@ fn gather(partial: &mut Option<Partial>, piece: Piece) -> Result<Option<Vec<u8>>
     Ok(if is_whole { partial.take().map(|whole| whole.bytes) } else { None })
 }
 
-/// Checks the whole file and keeps it. Blocks.
+/// Verifies the complete file and stages it. Blocks.
 fn stage(snapshots: &SnapshotStore, bytes: &[u8]) -> Result<(SnapshotMeta, SnapshotFile), String> {
     let file = snapshots.stage(bytes).map_err(|e| floe_errors::chain(&e))?;
     let meta = file

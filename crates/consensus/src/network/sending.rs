@@ -1,7 +1,7 @@
-//! Sending a snapshot to another server, in pieces.
+//! Sends a snapshot to another server in chunks.
 //!
-//! One snapshot is sent at a time: the others wait for their turn, which costs a lagging server less than sharing the line. A transfer that
-//! fails begins anew, with the newest snapshot then.
+//! Transfers run one at a time, because queueing costs a lagging server less than sharing the bandwidth. A failed transfer restarts with
+//! the snapshot that is newest by then.
 
 use super::{
     Rpc,
@@ -16,16 +16,16 @@ use bytes::Bytes;
 use floe_store::SnapshotFile;
 use std::time::Duration;
 
-/// How long a piece may take: a lost one holds up every server that waits for a snapshot, so no longer than a slow line needs.
+/// Timeout per chunk. A lost chunk delays every server waiting for a snapshot, so this is just long enough for a slow link.
 const PIECE_DEADLINE: Duration = Duration::from_secs(4);
-/// Bytes of a snapshot for which the last piece may take a second longer: then all of them are checked, synced and read.
+/// Assumed install throughput. Extends the last chunk's timeout, which covers verifying, syncing and decoding the whole snapshot.
 const INSTALLED_IN_A_SECOND: u64 = 8 << 20;
 
 pub(super) async fn send(link: &Link, vote: Vote, file: SnapshotFile) -> Result<SnapshotResponse, StreamingError> {
     let _turn = link.peers.sending.acquire().await.map_err(|e| Unreachable::new(&e))?;
     let read = executor::blocking(move || file.bytes()).await.map_err(|e| Unreachable::new(&e))?;
     let file = Bytes::from(read.map_err(|e| Unreachable::new(&e))?);
-    // Tells one transfer from another.
+    // Unique ID of this transfer.
     let transfer = (executor::random(), executor::random());
     let total = file.len() as u64;
     let mut offset = 0;

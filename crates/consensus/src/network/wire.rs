@@ -1,5 +1,4 @@
-//! What calls and answers say, beyond openraft's own messages. Pure. Everything is MessagePack with field names, so that a later build can
-//! add fields.
+//! Request and response types beyond openraft's own. Pure. Everything is MessagePack with field names, so that later builds can add fields.
 
 use crate::{
     ChangeError, ClusterId, Server, ServerAddress, ServerId,
@@ -9,17 +8,17 @@ use crate::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A call as it is sent.
+/// Envelope of an outgoing request.
 #[derive(Serialize)]
 pub(crate) struct Call<'a, Q> {
     pub(crate) cluster: Option<&'a ClusterId>,
     pub(crate) from: &'a ServerId,
-    /// The caller's membership has the target as a voter.
+    /// The target is a voter in the caller's membership.
     pub(crate) to_voter: bool,
     pub(crate) request: &'a Q,
 }
 
-/// A call as it is received.
+/// Envelope of an incoming request.
 #[derive(Deserialize)]
 pub(crate) struct Received<Q> {
     pub(crate) cluster: Option<ClusterId>,
@@ -28,61 +27,61 @@ pub(crate) struct Received<Q> {
     pub(crate) request: Q,
 }
 
-/// An answer.
+/// Envelope of a response.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Answer<A> {
-    /// What was asked for.
+    /// The handler's result.
     Done(A),
     /// The caller was removed from the cluster.
     Removed,
 }
 
-/// [`crate::Rpc::Propose`]
+/// Request of [`crate::Rpc::Propose`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Proposal {
-    /// Drawn for this try: should a network deliver it twice, it is done once.
+    /// Random ID of this attempt, used to detect duplicate delivery.
     pub(crate) id: (u64, u64),
-    /// How long the caller waits, in milliseconds.
+    /// The caller's remaining timeout in milliseconds.
     pub(crate) within_ms: u64,
-    /// The bytes of a [`floe_state::Command`], which become a part of the log as they are.
+    /// An encoded [`floe_state::Command`], which is written to the log verbatim.
     pub(crate) command: Bytes,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum ProposeAnswer {
     Done {
-        /// The place of its entry in the log.
+        /// The entry's log index.
         log_index: u64,
         answered: Answered,
     },
-    /// It was not appended, and may be tried again.
+    /// The command was not appended and may be retried.
     NotTaken,
-    /// It was not appended, because too much waits.
+    /// The command was not appended because too many proposals are pending.
     Overloaded,
-    /// It may have been appended.
+    /// The command may have been appended.
     Unknown,
 }
 
-/// [`crate::Rpc::Candidacy`]; the answer is yes or no.
+/// Request of [`crate::Rpc::Candidacy`]. The response is a boolean.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Candidacy {
-    /// The vote of the leader that is absent.
+    /// The absent leader's vote.
     pub(crate) absent: Vote,
-    /// The end of the caller's log.
+    /// The caller's last log ID.
     pub(crate) last: Option<LogId>,
 }
 
-/// The answer to [`crate::Rpc::ReadIndex`]; nothing when this server does not lead.
+/// Response to [`crate::Rpc::ReadIndex`]: the read index, or `None` if the server is not the leader.
 pub(crate) type ReadAnswer = Option<u64>;
 
-/// [`crate::Rpc::Change`]
+/// A membership change or leadership transfer, sent with [`crate::Rpc::Change`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
     AddLearner {
         id: ServerId,
         address: ServerAddress,
     },
-    /// A member says where it is.
+    /// Updates a member's address.
     Move {
         id: ServerId,
         address: ServerAddress,
@@ -94,7 +93,7 @@ pub(crate) enum Change {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ChangeRequest {
-    /// How long the caller waits, in milliseconds.
+    /// The caller's remaining timeout in milliseconds.
     pub(crate) within_ms: u64,
     pub(crate) change: Change,
 }
@@ -102,40 +101,40 @@ pub(crate) struct ChangeRequest {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum ChangeAnswer {
     Done,
-    /// Nothing was changed: this server does not lead.
+    /// Nothing was changed because this server is not the leader.
     NotLeader,
-    /// Nothing was changed but who leads; the leader now can do the rest.
+    /// Only leadership was transferred. The new leader can complete the change.
     HandedOver,
     Failed(ChangeError),
 }
 
-/// [`crate::Rpc::Snapshot`]: a piece of a snapshot's file. The file carries a checksum of everything in it.
+/// Request of [`crate::Rpc::Snapshot`]: one chunk of a snapshot file. The file contains its own checksum.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Piece {
-    /// Which try of which sender it is a part of.
+    /// Unique ID of the transfer.
     pub(crate) transfer: (u64, u64),
     /// The leader's vote.
     pub(crate) vote: Vote,
-    /// The length of the file.
+    /// Length of the file in bytes.
     pub(crate) total: u64,
-    /// Where in it this piece begins.
+    /// Offset of this chunk in the file.
     pub(crate) offset: u64,
     pub(crate) bytes: Bytes,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum PieceAnswer {
-    /// Send the next one.
+    /// The receiver expects the next chunk.
     More,
-    /// It is over: installed, or the sender does not lead any more.
+    /// The transfer is finished: the snapshot was installed, or the sender is no longer the leader.
     Over(SnapshotResponse),
-    /// Begin again later.
+    /// The transfer failed and must be restarted later.
     Refused(String),
 }
 
-/// What a leader says to a server that it removed.
+/// Request of [`crate::Rpc::Removed`]: the leader's notice to a removed server.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Farewell {
-    /// Who says so.
+    /// The sending leader.
     pub(crate) leader: Server,
 }

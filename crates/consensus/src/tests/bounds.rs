@@ -1,4 +1,4 @@
-//! How many proposals may wait.
+//! The limit on pending proposals.
 
 use super::{register, single};
 use crate::{ProposeError, config::PROPOSALS_IN_FLIGHT};

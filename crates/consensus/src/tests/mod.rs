@@ -1,4 +1,4 @@
-//! Tests that need what is private: openraft's own suite over our storage, and a state that panics.
+//! Tests that need private items: openraft's storage suite, proposal limits, and panics in apply.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 mod bounds;

@@ -1,4 +1,4 @@
-//! An entry that panics: nothing of it is seen, nothing after it is applied, and the reason is said.
+//! An entry that panics has no visible effects, blocks all later entries, and is reported as the stop reason.
 
 use super::register;
 use crate::{

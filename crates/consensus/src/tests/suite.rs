@@ -1,4 +1,4 @@
-//! openraft's own tests of a log and a state machine, over ours.
+//! Runs openraft's storage test suite against this crate's log and state machine.
 
 use crate::{
     ServerId,
@@ -18,14 +18,14 @@ use openraft::{
 };
 use std::sync::Arc;
 
-/// The suite names its servers by number.
+/// The suite uses numeric server IDs.
 impl From<u64> for ServerId {
     fn from(number: u64) -> Self {
         Self::from(format!("server-{number}"))
     }
 }
 
-/// In memory: the suite asks what is stored, not whether it survives.
+/// In-memory stores. The suite tests contents, not durability.
 struct InMemory;
 
 impl StoreBuilder<TypeConfig, Log, Machine> for InMemory {
@@ -39,7 +39,7 @@ impl StoreBuilder<TypeConfig, Log, Machine> for InMemory {
     }
 }
 
-/// The suite sleeps for seconds to let storages settle that work in the background; the clock jumps over that.
+/// The suite sleeps for seconds to let background storage work settle. The paused clock skips those sleeps.
 #[tokio::test(start_paused = true)]
 async fn our_storage_passes_openrafts_own_tests() {
     Suite::test_all(InMemory).await.unwrap();

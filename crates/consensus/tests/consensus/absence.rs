@@ -1,4 +1,4 @@
-//! A leader whose process has ended is noticed before its lease ends; one that only some do not reach goes on.
+//! An exited leader is detected before its lease expires, and a leader that only some followers cannot reach stays in place.
 
 use crate::support::{
     net::{Cluster, id, quick},
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 const LEASE: Duration = Duration::from_secs(6);
 
-/// Nobody is elected by timeout before [`LEASE`] and five seconds are over.
+/// Timings under which no election timeout fires before [`LEASE`] plus five seconds.
 fn patient() -> Timings {
     let heartbeat = Duration::from_millis(100);
     let wait = LEASE + Duration::from_secs(1);
@@ -35,7 +35,7 @@ async fn a_leader_whose_process_has_ended_is_replaced_before_its_lease_ends() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_makes_way_for_one_that_still_waits_for_its_last_entry() {
-    // Nobody misses a leader for one and a half heartbeats.
+    // Followers suspect the leader only after 1.5 heartbeats.
     let heartbeat = Duration::from_secs(1);
     let cluster = Cluster::with(&["a", "b", "c"], Timings { heartbeat, ..patient() }).await;
     let leader = cluster.leader().await;
@@ -59,7 +59,7 @@ async fn a_leader_that_only_one_does_not_reach_goes_on() {
     let term = cluster.get(&leader).status().term;
     for outsider in cluster.others(&leader) {
         cluster.net.cut(&leader, &outsider);
-        // It takes the leader for ended, and asks for pre-votes many times.
+        // The isolated follower considers the leader exited and campaigns repeatedly.
         tokio::time::sleep(30 * patient().heartbeat).await;
         cluster.get(&leader).propose(register("meanwhile")).await.unwrap();
         assert_eq!(cluster.get(&leader).status().term, term);

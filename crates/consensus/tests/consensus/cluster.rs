@@ -1,4 +1,4 @@
-//! Several servers as their callers see them: they begin, agree, go on without one, and pass on what only the leader can do.
+//! Multi-server clusters as callers see them: bootstrap, replication, losing a server, and forwarding to the leader.
 
 use crate::support::{
     net::{Cluster, address, calm, id},
@@ -48,7 +48,7 @@ async fn the_first_command_is_the_version_whoever_leads() {
         let commands: Vec<Command> = log_of(dir.path()).iter().filter_map(command_of).map(|e| e.command).collect();
         let (versions, others): (Vec<_>, Vec<_>) = commands.iter().partition(|c| matches!(c, Command::SetClusterVersion { .. }));
         assert_eq!(others.len(), 3);
-        // What all servers know is known once all have said it, which may be at once.
+        // The common version is known once all servers have reported theirs, which may be immediately.
         assert!(matches!(commands[0], Command::SetClusterVersion { .. }) && versions.len() <= 2, "{commands:?}");
         assert_eq!(versions.last(), Some(&&Command::SetClusterVersion { version: CLUSTER_VERSION }));
     }
@@ -58,7 +58,7 @@ async fn the_first_command_is_the_version_whoever_leads() {
 async fn what_was_decided_as_the_leader_is_not_passed_on_to_the_next_one() {
     let cluster = Cluster::with(&THREE, calm()).await;
     let leader = cluster.leader().await;
-    // Nothing is taken before the cluster's version stands in the log.
+    // No command is accepted until the cluster version is in the log.
     cluster.get(&leader).propose(register("first")).await.unwrap();
     cluster.get(&leader).propose_as_leader(register("by-the-leader")).await.unwrap();
     for name in cluster.others(&leader) {
@@ -92,7 +92,7 @@ async fn a_server_that_does_not_lead_passes_a_write_on_and_reads_it() {
 async fn a_linearizable_read_on_any_server_sees_what_was_acknowledged_before_it() {
     let cluster = Cluster::with(&THREE, calm()).await;
     let leader = cluster.leader().await;
-    // The one that reads hears of entries late.
+    // Delay replication to the reader.
     cluster.net.faults(|f| f.delay = Duration::from_millis(5));
     let reader = cluster.get(&cluster.others(&leader)[0]);
     for n in 0..30 {
@@ -117,7 +117,7 @@ async fn a_passed_on_write_whose_answer_is_lost_is_not_done_twice() {
     assert!(matches!(lost, ProposeError::OutcomeUnknown { .. }) && lost.to_string().contains("check before retrying"), "{lost}");
     cluster.net.heal();
     assert_eq!(cluster.get(&leader).view().index(), before + 1, "it was done, once");
-    // A network that delivers a call twice does not have it done twice either.
+    // A duplicated RPC is not applied twice either.
     cluster.net.faults(|f| f.twice.extend([Rpc::Propose.name()]));
     let twice = other.propose_within(register("twice"), Duration::from_millis(700)).await;
     assert!(matches!(twice, Err(ProposeError::OutcomeUnknown { .. })), "the second delivery is known again: {twice:?}");
@@ -131,7 +131,7 @@ async fn a_write_that_nobody_took_is_tried_again_with_the_next_leader() {
     let first = cluster.leader().await;
     let others = cluster.others(&first);
     cluster.crash(&first).await;
-    // The others think that the first one leads, and find it gone.
+    // The followers still consider the crashed server the leader and find it unreachable.
     let done = cluster.get(&others[0]).propose(register("n")).await.unwrap();
     assert!(cluster.get(&others[0]).view().index() >= done.index);
     cluster.close().await;
@@ -146,7 +146,7 @@ async fn calls_for_another_server_or_of_another_cluster_are_refused() {
     assert!(refused.to_string().contains("it is for server id-other"), "{refused}");
     let refused = server.handle(server.id(), Rpc::Vote, b"\xc1 rubbish").await.unwrap_err();
     assert!(refused.to_string().contains("Vote"), "{refused}");
-    // The foreign cluster takes "a" for one of its own.
+    // Make the foreign cluster treat "a" as one of its members.
     foreign.net.listen(&address("a").rpc, &server);
     foreign.get("x").add_learner(id("a"), address("a")).await.unwrap();
     let term = server.status().term;
@@ -236,7 +236,7 @@ async fn a_write_under_an_id_whose_answer_is_lost_is_asked_about_again_and_done_
     let lost = other.propose_within(write.clone(), Duration::from_millis(700)).await.unwrap_err();
     assert!(matches!(lost, ProposeError::OutcomeUnknown { .. }), "{lost}");
     cluster.net.heal();
-    // Another server leads by then, and remembers it all the same.
+    // The request ID is still known after a leader change.
     wait_for("it is everywhere", || other.view().request("x").is_some().then_some(())).await;
     cluster.crash(&leader).await;
     let next = cluster.leader().await;

@@ -1,4 +1,4 @@
-//! The disk fails under a running server: it stops with the reason, and what it acknowledged is there afterwards.
+//! A disk failure stops a running server with a reason, and its acknowledged writes survive.
 
 use crate::support::*;
 use floe_consensus::{Consensus, ProposeError, StopReason};
@@ -14,7 +14,7 @@ async fn on(disk: Disk, dir: &tempfile::TempDir) -> Result<Consensus, String> {
     Consensus::open_on(config(dir.path()), log, snapshots).await.map_err(|e| e.to_string())
 }
 
-/// Proposes from several tasks until the disk fails, and returns what was acknowledged.
+/// Proposes from several tasks until the disk fails, and returns the acknowledged IDs.
 async fn propose_until_it_fails(server: &Consensus) -> Vec<String> {
     let proposers = (0..4).map(|proposer| {
         let server = server.clone();

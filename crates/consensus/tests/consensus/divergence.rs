@@ -1,4 +1,4 @@
-//! A server whose state goes another way than the others' stops, and the others go on.
+//! A server whose state diverges stops, and the others keep running.
 
 use crate::support::{
     net::{Cluster, address, calm, id},
@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 const EVERY: u64 = 20;
 
-/// A server with a fault: it writes one node under another name.
+/// A faulty apply function that stores one node under the wrong name.
 fn faulty(state: &mut State, index: u64, entry: &Entry) -> Applied {
     let mut entry = entry.clone();
     if let Command::RegisterNode { node } = &mut entry.command
@@ -21,7 +21,7 @@ fn faulty(state: &mut State, index: u64, entry: &Entry) -> Applied {
     state.apply(index, &entry)
 }
 
-/// Servers that begin together; these have the fault.
+/// Bootstraps a cluster in which the servers in `with_fault` use the faulty apply function.
 async fn cluster(names: &[&str], with_fault: &[&str]) -> Cluster {
     let mut cluster = Cluster { timings: calm(), ..Cluster::empty() };
     let voters: BTreeMap<_, _> = names.iter().map(|n| (id(n), address(n))).collect();
@@ -42,7 +42,7 @@ async fn cluster(names: &[&str], with_fault: &[&str]) -> Cluster {
 
 async fn write(server: &Consensus, from: u64, to: u64) {
     for n in from..to {
-        // The leader may be the one that stops: what is in doubt is written again.
+        // The leader may be the server that stops, so retry writes with an unknown outcome.
         while server.propose_within(register(&format!("n-{n}")), Duration::from_secs(3)).await.is_err() {}
     }
 }
@@ -69,7 +69,7 @@ async fn one_that_differs_stops_whether_it_leads_or_not() {
         let divergence = diverged(&wrong).await;
         assert!(matches!(&divergence, Divergence::Minority { agreed: 2, voters: 3, tables, .. } if tables == "nodes"), "{divergence}");
         assert!(divergence.to_string().contains("`floe operator reset -data-dir DIR`"), "{divergence}");
-        // It shows nothing of what came after, and the others go on.
+        // The stopped server applies no later entries, while the others continue.
         let last_seen = wrong.view().index();
         write(&right, 100, 101 + EVERY).await;
         assert_eq!(wrong.view().index(), last_seen);
@@ -89,13 +89,13 @@ async fn two_that_differ_take_nothing_any_more() {
     let name = cluster.leader().await;
     let leader = cluster.get(&name);
     for n in 0..EVERY {
-        // The last ones may find that the servers have stopped.
+        // The last proposals may fail because the servers have stopped.
         let _ = leader.propose(register(&format!("n-{n}"))).await;
     }
     let divergence = diverged(&leader).await;
     assert!(matches!(&divergence, Divergence::Undecided { voters: 2, .. }), "{divergence}");
     assert!(divergence.to_string().contains("in nodes"), "{divergence}");
-    // The other one may not have heard of it; it has no majority, and takes nothing.
+    // The other server may not have seen the report, but it has no quorum and accepts no writes.
     let other = cluster.get(&cluster.others(&name)[0]);
     other.propose(register("late")).await.unwrap_err();
     assert!(other.view().node(&"late".into()).is_none());
@@ -107,7 +107,7 @@ async fn servers_that_agree_report_little_and_go_on() {
     let mut cluster = cluster(&["a", "b", "c"], &[]).await;
     let leader = cluster.leader().await;
     write(&cluster.get(&leader), 0, 10 * EVERY).await;
-    // One that comes back compares what it has anew.
+    // A restarted server resumes comparing its state.
     let away = cluster.others(&leader)[0].clone();
     cluster.crash(&away).await;
     cluster.start(&away).await;

@@ -1,4 +1,4 @@
-//! `kill -9` at random moments, with real processes: what was acknowledged is there afterwards, and the state is what the log makes.
+//! Sends `kill -9` to real processes at random times. Acknowledged writes must survive, and the state must match a replay of the log.
 
 use crate::support::*;
 use floe_consensus::{Config, Consensus};
@@ -12,25 +12,25 @@ use std::{
 
 const ROUNDS: u64 = 20;
 const PROPOSERS: u64 = 8;
-/// A child is killed after a number of acknowledgements below this.
+/// Exclusive upper bound of the random number of acknowledgements before the kill.
 const ACKNOWLEDGED_MOST: u64 = 80;
-/// A child that nobody killed ends by itself after this.
+/// A child that is not killed exits by itself after this time.
 const LIFE_MOST: Duration = Duration::from_secs(60);
 const FOLDER: &str = "FLOE_KILL_TEST_FOLDER";
 const ROUND: &str = "FLOE_KILL_TEST_ROUND";
 
-/// Snapshots often, so that some kills meet one; but the log is kept whole, so that it can be replayed.
+/// Snapshots often, so that some kills interrupt one, but keeps the whole log for replay.
 fn config_of(dir: &Path) -> Config {
     Config { snapshot_entries: 30, log_entries_kept: 1 << 40, ..config(dir) }
 }
 
-/// The process that is killed. Not a test of its own: [`acknowledged_writes_survive_kill_9`] runs it.
+/// The child process that gets killed. Not a standalone test: [`acknowledged_writes_survive_kill_9`] runs it.
 #[test]
 #[ignore = "played by another test: acknowledged_writes_survive_kill_9"]
 fn child() {
     let folder = std::env::var(FOLDER).expect("only acknowledged_writes_survive_kill_9 runs this");
     let round = std::env::var(ROUND).unwrap();
-    // Should the parent die or wait for what never comes, nothing stays behind.
+    // Do not leak this process if the parent dies or hangs.
     std::thread::spawn(|| {
         std::thread::sleep(LIFE_MOST);
         std::process::exit(1);
@@ -53,7 +53,7 @@ fn child() {
     });
 }
 
-/// Runs a child, kills it after `wanted` acknowledgements and returns all that it gave.
+/// Runs a child, kills it after `wanted` acknowledgements and returns all acknowledgements.
 fn run_and_kill(dir: &Path, round: u64, wanted: u64) -> Vec<(u64, String)> {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["kill::child", "--exact", "--ignored", "--nocapture", "--test-threads=1"])
@@ -66,7 +66,7 @@ fn run_and_kill(dir: &Path, round: u64, wanted: u64) -> Vec<(u64, String)> {
     let mut is_killed = false;
     for line in BufReader::new(child.stdout.take().unwrap()).lines() {
         let line = line.unwrap();
-        // A line may be cut short by the kill; one that is whole ends in an id with three parts.
+        // The kill may truncate a line. A complete line ends in a three-part ID.
         let mut words = line.split_once("ack ").map_or("", |(_, rest)| rest).split(' ');
         if let (Some(Ok(index)), Some(id)) = (words.next().map(str::parse), words.next())
             && id.split('.').count() == 3
@@ -80,7 +80,7 @@ fn run_and_kill(dir: &Path, round: u64, wanted: u64) -> Vec<(u64, String)> {
     }
     let status = child.wait().unwrap();
     assert!(is_killed && !status.success(), "the child ended by itself: {status}");
-    // The last line may have lost digits of its number.
+    // The last line may have lost trailing digits.
     acknowledged.pop();
     acknowledged
 }
@@ -100,7 +100,7 @@ fn acknowledged_writes_survive_kill_9() {
     assert!(snapshots > 0, "no round began from a snapshot");
 }
 
-/// Opens what the killed process left, and says whether there was a snapshot.
+/// Reopens and verifies the killed process's data. Returns 1 if there was a snapshot, otherwise 0.
 fn check(dir: &Path, acknowledged: &[(u64, String)], round: u64) -> u64 {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let (view, snapshot) = runtime.block_on(async {

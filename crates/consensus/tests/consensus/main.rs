@@ -1,4 +1,4 @@
-//! Servers of the consensus: one by itself, and several over a network of the tests.
+//! Integration tests for single servers and for clusters on an in-process network.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::print_stdout)]
 
 mod absence;

@@ -1,4 +1,4 @@
-//! Servers come and go: learners, votes, removals, snapshots for those who were away too long.
+//! Membership changes: learners, promotions, removals, and snapshots for lagging servers.
 
 use crate::support::{
     net::{Cluster, Writer, address, calm, id},
@@ -9,14 +9,14 @@ use floe_model::Node;
 use floe_state::Command;
 use std::time::{Duration, Instant};
 
-/// Adds a server, waits until it has caught up and gives it a vote, all through one of the others.
+/// Adds a server through `via`, waits until it has caught up and promotes it.
 async fn grow(cluster: &mut Cluster, name: &str, through: &str) {
     cluster.add(name, Start::Join).await;
     cluster.get(through).add_learner(id(name), address(name)).await.unwrap();
     vote(cluster, name, through).await;
 }
 
-/// Gives a learner a vote once it is caught up.
+/// Promotes a learner once it has caught up.
 async fn vote(cluster: &Cluster, name: &str, through: &str) {
     let started = Instant::now();
     loop {
@@ -68,19 +68,19 @@ async fn a_cluster_grows_to_five_and_shrinks_to_one_while_it_is_written_to() {
     cluster.close().await;
 }
 
-/// A server whose log forgets soon.
+/// Configures a server to purge its log early.
 fn forgetful(config: &mut Config) {
     config.snapshot_entries = 20;
     config.log_entries_kept = 20;
 }
 
-/// A node of this many bytes.
+/// Registers a node whose name is `bytes` long.
 fn large(name: &str, bytes: usize) -> Command {
     let node = Node { id: name.into(), name: "x".repeat(bytes), ..Node::default() };
     Command::RegisterNode { node: Box::new(node) }
 }
 
-/// A server "a" whose log begins after what only its snapshot has: more than one piece.
+/// A cluster of server "a" with a purged log and a snapshot that spans several chunks.
 async fn purged() -> Cluster {
     let mut cluster = Cluster::empty();
     let voters = [(id("a"), address("a"))].into();
@@ -105,7 +105,7 @@ async fn a_learner_gets_what_the_log_forgot_from_a_snapshot() {
     cluster.agree(&["a", "b"]).await;
     assert!(cluster.net.calls("b", Rpc::Snapshot) >= 3, "it came in pieces");
     assert!(cluster.get("b").status().snapshot.is_some());
-    // It is as durable as a snapshot of its own.
+    // An installed snapshot is as durable as a locally built one.
     cluster.crash("b").await;
     cluster.start("b").await;
     cluster.leader().await;
@@ -113,7 +113,7 @@ async fn a_learner_gets_what_the_log_forgot_from_a_snapshot() {
     cluster.close().await;
 }
 
-/// What a crash can leave when a first snapshot was just taken in: it is durable, and of the log only what was written before it.
+/// Simulates a crash right after the first snapshot install: the snapshot is durable, but the log has only the IDs and the vote.
 async fn forget_entries(folder: &floe_store::DataFolder) {
     let old = floe_store::LogStore::open(folder).unwrap();
     let (server, cluster, vote) = (old.server_id().unwrap(), old.cluster_id().unwrap(), old.vote().unwrap());
@@ -129,7 +129,7 @@ async fn forget_entries(folder: &floe_store::DataFolder) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_of_which_a_crash_left_its_first_snapshot_alone_is_still_of_its_cluster() {
     let mut cluster = purged().await;
-    // The voters are not those that the cluster began with, and the snapshot says so.
+    // Make the snapshot's voters differ from the initial voters.
     grow(&mut cluster, "c", "a").await;
     let leader = cluster.get("a");
     let grown = leader.view().log_index();
@@ -145,7 +145,7 @@ async fn a_server_of_which_a_crash_left_its_first_snapshot_alone_is_still_of_its
     wait_for("it has a snapshot", || learner.status().snapshot.map(drop)).await;
     cluster.crash("b").await;
     forget_entries(&cluster.hosts["b"].config.data).await;
-    // Nobody hears of it: the leader knows that it had entries after the snapshot, which a crash would not have taken.
+    // Keep it off the network: the leader knows that it had entries after the snapshot, which a real crash would not have lost.
     let left = Consensus::open(cluster.hosts["b"].config.clone()).await.unwrap();
     assert_eq!(left.cluster(), leader.cluster());
     left.shutdown().await;
@@ -156,7 +156,7 @@ async fn a_server_of_which_a_crash_left_its_first_snapshot_alone_is_still_of_its
 async fn a_snapshot_that_is_torn_on_its_way_is_never_seen_and_is_sent_again() {
     let mut cluster = purged().await;
     cluster.add_with("b", Start::Join, forgetful).await;
-    // Pieces arrive, the sender does not hear so.
+    // Chunks arrive, but the responses are lost.
     cluster.net.faults(|f| f.no_answer.extend([("b".to_owned(), Rpc::Snapshot.name())]));
     cluster.get("a").add_learner(id("b"), address("b")).await.unwrap();
     wait_for("a piece", || (cluster.net.calls("b", Rpc::Snapshot) > 0).then_some(())).await;
@@ -180,7 +180,7 @@ async fn a_server_that_lost_its_disk_joins_under_a_new_id_and_the_old_one_goes()
     cluster.get(&leader).propose(register("before")).await.unwrap();
     let lost = cluster.others(&leader)[0].clone();
     cluster.crash(&lost).await;
-    // Under its old id it must not vote: it does not know what it promised.
+    // It must not vote under its old ID, because it has lost its earlier votes and acknowledgements.
     let old = cluster.hosts.remove(&lost).unwrap();
     cluster.add(&lost, Start::Join).await;
     wait_for("the leader to call it", || (cluster.net.calls(&lost, Rpc::Append) > 0).then_some(())).await;
@@ -189,7 +189,7 @@ async fn a_server_that_lost_its_disk_joins_under_a_new_id_and_the_old_one_goes()
     cluster.crash(&lost).await;
     cluster.hosts.remove(&lost);
     drop(old);
-    // Under a new one, at the same address, it does.
+    // It can join and vote under a new ID at the same address.
     cluster.add_with("new", Start::Join, |config| config.address = address(&lost)).await;
     cluster.get(&leader).add_learner(id("new"), address(&lost)).await.unwrap();
     vote(&cluster, "new", &leader).await;
@@ -217,7 +217,7 @@ async fn a_leader_can_remove_itself_and_the_removed_server_knows() {
         "{refused}"
     );
     assert!(started.elapsed() < Duration::from_secs(1), "there is nothing to wait for");
-    // It leaves the others alone.
+    // The removed server does not disturb the others.
     let others = cluster.others(&leader);
     let names: Vec<&str> = others.iter().map(String::as_str).collect();
     let next = cluster.leader_of(&names).await;
@@ -249,7 +249,7 @@ async fn a_server_that_was_removed_while_it_was_down_learns_so_and_disturbs_nobo
     tokio::time::sleep(Duration::from_millis(800)).await;
     assert_eq!(cluster.get(&leader).status().term, term);
     assert!(cluster.get(&leader).leadership().borrow().is_leader);
-    // The leader may take it in again, and then it is a member like any other.
+    // The leader can add it again as a regular member.
     cluster.get(&leader).add_learner(id(&away), address(&away)).await.unwrap();
     vote(&cluster, &away, &leader).await;
     wait_for("the server to be back", || (!gone.status().is_removed).then_some(())).await;
@@ -277,7 +277,7 @@ async fn changes_that_would_stop_the_cluster_are_refused() {
     tokio::time::sleep(Duration::from_millis(1000)).await;
     let refused = cluster.get(&leader).remove(id(&others[1])).await.unwrap_err();
     assert!(matches!(refused, ChangeError::NoQuorum { voters: 2, here: 1, needed: 2, .. }), "{refused:?}");
-    // The dead one may go.
+    // Removing the dead server is allowed.
     cluster.get(&leader).remove(id(&others[0])).await.unwrap();
     cluster.get(&others[1]).propose(register("n")).await.unwrap();
     cluster.close().await;
@@ -289,7 +289,7 @@ async fn the_leadership_goes_where_it_is_told() {
     for to in ["a", "b", "c", "a"] {
         let through = cluster.leader().await;
         let asked = cluster.others(&through)[0].clone();
-        // Whoever is asked, it is the leader that does it.
+        // A follower forwards the request to the leader.
         cluster.get(&asked).transfer_leadership(Some(id(to))).await.unwrap();
         assert_eq!(cluster.leader_of(&["a", "b", "c"]).await, to);
         cluster.get(to).propose(register(to)).await.unwrap();

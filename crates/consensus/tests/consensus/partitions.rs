@@ -1,4 +1,4 @@
-//! Servers that are cut off, die, or leave: the others go on, and what was acknowledged stays.
+//! Partitions, crashes and shutdowns: the remaining servers continue, and acknowledged writes survive.
 
 use crate::support::{
     net::{Cluster, Writer},
@@ -56,14 +56,14 @@ async fn without_a_quorum_a_write_fails_soon_and_names_who_is_missing() {
         assert!(text.contains(&format!("{name} ({name}.test:4647)")), "{text}");
     }
     assert!(text.contains("1 of 3 is reachable, 2 are needed"), "{text}");
-    // Who comes later does not wait for a leader anew.
+    // Later requests fail without waiting for a leader again.
     let started = Instant::now();
     assert!(alone.linearizable().await.unwrap_err().to_string().contains("2 are needed"));
     assert!(alone.propose(register("later")).await.unwrap_err().to_string().contains("2 are needed"));
     let took = started.elapsed();
     assert!(took < Duration::from_millis(500), "it took {took:?}");
     assert!(alone.view().node(&"before".into()).is_some(), "reads of the view go on");
-    // One comes back, and that is enough.
+    // One returning server restores the quorum.
     cluster.start(&others[0]).await;
     cluster.leader_of(&[&leader, &others[0]]).await;
     alone.propose(register("after")).await.unwrap();
@@ -84,7 +84,7 @@ async fn a_follower_says_how_long_ago_it_heard_of_a_leader() {
     cluster.close().await;
 }
 
-/// Cuts the leader off, and says what became of that.
+/// Isolates the leader and checks that only the majority accepts writes.
 async fn a_minority_is_refused(is_silent: bool) {
     let cluster = Cluster::of(&THREE).await;
     let cut_off = cluster.leader().await;
@@ -93,7 +93,7 @@ async fn a_minority_is_refused(is_silent: bool) {
     cluster.net.faults(|f| f.is_silent = is_silent);
     cluster.net.isolate(&cut_off, &rest);
     cluster.leader_of(&rest).await;
-    // On a machine that does something else meanwhile, a second election may follow the first one.
+    // On a loaded machine a second election may follow the first.
     let majority = async { while cluster.get(rest[0]).propose(register("majority")).await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(20), majority).await.unwrap();
     let refused = cluster.get(&cut_off).propose(register("minority")).await.unwrap_err();
@@ -122,7 +122,7 @@ async fn a_leader_that_is_heard_but_hears_nothing_is_replaced() {
     let cluster = Cluster::of(&THREE).await;
     let old = cluster.leader().await;
     let others = cluster.others(&old);
-    // Its calls arrive; answers and the others' calls do not.
+    // The leader's RPCs arrive, but responses and the other servers' RPCs do not reach it.
     cluster.net.faults(|f| f.cut.extend(others.iter().map(|other| (other.clone(), old.clone()))));
     let names: Vec<&str> = others.iter().map(String::as_str).collect();
     cluster.write_by(&names, "n").await;
@@ -140,7 +140,7 @@ async fn one_that_comes_back_from_isolation_does_not_depose_the_leader() {
     let others = cluster.others(&leader);
     let term = cluster.get(&leader).status().term;
     cluster.net.isolate(&others[0], &[leader.as_str(), others[1].as_str()]);
-    // It asks for votes many times meanwhile.
+    // The isolated server requests pre-votes repeatedly during this time.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     assert!(cluster.get(&others[0]).leadership().borrow().leader.is_none());
     cluster.net.heal();

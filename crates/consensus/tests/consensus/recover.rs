@@ -1,5 +1,5 @@
-//! Going on when a majority is gone for good: one of three, and two of five, with everything that any of them has; and what comes back of the old
-//! cluster disturbs nobody.
+//! Recovery from permanent loss of quorum, with one of three and two of five servers. All of the survivors' data is kept, and returning
+//! servers of the old cluster cause no disruption.
 
 use crate::support::{
     net::{Cluster, address, calm, id},
@@ -13,7 +13,7 @@ fn stamp(seed: u64) -> Stamp {
     Stamp { seed: (seed, seed), ..Stamp::default() }
 }
 
-/// Stops a server and gives its folder free.
+/// Summarizes a stopped server's log.
 async fn survey(cluster: &Cluster, name: &str) -> Survey {
     let data = cluster.hosts[name].config.data.clone();
     tokio::task::spawn_blocking(move || Survey::of(&data)).await.unwrap().unwrap()
@@ -41,7 +41,7 @@ async fn one_of_three_goes_on_and_the_old_two_disturb_nobody() {
     assert!(alone.view().node(&"before".into()).is_some(), "what was acknowledged is there");
     alone.propose(register("after")).await.unwrap();
     assert!(alone.view().is_agent_refused("id-b") && alone.view().is_agent_refused("id-c"));
-    // The other two come back, and are a majority of what they know of.
+    // The other two return and form a majority of the old cluster.
     cluster.start("b").await;
     cluster.start("c").await;
     cluster.leader_of(&["b", "c"]).await;
@@ -50,7 +50,7 @@ async fn one_of_three_goes_on_and_the_old_two_disturb_nobody() {
     alone.propose(register("still")).await.unwrap();
     assert_eq!(alone.leadership().borrow().term, term, "nobody deposed it");
     assert!(cluster.get("b").view().node(&"after".into()).is_none(), "and nothing of it went over");
-    // As soon as they hear of it, they take part in nothing.
+    // Once retired, they stop participating.
     cluster.get("b").retire();
     cluster.get("c").retire();
     for name in ["b", "c"] {
@@ -58,7 +58,7 @@ async fn one_of_three_goes_on_and_the_old_two_disturb_nobody() {
         wait_for("it does not lead", || (!server.leadership().borrow().is_leader).then_some(())).await;
         assert!(server.propose_within(register("second"), Duration::from_secs(1)).await.is_err());
     }
-    // The new cluster grows again.
+    // The new cluster can grow.
     cluster.add("d", Start::Join).await;
     alone.add_learner(id("d"), address("d")).await.unwrap();
     let grown = cluster.get("d");
@@ -74,7 +74,7 @@ async fn two_of_five_keep_what_either_has_and_the_second_comes_back_under_its_id
     let leader = cluster.leader().await;
     cluster.get(&leader).propose(register("all-have-it")).await.unwrap();
     cluster.agree(&five).await;
-    // One is behind: what was acknowledged while it was away it does not have.
+    // One server lags and misses a write that is acknowledged while it is down.
     let behind = cluster.others(&leader)[0].clone();
     cluster.crash(&behind).await;
     cluster.get(&leader).propose(register("one-lacks-it")).await.unwrap();
@@ -91,7 +91,7 @@ async fn two_of_five_keep_what_either_has_and_the_second_comes_back_under_its_id
     let first = cluster.get(&left);
     assert!(first.view().node(&"one-lacks-it".into()).is_some());
     assert!(!first.view().is_agent_refused(&format!("id-{behind}")));
-    // With its old log it is of the old cluster; with an empty one it joins.
+    // With its old log it still belongs to the old cluster. With an empty log it can join.
     cluster.start(&behind).await;
     first.add_learner(id(&behind), address(&behind)).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -106,7 +106,7 @@ async fn two_of_five_keep_what_either_has_and_the_second_comes_back_under_its_id
     cluster.close().await;
 }
 
-/// The one that made the cluster was its only voter at first, and is told the log anew: it must not take itself for that again.
+/// The initial server was once the sole voter. When it rejoins with an empty log, it must not assume that role again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_founder_comes_back_as_a_learner_and_nothing_else() {
     let mut cluster = Cluster::with(&["b"], calm()).await;
@@ -126,7 +126,7 @@ async fn the_founder_comes_back_as_a_learner_and_nothing_else() {
     }
     let before = survey(&cluster, "a").await;
     recover(cluster.hosts["a"].config.data.clone(), BTreeSet::from([id("b")]), stamp(1)).await.unwrap();
-    // Two starts: the second finds done what it has to do.
+    // Start twice: the second start finds the purge already done.
     cluster.start("a").await;
     cluster.crash("a").await;
     let first = log_of_closed(&cluster, "a");
@@ -145,7 +145,7 @@ async fn the_founder_comes_back_as_a_learner_and_nothing_else() {
     cluster.close().await;
 }
 
-/// Gives a server its vote, once the leader has heard how far it is.
+/// Promotes a server, retrying until the leader has seen its replication progress.
 async fn promote(leader: &floe_consensus::Consensus, name: &str) {
     let begun = std::time::Instant::now();
     while let Err(error) = leader.promote(id(name)).await {
@@ -154,7 +154,7 @@ async fn promote(leader: &floe_consensus::Consensus, name: &str) {
     }
 }
 
-/// The index of the first entry that a server's log holds.
+/// The index of the first entry in a stopped server's log.
 fn log_of_closed(cluster: &Cluster, name: &str) -> u64 {
     let log = floe_store::LogStore::open(&cluster.hosts[name].config.data).unwrap();
     let first = log.read(0..u64::MAX).unwrap().first().map(floe_store::LogRecord::index);

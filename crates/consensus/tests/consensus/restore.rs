@@ -1,4 +1,4 @@
-//! A backup that is restored while leaders change, servers are away, and snapshots are taken.
+//! Restoring a backup across leader changes, server outages and snapshots.
 
 use crate::support::{net::*, *};
 use floe_consensus::{Consensus, Start};
@@ -11,7 +11,7 @@ use floe_state::{
 const THREE: [&str; 3] = ["a", "b", "c"];
 const PIECES: usize = 6;
 
-/// A backup of another cluster with these many nodes.
+/// A backup of another cluster with the given number of nodes.
 async fn backup(nodes: usize) -> Vec<u8> {
     let cluster = Cluster::of(&["old"]).await;
     for n in 0..nodes {
@@ -39,12 +39,12 @@ fn commands(bytes: &[u8]) -> (Vec<Command>, Command) {
     (bytes.chunks(size).enumerate().map(stage).collect(), Command::Restore(last))
 }
 
-/// Waits until the servers write what a restore needs.
+/// Waits until the cluster version supports restores.
 async fn wait_version(server: &Consensus) {
     wait_for("the cluster's version", || (server.view().cluster_version() >= 2).then_some(())).await;
 }
 
-/// Writes until it is answered: each of these may be written twice.
+/// Retries a command until it succeeds. The restore commands are safe to repeat.
 async fn write(server: &Consensus, command: &Command) -> Outcome {
     loop {
         match server.propose(command.clone()).await {
@@ -75,7 +75,7 @@ async fn a_restore_goes_on_when_its_leader_dies() {
     let view = server.linearizable().await.unwrap();
     assert_eq!((view.nodes().count(), view.content_digest()), (50, restored.digest));
     assert!(restored.index > INDEX_GAP && view.index() >= restored.index);
-    // What agreement counts goes on as before: the server that was away is caught up, and reads wait for the right entry.
+    // Raft log indexes are unaffected: the crashed server catches up, and reads wait for the right entry.
     cluster.start(&first).await;
     let done = cluster.get(&first).propose(register("later")).await.unwrap();
     assert!(done.index > restored.index && done.log_index < INDEX_GAP, "{done:?}");
@@ -111,7 +111,7 @@ async fn pieces_and_indexes_are_in_snapshots() {
     let view = cluster.get("a").view();
     assert_eq!((view.content_digest(), view.restored().index), (restored.digest, restored.index));
     assert!(view.index() > restored.index && view.encode().len().abs_diff(bytes.len()) < 100);
-    // A server that joins now takes all of it from a snapshot or the log.
+    // A server that joins now gets everything from a snapshot or the log.
     cluster.add("b", Start::Join).await;
     cluster.get("a").add_learner(id_of("b"), address("b")).await.unwrap();
     cluster.agree_but_for_writes(&["a", "b"]).await;

@@ -1,4 +1,4 @@
-//! One server as its callers see it.
+//! A single server as callers see it.
 
 use crate::support::*;
 use floe_consensus::{
@@ -141,7 +141,7 @@ async fn a_server_in_no_cluster_says_what_to_do() {
     server.shutdown().await;
 }
 
-/// Reaches nobody, and knows why.
+/// A transport that reaches no server and reports a diagnosis.
 struct Troubled;
 
 impl Transport for Troubled {
@@ -183,7 +183,7 @@ async fn an_entry_at_the_bound_is_taken_and_one_past_it_is_not() {
         |bytes: usize| Command::RegisterNode { node: Box::new(Node { id: "n".into(), name: "x".repeat(bytes), ..Node::default() }) };
     let error = server.propose(padded(ENTRY_BYTES)).await.unwrap_err();
     let ProposeError::TooLarge { bytes, limit: ENTRY_BYTES, .. } = error else { panic!("{error:?}") };
-    // The stamp's numbers take a few bytes more or less each time, so the frame is measured with room for them.
+    // The stamp's encoded size varies by a few bytes, so leave some slack around the limit.
     let frame = bytes - ENTRY_BYTES;
     const STAMP_SLACK: usize = 32;
     server.propose(padded(ENTRY_BYTES - frame - STAMP_SLACK)).await.unwrap();
@@ -196,7 +196,7 @@ async fn an_entry_at_the_bound_is_taken_and_one_past_it_is_not() {
 async fn a_deadline_is_kept() {
     let dir = tempfile::tempdir().unwrap();
     let server = open(dir.path()).await;
-    // Nothing is answered before the view shows it, and the view does not move while someone looks at it.
+    // A proposal completes only once the view is updated, and holding a borrow blocks that update.
     let watch = server.watch();
     let held = watch.borrow();
     let late = server.propose_within(register("n"), Duration::from_millis(20)).await.unwrap_err();
@@ -220,15 +220,15 @@ async fn an_idle_server_writes_nothing_and_stops_quickly() {
     let dir = tempfile::tempdir().unwrap();
     let server = open(dir.path()).await;
     let before = server.status().log.commits;
-    // Three times the longest election timeout: whatever runs by the clock has run.
+    // More than three maximum election timeouts, so every timer has fired.
     tokio::time::sleep(Duration::from_millis(2700)).await;
-    // The log settles, if it had not yet, and does so once.
+    // The log may write one final deferred commit.
     let since = server.status().log.commits - before;
     assert!(since <= 1, "{since} commits");
     let started = Instant::now();
     server.shutdown().await;
     let took = started.elapsed();
-    // The promise is 100 ms; the rest is for a loaded machine with a slow disk.
+    // The target is 100 ms. The margin is for a loaded machine with a slow disk.
     assert!(took < Duration::from_secs(1), "shutting down took {took:?}");
     server.shutdown().await;
 }
@@ -245,7 +245,7 @@ async fn a_second_server_on_the_same_files_is_refused() {
     Consensus::open(config).await.unwrap().shutdown().await;
 }
 
-/// A command that this build does not know: the server does not start with a wrong state, and says what to do.
+/// With a command unknown to this build, the server refuses to start rather than run with a wrong state, and gives advice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_entry_of_a_newer_build_stops_the_server() {
     let dir = tempfile::tempdir().unwrap();

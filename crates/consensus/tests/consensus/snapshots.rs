@@ -1,4 +1,4 @@
-//! Snapshots replace the log, and a damaged one does not lose anything.
+//! Snapshots compact the log, and a damaged snapshot loses no data.
 
 use crate::support::*;
 use floe_consensus::{Config, Consensus, OpenError};
@@ -19,7 +19,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     found.into_iter().map(|(_, path)| path).collect()
 }
 
-/// Proposes until the log was purged, and returns the state's hash without what a restart adds.
+/// Proposes until the log has been purged, and returns the state's hash and index before shutdown.
 async fn fill(dir: &Path) -> (Vec<u8>, u64) {
     let server = Consensus::open(few(dir)).await.unwrap();
     let mut n = 0;
@@ -33,7 +33,7 @@ async fn fill(dir: &Path) -> (Vec<u8>, u64) {
     (hash(&view), view.index())
 }
 
-/// The state after a restart, as it was before it: a restart adds entries that change only the index.
+/// Restarts the server and returns its node count and index. A restart adds entries that change only the index.
 async fn nodes(dir: &Path) -> (usize, u64) {
     let server = Consensus::open(few(dir)).await.unwrap();
     let view = server.view();

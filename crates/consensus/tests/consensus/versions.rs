@@ -1,4 +1,4 @@
-//! Servers of several versions in one cluster: what is written is what all of them know, and who knows too little is told so.
+//! Mixed-version clusters: only commands that all servers support are written, and outdated servers get a clear error.
 
 use crate::support::{
     net::{Cluster, address, calm, id},
@@ -10,17 +10,17 @@ use std::{collections::BTreeMap, time::Duration};
 
 const THREE: [&str; 3] = ["a", "b", "c"];
 
-/// The newest version that brings a command.
+/// The newest version that introduces a command.
 const NEWEST: u32 = 3;
 
-/// A command that only the newest version knows.
+/// A command that only the newest version supports.
 fn newest() -> Command {
     let command = Command::Keyring(Box::new(KeyringChange::Publish { id: "nobody".into() }));
     assert_eq!(command.since(), NEWEST);
     command
 }
 
-/// Three servers of the version before.
+/// Three servers on the previous version.
 async fn old() -> Cluster {
     let mut cluster = Cluster { timings: calm(), ..Cluster::empty() };
     let voters: BTreeMap<_, _> = THREE.iter().map(|n| (id(n), address(n))).collect();
@@ -72,7 +72,7 @@ async fn a_server_that_goes_back_does_not_start_and_one_that_knows_too_little_is
     let refused = leader.add_learner(id("x"), old).await.unwrap_err();
     assert!(refused.to_string().contains("upgrade floe on that server first"), "{refused}");
     assert_eq!(leader.members().len(), 1);
-    // One that lies about what it knows stops at the command that it does not know, and says why.
+    // A server that overstates its version stops at the first unsupported command and reports why.
     leader.add_learner(id("x"), address("x")).await.unwrap();
     let reason = tokio::time::timeout(Duration::from_secs(15), cluster.get("x").stopped()).await.unwrap();
     let StopReason::Failed(reason) = reason else { panic!("{reason}") };
@@ -83,7 +83,7 @@ async fn a_server_that_goes_back_does_not_start_and_one_that_knows_too_little_is
     config.known_version = CLUSTER_VERSION - 1;
     let error = Consensus::open(config.clone()).await.map(drop).unwrap_err();
     assert!(error.to_string().contains("upgrade floe on this server"), "{error}");
-    // Nor from a snapshot.
+    // The same applies when starting from a snapshot.
     cluster.start("a").await;
     cluster.get("a").snapshot().await.unwrap();
     cluster.stop("a").await;

@@ -1,11 +1,11 @@
-//! Votes and acknowledgements, at the moment at which they leave a server; and what clients were told.
+//! Checks votes and acknowledgements at the moment a server sends them, and responses to clients.
 
 use super::Observer;
 use crate::{host::Fate, invariant::Invariant, wire, world::World};
 use floe_consensus::Rpc;
 
 impl Observer {
-    /// A server answered another.
+    /// Called when a server responds to another server.
     pub(crate) fn answered(&mut self, world: &World, host: &str, rpc: Rpc, request: &[u8], answer: &[u8]) {
         match rpc {
             Rpc::Vote => {
@@ -33,7 +33,7 @@ impl Observer {
         }
     }
 
-    /// A client was told that its command is that entry.
+    /// Called when a client is told that its write is at log index `index`.
     pub(crate) fn acknowledged(&mut self, world: &World, index: u64, value: &str) {
         self.told.insert(index, value.to_owned());
         if let Some(found) = self.committed.value(index).filter(|found| *found != value) {
@@ -41,7 +41,7 @@ impl Observer {
         }
     }
 
-    /// A client was told that its command was not taken.
+    /// Called when a client is told that its write was refused.
     pub(crate) fn refused(&mut self, world: &World, value: &str) {
         self.refused.insert(value.to_owned());
         if let Some(index) = self.committed.is_written(value) {

@@ -1,4 +1,4 @@
-//! What is committed, as the first server that knew it had it, and the states that it makes.
+//! The reference log: each entry as it was on the first server that committed it, and the resulting states.
 
 use super::Observer;
 use crate::{
@@ -19,22 +19,22 @@ pub(super) struct Entry {
     sum: u64,
     value: Option<String>,
     membership: Option<Membership>,
-    /// The state after it.
+    /// The state after the entry.
     state: State,
-    /// The digest of the state's bytes, once somebody asked.
+    /// Digest of the encoded state, computed lazily.
     bytes: Option<u64>,
 }
 
-/// See the module.
+/// The committed entries.
 #[derive(Default)]
 pub(crate) struct Committed {
     entries: BTreeMap<u64, Entry>,
-    /// Where each value stands.
+    /// The log index of each written value.
     values: BTreeMap<String, u64>,
 }
 
 impl Committed {
-    /// The last index; zero before the first entry.
+    /// The last committed index, or zero before the first entry.
     pub(crate) fn last(&self) -> u64 {
         self.entries.keys().next_back().copied().unwrap_or(0)
     }
@@ -47,7 +47,7 @@ impl Committed {
         self.entries.range(from..).map(|(index, entry)| (*index, entry.term))
     }
 
-    /// The last entry of the terms before one.
+    /// The last index with a term lower than `term`.
     pub(super) fn last_before(&self, term: u64) -> Option<u64> {
         self.entries.iter().rev().find(|(_, entry)| entry.term < term).map(|(index, _)| *index)
     }
@@ -64,12 +64,12 @@ impl Committed {
         self.entries.range(..index).rev().find_map(|(_, entry)| entry.membership.as_ref())
     }
 
-    /// The last membership up to an index, and where it stands.
+    /// The last membership at or before `index`, and its log index.
     pub(super) fn membership_at(&self, index: u64) -> Option<(u64, &Membership)> {
         self.entries.range(..=index).rev().find_map(|(index, entry)| entry.membership.as_ref().map(|m| (*index, m)))
     }
 
-    /// The digest of the state that the entries up to an index make.
+    /// Digest of the state after entry `index`.
     pub(super) fn state_digest(&mut self, index: u64) -> Option<u64> {
         let entry = self.entries.get_mut(&index)?;
         let state = &entry.state;
@@ -78,7 +78,7 @@ impl Committed {
 }
 
 impl Observer {
-    /// A server knows that an entry is committed.
+    /// Called when a server considers an entry committed.
     pub(super) fn commit(&mut self, world: &World, name: &str, record: &LogRecord) {
         let (index, term, sum) = (record.index(), record.position.term, digest(&record.payload));
         if let Some(known) = self.committed.entries.get(&index) {
@@ -92,7 +92,7 @@ impl Observer {
         self.check_quorum(world, name, index, term);
     }
 
-    /// The next committed entry.
+    /// Appends the next committed entry and checks its effects.
     fn append(&mut self, world: &World, name: &str, record: &LogRecord) {
         let (index, term, sum) = (record.index(), record.position.term, digest(&record.payload));
         let next = self.committed.entries.keys().next_back().map_or(index, |last| last + 1);
@@ -130,12 +130,12 @@ impl Observer {
         self.committed.entries.insert(index, Entry { term, sum, value, membership, state, bytes: None });
     }
 
-    /// Somebody was told that a backup was restored.
+    /// Records a restore that was reported as successful.
     pub(crate) fn told_restored(&mut self, told: Restored) {
         self.restored.push(told);
     }
 
-    /// Looks at the restores that were said to be done.
+    /// Checks that every reported restore was committed.
     pub(crate) fn check_restores(&self, world: &World) {
         for told in &self.restored {
             let found = self.committed.entries.values().map(|entry| entry.state.restored()).find(|found| found.id == told.id);
@@ -159,7 +159,7 @@ impl Observer {
         }
     }
 
-    /// Whether that entry is committed.
+    /// Whether this exact entry is committed.
     pub(crate) fn is_committed(&self, record: &LogRecord) -> bool {
         self.committed
             .entries
@@ -167,10 +167,10 @@ impl Observer {
             .is_some_and(|known| (known.term, known.sum) == (record.position.term, digest(&record.payload)))
     }
 
-    /// What there is to look at after a recovery on that log: what it holds counts as committed, and nothing else.
+    /// Creates the observer for a cluster recovered from `records`. Exactly the entries of that log count as committed.
     pub(crate) fn succeeded(&mut self, world: &World, name: &str, records: &[LogRecord], recovery: u64) -> Observer {
         let (refused, mut memberships) = (self.refused.clone(), self.memberships.clone());
-        // The new cluster may come to the terms of the old one, with other entries.
+        // The new cluster may reuse the old cluster's terms for different entries.
         memberships.retain(|(index, _), _| *index < recovery);
         let mut next = Observer { recovery: Some(recovery), refused, memberships, ..Observer::default() };
         let first = records.first().map_or(0, LogRecord::index);
@@ -192,11 +192,11 @@ impl Observer {
         next
     }
 
-    /// A membership counts from when it is in the log, so either may have been asked: the one up to this entry, or one that follows.
+    /// A membership takes effect once it is in the log, so the quorum may belong to the membership at this entry or to a later one.
     fn check_quorum(&self, world: &World, name: &str, index: u64, term: u64) {
         let has = |id: &String| {
             let of = id.strip_prefix("id-").unwrap_or(id);
-            // One that lost its log may have had it when it said so.
+            // A server that lost its log may have had the entry when it acknowledged it.
             let is_lost = world.hosts.borrow().get(of).is_some_and(|host| host.fate == Fate::LostLog);
             is_lost || self.known.get(of).is_some_and(|known| known.log.holds(index, term))
         };
@@ -214,7 +214,7 @@ impl Observer {
     }
 }
 
-/// What an entry of a restore did to the state.
+/// Checks a restore entry's effect on the state.
 fn look_at_restore(world: &World, before: &State, after: &State, (command, outcome): (&Command, &Outcome)) {
     let is_same = || before.content_digest() == after.content_digest() && before.restored() == after.restored();
     let is_well = match (command, outcome) {

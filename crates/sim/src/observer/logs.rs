@@ -1,4 +1,4 @@
-//! What each server's log holds, followed as it changes.
+//! Tracks changes to each server's log.
 
 use super::Observer;
 use crate::{
@@ -12,7 +12,7 @@ use floe_state::Command;
 use floe_store::{LogRecord, LogStore};
 use std::{collections::BTreeMap, rc::Rc};
 
-/// A log as it was when it was last looked at: the term and the digest of each entry.
+/// A log as last observed: the term and digest of each entry.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Mirror {
     pub(crate) entries: BTreeMap<u64, (u64, u64)>,
@@ -24,7 +24,7 @@ impl Mirror {
         self.entries.keys().next_back().copied().max(self.purged)
     }
 
-    /// Whether it has that entry, or had it and purged it.
+    /// Whether the log has this entry or has purged it.
     pub(crate) fn holds(&self, index: u64, term: u64) -> bool {
         self.purged >= Some(index) || self.entries.get(&index).is_some_and(|(found, _)| *found == term)
     }
@@ -54,7 +54,7 @@ impl Observer {
             return Ok(());
         }
         let mut cut: Option<u64> = None;
-        // From the end backwards, as far as the log is another than it was.
+        // Walk backwards while the log differs from the last observation.
         while let Some((index, was)) = known.log.entries.last_key_value().map(|(index, was)| (*index, *was)) {
             let is_there = bounds.purged.is_some_and(|p| p.index >= index)
                 || (Some(index) <= end && log.read(index..index + 1)?.first().map(of) == Some(was));
@@ -170,7 +170,7 @@ impl Observer {
         self.memberships.insert(at, membership);
     }
 
-    /// The membership before an index, in one server's log.
+    /// The last membership before `index` in one server's log.
     pub(super) fn membership_before(&self, name: &str, index: u64) -> Option<&Membership> {
         let own = self.known.get(name).map(|known| &known.log.entries);
         let in_log =
@@ -178,7 +178,7 @@ impl Observer {
         in_log.or_else(|| self.committed.membership_before(index))
     }
 
-    /// A server opened its log: what it had promised must be there.
+    /// Called when a server opens its log. Its votes and acknowledged entries must have survived.
     pub(crate) fn reopened(&mut self, world: &World, name: &str, log: &LogStore) {
         let (fate, is_faulty) = world.hosts.borrow().get(name).map_or((Fate::Well, false), |host| (host.fate, host.is_disk_faulty));
         if fate == Fate::LostLog {
@@ -201,7 +201,7 @@ impl Observer {
                 }
             }
         }
-        // What was not synced may be gone; that is no truncation.
+        // Unsynced entries may be gone, which does not count as truncation.
         let known = self.known.entry(name.to_owned()).or_default();
         known.log = Mirror::default();
         known.compared = 0;
@@ -214,7 +214,8 @@ impl Observer {
         let Some(((_, term), candidate)) = given else { return };
         let kept = log.vote().and_then(|bytes| wire::vote(&bytes));
         let is_kept = kept.as_ref().is_some_and(|kept| {
-            // A leader that others elected in the same term takes the place of the vote: no candidate of that term can get it any more.
+            // The vote may be replaced by that of a leader elected in the same term, since no other candidate of that term can get it any
+            // more.
             let is_same = kept.leader_id.voted_for.as_ref() == Some(candidate) || kept.committed;
             kept.leader_id.term > *term || (kept.leader_id.term == *term && is_same)
         });

@@ -1,12 +1,12 @@
-//! Who looks at everything: after each instant at the servers that did something, and at each answer that a server gives to another.
+//! Checks the invariants: on every active server after each instant, and on every response between servers.
 //!
-//! | module | looks at |
+//! | module | checks |
 //! |---|---|
-//! | `logs` | what each server's log holds, and held |
-//! | `committed` | what is committed, and the state that it makes |
-//! | `work` | plans |
+//! | `logs` | each server's current and past log contents |
+//! | `committed` | the committed entries and the states that they produce |
+//! | `plans` | scheduler plans |
 //! | `servers` | terms, leaders, views, snapshots |
-//! | `answers` | votes and acknowledgements, as they leave a server; what clients were told |
+//! | `responses` | votes and acknowledgements as a server sends them; responses to clients |
 
 mod answers;
 mod committed;
@@ -23,48 +23,48 @@ use std::{
     rc::Rc,
 };
 
-/// What is known of one server.
+/// The observer's record of one server.
 #[derive(Default)]
 pub(crate) struct Known {
     log: Mirror,
-    /// What was seen of the run that began with this owner.
+    /// Identifies the server run that the following fields describe.
     owner: Option<Owner>,
     term: u64,
     committed: u64,
     view: u64,
-    /// The index that the view carries.
+    /// The view's state index.
     index: u64,
     snapshot: u64,
     is_leader_of: Option<u64>,
-    /// From where its log was cut off since it was last looked at.
+    /// Index from which the log was truncated since the last check.
     cut: Option<u64>,
-    /// Entries up to here were compared with what is committed.
+    /// Entries before this index have been compared with the committed log.
     compared: u64,
-    /// The last entry that it told a leader to have.
+    /// The last entry that the server acknowledged to a leader.
     acknowledged: Option<u64>,
 }
 
-/// See the module.
+/// Tracks all servers and checks the invariants.
 #[derive(Default)]
 pub(crate) struct Observer {
     known: BTreeMap<String, Known>,
-    /// The digest of each entry, and the term before it, by index and term.
+    /// Each entry's digest and the preceding entry's term, keyed by index and term.
     entries: BTreeMap<(u64, u64), (u64, Option<u64>)>,
     memberships: BTreeMap<(u64, u64), crate::wire::Membership>,
     leaders: BTreeMap<u64, String>,
-    /// For whom a server voted, by server and term.
+    /// The candidate that each server voted for, keyed by server and term.
     votes: BTreeMap<(String, u64), String>,
     committed: Committed,
     refused: BTreeSet<String>,
     told: BTreeMap<u64, String>,
-    /// Restores that somebody was told are done. They are looked at in the end: an answer may be there before the entries were.
+    /// Restores reported as successful. Checked at the end, because the response may be observed before the entries.
     restored: Vec<Restored>,
-    /// The entry that made a cluster of one of what was left, whatever the voters were before.
+    /// Index of the recovery's membership entry, which leaves one voter regardless of the previous voters.
     recovery: Option<u64>,
 }
 
 impl Observer {
-    /// Looks at the servers that did something.
+    /// Checks the servers whose tasks ran.
     pub(crate) fn look(&mut self, world: &Rc<World>, touched: &BTreeSet<Owner>) {
         let hosts = world.hosts.borrow();
         let touched: Vec<_> =

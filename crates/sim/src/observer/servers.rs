@@ -1,4 +1,4 @@
-//! Terms, leaders, views and snapshots of each server.
+//! Checks each server's terms, leadership, views and snapshots.
 
 use super::Observer;
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
 use floe_consensus::{Status, status::Role};
 use std::rc::Rc;
 
-/// A view is compared with the replay at every such index, at each start and at the end; each snapshot is too.
+/// A view is compared with the replay at every multiple of this index, at each start and at the end. Every snapshot is compared too.
 const COMPARE_EVERY: u64 = 16;
 
 impl Observer {
@@ -63,7 +63,7 @@ impl Observer {
         }
         known.committed = committed;
         let (Some(log), Some(at)) = (&host.log, &status.committed) else { return };
-        // While a snapshot takes the place of a log, what is left of that is not what is committed.
+        // While a snapshot is replacing the log, the remaining entries need not be the committed ones.
         if log.read(at.index..at.index + 1).unwrap_or_default().first().is_none_or(|record| record.position.term != at.term) {
             return;
         }

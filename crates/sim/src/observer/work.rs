@@ -1,11 +1,11 @@
-//! What the leader's desk wrote.
+//! Checks the plans that the leader writes.
 
 use crate::{invariant::Invariant, nodes::NODE_SHARES, world::World};
 use floe_model::{AllocClientStatus, AllocDesiredStatus, Allocation};
 use floe_state::{Command, State, plan::Plan};
 use std::collections::BTreeSet;
 
-/// A committed entry, and the state after it.
+/// Checks a committed command against the state after it.
 pub(super) fn look(world: &World, state: &State, command: &Command) {
     match command {
         Command::Plan(plan) => look_at_plan(world, state, plan),
@@ -16,7 +16,7 @@ pub(super) fn look(world: &World, state: &State, command: &Command) {
     }
 }
 
-/// The beginning of an id.
+/// An ID prefix for display.
 fn short(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
@@ -33,7 +33,7 @@ fn look_at_plan(world: &World, state: &State, plan: &Plan) {
     ));
     let touched: BTreeSet<_> = plan.placements.iter().map(|placement| placement.node_id.clone()).collect();
     for id in touched {
-        // What the servers gave up leaves room for what takes its place, on the node itself, which waits for it to end.
+        // Terminal allocations do not count: their replacements wait on the node until they have exited.
         let held = state.allocs_of_node(&id).filter(|alloc| !alloc.is_terminal());
         let shares: i64 = held.flat_map(|alloc| alloc.allocated_resources.tasks.values()).map(|task| task.cpu.cpu_shares).sum();
         if shares > NODE_SHARES {

@@ -1,4 +1,4 @@
-//! A server of its own on a folder of its own.
+//! Test support for running a single server in its own directory.
 #![allow(unreachable_pub)]
 
 pub mod net;
@@ -26,12 +26,12 @@ pub fn register(id: &str) -> Command {
     Command::RegisterNode { node: Box::new(Node { id: id.into(), name: id.to_owned(), ..Node::default() }) }
 }
 
-/// A state's hash: equal states, equal hashes.
+/// Hashes a state. Equal states have equal hashes.
 pub fn hash(state: &State) -> Vec<u8> {
     Sha256::digest(state.encode()).to_vec()
 }
 
-/// Every record of a closed server's log.
+/// All records in a stopped server's log.
 pub fn log_of(dir: &Path) -> Vec<LogRecord> {
     let log = LogStore::open(&DataFolder::open(dir).unwrap()).unwrap();
     let records = log.read(0..u64::MAX).unwrap();
@@ -39,12 +39,12 @@ pub fn log_of(dir: &Path) -> Vec<LogRecord> {
     records
 }
 
-/// The command of a record, when it holds one.
+/// Decodes the record's command, if it has one.
 pub fn command_of(record: &LogRecord) -> Option<floe_state::Entry> {
     (record.payload[0] == 1).then(|| rmp_serde::from_slice(&record.payload[1..]).unwrap())
 }
 
-/// The state that a whole log makes.
+/// Rebuilds the state from a complete log.
 pub fn replay(records: &[LogRecord]) -> State {
     let mut state = State::default();
     for record in records {
@@ -56,7 +56,7 @@ pub fn replay(records: &[LogRecord]) -> State {
     state
 }
 
-/// Looks again and again until there is something; a test fails rather than wait for ever.
+/// Polls until `poll` returns a value. Panics on timeout.
 pub async fn wait_for<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
     const PATIENCE: Duration = Duration::from_secs(60);
     const AGAIN: Duration = Duration::from_millis(5);

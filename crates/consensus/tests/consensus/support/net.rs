@@ -1,4 +1,4 @@
-//! Several servers in one process, on folders of their own, over a network that loses, delays and repeats calls.
+//! An in-process cluster with a directory per server, on a network that can drop, delay and duplicate RPCs.
 
 use super::{register, wait_for};
 use floe_consensus::{
@@ -26,38 +26,38 @@ pub fn quick() -> Timings {
     }
 }
 
-/// For tests in which nobody should be elected after the beginning: a machine that does something else for a while changes nothing.
+/// Timings for tests that expect no election after the first, even if the machine stalls briefly.
 pub fn calm() -> Timings {
     let ms = Duration::from_millis;
     Timings { heartbeat: ms(200), election_min: ms(700), election_max: ms(1200), leader_wait: ms(3000), ..quick() }
 }
 
-/// What the network does to calls.
+/// Network faults to inject.
 #[derive(Default)]
 pub struct Faults {
-    /// No call from the first to the second arrives.
+    /// Blocked directions, as (sender, receiver) pairs.
     pub cut: BTreeSet<(String, String)>,
-    /// Calls of this kind to that server arrive, but their answers do not.
+    /// RPCs whose responses are dropped, by target and kind.
     pub no_answer: BTreeSet<(String, &'static str)>,
-    /// Calls of this kind arrive twice.
+    /// RPC kinds that are delivered twice.
     pub twice: BTreeSet<&'static str>,
-    /// Every call takes this long.
+    /// Delay added to every RPC.
     pub delay: Duration,
-    /// Calls of this kind to that server take so much longer.
+    /// Additional delay by target and kind.
     pub late: BTreeMap<(String, &'static str), Duration>,
-    /// Nothing is heard until the deadline of a call that is cut or whose answer is lost, rather than that the connection broke.
+    /// Blocked RPCs and dropped responses time out instead of failing with a connection error.
     pub is_silent: bool,
 }
 
 #[derive(Default)]
 struct Shared {
-    /// Who listens where.
+    /// Listening servers by address.
     servers: BTreeMap<String, Consensus>,
     faults: Faults,
     calls: BTreeMap<(String, &'static str), u64>,
 }
 
-/// The network.
+/// The fake network.
 #[derive(Clone, Default)]
 pub struct Net {
     shared: Arc<Mutex<Shared>>,
@@ -72,12 +72,12 @@ impl Net {
         change(&mut self.lock().faults);
     }
 
-    /// Nothing goes between these two.
+    /// Blocks traffic between two servers in both directions.
     pub fn cut(&self, a: &str, b: &str) {
         self.faults(|f| f.cut.extend([(a.to_owned(), b.to_owned()), (b.to_owned(), a.to_owned())]));
     }
 
-    /// Nothing goes between this one and the others.
+    /// Blocks traffic between one server and the others.
     pub fn isolate(&self, one: &str, others: &[&str]) {
         others.iter().for_each(|other| self.cut(one, other));
     }
@@ -86,7 +86,7 @@ impl Net {
         self.faults(|f| *f = Faults::default());
     }
 
-    /// How many calls of this kind a server got.
+    /// Number of RPCs of this kind sent to a server.
     pub fn calls(&self, to: &str, rpc: Rpc) -> u64 {
         self.lock().calls.get(&(to.to_owned(), rpc.name())).copied().unwrap_or(0)
     }
@@ -95,7 +95,7 @@ impl Net {
         Arc::new(Wire { from: from.to_owned(), net: self.clone() })
     }
 
-    /// The server with this name listens there; nobody listens where it did before.
+    /// Binds the server to an address and releases its previous one.
     pub fn listen(&self, at: &str, server: &Consensus) {
         let mut shared = self.lock();
         shared.servers.retain(|_, other| other.id() != server.id());
@@ -107,7 +107,7 @@ impl Net {
     }
 }
 
-/// A server's way out.
+/// One server's transport.
 struct Wire {
     from: String,
     net: Net,
@@ -157,7 +157,7 @@ impl Transport for Wire {
     }
 }
 
-/// A server with its folder, which outlives it.
+/// A server and its data directory, which outlives restarts.
 pub struct Host {
     pub name: String,
     pub config: Config,
@@ -185,12 +185,12 @@ impl Cluster {
         Self { net: Net::default(), timings: quick(), hosts: BTreeMap::new() }
     }
 
-    /// These servers, which begin a cluster together, in this order.
+    /// Bootstraps a cluster of these servers, starting them in order.
     pub async fn of(names: &[&str]) -> Self {
         Self::with(names, quick()).await
     }
 
-    /// As [`Cluster::of`], with other timings.
+    /// Like [`Cluster::bootstrap`], with custom timings.
     pub async fn with(names: &[&str], timings: Timings) -> Self {
         let mut cluster = Self { timings, ..Self::empty() };
         let voters: BTreeMap<ServerId, ServerAddress> = names.iter().map(|n| (id(n), address(n))).collect();
@@ -216,7 +216,7 @@ impl Cluster {
         self.start(name).await;
     }
 
-    /// Starts a server that stopped.
+    /// Starts a stopped server.
     pub async fn start(&mut self, name: &str) {
         let host = self.hosts.get_mut(name).unwrap();
         let server = Consensus::open(host.config.clone()).await.unwrap();
@@ -224,7 +224,7 @@ impl Cluster {
         host.server = Some(server);
     }
 
-    /// Stops a server without giving it time to hand over: nobody reaches it, and it reaches nobody.
+    /// Isolates a server and then stops it, so that it cannot transfer leadership.
     pub async fn crash(&mut self, name: &str) {
         let server = self.hosts.get_mut(name).unwrap().server.take().unwrap();
         let others: Vec<String> = self.hosts.keys().filter(|n| *n != name).cloned().collect();
@@ -234,7 +234,7 @@ impl Cluster {
         self.net.faults(|f| f.cut.retain(|(a, b)| a != name && b != name));
     }
 
-    /// Stops a server as one does.
+    /// Stops a server gracefully.
     pub async fn stop(&mut self, name: &str) {
         let server = self.hosts.get_mut(name).unwrap().server.take().unwrap();
         server.shutdown().await;
@@ -249,12 +249,12 @@ impl Cluster {
         self.hosts.values().filter_map(|h| h.server.clone().map(|s| (h.name.clone(), s))).collect()
     }
 
-    /// The one of these that leads, once one does.
+    /// Waits until one of these servers is the leader and returns its name.
     pub async fn leader_of(&self, names: &[&str]) -> String {
         wait_for("a leader", || names.iter().find(|n| self.get(n).leadership().borrow().is_leader).map(|n| (*n).to_owned())).await
     }
 
-    /// Registers a node by the one of these that leads. On a busy machine it may lose its place once more before it has.
+    /// Registers a node through whichever of these servers is the leader. Retries, because leadership may change again on a busy machine.
     pub async fn write_by(&self, names: &[&str], node: &str) {
         let deadline = Instant::now() + Duration::from_secs(30);
         while let Err(error) = self.get(&self.leader_of(names).await).propose(register(node)).await {
@@ -262,10 +262,10 @@ impl Cluster {
         }
     }
 
-    /// The one that leads, once the others know it.
+    /// Waits until all running servers know the leader and returns its name.
     pub async fn leader(&self) -> String {
         let running = self.running();
-        // Another one may come to lead meanwhile.
+        // The leader may change while waiting.
         wait_for("a leader whom all know", || {
             let (name, _) = running.iter().find(|(_, server)| server.leadership().borrow().is_leader)?;
             let is_known = |l: &Leadership| l.leader.as_ref().is_some_and(|s| s.id == id(name));
@@ -274,12 +274,12 @@ impl Cluster {
         .await
     }
 
-    /// All but this one.
+    /// All running servers except `name`.
     pub fn others(&self, name: &str) -> Vec<String> {
         self.running().into_iter().map(|(n, _)| n).filter(|n| n != name).collect()
     }
 
-    /// Waits until all these have the same bytes.
+    /// Waits until these servers have byte-identical states.
     pub async fn agree(&self, names: &[&str]) {
         wait_for("the servers to agree", || {
             let states: BTreeSet<Vec<u8>> = names.iter().map(|n| self.get(n).view().encode()).collect();
@@ -288,7 +288,7 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until all these have, at some moment, what the first one has now.
+    /// Waits until these servers have reached the first one's current index.
     pub async fn agree_but_for_writes(&self, names: &[&str]) {
         let index = self.get(names[0]).view().index();
         wait_for("the servers to catch up", || names.iter().all(|n| self.get(n).view().index() >= index).then_some(())).await;
@@ -304,14 +304,14 @@ impl Cluster {
     }
 }
 
-/// Writes to a server without end, and remembers what was acknowledged.
+/// Writes continuously in the background and records the acknowledged writes.
 pub struct Writer {
     task: tokio::task::JoinHandle<(Vec<String>, u64)>,
     stop: tokio::sync::watch::Sender<bool>,
 }
 
 impl Writer {
-    /// Writes nodes with this prefix to any of these servers in turn.
+    /// Registers nodes with this prefix, round-robin across the servers.
     pub fn start(prefix: &str, servers: Vec<Consensus>) -> Self {
         let (stop, stopped) = tokio::sync::watch::channel(false);
         let prefix = prefix.to_owned();
@@ -333,7 +333,7 @@ impl Writer {
         Self { task, stop }
     }
 
-    /// What was acknowledged, and how many writes failed.
+    /// Stops writing and returns the acknowledged IDs and the number of failed writes.
     pub async fn finish(self) -> (Vec<String>, u64) {
         self.stop.send(true).unwrap();
         self.task.await.unwrap()
