@@ -1,4 +1,4 @@
-//! Every command with its flags.
+//! Command-line definitions: all commands and their flags.
 
 mod acl;
 pub(crate) mod auth;

@@ -1,8 +1,8 @@
-//! The command line as fingers write it: flags with one dash or two, and the short names of common commands.
+//! Command-line preprocessing: accepts long flags with one dash or two, and expands command aliases.
 
 use std::ffi::{OsStr, OsString};
 
-/// Commands that may be written without their noun.
+/// Top-level command aliases and their expansions.
 pub(crate) const SHORT: &[(&str, &[&str])] = &[
     ("run", &["job", "run"]),
     ("init", &["job", "init"]),
@@ -22,10 +22,10 @@ pub(crate) const SHORT: &[(&str, &[&str])] = &[
     ("server-members", &["server", "members"]),
 ];
 
-/// Flags of `alloc exec` and `var lock`, and those of every command, that the next word belongs to.
+/// Global, `alloc exec` and `var lock` flags that take the next argument as their value.
 const TAKE_A_WORD: &[&str] = &["task", "e", "address", "namespace", "region", "token", "token-file", "ca-cert", "ttl", "delay"];
 
-/// Rewrites `-json` to `--json`, and `run` to `job run`. What follows `--`, or is a command to be run elsewhere, stays as it is.
+/// Rewrites `-json` to `--json`, and `run` to `job run`. Arguments after `--` and those of a nested command are left unchanged.
 pub(crate) fn normalise(raw: Vec<OsString>) -> Vec<OsString> {
     let mut out = Vec::with_capacity(raw.len() + 1);
     let mut words = raw.into_iter();
@@ -55,7 +55,8 @@ pub(crate) fn normalise(raw: Vec<OsString>) -> Vec<OsString> {
     out
 }
 
-/// Whether the line has an allocation of `alloc exec` or a path of `var lock`: what follows is a command with flags of its own.
+/// Whether `line` already includes the allocation of `alloc exec` or the path of `var lock`. The remaining arguments are then a nested
+/// command with its own flags.
 fn is_someone_elses(line: &[OsString]) -> bool {
     let Some(begin) = line.windows(2).position(|words| words == ["alloc", "exec"] || words == ["var", "lock"]) else { return false };
     let mut belongs = false;
@@ -67,13 +68,13 @@ fn is_someone_elses(line: &[OsString]) -> bool {
     words.next().is_some()
 }
 
-/// Whether this only asks what would change: then the exit code 1 says something else than that it failed.
+/// Whether the command is a dry run, for which exit code 1 means "changes found" rather than failure.
 pub(crate) fn is_plan(line: &[OsString]) -> bool {
     let reconciles = line.windows(2).any(|words| words == ["job", "reconcile"]);
     line.windows(2).any(|words| words == ["job", "plan"]) || (reconciles && line.iter().any(|word| word == "--dry-run"))
 }
 
-/// A dash and a word of at least two letters.
+/// Whether `text` is a single dash followed by a name of at least two characters that starts with a letter.
 fn is_long_flag(text: &str) -> bool {
     let Some(name) = text.strip_prefix('-') else { return false };
     let name = name.split('=').next().unwrap_or("");

@@ -1,4 +1,4 @@
-//! Files for job files: the folder that a job file stands in, and nothing outside of it.
+//! File access for job files, confined to the directory that contains the job file.
 
 mod search_path;
 
@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// How deep folders are listed.
+/// Maximum depth of a directory listing.
 const MAX_DEPTH: usize = 16;
 
 /// Reads standard input as [`read_text`] reads a file.
@@ -24,19 +24,19 @@ pub(crate) fn read_stdin(max_bytes: usize) -> anyhow::Result<String> {
     floe_jobspec::decode_text(bytes).context("read standard input")
 }
 
-/// The folder of a job file.
+/// The directory of a job file or inventory. Paths cannot escape it.
 pub(crate) struct Folder {
     root: PathBuf,
 }
 
 impl Folder {
-    /// The folder of `file`; the present one for a file without.
+    /// The directory that contains `file`; the current directory if the path has no parent.
     pub(crate) fn of(file: &Path) -> std::io::Result<Self> {
         let parent = file.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
         Ok(Self { root: parent.canonicalize()? })
     }
 
-    /// Where `path` really is, links followed; refused when that is outside.
+    /// Resolves `path`, following symlinks, and refuses a result outside the directory.
     fn resolve(&self, path: &str) -> Result<PathBuf, FilesError> {
         let real = self.root.join(path).canonicalize().map_err(io)?;
         if real.starts_with(&self.root) {

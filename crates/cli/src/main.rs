@@ -1,8 +1,8 @@
-//! The floe binary: the agent, every command, and the one-command start.
+//! The floe binary: the agent, the CLI commands and `floe up`.
 //!
-//! Called as `<floe> shim DIR` it is the supervisor of one task, before any thread exists: libcontainer needs that. As `<floe> fetch-artifacts` it
-//! is what downloads for a task, in a container of its own. Called by the name
-//! `nomad` it behaves the same, so that scripts and fingers need not change.
+//! Invoked as `<floe> shim DIR`, it supervises one task; this is dispatched before any thread exists, as libcontainer requires. As `<floe>
+//! fetch-artifacts`, it downloads a task's artifacts, in a separate container. Invoked under the name `nomad`, it behaves the same, so
+//! existing scripts and habits keep working.
 #![forbid(unsafe_code)]
 
 mod args;
@@ -18,7 +18,7 @@ use clap::{CommandFactory, FromArgMatches};
 use floe_agent as agent;
 use std::process::ExitCode;
 
-// Planted defects are for the simulation. A build of anything else that turned their feature on must not end in a binary.
+// Injected bugs are only for the simulator. Fail the build if feature unification has enabled them for this binary.
 const _: () =
     assert!(!floe_consensus::PLANTED_BUGS, "floe must not be built with the feature planted-bugs; build floe-sim by itself: -p floe-sim");
 
@@ -51,7 +51,7 @@ fn main() -> ExitCode {
     let matches = match args::Cli::command().try_get_matches_from(raw) {
         Ok(matches) => matches,
         Err(error) => {
-            // Printing help to a closed pipe is no failure.
+            // Failing to print help to a closed pipe is not an error.
             let _ = error.print();
             return if error.use_stderr() { misused } else { ExitCode::SUCCESS };
         }

@@ -39,7 +39,7 @@ const REASONS: &[(&str, &str)] = &[
     ("sentinel", ENTERPRISE),
 ];
 
-/// Why floe lacks the command with which this command line starts.
+/// Returns an explanation if the command line starts with an unsupported Nomad command.
 pub(crate) fn reason(line: &[OsString]) -> Option<String> {
     let starts_with =
         |command: &str| command.split(' ').zip(1..).all(|(word, position)| line.get(position).is_some_and(|given| given == word));

@@ -53,7 +53,7 @@ pub(crate) struct AllocExecArgs {
     pub(crate) command: Vec<String>,
 }
 
-/// What lets go of a command, if anything does.
+/// The escape character that closes an exec session, or `None` if disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Escape(pub(crate) Option<u8>);
 

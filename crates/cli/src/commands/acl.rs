@@ -14,7 +14,7 @@ use floe_api::{
 use floe_model::acl::{JobAcl, MAX_RULES_BYTES, TokenKind};
 use std::{path::Path, process::ExitCode};
 
-/// `namespace` is the flag alone: a variable in the environment must not attach a policy to jobs.
+/// `namespace` comes from the flag only: an environment variable must not attach a policy to jobs.
 pub(super) async fn command(client: &ApiClient, command: &AclCommand, namespace: Option<&str>) -> anyhow::Result<ExitCode> {
     match command {
         AclCommand::Bootstrap { json } => {
@@ -126,7 +126,7 @@ async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()>
     }
 }
 
-/// A token with what was given in place of what it had. One that becomes a management token has no policies any more.
+/// Applies the given flags to a token. Changing its type to management clears its policies.
 fn changed(known: AclToken, what: &TokenArgs) -> AclToken {
     let kind = what.kind.unwrap_or(known.kind);
     let given = if what.policies.is_empty() { known.policies.clone() } else { what.policies.clone() };

@@ -19,11 +19,11 @@ use floe_model::{Allocation, Nanos, TaskState, network::PortMapping, node::core_
 use futures::{StreamExt, TryStreamExt};
 use std::{io::Write, process::ExitCode};
 
-/// The stream carries no reason when it breaks off.
+/// Error context for an interrupted log stream, which carries no reason of its own.
 const BROKEN_OFF: &str = "the logs broke off: the agent is unreachable, or the token was revoked";
-/// Lines that `-tail` shows where nothing is said.
+/// Default number of lines for `-tail`.
 const TAIL_LINES: usize = 10;
-/// Bytes that a line is taken to have at most, on average, when lines are counted back from the end.
+/// Assumed upper bound on the average line length, used to turn a line count into a byte offset from the end.
 const BYTES_PER_LINE: u64 = 120;
 
 pub(super) async fn status(client: &ApiClient, args: &AllocStatusArgs) -> anyhow::Result<ExitCode> {
@@ -160,7 +160,7 @@ fn show_task(alloc: &Allocation, task: &str, state: &TaskState, short: bool) {
     output::line(columns(&events));
 }
 
-/// `nvidia/gpu/H100: 0, 1`; empty when there are none.
+/// Formats reserved cores as a suffix such as `, core 3`; empty if there are none.
 fn cores(reserved: &[u16]) -> String {
     match reserved {
         [] => String::new(),
@@ -220,7 +220,7 @@ pub(super) async fn logs(client: &ApiClient, args: &AllocLogsArgs) -> anyhow::Re
     Ok(ExitCode::SUCCESS)
 }
 
-/// The last `count` lines of what came first.
+/// Returns the last `count` lines of `chunk`.
 fn last_lines(piece: &[u8], count: usize) -> &[u8] {
     let end = piece.strip_suffix(b"\n").unwrap_or(piece);
     let newlines = end.iter().enumerate().rev().filter(|(_, b)| **b == b'\n').map(|(i, _)| i);

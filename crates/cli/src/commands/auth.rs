@@ -12,7 +12,7 @@ use floe_model::{
 };
 use serde::Serialize;
 
-/// The fields of an object, by their headings.
+/// An object's fields as (heading, value) pairs.
 type Fields = Vec<(&'static str, String)>;
 
 fn show<T: Serialize>(object: &T, json: bool, fields: fn(&T) -> Fields) -> anyhow::Result<()> {
@@ -33,7 +33,7 @@ fn list<T: Serialize + Default>(objects: &[T], json: bool, fields: fn(&T) -> Fie
     Ok(())
 }
 
-/// The text of a flag that may also be `@FILE`, or `-` for standard input.
+/// Resolves a flag value that is literal text, `@FILE`, or `-` for standard input.
 pub(super) fn text_of(argument: &str) -> anyhow::Result<String> {
     match argument.strip_prefix('@') {
         Some(file) => crate::files::read_text(file.as_ref(), MAX_RULES_BYTES).with_context(|| format!("read {file}")),

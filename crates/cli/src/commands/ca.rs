@@ -32,7 +32,7 @@ pub(super) async fn status(client: &ApiClient, json: bool) -> anyhow::Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
-/// Those that count: while one replaces another, both do.
+/// Prints the trusted CA certificates. During a rotation, both the old and the new CA are trusted.
 pub(super) async fn certificates(client: &ApiClient) -> anyhow::Result<ExitCode> {
     let reply: AuthorityReply = client.get("/v1/operator/ca", &[]).await?.value;
     reply.authorities.iter().for_each(|authority| output::line(authority.certificate.trim_end()));

@@ -18,9 +18,9 @@ use floe_model::{
 };
 use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
-/// The key under which a message is kept.
+/// The drain metadata key for the operator's message.
 const MESSAGE: &str = "message";
-/// How often a drain is looked at.
+/// Interval between polls of a drain.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 async fn find(client: &ApiClient, which: &WhichNode) -> anyhow::Result<Node> {
@@ -88,13 +88,13 @@ fn meta(args: &NodeDrainArgs) -> anyhow::Result<StringMap> {
     Ok(meta)
 }
 
-/// Tells what leaves, until nothing is left.
+/// Prints allocations as they migrate, until the drain completes or is cancelled.
 async fn watch(client: &ApiClient, id: &NodeId) -> anyhow::Result<ExitCode> {
     let mut told = BTreeSet::new();
     let mut waits = BTreeSet::new();
     let pinned = pinned::report(client, id).await;
     loop {
-        // In this order: what left last is told before the end.
+        // Read the node before its allocations, so that the last migration is printed before the drain's completion.
         let node = client.node(id.as_str()).await?;
         for alloc in client.node_allocations(id.as_str()).await? {
             let leaves = alloc.desired_transition.migrate == Some(true);

@@ -13,7 +13,7 @@ use std::{
     process::ExitCode,
 };
 
-/// What monitoring systems take for critical.
+/// The exit code that monitoring systems treat as critical.
 const CRITICAL: u8 = 2;
 
 pub(super) async fn agent_info(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {

@@ -17,9 +17,9 @@ use floe_api::{
 use floe_model::{Deployment, EvalStatus, Evaluation, Job, job::JobSummary};
 use std::{future::Future, io::BufRead, process::ExitCode};
 
-/// When a submitted job did not come up.
+/// Exit code when a submitted job fails to start.
 const NOT_UP: u8 = 2;
-/// How the refusal begins when the job has another index than the one that was given.
+/// Prefix of the server's error when the job's modify index does not match the given one.
 pub(super) const CHANGED: &str = "Enforcing job modify index";
 
 pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode> {
@@ -67,7 +67,7 @@ async fn submit(client: ApiClient, source: source::Source, args: &JobRunArgs) ->
     Ok(if came == Came::Up { ExitCode::SUCCESS } else { ExitCode::from(NOT_UP) })
 }
 
-/// Says what to do when somebody changed the job after its index was read.
+/// Adds a hint to the error that results when the job changed after its index was read.
 fn changed_since(error: ApiError) -> anyhow::Error {
     if error.to_string().starts_with(CHANGED) {
         anyhow::anyhow!("{error}; floe job plan shows the current diff and the index to use")
@@ -78,7 +78,7 @@ fn changed_since(error: ApiError) -> anyhow::Error {
 
 pub(super) fn validate(global: &Global, args: &JobFileArgs) -> anyhow::Result<ExitCode> {
     let mut job = source::read(args)?.job;
-    // A server's word counts, because it may be of another version; but a job file can be checked without any.
+    // Prefer the server's validation, because it may run another version. Without a reachable agent, validate locally.
     let (client, asked) = (client(global)?, job.clone());
     match wait_value(async move { client.validate_job(asked).await }) {
         Ok(response) => {
@@ -98,7 +98,7 @@ pub(super) fn validate(global: &Global, args: &JobFileArgs) -> anyhow::Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs one request, so that its failure can be told apart.
+/// Runs one request to completion, keeping its typed error so that the caller can match on it.
 fn wait_value<T>(request: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -233,7 +233,7 @@ fn evaluations(evals: &[Evaluation], verbose: bool) {
     output::line(columns(&rows));
 }
 
-/// Why something of the job waits, from the newest evaluation that says so.
+/// Prints the placement failures of the newest evaluation that has any, if the job is still blocked.
 fn failures(evals: &[Evaluation]) {
     let waits = evals.iter().any(|e| e.status == EvalStatus::Blocked && !e.failed_tg_allocs.is_empty());
     let Some(eval) = evals.iter().filter(|e| !e.failed_tg_allocs.is_empty()).max_by_key(|e| e.modify_index).filter(|_| waits) else {
@@ -301,7 +301,7 @@ pub(super) async fn stop(client: &ApiClient, args: &JobStopArgs) -> anyhow::Resu
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks whether the job that a beginning stands for is the one that is meant.
+/// Asks the user to confirm stopping the job that an ID prefix resolved to.
 fn confirmed(id: &str) -> anyhow::Result<bool> {
     if !output::is_terminal() {
         bail!("only a prefix of job ID {id:?} was given; use the full ID, or -yes");

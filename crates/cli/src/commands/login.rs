@@ -52,7 +52,7 @@ async fn with_browser(client: &ApiClient, auth_method: String, address: &str) ->
     let parameters = Query::parse(parameters.context("the server returned an invalid login URL")?.1)?;
     let state = parameters.get("state").context("the login URL has no state")?;
     output::note(&format!("Log in with your browser. If it does not open, visit:\n\n{url}\n"));
-    // Without a desktop, the user opens the URL.
+    // If there is no desktop, the user opens the URL manually.
     let _ = Command::new("xdg-open").arg(&url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     let (mut browser, query) = tokio::time::timeout(TIMEOUT, redirect(&listener, state)).await.context("wait for the browser")??;
     let field = |name: &str| query.get(name).unwrap_or_default().to_owned();
@@ -67,7 +67,7 @@ async fn with_browser(client: &ApiClient, auth_method: String, address: &str) ->
     result
 }
 
-/// Waits for the redirect of this login. Browsers also open connections that they never use, so all are read at once.
+/// Waits for this login's redirect. Browsers also open connections that they never use, so all connections are read concurrently.
 async fn redirect(listener: &TcpListener, state: &str) -> anyhow::Result<(TcpStream, Query)> {
     let mut reading = FuturesUnordered::new();
     loop {

@@ -1,4 +1,4 @@
-//! What each command does.
+//! Command dispatch and implementations.
 
 mod acl;
 mod alloc;
@@ -58,11 +58,11 @@ use std::{
 
 pub(crate) use plan::UNKNOWN as PLAN_UNKNOWN;
 
-/// The most bytes of a file with a token.
+/// Maximum size of a token file.
 const MAX_TOKEN_BYTES: usize = 4_096;
 
-/// Runs a command. The exit code is 0 when it did what it should, 2 when a job was submitted but did not come up or an inventory and its
-/// cluster differ, and 1 otherwise; `job plan` has codes of its own.
+/// Runs a command. The exit code is 0 on success, 2 if a submitted job did not start or an inventory differs from its cluster, and 1
+/// otherwise. `job plan` has its own exit codes.
 pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let global = &cli.global;
     match cli.command {
@@ -207,7 +207,7 @@ async fn reload(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A client of the agent that flags and environment name.
+/// Builds an API client from the global flags and the environment.
 fn client(global: &Global) -> anyhow::Result<ApiClient> {
     client_from(global, Variables::FloeAndNomad)
 }
@@ -242,17 +242,17 @@ fn client_from(global: &Global, variables: Variables) -> anyhow::Result<ApiClien
         .in_region(global.region.clone().or_else(|| std::env::var("FLOE_REGION").ok())))
 }
 
-/// The token in a file.
+/// Reads an ACL token from a file.
 fn token_in(file: &Path) -> anyhow::Result<String> {
     let text = crate::files::read_text(file, MAX_TOKEN_BYTES).with_context(|| format!("read the token in {}", file.display()))?;
     Ok(text.trim().to_owned())
 }
 
-/// Runs a command that talks to an agent; one thread is enough for that.
+/// Runs an async command on a single-threaded runtime, which is enough for API calls.
 fn wait(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the async runtime")?;
     let end = runtime.block_on(command);
-    // Output that nobody reads must not keep a command from its end.
+    // Do not wait for blocking tasks: unread output must not prevent the command from exiting.
     runtime.shutdown_background();
     end
 }

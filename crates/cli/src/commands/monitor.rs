@@ -1,4 +1,4 @@
-//! Watching a job come up: its evaluation, its allocations, its deployment.
+//! Monitors a job submission: its evaluation, allocations and deployment.
 
 use super::work;
 use crate::output::{self, Progress};
@@ -12,25 +12,25 @@ use floe_model::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long one look waits for something new.
+/// Maximum wait of each blocking query.
 const LOOK: Nanos = Nanos::from_secs(2);
 
-/// What became of a submission.
+/// The outcome of a submission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Came {
-    /// Everything that was asked for runs (or, for a batch job, was placed).
+    /// All requested allocations are running (or, for a batch job, were placed).
     Up,
-    /// Not everything: why was said already.
+    /// Some are not; the reason has already been printed.
     Short,
 }
 
-/// Watches one submission.
+/// Monitors one submission.
 pub(super) struct Monitor<'a> {
     client: &'a ApiClient,
     job: String,
     verbose: bool,
     progress: &'a mut Progress,
-    /// What was said of each allocation.
+    /// Keys of the messages already printed, by allocation or deployment ID.
     said: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -39,7 +39,7 @@ impl<'a> Monitor<'a> {
         Self { client, job: job.to_owned(), verbose, progress, said: BTreeMap::new() }
     }
 
-    /// Follows the evaluation to its end, and what came of it until it runs.
+    /// Follows the evaluation until it completes, and then its allocations until they run.
     pub(super) async fn follow(&mut self, eval_id: &str) -> anyhow::Result<Came> {
         let job = self.client.job(&self.job).await?;
         let mut eval = self.evaluation(eval_id).await?;
@@ -88,8 +88,8 @@ impl<'a> Monitor<'a> {
         }
     }
 
-    /// Follows the allocations of this version of the job until all run (and are healthy, in a deployment) or one is given up.
-    /// `since` is the index of the submission.
+    /// Follows the allocations of this job version until all are running (and healthy, in a deployment) or the submission fails. `since` is
+    /// the index of the submission.
     async fn allocations(&mut self, job: &Job, since: u64, eval: &Evaluation) -> anyhow::Result<Came> {
         let mut index = 0;
         loop {
@@ -101,11 +101,11 @@ impl<'a> Monitor<'a> {
             for alloc in mine.iter().filter(|a| a.create_index >= since || a.eval_id == eval.id) {
                 self.say_news(alloc, since);
             }
-            // One that went well before says nothing of what comes now.
+            // A deployment that succeeded before this submission says nothing about it.
             let is_past = |d: &Deployment| d.status == DeploymentStatus::Successful && d.modify_index < since;
             let is_mine = |d: &Deployment| d.job_version == job.version && d.job_create_index == job.create_index;
             let mut deployment = self.client.job_deployment(&self.job).await?;
-            // A rollback begins its own deployment as soon as this one fails.
+            // A rollback starts its own deployment as soon as this one fails.
             if deployment.as_ref().is_some_and(|latest| latest.job_version > job.version) {
                 let all = self.client.call(floe_api::route::endpoint::JobDeployments(self.job.clone()), &[], &()).await?.value;
                 deployment = all.into_iter().find(|d| is_mine(d) && d.status == DeploymentStatus::Failed);
@@ -123,7 +123,7 @@ impl<'a> Monitor<'a> {
         }
     }
 
-    /// Prints, once, the command that a deployment waits for.
+    /// Prints, once, the command that the operator must run for a deployment to continue.
     fn say_next_step(&mut self, deployment: &Deployment) {
         let id = self.id(deployment.id.as_str());
         let is_ready = deployment.task_groups.values().any(|g| g.needs_promotion() && g.healthy_allocs >= g.desired_canaries);
@@ -137,7 +137,7 @@ impl<'a> Monitor<'a> {
         }
     }
 
-    /// Reports it if the job has changed again since the submission.
+    /// Whether the job has changed again since the submission; prints a failure if so.
     async fn is_superseded(&mut self, job: &Job) -> anyhow::Result<bool> {
         let latest = self.client.job(&self.job).await?;
         let is_superseded = (latest.create_index, latest.version) != (job.create_index, job.version);
@@ -147,13 +147,14 @@ impl<'a> Monitor<'a> {
         Ok(is_superseded)
     }
 
-    /// Servers without deployments for system jobs update them on a timer.
+    /// Whether another batch of a system job's update is pending. Servers without deployments for system jobs update them on a timer.
     async fn has_next_batch(&self, job: &Job) -> anyhow::Result<bool> {
         let is_next = |e: &Evaluation| e.triggered_by == EvalTrigger::RollingUpdate && !e.is_terminal();
         Ok(job.job_type == JobType::System && self.client.job_evaluations(&self.job).await?.iter().any(is_next))
     }
 
-    /// Reports what a submission without a deployment left alone. It failed if only older versions run.
+    /// Reports the allocations that a submission without a deployment left unchanged. The submission failed if only older versions are
+    /// running.
     fn summarize(&mut self, mine: &[&AllocationListStub], others: &[&AllocationListStub]) -> Came {
         let outdated = others.iter().filter(|a| a.desired_status == AllocDesiredStatus::Run && !a.client_status.is_terminal()).count();
         if outdated > 0 {
@@ -180,7 +181,8 @@ impl<'a> Monitor<'a> {
             self.progress.waiting("waiting for allocations to become healthy");
             return None;
         }
-        // A failure counts until the allocation is replaced. One that this submission placed counts even while it waits for that.
+        // A failure counts until the allocation is replaced. An allocation that this submission placed counts even while it awaits its
+        // replacement.
         let is_wanted = |a: &AllocationListStub| a.desired_status == AllocDesiredStatus::Run || self.said.contains_key(a.id.as_str());
         let wanted: Vec<_> = allocs.iter().filter(|a| is_wanted(a) && a.next_allocation.is_empty()).collect();
         if let Some(failed) = wanted.iter().find(|a| a.client_status == AllocClientStatus::Failed) {
@@ -198,7 +200,7 @@ impl<'a> Monitor<'a> {
         wanted.iter().all(|a| a.client_status != AllocClientStatus::Pending).then_some(Came::Up)
     }
 
-    /// Says what is new of an allocation: placed, its folders and network ready, started, and what went wrong.
+    /// Prints an allocation's new events: placement, setup, task starts, failures and check results.
     fn say_news(&mut self, alloc: &AllocationListStub, since: u64) {
         let id = self.id(alloc.id.as_str());
         let said = self.said.entry(alloc.id.to_string()).or_default();
@@ -215,7 +217,7 @@ impl<'a> Monitor<'a> {
                 let (well, words) = match happened.event_type.as_str() {
                     event::RECEIVED => continue,
                     event::TASK_SETUP => (true, format!("ready: {} (task {task:?} of {id})", happened.display_message.to_lowercase())),
-                    // The root file system is made together with the process, so both are said at once.
+                    // The root file system is created together with the process, so one message covers both.
                     event::STARTED => (true, format!("started: task {task:?} of {id}, in its own root file system")),
                     event::TERMINATED if happened.exit_code == 0 && happened.signal == 0 && happened.time < stopped_at => {
                         (true, format!("ended: task {task:?} of {id}, successfully"))
@@ -230,7 +232,7 @@ impl<'a> Monitor<'a> {
                 }
             }
         }
-        // Its events so far belong to an earlier submission.
+        // The allocation's existing events belong to an earlier submission.
         if is_first_look && alloc.create_index < since {
             news = vec![(true, format!("updated in place: allocation {id} ({}) on node {}", alloc.name, alloc.node_name))];
         }
@@ -252,7 +254,7 @@ impl<'a> Monitor<'a> {
     }
 }
 
-/// Waits until nothing of a job runs any more.
+/// Waits until all of a job's allocations are terminal.
 pub(super) async fn until_stopped(client: &ApiClient, job: &str, progress: &mut Progress) -> anyhow::Result<()> {
     let mut index = 0;
     loop {
@@ -267,12 +269,12 @@ pub(super) async fn until_stopped(client: &ApiClient, job: &str, progress: &mut 
     }
 }
 
-/// True when a batch job's allocations have all ended.
+/// Whether the job is a batch job whose allocations are all terminal.
 pub(super) fn is_over(job_type: JobType, allocs: &[AllocationListStub]) -> bool {
     job_type.is_batch() && !allocs.is_empty() && allocs.iter().all(|a| a.client_status.is_terminal())
 }
 
-/// True while a task of the allocation runs.
+/// Whether any task of the allocation is running.
 pub(super) fn runs(alloc: &AllocationListStub) -> bool {
     alloc.task_states.values().any(|s| s.state == TaskPhase::Running)
 }

@@ -13,7 +13,7 @@ use floe_model::{
 };
 use std::collections::BTreeSet;
 
-/// What keeps bridge networking from working; nothing for a healthy node.
+/// Prints the node's ingress and bridge networking problems, if any.
 pub(super) fn problems(node: &Node) {
     ingress(node);
     if let Some(problems) = node.attributes.get(NETWORK_PROBLEMS) {
@@ -22,7 +22,7 @@ pub(super) fn problems(node: &Node) {
     }
 }
 
-/// Each host network with its address, and where its ports are mapped.
+/// Prints each host network with its address and where its ports are mapped.
 pub(super) fn host_networks(node: &Node) {
     let names: BTreeSet<&str> = node.host_networks.keys().map(String::as_str).chain([DEFAULT_HOST_NETWORK]).collect();
     let mut rows = vec![["Name", "Address", "Ports Mapped On", "Reserved Ports"].map(output::bold).to_vec()];
@@ -38,7 +38,8 @@ pub(super) fn host_networks(node: &Node) {
     output::line(columns(&rows));
 }
 
-/// Where a port accepts connections, which can be more than the address that is advertised. `node` is `None` if the caller cannot read it.
+/// Describes where a port accepts connections, which can be more than the advertised address. `node` is `None` if the caller cannot read
+/// it.
 pub(super) fn listens_on(alloc: &Allocation, node: Option<&Node>, port: &PortMapping) -> String {
     let is_mapped = mapped_protocols(alloc).iter().any(|(mapped, protocols)| mapped.label == port.label && !protocols.is_empty());
     match node.map(|node| host_network::mapped_address(alloc, node, port)) {
@@ -115,7 +116,7 @@ fn path(alloc: &Allocation, node: Option<&Node>, port: &PortMapping, inside: &st
     (outside.contains(':') == is_ipv6).then(|| format!("{} -> DNAT -> {target}", socket(outside, port.value)))
 }
 
-/// What keeps an ingress node from serving, now or soon, each with what to do.
+/// Current and upcoming problems of an ingress node, each with its fix.
 pub(super) fn ingress_problems(node: &Node) -> impl Iterator<Item = (String, &'static str)> {
     let reason = "Caddy's log on the issuing node has the reason";
     [

@@ -50,7 +50,7 @@ pub(super) async fn status(client: &ApiClient, args: &NodeStatusArgs) -> anyhow:
     Ok(ExitCode::SUCCESS)
 }
 
-/// Each device with who holds it; nothing for a node without any.
+/// Prints each device and the allocation that holds it. Prints nothing if the node has no devices.
 fn devices(node: &Node, allocs: &[Allocation]) {
     let groups = &node.node_resources.devices;
     if groups.is_empty() {
@@ -73,7 +73,7 @@ fn devices(node: &Node, allocs: &[Allocation]) {
     output::line(columns(&rows));
 }
 
-/// The folders that jobs may ask for, with what is wrong with others; nothing for a node without any.
+/// Prints the node's host volumes and any that are missing. Prints nothing if there are neither.
 fn volumes(node: &Node, verbose: bool) {
     let problems = node.attributes.get("unique.volumes.problems");
     if node.host_volumes.is_empty() && problems.is_none() {
@@ -96,7 +96,7 @@ fn volumes(node: &Node, verbose: bool) {
 pub(super) async fn revoke(client: &ApiClient, node: &str) -> anyhow::Result<ExitCode> {
     let id = match resolve::node(client, node).await {
         Ok(found) => found.id.to_string(),
-        // One that has been forgotten may have its certificate still.
+        // A purged node may still have a valid certificate.
         Err(_) if node.parse::<AgentId>().is_ok() => node.to_owned(),
         Err(error) => return Err(error),
     };
@@ -177,7 +177,7 @@ fn head(node: &Node, verbose: bool) {
     output::line(pairs(&rows));
 }
 
-/// Where the present drain stands, or the last one.
+/// Describes the current or most recent drain.
 fn drain(node: &Node) -> String {
     let Some(last) = &node.last_drain else { return "-".to_owned() };
     let said: Vec<String> = last.meta.iter().map(|(key, value)| format!("{key}: {value}")).collect();

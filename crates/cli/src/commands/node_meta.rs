@@ -37,7 +37,7 @@ pub(super) async fn run(client: &ApiClient, command: &NodeMetaCommand) -> anyhow
     Ok(ExitCode::SUCCESS)
 }
 
-/// Empty for the node of the agent that is asked.
+/// Resolves the node ID. An empty ID selects the node of the queried agent.
 async fn find(client: &ApiClient, named: Option<&str>) -> anyhow::Result<NodeId> {
     Ok(match named {
         Some(named) => resolve::node(client, named).await?.id,
@@ -45,7 +45,7 @@ async fn find(client: &ApiClient, named: Option<&str>) -> anyhow::Result<NodeId>
     })
 }
 
-/// What counts, and where it is from.
+/// Prints the effective metadata and the source of each key.
 fn show(meta: &NodeMetadata) {
     let mut rows = vec![["Key", "Value", "From"].map(output::bold).to_vec()];
     let from = |key: &String| if meta.dynamic.contains_key(key) { "floe node meta" } else { "the configuration" };

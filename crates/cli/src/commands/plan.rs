@@ -1,4 +1,4 @@
-//! `floe job plan`: what running a job would come to, without running it.
+//! `floe job plan`: shows what submitting a job would change.
 
 use super::{client, source, wait};
 use crate::{
@@ -9,11 +9,11 @@ use floe_api::{ApiClient, types::JobPlanResponse};
 use floe_model::diff::{DesiredUpdates, DiffType};
 use std::process::ExitCode;
 
-/// When running the job would change nothing.
+/// Exit code when submitting the job would change nothing.
 const NOTHING: u8 = 0;
-/// When it would change something: the job, or any allocation.
+/// Exit code when it would change the job or any allocation.
 const SOMETHING: u8 = 1;
-/// When nobody knows. (Not 1, which scripts take for a change.)
+/// Exit code on error. It is not 1, which scripts treat as a change.
 pub(crate) const UNKNOWN: u8 = 255;
 
 pub(super) fn command(global: &Global, args: &JobPlanArgs) -> ExitCode {
@@ -41,12 +41,12 @@ async fn plan(client: ApiClient, source: source::Source, args: &JobPlanArgs) -> 
     Ok(ExitCode::from(code))
 }
 
-/// Whether the job is another one than the one that is there. (The diff must have been asked for.)
+/// Whether the job differs from the registered one. The plan must have been requested with a diff.
 pub(super) fn differs(response: &JobPlanResponse) -> bool {
     response.diff.as_ref().is_none_or(|d| d.diff_type != DiffType::None)
 }
 
-/// Whether registering the job would change it, or do anything to an allocation.
+/// Whether registering the job would change it or any allocation.
 fn changes(response: &JobPlanResponse) -> bool {
     let mut desired = response.annotations.iter().flat_map(|a| a.desired_tg_updates.values());
     differs(response) || desired.any(|d| !d.is_quiet())
@@ -83,7 +83,7 @@ fn show(response: &JobPlanResponse, args: &JobPlanArgs) {
     output::line(format!("\n  floe job run -check-index {index} {file}{same}"));
 }
 
-/// What is wanted, as in `1 create, 2 ignore`.
+/// Formats update counts, as in `1 create, 2 ignore`.
 fn words(desired: &DesiredUpdates) -> String {
     let said: Vec<String> = desired.counts().iter().filter(|(_, n)| *n > 0).map(|(kind, n)| format!("{n} {kind}")).collect();
     if said.is_empty() { "nothing to do".to_owned() } else { said.join(", ") }

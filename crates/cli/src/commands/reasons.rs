@@ -1,10 +1,10 @@
-//! Why allocations do not run well, in lines below a table that lists them.
+//! Prints the reasons for unhealthy allocations below an allocation table.
 
 use crate::output::{self, columns};
 use floe_api::types::AllocationListStub;
 use floe_model::{AllocClientStatus, AllocDesiredStatus, TaskState, alloc::TaskPhase};
 
-/// Shows the last reason of each task that failed, restarts or waits; nothing where all is well.
+/// Prints the last reason of each task that has failed, has restarted or is pending. Prints nothing if all are healthy.
 pub(super) fn show(allocs: &[AllocationListStub], verbose: bool) {
     let mut rows = vec![["ID", "Task", "Restarts", "Last Reason"].map(output::bold).to_vec()];
     for alloc in allocs {
@@ -17,7 +17,7 @@ pub(super) fn show(allocs: &[AllocationListStub], verbose: bool) {
     }
 }
 
-/// Task, restarts and reason of what is not well with an allocation.
+/// Returns a (task, restarts, reason) row for each of an allocation's problems.
 fn reasons(alloc: &AllocationListStub) -> Vec<[String; 3]> {
     if let Some(why) = super::work::why_unfinished(alloc) {
         return vec![["-".to_owned(), "-".to_owned(), why]];
@@ -26,12 +26,12 @@ fn reasons(alloc: &AllocationListStub) -> Vec<[String; 3]> {
     if !ended_badly && (alloc.desired_status != AllocDesiredStatus::Run || alloc.client_status == AllocClientStatus::Complete) {
         return Vec::new();
     }
-    // One that has yet to come, such as a poststop task, is no trouble of an allocation that runs.
+    // A task that has yet to start, such as a poststop task, is not a problem in a running allocation.
     let waits = |state: &TaskState| state.state == TaskPhase::Pending && alloc.client_status == AllocClientStatus::Pending;
     let restarts = |state: &TaskState| state.state != TaskPhase::Dead && state.restarts > 0;
     let of_task = |(task, state): (&String, &TaskState)| {
         let why = state.reason().filter(|_| state.failed || waits(state) || restarts(state))?;
-        // A message of several lines would break the table.
+        // A multi-line message would break the table.
         Some([task.clone(), state.restarts.to_string(), why.split_whitespace().collect::<Vec<_>>().join(" ")])
     };
     let found: Vec<_> = alloc.task_states.iter().filter_map(of_task).collect();

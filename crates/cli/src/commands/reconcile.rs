@@ -1,7 +1,7 @@
-//! `floe job reconcile`: brings the cluster in line with a folder of job files.
+//! `floe job reconcile`: syncs the cluster with a directory of job files.
 //!
-//! `floe_model::declared` decides; this reads the files, asks the cluster, and does each step by the index that it was decided at. A job that fails does
-//! not keep the others from being done.
+//! `floe_model::declared` chooses the steps. This module reads the files, queries the cluster, and applies each step with a check on the
+//! modify index that it was planned at. One job's failure does not stop the others.
 
 use super::{client, plan, source, wait};
 use crate::{
@@ -25,16 +25,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The endings of job files.
+/// Job file extensions.
 const ENDINGS: [&str; 4] = ["nix", "hcl", "nomad", "json"];
-/// How many job files a folder may hold.
+/// Maximum number of job files in a directory.
 const MAX_FILES: usize = 1000;
-/// How often a step is decided anew when somebody else changed the job in between.
+/// Maximum attempts at a step, which is replanned whenever the job was modified concurrently.
 const TRIES: usize = 3;
-/// The pause between two looks at an agent that has no leader yet.
+/// Interval between polls of an agent that has no leader yet.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
-/// What became of a job.
+/// The outcome of reconciling one job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Came {
     Created,
@@ -62,7 +62,7 @@ impl Came {
     }
 }
 
-/// What went on with all jobs, for the last line and the exit code.
+/// Outcome counts across all jobs, for the summary line and the exit code.
 #[derive(Default)]
 struct Tally(BTreeMap<Came, usize>);
 
@@ -101,7 +101,7 @@ impl Tally {
     }
 }
 
-/// The files of the folder: jobs by their ids, and how many could not be read.
+/// The declared jobs of one namespace: their order, their file names and sources by ID, and whether every job file could be read.
 #[derive(Default)]
 struct Folder {
     order: Vec<JobId>,
@@ -151,7 +151,7 @@ pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> any
     Ok(tally.exit_code(args.dry_run))
 }
 
-/// Reads all job files, by namespace. One that is wrong is said, and the others are read all the same.
+/// Reads all job files, grouped by namespace. An invalid file is reported and does not stop the others from being read.
 fn read(path: &Path, owner: &Owner, default_namespace: &str, tally: &mut Tally) -> anyhow::Result<BTreeMap<String, Folder>> {
     let mut folders: BTreeMap<String, Folder> = BTreeMap::new();
     for file in job_files(path)? {
@@ -194,7 +194,7 @@ pub(super) fn job_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Waits until the agent answers and knows a leader.
+/// Waits until the agent responds and knows a leader.
 async fn wait_for_leader(client: &ApiClient, patience: Nanos) -> anyhow::Result<()> {
     let began = Instant::now();
     loop {
@@ -210,11 +210,11 @@ async fn wait_for_leader(client: &ApiClient, patience: Nanos) -> anyhow::Result<
     }
 }
 
-/// Why a step came to nothing.
+/// The reason why a step was not applied.
 enum Undone {
-    /// Somebody changed the job in between.
+    /// The job was modified concurrently.
     Changed(String),
-    /// It cannot be done.
+    /// Any other failure, which is not retried.
     Failed(String),
 }
 
@@ -233,12 +233,12 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// What is to be done, as the cluster is now.
+    /// Plans the steps from the current cluster state.
     async fn steps(&self) -> Result<Vec<Step>, ApiError> {
         let stubs: Vec<JobListStub> = self.client.get("/v1/jobs", &[("meta", "true".to_owned())]).await?.value;
         let present: Vec<Present> = stubs
             .into_iter()
-            // Children are their parents'.
+            // Child jobs are managed by their parents.
             .filter(|job| job.parent_id.is_empty())
             .map(|job| {
                 let owner = job.meta.as_ref().and_then(owner_of);
@@ -247,12 +247,12 @@ impl Run<'_> {
                 Present { id: job.id, index: job.job_modify_index, owner, stop: job.stop }
             })
             .collect();
-        // Of a file that cannot be read nobody knows which job it declares: it must not be taken for one that went.
+        // An unreadable file may declare any job, so no job can be assumed to have been removed.
         let leftovers = if self.args.prune && self.folder.is_complete { Leftovers::Prune } else { Leftovers::Keep };
         Ok(steps(&self.owner, &self.folder.order, &present, leftovers))
     }
 
-    /// Does a step, and decides it anew when somebody was faster.
+    /// Applies a step, replanning it after a concurrent modification.
     async fn step(&self, mut step: Step, tally: &mut Tally) {
         let id = step.id().clone();
         let what = self.folder.jobs.get(&id).map_or_else(|| id.to_string(), |(file, _)| format!("{id} ({file})"));
@@ -287,7 +287,7 @@ impl Run<'_> {
         }
     }
 
-    /// Registers a job if the cluster's differs.
+    /// Registers a job if it differs from the cluster's version.
     async fn submit(&self, id: &JobId, index: u64) -> Result<Came, Undone> {
         let Some((_, source)) = self.folder.jobs.get(id) else { return Err(Undone::Failed("its file was removed".to_owned())) };
         let planned = self.client.plan_job(source.job.clone(), true).await?;
@@ -307,7 +307,8 @@ impl Run<'_> {
         Ok(if index == 0 { Came::Created } else { Came::Changed })
     }
 
-    /// Stops a job by its index: what is registered is the job as it is, stopped. (Stopping it by its id would stop whatever has that id by then.)
+    /// Stops a job by registering it again with `stop` set and an index check. Stopping it by ID could stop a different job that has that
+    /// ID by then.
     async fn prune(&self, id: &JobId, index: u64) -> Result<Came, Undone> {
         let mut job = self.client.job(id.as_str()).await?;
         if job.job_modify_index != index {
@@ -325,7 +326,7 @@ impl Run<'_> {
     }
 }
 
-/// A registration that is refused when the job has another index.
+/// A register request that is rejected unless the job's modify index is `index`.
 fn by_index(index: u64) -> JobRegisterRequest {
     JobRegisterRequest { enforce_index: true, job_modify_index: index, ..JobRegisterRequest::default() }
 }

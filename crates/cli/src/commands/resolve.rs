@@ -1,4 +1,4 @@
-//! Short ids: the beginning of an id stands for it when nothing else begins so.
+//! Resolves unique ID prefixes and names to objects.
 
 use anyhow::bail;
 use floe_api::{
@@ -6,15 +6,15 @@ use floe_api::{
     types::{AllocationListStub, NodeListStub},
 };
 
-/// How many candidates an error names.
+/// Maximum number of candidates listed in an error.
 const NAMED: usize = 10;
 
-/// The job whose id is, or begins with, `prefix`.
+/// Resolves a job ID or ID prefix.
 pub(super) async fn job(client: &ApiClient, prefix: &str) -> anyhow::Result<String> {
     job_among(client, prefix, &client.jobs(Rows::with_prefix(prefix)).await?)
 }
 
-/// Picks the job that `prefix` means, and narrows a wildcard namespace to that job's. A parent is preferred to its children.
+/// Picks the job that matches `prefix`, and narrows a wildcard namespace to that job's. A parent takes precedence over its children.
 pub(super) fn job_among(client: &ApiClient, prefix: &str, jobs: &[floe_api::types::JobListStub]) -> anyhow::Result<String> {
     let own = jobs.iter().filter(|job| job.parent_id.is_empty() || !job.parent_id.starts_with(prefix));
     let ids: std::collections::BTreeSet<String> = own.map(|job| job.id.to_string()).collect();
@@ -27,7 +27,7 @@ pub(super) fn job_among(client: &ApiClient, prefix: &str, jobs: &[floe_api::type
     Ok(id)
 }
 
-/// The allocation whose id begins with `prefix`.
+/// Resolves an allocation ID or ID prefix.
 pub(super) async fn alloc(client: &ApiClient, prefix: &str) -> anyhow::Result<AllocationListStub> {
     let found = client.allocations(Rows::with_prefix(prefix)).await?;
     let id = one("allocation", prefix, found.iter().map(|a| a.id.to_string()).collect())?;
@@ -38,14 +38,14 @@ pub(super) async fn alloc(client: &ApiClient, prefix: &str) -> anyhow::Result<Al
         .ok_or_else(|| anyhow::anyhow!("no allocation with id {prefix:?} found"))
 }
 
-/// The node that is meant: by its whole id, else by its name, else by the beginning of its id.
+/// Resolves a node by full ID, then by name, then by ID prefix.
 pub(super) async fn node(client: &ApiClient, named: &str) -> anyhow::Result<NodeListStub> {
     let all = client.nodes(Rows::default()).await?;
     let id = one_node(named, &all)?;
     all.into_iter().find(|n| n.id == *id).ok_or_else(|| anyhow::anyhow!("no node with id {named:?} found"))
 }
 
-/// The id of the host volume that is meant: by its whole id, else by its name, else by the beginning of its id.
+/// Resolves a host volume to its ID: by full ID, then by name, then by ID prefix.
 pub(super) async fn volume(client: &ApiClient, named: &str) -> anyhow::Result<String> {
     let all = client.host_volumes(Rows::default(), &[]).await?;
     let called: Vec<String> = all.iter().filter(|v| v.name == named).map(|v| v.id.to_string()).collect();
@@ -56,7 +56,7 @@ pub(super) async fn volume(client: &ApiClient, named: &str) -> anyhow::Result<St
     }
 }
 
-/// The id of the node that is meant. A name that somebody gave counts more than the beginning of an id, which is drawn by chance.
+/// Picks the matching node's ID. A name takes precedence over an ID prefix, because names are chosen and IDs are random.
 fn one_node(named: &str, all: &[NodeListStub]) -> anyhow::Result<String> {
     if all.iter().any(|n| n.id == *named) {
         return Ok(named.to_owned());
@@ -72,7 +72,7 @@ fn one_node(named: &str, all: &[NodeListStub]) -> anyhow::Result<String> {
     }
 }
 
-/// The one id that is meant.
+/// Picks the exact match or else the only ID in `ids`; fails if there is none or the prefix is ambiguous.
 pub(super) fn one(what: &str, prefix: &str, ids: Vec<String>) -> anyhow::Result<String> {
     if let Some(exact) = ids.iter().find(|id| *id == prefix) {
         return Ok(exact.clone());
@@ -84,7 +84,7 @@ pub(super) fn one(what: &str, prefix: &str, ids: Vec<String>) -> anyhow::Result<
     }
 }
 
-/// Candidates, one a line, and how many more there are.
+/// Formats candidates one per line, followed by the number omitted.
 fn listed(mut candidates: Vec<String>) -> String {
     let more = candidates.len().saturating_sub(NAMED);
     candidates.truncate(NAMED);

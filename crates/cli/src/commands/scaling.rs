@@ -1,4 +1,4 @@
-//! `floe job scale`, `floe job scaling-events` and `floe scaling ...`: how many there are, why, and by which policies.
+//! `floe job scale`, `floe job scaling-events` and `floe scaling ...`: group counts, scaling events and scaling policies.
 
 use super::{
     monitor::{Came, Monitor},
@@ -16,7 +16,7 @@ use floe_api::{
 use floe_model::{StringMap, job::ScalingPolicy};
 use std::process::ExitCode;
 
-/// When the group did not come up.
+/// Exit code when the scaled group failed to start.
 const NOT_UP: u8 = 2;
 
 pub(super) async fn scale(client: &ApiClient, args: &JobScaleArgs) -> anyhow::Result<ExitCode> {

@@ -45,7 +45,7 @@ pub(super) async fn token(client: &ApiClient, args: &ServerTokenArgs) -> anyhow:
         output::json(&token)?;
         return Ok(ExitCode::SUCCESS);
     }
-    // The token alone on standard output, so that it can be written to a file.
+    // Only the token goes to standard output, so that it can be redirected to a file.
     output::line(&token.token);
     let setting = if args.server { "server.retry_join" } else { "client.servers" };
     output::note(&format!(
@@ -56,7 +56,7 @@ pub(super) async fn token(client: &ApiClient, args: &ServerTokenArgs) -> anyhow:
     Ok(ExitCode::SUCCESS)
 }
 
-/// Nobody is asked for it: there is no cluster yet.
+/// Generates a bootstrap secret locally, because there is no cluster yet.
 pub(super) fn bootstrap_secret() -> ExitCode {
     output::line(BootstrapSecret::draw().text().as_str());
     output::note(
@@ -66,7 +66,7 @@ pub(super) fn bootstrap_secret() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Made here, for no server may have it but by the file.
+/// Generates a key-encryption key locally: servers must obtain it only through the key file.
 pub(super) fn keyring_key(out: Option<&Path>) -> anyhow::Result<ExitCode> {
     let key = floe_keyring::draw_key_file().context("generate random numbers")?;
     match out {

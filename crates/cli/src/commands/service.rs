@@ -53,7 +53,7 @@ pub(super) async fn info(client: &ApiClient, args: &ServiceInfoArgs) -> anyhow::
     Ok(ExitCode::SUCCESS)
 }
 
-/// The names under which callers reach an instance.
+/// The names at which callers can reach an instance.
 fn ways_to(i: &ServiceRegistration) -> impl Iterator<Item = String> {
     let address = i.routing.as_ref().map(|to| format!("{}.{}.service.floe:{}", i.service_name, i.namespace, to.service_port));
     let upstream = i.connect.as_ref().map(|_| format!("connect upstream {:?}", i.service_name));

@@ -1,4 +1,4 @@
-//! Job files: read, parsed, with the values of their variables.
+//! Reads and parses job files, with their variable values.
 
 use crate::{
     args::{JobFileArgs, VariableArgs},
@@ -10,10 +10,10 @@ use floe_jobspec::{Format, Limits, NoFiles, ParseInput, VariableFile, Variables,
 use floe_model::{Job, job::JobSubmission};
 use std::path::Path;
 
-/// The variables of the environment that are meant for job files.
+/// Prefixes of the environment variables that set job file variables.
 const ENV_PREFIXES: [&str; 2] = ["NOMAD_VAR_", "FLOE_VAR_"];
 
-/// A job with the text that it was made from.
+/// A parsed job and its source text.
 pub(super) struct Source {
     pub(super) job: Job,
     pub(super) submission: JobSubmission,

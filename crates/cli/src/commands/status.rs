@@ -1,4 +1,4 @@
-//! `floe status ID`: finds out what an ID belongs to, and runs that object's status command.
+//! `floe status ID`: finds the object that an ID belongs to, and runs its status command.
 
 use super::{client, job, wait};
 use crate::args::{Cli, Global, JobStatusArgs};

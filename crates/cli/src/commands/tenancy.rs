@@ -106,7 +106,7 @@ pub(super) async fn stored_or_new(client: &ApiClient, name: &str) -> anyhow::Res
     Ok(all.into_iter().find(|n| n.name == name).unwrap_or_else(|| NamespaceSpec { name: name.into(), ..NamespaceSpec::default() }))
 }
 
-/// Applies a namespace file if the cluster differs from it. Returns whether it does.
+/// Applies a namespace file if the cluster differs from it. Returns whether it differed.
 pub(super) async fn sync_namespace(client: &ApiClient, file: &Path, dry_run: bool) -> anyhow::Result<bool> {
     let stored: Vec<NamespaceSpec> = client.get(NAMESPACES, &[]).await?.value;
     let mut specs = read_namespaces(file, false)?;

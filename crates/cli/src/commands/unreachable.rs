@@ -1,10 +1,10 @@
-//! Warns about a job's allocations that are on an unreachable node and are not replaced. Its status is `running` meanwhile.
+//! Warns about a job's allocations that are on an unreachable node and have no replacement. The job's status stays `running` meanwhile.
 
 use crate::output;
 use floe_api::{ApiClient, ApiError, Rows, types::AllocationListStub};
 use floe_model::{AllocClientStatus, AllocDesiredStatus, Nanos};
 
-/// How many allocations are named.
+/// Maximum number of allocations listed individually.
 const MAX_NAMED: usize = 5;
 
 /// Reads the allocations and warns. A job that does not exist yet, or that the token may only submit, gives no warning.

@@ -1,4 +1,4 @@
-//! `floe up`: a node on this machine, jobs on it, and nothing left after Ctrl-C.
+//! `floe up`: runs jobs on a temporary local node, and cleans up everything on Ctrl-C.
 
 mod project;
 
@@ -17,11 +17,11 @@ use floe_model::{Job, JobType, Nanos};
 use project::Project;
 use std::{net::TcpListener, process::ExitCode};
 
-/// Names of what this command makes on the machine, so that it does not get in the way of an agent that runs here as a service.
+/// This command uses its own bridge, subnet and cgroup, so that it does not conflict with an agent that runs here as a service.
 const BRIDGE: &str = "floe-up";
 const SUBNET: &str = "172.26.80.0/20";
 const CGROUP: &str = "floe-up.slice";
-/// How long one look waits for something new.
+/// Maximum wait of each blocking query.
 const LOOK: Nanos = Nanos::from_secs(2);
 
 pub(super) fn command(args: &UpArgs) -> anyhow::Result<ExitCode> {
@@ -52,7 +52,7 @@ fn config(args: &UpArgs, project: &Project) -> anyhow::Result<AgentConfig> {
     Ok(config)
 }
 
-/// The port when nobody has it, else any: an agent that runs as a service keeps its ports.
+/// Returns `port` if it is free, or else 0 for any port, so that an agent running as a service keeps its ports.
 fn free_or_any(port: u16) -> u16 {
     TcpListener::bind(("127.0.0.1", port)).map_or(0, |_| port)
 }
@@ -74,7 +74,7 @@ async fn up(args: &UpArgs, config: AgentConfig, project: Project) -> anyhow::Res
     result
 }
 
-/// Runs the jobs one after the other, each when the one before is healthy, and waits.
+/// Runs the jobs in order, each once the previous one is healthy, and then waits.
 async fn serve(
     args: &UpArgs,
     agent: &Agent,
@@ -152,7 +152,7 @@ async fn submit(client: &ApiClient, address: &str, source: source::Source, job: 
     Ok(came)
 }
 
-/// Says where the job's ports are reached.
+/// Prints the URLs of the job's ports.
 async fn addresses(client: &ApiClient, job: &str, progress: &mut Progress) -> anyhow::Result<()> {
     let allocs = client.job_allocations(job, 0, Nanos::ZERO).await?.value;
     for stub in allocs.iter().filter(|a| monitor::runs(a)) {

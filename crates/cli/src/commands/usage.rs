@@ -1,4 +1,4 @@
-//! What tasks and machines use, for `-stats`.
+//! Resource usage of tasks and hosts, for `-stats`.
 
 use crate::output::{self, columns, pairs};
 use floe_api::{
@@ -7,7 +7,7 @@ use floe_api::{
 };
 use floe_model::Allocation;
 
-/// Shows what the tasks of an allocation use that run.
+/// Prints the resource usage of an allocation's running tasks.
 pub(super) async fn of_alloc(client: &ApiClient, alloc: &Allocation) -> anyhow::Result<()> {
     let usage = client.alloc_usage(alloc.id.as_str()).await?;
     output::title("Resource Usage");
@@ -37,7 +37,7 @@ fn tasks(alloc: &Allocation, usage: &AllocResourceUsage) -> String {
     columns(&rows)
 }
 
-/// Shows what a machine uses.
+/// Prints a node's resource usage.
 pub(super) async fn of_node(client: &ApiClient, node: &str) -> anyhow::Result<()> {
     let usage = client.host_usage(node).await?;
     output::title("Host Resource Usage");
@@ -50,7 +50,7 @@ pub(super) async fn of_node(client: &ApiClient, node: &str) -> anyhow::Result<()
     Ok(())
 }
 
-/// Shows what devices do, if any say it.
+/// Prints device statistics, if there are any.
 fn devices(groups: &[DeviceGroupStats]) {
     if !groups.is_empty() {
         output::title("Devices");
@@ -104,7 +104,7 @@ fn host(usage: &HostStats) -> String {
     text
 }
 
-/// How those do who send the logs of the machine's tasks elsewhere.
+/// Formats the statistics of the node's log forwarders.
 fn forwarders(forwarders: &[LogForwarderStats]) -> String {
     let mut rows = vec![["Name", "Sent", "Refused", "Lost", "Behind", "Status"].map(output::bold).to_vec()];
     rows.extend(forwarders.iter().map(|f| {

@@ -1,4 +1,4 @@
-//! `floe var ...`: variables, which the servers keep sealed.
+//! `floe var ...`: variables, which the servers store encrypted.
 
 mod file;
 
@@ -16,9 +16,9 @@ use floe_api::{
 use floe_model::StringMap;
 use std::{fs::OpenOptions, io::Write, os::unix::fs::OpenOptionsExt, path::Path, process::ExitCode};
 
-/// The most bytes of a specification, as of a request.
+/// Maximum size of a specification, the same as that of a request body.
 const MAX_SPEC_BYTES: usize = floe_api::MAX_BODY_BYTES;
-/// What the server answers when somebody else was first.
+/// HTTP status of a check-and-set or lock conflict.
 const CONFLICT: u16 = 409;
 
 pub(super) async fn command(client: &ApiClient, command: &VarCommand) -> anyhow::Result<ExitCode> {
@@ -72,7 +72,7 @@ fn check_certificate(variable: &Variable) -> anyhow::Result<()> {
     bail!("ingress cannot use this certificate for {host}: {problem}; correct the items certificate and key, or store them with -force")
 }
 
-/// What is to be written, from the specification and the items beside it.
+/// Builds the variable to write from the specification and the item arguments.
 fn wish(args: &VarPutArgs) -> anyhow::Result<Variable> {
     let is_spec = |word: &str| word == "-" || word.starts_with('@');
     let mut words = std::iter::once(&args.target).chain(&args.items).peekable();
@@ -148,7 +148,7 @@ async fn purge(client: &ApiClient, path: &str, check_index: Option<u64>) -> anyh
     Ok(ExitCode::SUCCESS)
 }
 
-/// The variable that was in the way comes as JSON.
+/// Explains a conflict error, whose body is the conflicting variable as JSON.
 fn in_words(error: ApiError) -> anyhow::Error {
     let ApiError::Refused { status: CONFLICT, message, .. } = &error else { return error.into() };
     match serde_json::from_str::<Variable>(message) {

@@ -1,4 +1,4 @@
-//! `floe var lock`: runs a command while it holds a variable's lock.
+//! `floe var lock`: runs a command while holding a variable's lock.
 
 use crate::{args::VarLockArgs, output};
 use anyhow::Context;
@@ -37,14 +37,14 @@ fn is_conflict(error: &ApiError) -> bool {
 }
 
 impl Lock<'_> {
-    /// Returns a time until which the lock is certainly held after an acquisition or renewal.
+    /// Sends a lock operation. After an acquisition or renewal, the lock is guaranteed to be held until the returned time.
     async fn send(&self, operation: &str) -> Result<Instant, ApiError> {
         let sent = Instant::now();
         self.client.call(PutVariable(self.args.path.clone()), &[(operation, "true".to_owned())], &self.body).await?;
         Ok(sent + self.args.ttl.to_std())
     }
 
-    /// Renews the lock, and returns when it is lost.
+    /// Renews the lock periodically, and returns only when it is lost.
     async fn keep(&self, mut expires: Instant) {
         let period = self.args.ttl.to_std() / 3;
         let mut pause = period;
@@ -67,7 +67,7 @@ impl Lock<'_> {
         let words = if args.shell { vec!["/bin/sh".to_owned(), "-c".to_owned(), args.command.join(" ")] } else { args.command.clone() };
         let (program, arguments) = words.split_first().context("the command is missing")?;
         let mut command = Command::new(program);
-        // A process group of its own lets signals reach its children, but would cut it off from a terminal.
+        // A separate process group lets signals reach the command's children, but would detach it from a terminal.
         let has_group = !std::io::stdin().is_terminal();
         if has_group {
             command.process_group(0);

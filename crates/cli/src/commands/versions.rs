@@ -1,4 +1,4 @@
-//! `floe job versions`: the versions of a job that are kept, and what each changed.
+//! `floe job versions`: a job's retained versions and the diff of each.
 
 use super::resolve;
 use crate::{
@@ -28,7 +28,7 @@ pub(super) async fn show(client: &ApiClient, args: &JobVersionsArgs) -> anyhow::
     Ok(ExitCode::SUCCESS)
 }
 
-/// Keeps one version, and what it changed.
+/// Keeps only the given version and its diff.
 fn only(found: &mut JobVersionsResponse, version: u64) -> anyhow::Result<()> {
     let at = found.versions.iter().position(|job| job.version == version).with_context(|| {
         let kept: Vec<String> = found.versions.iter().map(|job| job.version.to_string()).collect();
@@ -39,7 +39,7 @@ fn only(found: &mut JobVersionsResponse, version: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A version as lines. The oldest that is kept has no difference: nobody knows any more from what.
+/// Formats a version. The oldest retained version has no diff, because its predecessor is gone.
 fn words(job: &Job, changed: Option<&JobDiff>, args: &JobVersionsArgs) -> String {
     let mut lines =
         vec![("Version", job.version.to_string()), ("Stable", job.stable.to_string()), ("Submit Date", output::moment(job.submit_time))];

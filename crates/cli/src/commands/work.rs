@@ -1,21 +1,21 @@
-//! Whether the work of a batch job was done. An allocation that was stopped early has the status `complete` too.
+//! Determines whether a batch job ran to completion. The status alone cannot tell: an allocation that was stopped early is also `complete`.
 
 use floe_api::types::AllocationListStub;
 use floe_model::{AllocClientStatus, AllocDesiredStatus, Job, alloc::BatchOutcome};
 use std::collections::BTreeMap;
 
-/// `None` unless it is a `complete` allocation of a batch or sysbatch job.
+/// The outcome of a `complete` batch or sysbatch allocation; `None` for any other.
 pub(super) fn outcome(alloc: &AllocationListStub) -> Option<BatchOutcome> {
     (alloc.job_type.is_batch() && alloc.client_status == AllocClientStatus::Complete)
         .then(|| BatchOutcome::of(alloc.desired_status, &alloc.client_description, &alloc.task_states))
 }
 
-/// Whether it is a batch allocation that was stopped before its tasks ended.
+/// Whether this is a batch allocation that was stopped before its tasks finished.
 pub(super) fn is_interrupted(alloc: &AllocationListStub) -> bool {
     outcome(alloc) == Some(BatchOutcome::Interrupted)
 }
 
-/// Why a `complete` allocation did not finish its work.
+/// The reason why a `complete` allocation did not finish its work, if any.
 pub(super) fn why_unfinished(alloc: &AllocationListStub) -> Option<String> {
     match outcome(alloc)? {
         BatchOutcome::Succeeded => None,
@@ -34,7 +34,7 @@ pub(super) fn last_attempts<'a>(allocs: impl IntoIterator<Item = &'a AllocationL
     last.into_values().collect()
 }
 
-/// Whether all the work of a dead batch or sysbatch job ran to its end.
+/// Whether all work of a dead batch or sysbatch job completed successfully.
 pub(super) fn has_succeeded(job: &Job, allocs: &[AllocationListStub]) -> bool {
     let attempts = last_attempts(allocs);
     let is_done = |group: &floe_model::TaskGroup| {

@@ -1,4 +1,4 @@
-//! What HCL functions can read: the job file's directory, then the working directory.
+//! The search path of HCL file functions: the job file's directory, then the working directory.
 
 use super::{Folder, io, read_bounded};
 use floe_jobspec::{Files, FilesError};
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 pub(crate) struct SearchPath(Vec<PathBuf>);
 
 impl SearchPath {
-    /// A job on standard input has no directory.
+    /// `job_directory` is `None` for a job read from standard input.
     pub(crate) fn new(job_directory: Option<&Folder>) -> Self {
         // Services run in /, which would expose every file.
         let working = std::env::current_dir().ok().filter(|directory| directory.parent().is_some());

@@ -1,15 +1,15 @@
-//! What differs between two versions of a job, for people.
+//! Renders the diff between two job versions as text.
 
 use super::{GREEN, RED, YELLOW, one_line};
 use floe_model::diff::{DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDiff, TaskGroupDiff};
 use std::fmt::Write;
 
-/// How many characters of a value are shown, unless all is asked for.
+/// Maximum characters shown of a value, unless verbose.
 const MAX_SHOWN: usize = 120;
-/// Fields by which one tells which of several blocks it is.
+/// Fields that identify a block among others of its kind.
 const NAMES: [&str; 4] = ["Name", "Label", "DestPath", "Destination"];
 
-/// A job's differences as lines. `verbose` shows what stays, too, and values in full.
+/// Renders a job diff. `verbose` also shows unchanged fields, and does not truncate values.
 pub(crate) fn job(diff: &JobDiff, verbose: bool) -> String {
     let mut lines = Lines { text: String::new(), verbose };
     lines.line(0, diff.diff_type, &format!("Job: {:?}", diff.id));
@@ -34,7 +34,7 @@ impl Lines {
             DiffType::None => ("", None),
         };
         let mark = style.map_or_else(String::new, |style| format!("{style}{mark}{style:#}"));
-        // Writing to a text cannot fail.
+        // Writing to a string cannot fail.
         let _ = writeln!(self.text, "{:width$}{mark}{}", "", one_line(text), width = 2 * depth);
     }
 
@@ -73,7 +73,7 @@ impl Lines {
         }
     }
 
-    /// A value in quotes, cut where it is long.
+    /// Quotes a value, truncating it if it is long.
     fn value(&self, text: &str) -> String {
         match text.char_indices().nth(MAX_SHOWN) {
             Some((end, _)) if !self.verbose => format!("{:?}...", text.get(..end).unwrap_or(text)),

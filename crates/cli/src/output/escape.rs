@@ -1,7 +1,7 @@
-//! Keeps text from jobs, tasks and nodes from controlling the terminal.
+//! Prevents text from jobs, tasks and nodes from controlling the terminal.
 //!
-//! Everything is escaped just before it is printed, when it is already mixed with floe's own colours. Those carry a random mark until then,
-//! so no other text can pass for them.
+//! Text is escaped just before printing, when it is already mixed with floe's own colour codes. Until then those codes carry a random
+//! marker, so untrusted text cannot forge them.
 
 use std::{
     fmt::{self, Write},
@@ -9,7 +9,7 @@ use std::{
     sync::LazyLock,
 };
 
-/// The start of a marked colour sequence. It is a valid one, so code that measures or strips colours needs no special case.
+/// The prefix of a marked colour sequence. The sequence is valid, so code that measures or strips colours needs no special case.
 static MARK: LazyLock<String> = LazyLock::new(|| format!("\u{1b}[{};", RandomState::new().hash_one(0)));
 
 /// A colour or weight, by its SGR code. `{}` starts it and `{:#}` ends it.
@@ -22,12 +22,12 @@ impl fmt::Display for Style {
     }
 }
 
-/// Control characters, and those that break a line or reverse its direction.
+/// Control characters, line separators and bidirectional controls.
 fn is_unsafe(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Uses JSON's notation, so that a JSON document keeps its meaning.
+/// Escapes in JSON notation, so that a JSON document keeps its meaning.
 fn push_escaped(out: &mut String, c: char) {
     match c {
         '\n' => out.push_str("\\n"),
@@ -49,7 +49,7 @@ pub(crate) fn one_line(text: &str) -> String {
     text.split(MARK.as_str()).map(escape).collect::<Vec<_>>().join(&MARK)
 }
 
-/// The text as it is printed: only floe's colours, line breaks and tabs have an effect.
+/// Escapes text for printing: only floe's colours, line breaks and tabs take effect.
 pub(crate) fn for_terminal(text: &str) -> String {
     let escape = |part: &str| {
         let (mut out, mut chars) = (String::with_capacity(part.len()), part.chars().peekable());

@@ -1,4 +1,4 @@
-//! What people see: colours where they help, columns, short ids, and one line for an error.
+//! Terminal output: colours, tables, short IDs and one-line errors.
 
 pub(crate) mod diff;
 mod escape;
@@ -20,7 +20,7 @@ const RED: Style = Style(31);
 const GREEN: Style = Style(32);
 const YELLOW: Style = Style(33);
 
-/// Decides once whether colours are used.
+/// Sets the global colour mode from flags and the environment.
 pub(crate) fn choose_colours(global: &Global) {
     let off = global.no_color || std::env::var_os("NOMAD_CLI_NO_COLOR").is_some();
     if off {
@@ -30,24 +30,24 @@ pub(crate) fn choose_colours(global: &Global) {
     }
 }
 
-/// Whether a person watches the output.
+/// Whether standard output is a terminal.
 pub(crate) fn is_terminal() -> bool {
     std::io::stdout().is_terminal()
 }
 
-/// Prints a line. A reader that went away is no reason to go on, nor to complain.
+/// Prints a line. Exits quietly with status 0 if the write fails, such as on a closed pipe.
 pub(crate) fn line(text: impl AsRef<str>) {
     if writeln!(anstream::stdout(), "{}", for_terminal(text.as_ref())).is_err() {
         std::process::exit(0);
     }
 }
 
-/// Prints a stored value and a line break: escaped on a terminal, and exactly as it is for a program.
+/// Prints a stored value and a newline: escaped on a terminal, and unmodified otherwise.
 pub(crate) fn value(text: &str) {
     if is_terminal() { line(text) } else { raw(format!("{text}\n").as_bytes()) }
 }
 
-/// Prints bytes as they are.
+/// Prints bytes unmodified.
 pub(crate) fn raw(bytes: &[u8]) {
     let mut out = std::io::stdout();
     if out.write_all(bytes).and_then(|()| out.flush()).is_err() {
@@ -73,23 +73,23 @@ pub(crate) fn warning(text: &str) {
     note(&format!("{YELLOW}Warning:{YELLOW:#} {text}"));
 }
 
-/// Prints something beside the result, to standard error: what follows from it, or what to do with it.
+/// Prints a hint or other side note to standard error.
 pub(crate) fn note(text: &str) {
-    // There is nobody to tell when this fails.
+    // A failed write to standard error cannot be reported.
     let _ = writeln!(anstream::stderr(), "{}", for_terminal(text));
 }
 
-/// Text in bold.
+/// Formats text in bold.
 pub(crate) fn bold(text: &str) -> String {
     format!("{BOLD}{text}{BOLD:#}")
 }
 
-/// A title above a table.
+/// Prints a section title.
 pub(crate) fn title(text: &str) {
     line(format!("\n{}", bold(&one_line(text))));
 }
 
-/// A status word in the colour of what it means.
+/// Colours a status by its severity.
 pub(crate) fn status(word: &str) -> String {
     let style = match word {
         "running" | "ready" | "complete" | "successful" | "healthy" | "eligible" | "passing" => GREEN,
@@ -100,22 +100,22 @@ pub(crate) fn status(word: &str) -> String {
     format!("{style}{word}{style:#}")
 }
 
-/// Text that matters less.
+/// Formats text as dimmed.
 pub(crate) fn dim(text: &str) -> String {
     format!("{DIM}{text}{DIM:#}")
 }
 
-/// An id, in full when asked for.
+/// Formats an ID: shortened, or in full if `verbose`.
 pub(crate) fn id(full: &str, verbose: bool) -> String {
     if verbose { full.to_owned() } else { ids::short(full).to_owned() }
 }
 
-/// A moment as people read it.
+/// Formats Unix nanoseconds as a timestamp in whole seconds, or `-` if unset.
 pub(crate) fn moment(nanos: i64) -> String {
     if nanos <= 0 { "-".to_owned() } else { Timestamp(nanos / 1_000_000_000 * 1_000_000_000).to_string() }
 }
 
-/// How long ago a moment was, in its two largest units.
+/// Formats the age of a timestamp in its two largest non-zero units.
 pub(crate) fn ago(nanos: i64, now_nanos: i64) -> String {
     if nanos <= 0 {
         return "-".to_owned();
@@ -136,7 +136,7 @@ pub(crate) fn ago(nanos: i64, now_nanos: i64) -> String {
     format!("{text} ago")
 }
 
-/// An amount of bytes as people read it.
+/// Formats a byte count with a binary unit.
 pub(crate) fn bytes(amount: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let (mut rest, mut unit) = (amount as f64, "B");
@@ -149,7 +149,7 @@ pub(crate) fn bytes(amount: u64) -> String {
     if unit == "B" { format!("{amount} B") } else { format!("{rest:.1} {unit}") }
 }
 
-/// The present time, for ages.
+/// The current time in Unix nanoseconds.
 pub(crate) fn now_nanos() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)

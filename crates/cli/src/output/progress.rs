@@ -1,4 +1,4 @@
-//! Steps that are under way: a spinner on a terminal, plain lines anywhere else.
+//! Progress output: a spinner on a terminal, plain lines otherwise.
 
 use super::{GREEN, RED, for_terminal, is_terminal, one_line};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -7,19 +7,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Shows one step after the other.
+/// Reports the progress of a sequence of steps.
 pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     began: Instant,
 }
 
 impl Progress {
-    /// Nothing is under way yet.
+    /// Starts the timer, without showing a spinner yet.
     pub(crate) fn new() -> Self {
         Self { bar: None, began: Instant::now() }
     }
 
-    /// Says what is waited for now.
+    /// Shows a spinner with the current waiting message, on a terminal only.
     pub(crate) fn waiting(&mut self, what: impl Into<String>) {
         if !is_terminal() {
             return;
@@ -35,19 +35,19 @@ impl Progress {
         bar.set_message(for_terminal(&one_line(&what.into())));
     }
 
-    /// Something is done.
+    /// Prints a successful step with the elapsed time.
     pub(crate) fn done(&mut self, what: &str) {
         let seconds = self.began.elapsed().as_secs_f64();
         self.say(&format!("{GREEN}✓{GREEN:#} {} {}", one_line(what.trim_end()), super::dim(&format!("({seconds:.1} s)"))));
     }
 
-    /// Something went wrong.
+    /// Prints a failed step.
     pub(crate) fn failed(&mut self, what: &str) {
         self.say(&format!("{RED}✗{RED:#} {}", one_line(what.trim_end())));
     }
 
-    /// A line between the steps. What is under way goes on when nobody reads it any more: an agent that was started here must not end
-    /// without tidying up.
+    /// Prints a line above the spinner. Write errors are ignored: with a closed stdout, an agent started by this process must still clean
+    /// up before it exits.
     pub(crate) fn say(&mut self, text: &str) {
         let print = || {
             let _ = writeln!(anstream::stdout(), "{}", for_terminal(text));

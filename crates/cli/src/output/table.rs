@@ -1,8 +1,8 @@
-//! Columns. Each row is one line, whatever its cells contain.
+//! Table formatting. Each row is one line, whatever its cells contain.
 
 use super::one_line;
 
-/// Rows in columns: the first row is the head. Widths count characters as they are seen, without colour codes.
+/// Formats rows as aligned columns; the first row is the header. Widths count visible characters, without colour codes.
 pub(crate) fn columns(rows: &[Vec<String>]) -> String {
     let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| one_line(cell.trim_end())).collect()).collect();
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
@@ -20,13 +20,13 @@ pub(crate) fn columns(rows: &[Vec<String>]) -> String {
     lines.join("\n")
 }
 
-/// Names with their values, the equals signs below each other.
+/// Formats `name = value` lines with aligned equals signs.
 pub(crate) fn pairs(rows: &[(&str, String)]) -> String {
     let width = rows.iter().map(|(k, _)| k.len()).max().unwrap_or(0);
     rows.iter().map(|(k, v)| one_line(format!("{k:<width$} = {v}").trim_end())).collect::<Vec<_>>().join("\n")
 }
 
-/// How many characters are seen: without escape sequences.
+/// The number of visible characters, excluding escape sequences.
 fn visible(text: &str) -> usize {
     anstream::adapter::strip_str(text).to_string().chars().count()
 }

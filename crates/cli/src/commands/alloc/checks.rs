@@ -44,7 +44,7 @@ fn describe(check: &AllocCheck, verbose: bool) -> String {
     pairs(&rows)
 }
 
-/// Prints the statuses that the servers have.
+/// Prints the check statuses stored on the servers.
 pub(super) fn summary(alloc: &Allocation) {
     if alloc.checks.is_empty() || alloc.client_status.is_terminal() {
         return;

@@ -1,4 +1,4 @@
-//! `floe alloc exec` and `floe job action`: a command beside a task's program, with its streams passed to and fro.
+//! `floe alloc exec` and `floe job action`: runs a command inside a task and relays its standard streams.
 
 use super::{of_job, resolve};
 use crate::{
@@ -24,11 +24,11 @@ use tokio::{
     sync::mpsc,
 };
 
-/// How much input is read at once.
+/// Read buffer size for standard input.
 const PIECE_BYTES: usize = 16 * 1024;
-/// How many pieces of input wait to be sent.
+/// Number of input chunks that may be queued for sending.
 const WAITING: usize = 4;
-/// How often the other side hears that we are there.
+/// Interval between keepalive frames.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn exec(client: &ApiClient, args: &AllocExecArgs) -> anyhow::Result<ExitCode> {
@@ -39,7 +39,7 @@ pub(crate) async fn exec(client: &ApiClient, args: &AllocExecArgs) -> anyhow::Re
     talk(client.exec(alloc.id.as_str(), &query).await?, &args.talk, terminal).await
 }
 
-/// Runs an action of a job, or lists them.
+/// Runs a job action, or lists the job's actions if none is named.
 pub(crate) async fn action(client: &ApiClient, args: &JobActionArgs) -> anyhow::Result<ExitCode> {
     let job = resolve::job(client, &args.job).await?;
     let Some(action) = &args.action else {
@@ -64,18 +64,18 @@ fn wants_terminal(args: &TalkArgs) -> anyhow::Result<bool> {
     Ok(terminal)
 }
 
-/// Passes everything to and fro, until the command's end or the user's.
+/// Relays input and output until the command exits or the user types the escape sequence.
 async fn talk((to, from): (ExecSender, ExecReceiver), args: &TalkArgs, terminal: bool) -> anyhow::Result<ExitCode> {
     let raw = if terminal && stdin().is_terminal() { Some(Raw::enter()?) } else { None };
     let input = input(args.stdin, if raw.is_some() { args.escape } else { Escape(None) });
-    // At once: a command may take no more input until its output is read, and print no more until it gets input.
+    // Both directions run concurrently: a command may block on input until its output is read, and vice versa.
     tokio::select! {
         code = show(from) => code,
         told = tell(to, input, raw.as_ref()) => told.map(|()| ExitCode::FAILURE),
     }
 }
 
-/// Prints what the command says, until its end; gives its exit code.
+/// Prints the command's output until it exits, and returns its exit code.
 async fn show(mut from: ExecReceiver) -> anyhow::Result<ExitCode> {
     let (mut out, mut err) = (tokio::io::stdout(), tokio::io::stderr());
     while let Some(frame) = from.next().await? {
@@ -100,7 +100,7 @@ async fn print(output: Option<ExecData>, to: &mut (impl AsyncWrite + Unpin)) -> 
     printed.await.context("print the command's output")
 }
 
-/// Tells the command what is typed and how large the terminal is, until somebody lets go of it.
+/// Sends input, terminal resizes and keepalives to the command until the user types the escape sequence.
 async fn tell(mut to: ExecSender, mut input: mpsc::Receiver<Typed>, terminal: Option<&Raw>) -> anyhow::Result<()> {
     let mut resized = signal(SignalKind::window_change()).context("watch for terminal resizes")?;
     let mut beat = tokio::time::interval(HEARTBEAT);
@@ -108,7 +108,7 @@ async fn tell(mut to: ExecSender, mut input: mpsc::Receiver<Typed>, terminal: Op
     let mut next = terminal.and_then(Raw::size);
     loop {
         if let Some(frame) = next.take() {
-            // What ends the connection is heard from the other side.
+            // A failed send is ignored: the receiving half reports why the connection closed.
             to.send(&frame).await;
         }
         next = tokio::select! {
@@ -127,16 +127,16 @@ async fn tell(mut to: ExecSender, mut input: mpsc::Receiver<Typed>, terminal: Op
     }
 }
 
-/// What somebody types.
+/// An event from standard input.
 #[derive(Debug, PartialEq, Eq)]
 enum Typed {
     Bytes(Bytes),
     End,
-    /// They let go of the command.
+    /// The user typed the escape sequence.
     Escape,
 }
 
-/// Reads standard input on a thread of its own, which ends with the process: nothing else ends a read of a terminal.
+/// Reads standard input on a detached thread that lives until the process exits, because a terminal read cannot be cancelled.
 fn input(wanted: bool, escape: Escape) -> mpsc::Receiver<Typed> {
     let (typed, received) = mpsc::channel(WAITING);
     std::thread::spawn(move || {
@@ -157,7 +157,8 @@ fn input(wanted: bool, escape: Escape) -> mpsc::Receiver<Typed> {
     received
 }
 
-/// Finds the keys that let go: at the beginning of a line the escape character, then a dot. Twice the character is the character once.
+/// Detects the escape sequence: the escape character at the start of a line, followed by a dot. A doubled escape character is forwarded
+/// once.
 struct Keys {
     escape: Option<u8>,
     at: At,
@@ -171,7 +172,7 @@ enum At {
 }
 
 impl Keys {
-    /// What is passed on of what was typed, and whether the keys were among it.
+    /// Returns the bytes to forward, and whether the escape sequence was found.
     fn take(&mut self, typed: &[u8]) -> (Vec<u8>, bool) {
         let Some(escape) = self.escape else { return (typed.to_vec(), false) };
         let mut passed = Vec::with_capacity(typed.len());
@@ -193,7 +194,7 @@ impl Keys {
     }
 }
 
-/// A terminal that passes on each key as it is; as before once this is dropped.
+/// Keeps the terminal in raw mode, and restores its settings on drop.
 struct Raw(Termios);
 
 impl Raw {
@@ -213,7 +214,7 @@ impl Raw {
 
 impl Drop for Raw {
     fn drop(&mut self) {
-        // A terminal that is gone needs no care.
+        // Restoring fails if the terminal is gone, which is harmless.
         let _ = tcsetattr(stdin(), OptionalActions::Now, &self.0);
     }
 }

@@ -1,4 +1,4 @@
-//! `floe alloc fs`: files of an allocation.
+//! `floe alloc fs`: lists and prints an allocation's files.
 
 use super::{BYTES_PER_LINE, TAIL_LINES, last_lines, of_job, resolve};
 use crate::{

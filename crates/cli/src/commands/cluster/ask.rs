@@ -1,4 +1,4 @@
-//! What a running cluster says of itself.
+//! Queries the servers and nodes of a running cluster.
 
 use crate::commands::operator;
 use anyhow::Context;
@@ -11,14 +11,14 @@ use floe_model::{StringMap, scaling::PoolScaling};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 
-/// How many nodes are asked for at a time.
+/// Number of nodes fetched concurrently.
 const AT_A_TIME: usize = 16;
-/// Read after the nodes, so that it has every autoscaled node in that list.
+/// Must be read after the node list, so that the response covers every autoscaled node in that list.
 pub(super) const SCALING_POOLS: &str = "/v1/scaling/pools";
-/// How a server without node autoscaling responds there.
+/// HTTP statuses with which a server without node autoscaling responds to [`SCALING_POOLS`].
 pub(super) const UNKNOWN_ROUTE: [u16; 2] = [404, 501];
 
-/// Asks an agent of it, one that is a server. Also returns the attributes of each live node, by name.
+/// Queries the cluster through a server agent. Also returns the attributes of each live node, by name.
 pub(super) async fn running(client: &ApiClient) -> anyhow::Result<(Running, BTreeMap<String, StringMap>)> {
     let health = operator::health_of(client).await.context("query server health (requires a server agent and a cluster leader)")?;
     let servers = health.servers.into_iter().map(server).collect();
@@ -36,7 +36,7 @@ pub(super) async fn running(client: &ApiClient) -> anyhow::Result<(Running, BTre
     Ok((Running { region: regions.into_iter().next(), servers, nodes }, attributes))
 }
 
-/// The autoscaler's machines are in no inventory, and only it may remove them.
+/// Drops autoscaled nodes: they are in no inventory, and only the autoscaler may remove them.
 pub(super) fn without_autoscaled(mut nodes: Vec<NodeListStub>, pools: &[PoolScaling]) -> Vec<NodeListStub> {
     nodes.retain(|node| pools.iter().flat_map(|pool| pool.machines.values()).all(|machine| machine.node_id != node.id));
     nodes
@@ -54,7 +54,7 @@ pub(super) fn server(s: ServerHealth) -> Server {
     }
 }
 
-/// All of a node. Nothing when it was forgotten meanwhile.
+/// Fetches a node's details. Returns `None` if the node has since been purged.
 async fn node(client: &ApiClient, stub: NodeListStub) -> Result<Option<(Node, StringMap)>, ApiError> {
     match client.node(stub.id.as_str()).await {
         Ok(node) => Ok(Some((node_of(stub, &node), node.attributes))),

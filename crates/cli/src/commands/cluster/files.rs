@@ -1,4 +1,4 @@
-//! Inventories as files: one, or those of a folder.
+//! Loads inventories from a file or a directory.
 
 use super::nix;
 use crate::{
@@ -11,18 +11,18 @@ use floe_jobspec::Files as _;
 use floe_nixlang::NixPath;
 use std::{fs, path::Path};
 
-/// How many files of a folder are looked at.
+/// Maximum number of .nix files in an inventory directory.
 const MAX_FILES: usize = 256;
 
-/// One inventory.
+/// A loaded inventory file.
 pub(super) struct Inventory {
-    /// Its file, as people know it.
+    /// The file's path, for display.
     pub(super) file: String,
-    /// What was found in it; an error when it cannot even be evaluated.
+    /// The validation result, or an error if the file cannot be evaluated.
     pub(super) checked: anyhow::Result<Checked>,
 }
 
-/// Reads the inventory at `path`, or all that the folder `path` holds; at least one.
+/// Reads the inventory at `path`, or all inventories in the directory `path`. Fails if there is none.
 pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Inventory>> {
     let about = fs::metadata(path).with_context(|| format!("read inventory {}", path.display()))?;
     if !about.is_dir() {
@@ -51,7 +51,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Inventory>> {
     Ok(found)
 }
 
-/// The .nix files of a folder, by name; not those in folders of it, which hosts take their hardware from.
+/// Lists a directory's .nix files, sorted by name. Subdirectories, which hold the hosts' hardware configuration, are skipped.
 fn nix_files(folder: &Path) -> anyhow::Result<Vec<std::path::PathBuf>> {
     let listing = || format!("list directory {}", folder.display());
     let mut files = Vec::new();
@@ -89,16 +89,16 @@ fn checked(file: &Path) -> anyhow::Result<Checked> {
     check_data(&data).map_err(|e| anyhow!("{}: {e}", file.display()))
 }
 
-/// The name of a file within its folder, and the folder.
+/// Returns a file's name and its containing directory.
 fn open(file: &Path) -> anyhow::Result<(String, Beside)> {
     let name = file.file_name().and_then(|n| n.to_str()).with_context(|| format!("{} is not a file name", file.display()))?;
     let folder = Folder::of(file).with_context(|| format!("directory of {}", file.display()))?;
-    // Now, for what Nix would say of a file that cannot be read is said of another one.
+    // Report an unreadable file here, because Nix's error would name a different file.
     read_bounded(file, floe_nixlang::limits::DEFAULT_SOURCE_BYTES).with_context(|| format!("read inventory {}", file.display()))?;
     Ok((name.to_owned(), Beside(folder)))
 }
 
-/// The inventory's folder, for the evaluator.
+/// Gives the Nix evaluator access to the inventory's directory.
 struct Beside(Folder);
 
 impl floe_nixlang::Files for Beside {

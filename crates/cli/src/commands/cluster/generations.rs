@@ -16,7 +16,7 @@ pub(super) struct Generation {
     reboot_required: bool,
 }
 
-/// Those of the hosts that run NixOS. `nodes` has the attributes of each live node by name.
+/// Returns the generations of the hosts that run NixOS. `nodes` holds the attributes of each live node, by name.
 pub(super) async fn read(client: &ApiClient, running: &Running, mut nodes: BTreeMap<String, StringMap>) -> anyhow::Result<Vec<Generation>> {
     let members: ServerMembers = client.get("/v1/agent/members", &[]).await?.value;
     for member in members.members.into_iter().filter(|member| member.tags.contains_key(nixos::VERSION)) {

@@ -1,4 +1,4 @@
-//! `floe cluster init`: one of the flake's templates, filled in.
+//! `floe cluster init`: creates a cluster flake from a template.
 
 use super::{
     project::Project,
@@ -73,7 +73,7 @@ fn name(args: &ClusterInitArgs, dir: &Path) -> anyhow::Result<String> {
     Ok(name)
 }
 
-/// The keys in the given files, or else in `~/.ssh/id_*.pub`.
+/// Reads the public keys in the given files, or in `~/.ssh/id_*.pub` by default.
 fn ssh_keys(given: &[PathBuf]) -> anyhow::Result<Vec<String>> {
     let mut paths = given.to_vec();
     if paths.is_empty() {
@@ -124,7 +124,7 @@ fn fill(text: &str, args: &ClusterInitArgs, name: &str, keys: &[String]) -> Stri
     lines.concat()
 }
 
-/// A Nix string literal.
+/// Quotes `text` as a Nix string literal.
 fn string(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$"))
 }

@@ -1,6 +1,7 @@
 //! `floe cluster jobs`: reconciles the jobs that all servers declare, unless that would undo a newer deployment.
 //!
-//! The cluster remembers the revisions that it has had. A server that boots an older generation finds its revision among them, and does nothing.
+//! The cluster stores the revisions that it has applied. A server that boots an older generation finds its revision among them and does
+//! nothing.
 
 use crate::{
     args::{ClusterJobsArgs, JobReconcileArgs},
@@ -19,9 +20,9 @@ use std::{
 
 /// Exists while `floe cluster apply` has a generation on trial on this host.
 const TRIAL_MARKER: &str = "/var/lib/floe-apply/trial";
-/// How many revisions are remembered.
+/// Maximum number of stored revisions.
 const MAX_REVISIONS: usize = 1000;
-/// The variable's item that lists them, oldest first.
+/// The variable item that lists the revisions, oldest first.
 const ITEM: &str = "revisions";
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -45,7 +46,8 @@ pub(super) async fn command(client: ApiClient, args: &ClusterJobsArgs) -> anyhow
         return Ok(ExitCode::SUCCESS);
     }
     let code = reconcile::reconcile(client.clone(), jobs).await?;
-    // A unit retries after a failure, and must not find its revision then. floe cluster apply does not, and has changed some jobs.
+    // After a failure, the systemd unit retries and must not find its revision recorded. `floe cluster apply` (-force) does not retry and
+    // has already changed some jobs, so its revision is recorded.
     if !jobs.dry_run && (code == ExitCode::SUCCESS || args.force) {
         patiently(jobs, async || record(&client, &path, &revision).await).await.context("record the revision of the jobs")?;
     }
@@ -61,7 +63,7 @@ fn revision(jobs: &JobReconcileArgs) -> anyhow::Result<String> {
     Ok(Fingerprint::of(digests.as_bytes()).to_string().chars().take(16).collect())
 }
 
-/// The revisions, and the index of their variable.
+/// Returns the stored revisions and their variable's modify index.
 async fn read_history(client: &ApiClient, path: &str) -> anyhow::Result<(Vec<String>, u64)> {
     match client.variable(path).await {
         Ok(found) => {

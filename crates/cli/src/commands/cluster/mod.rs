@@ -1,4 +1,4 @@
-//! `floe cluster ...`: inventories, and the cluster that they declare.
+//! `floe cluster ...`: inventories and the clusters they declare.
 
 mod apply;
 mod ask;
@@ -22,7 +22,7 @@ use floe_api::ApiError;
 use floe_inventory::{Checked, Declared, Plan};
 use std::{path::Path, process::ExitCode};
 
-/// What `diff` returns when something differs.
+/// Exit code when the cluster differs from its inventory.
 const DIFFERENT: u8 = 2;
 
 pub(super) fn command(global: &Global, command: &ClusterCommand) -> anyhow::Result<ExitCode> {
@@ -59,7 +59,7 @@ fn check(args: &InventoryArgs) -> anyhow::Result<ExitCode> {
     Ok(if is_usable { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The one inventory that is compared with one cluster, without mistakes.
+/// Loads the inventory at `path`, which must hold exactly one, and a valid one.
 fn one(path: &Path) -> anyhow::Result<(String, Declared)> {
     let mut inventories = files::read(path)?;
     if inventories.len() > 1 {
@@ -115,7 +115,7 @@ async fn plan(global: &Global, json: bool, fresh: bool, file: &str, declared: &D
     Ok(ExitCode::SUCCESS)
 }
 
-/// The plan from what runs; nothing where nobody listens, which is said.
+/// Plans against the running cluster. Warns and returns `None` if no agent is reachable.
 async fn from_running(global: &Global, file: &str, declared: &Declared) -> anyhow::Result<Option<Plan>> {
     let client = super::client(global)?;
     match ask::running(&client).await {

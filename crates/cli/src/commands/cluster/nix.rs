@@ -1,4 +1,5 @@
-//! Nix itself, for inventories that need more than floe's own evaluator: it makes data of the file, and the rules stay floe's.
+//! Evaluates inventories that the built-in evaluator does not support with `nix eval`. Nix only turns the file into data; floe still
+//! validates it.
 
 use anyhow::{Context, bail};
 use std::{
@@ -7,13 +8,13 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// The data of an inventory, as JSON. `why` says what floe's own evaluator lacks.
+/// Evaluates an inventory to JSON. `reason` explains why the built-in evaluator could not.
 pub(super) fn evaluate(file: &Path, why: &str) -> anyhow::Result<String> {
     let path = file.canonicalize().with_context(|| format!("find {}", file.display()))?;
     let path = path.to_str().with_context(|| format!("{} is not valid UTF-8", path.display()))?;
     let mut nix = Command::new("nix");
     nix.args(["--extra-experimental-features", "nix-command", "eval", "--json", "--impure", "--expr", &expression(path)]);
-    // What Nix says goes to whoever waits for it: it may be fetching something.
+    // Inherit stderr so that the user sees Nix's progress, such as downloads.
     let started = nix.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn();
     let mut child = match started {
         Ok(child) => child,
@@ -27,7 +28,7 @@ pub(super) fn evaluate(file: &Path, why: &str) -> anyhow::Result<String> {
     let mut text = String::new();
     let limit = floe_inventory::read::MAX_DATA_BYTES as u64 + 1;
     let read = child.stdout.take().map(|out| out.take(limit).read_to_string(&mut text));
-    // Whatever it still had to say was too much.
+    // Kill Nix if its output exceeds the limit.
     let is_cut = text.len() as u64 == limit;
     if is_cut {
         let _ = child.kill();
@@ -43,7 +44,7 @@ pub(super) fn evaluate(file: &Path, why: &str) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// The file's value, called with what nixpkgs has where it is a function that asks for that.
+/// Builds a Nix expression that imports the file and, if it is a function, calls it with the `lib` and `pkgs` arguments that it takes.
 fn expression(path: &str) -> String {
     let path = path.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$");
     format!(

@@ -1,4 +1,4 @@
-//! The flake of a cluster, and the check that no secret is in it.
+//! A cluster's flake, and the check that it contains no secrets.
 
 use crate::args::ProjectArgs;
 use anyhow::{Context, bail};
@@ -12,7 +12,7 @@ use std::{
 /// Larger files are not searched for secrets.
 const MAX_SEARCHED_BYTES: usize = 1 << 20;
 
-/// An inventory and the flake that it is in.
+/// An inventory and its enclosing flake.
 pub(super) struct Project {
     /// The directory of `flake.nix`.
     pub(super) flake: PathBuf,
@@ -31,7 +31,7 @@ impl Project {
         Ok(Self { flake: flake.to_owned(), root: file.parent().unwrap_or(flake).to_owned(), declared })
     }
 
-    /// Fails if the flake has a floe secret, or one of the `known` texts. Nix would copy it into the world-readable store.
+    /// Fails if the flake contains a floe secret or one of the `known` strings, because Nix would copy it into the world-readable store.
     pub(super) fn refuse_secrets(&self, known: &[&str]) -> anyhow::Result<()> {
         let mut directories = vec![self.flake.clone()];
         while let Some(directory) = directories.pop() {

@@ -1,4 +1,4 @@
-//! What people and programs see of inventories, differences and plans.
+//! Text and JSON output for inventories, diffs and plans.
 
 use super::{files::Inventory, generations::Generation};
 use crate::output::{self, columns};
@@ -6,7 +6,7 @@ use floe_inventory::{Declared, Difference, Host, Plan, Step, diff::NONE};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// What is said of an inventory that cannot be used: everything that is wrong with it.
+/// Formats the error message for an invalid inventory, listing all of its errors.
 pub(super) fn unusable(file: &str, errors: &[String]) -> String {
     let lines: Vec<String> = errors.iter().map(|e| format!("\n- {e}")).collect();
     format!("the inventory {file} cannot be used:{}", lines.concat())
@@ -36,7 +36,7 @@ fn summary(file: &str, declared: &Declared) {
     output::line(format!("\n{}", tolerance(declared)));
 }
 
-/// How many servers there are, and how many of them may fail.
+/// Describes the server count, the failure tolerance and the client count.
 fn tolerance(declared: &Declared) -> String {
     let servers = declared.servers().count();
     let clients = declared.hosts.values().filter(|h| h.role.is_client()).count();

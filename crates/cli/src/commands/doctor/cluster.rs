@@ -20,7 +20,7 @@ const AT_A_TIME: usize = 16;
 /// How far a clock may differ from this machine's.
 const MAX_SKEW: Nanos = Nanos::from_secs(2);
 
-/// What several checks read.
+/// Cluster data that several checks share.
 pub(super) struct Cluster {
     pub(super) members: anyhow::Result<Vec<AgentMember>>,
     /// This machine's clock before and after the members were read.
@@ -105,7 +105,7 @@ impl Cluster {
         let is_server = |node: &Node| members.iter().any(|member| member.tags.get("id").is_some_and(|id| id == node.id.as_str()));
         let of_node = async |node: &Node| {
             let before = output::now_nanos();
-            // A node that does not respond is a finding of other checks.
+            // Other checks report unresponsive nodes.
             let stats = client.host_usage(node.id.as_str()).await.ok()?;
             skew(&node.name, stats.timestamp, &(before..=output::now_nanos()))
         };
@@ -149,7 +149,7 @@ pub(super) fn name_of(member: &AgentMember) -> &str {
     member.tags.get("region").and_then(|region| member.name.strip_suffix(region)?.strip_suffix('.')).unwrap_or(&member.name)
 }
 
-/// A finding if `time`, which a host read while this machine's clock was in `asked`, is too far outside it.
+/// Reports clock skew if `time`, which a host read during the local time range `window`, is too far outside that range.
 fn skew(host: &str, time: i64, asked: &RangeInclusive<i64>) -> Option<Finding> {
     let (ahead, behind) = (time.saturating_sub(*asked.end()), asked.start().saturating_sub(time));
     let (nanos, direction) = if ahead > behind { (ahead, "ahead of") } else { (behind, "behind") };
@@ -159,9 +159,9 @@ fn skew(host: &str, time: i64, asked: &RangeInclusive<i64>) -> Option<Finding> {
     })
 }
 
-/// Ports that are reachable beyond the private network although their job did not ask for that.
+/// Reports ports that are reachable beyond the private network although their job did not request that.
 fn exposed(node: &Node, allocs: &[Allocation]) -> Option<Finding> {
-    // A task in host mode binds the address that it is given. That is a finding only on a node that has a private one.
+    // A task in host mode binds the address that it is given. That is a finding only on a node that also has a private address.
     let advertises_public = node.attributes.contains_key(host_network::EXPOSED_ADDRESS) && host_network::has_public_default(node);
     let mut ports = Vec::new();
     for alloc in allocs.iter().filter(|alloc| !alloc.is_terminal()) {
@@ -180,7 +180,7 @@ fn exposed(node: &Node, allocs: &[Allocation]) -> Option<Finding> {
     (!ports.is_empty()).then(|| finding(problem, host_network::how_to_keep_private(node)))
 }
 
-/// A client whose configuration has another name than the one that the servers keep.
+/// Reports a client whose configured name differs from the name stored on the servers.
 fn renamed(node: &Node) -> Option<Finding> {
     let requested = node.attributes.get(REQUESTED_NAME_ATTRIBUTE)?;
     let fix = format!("set name = {:?} on it, or reset it (floe operator reset) and join again", node.name);

@@ -1,4 +1,4 @@
-//! What ingress nodes report about their proxy and certificates.
+//! Checks the proxy and certificate problems that ingress nodes report.
 
 use super::{Outcome, cluster::Cluster, finding};
 use crate::commands::network_status::ingress_problems;

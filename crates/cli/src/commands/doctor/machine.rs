@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 /// The share of a file system that may be used, in percent.
 const MAX_USED_PERCENT: u64 = 90;
-/// How long before its end a CA should be rotated.
+/// How long before its expiry a CA should be rotated.
 const CA_NOTICE: Nanos = Nanos::from_hours(90 * 24);
 /// How long a renewal may be overdue.
 const RENEWAL_GRACE: Nanos = Nanos::from_hours(24);
@@ -18,12 +18,12 @@ const RENEWAL_GRACE: Nanos = Nanos::from_hours(24);
 /// The agent on this machine.
 pub(super) struct Local {
     data: PathBuf,
-    /// Only servers call nodes.
+    /// Only servers open connections to nodes.
     pub(super) is_server: bool,
 }
 
 impl Local {
-    /// An agent that does not respond, or does not tell, is taken to be that of the NixOS module.
+    /// If the agent is unreachable or reports no data directory, the NixOS module's default is assumed.
     pub(super) async fn find(client: &ApiClient) -> anyhow::Result<Self> {
         let is_here = ["://127.", "://localhost", "://[::1]"].iter().any(|host| client.address().contains(host));
         ensure!(is_here, "the agent is on another machine: run floe doctor there");
@@ -41,7 +41,7 @@ pub(super) fn disk(local: &anyhow::Result<Local>) -> Outcome {
     ];
     let check = |(path, fix): (&Path, &str)| {
         let stat = nix::sys::statvfs::statvfs(path).ok()?;
-        // As df computes it: what is reserved for root counts neither as used nor as available.
+        // Computed like df: space reserved for root counts as neither used nor available.
         let percent = |used: u64, available: u64| used.saturating_mul(100).checked_div(used.saturating_add(available)).unwrap_or(0);
         let blocks = percent(stat.blocks().saturating_sub(stat.blocks_free()), stat.blocks_available());
         let inodes = percent(stat.files().saturating_sub(stat.files_free()), stat.files_available());
@@ -56,7 +56,7 @@ pub(super) async fn certificates(client: &ApiClient, local: &anyhow::Result<Loca
     let now = Timestamp(output::now_nanos());
     let own = floe_agent::certificate_validity(&shared(local)?.data)?.context("this machine has no certificate")?;
     let mut findings = Vec::from_iter(judge_certificate(own, now));
-    // A client may not read the CA, and an expired certificate keeps any agent from it.
+    // Errors are ignored: a client may not read the CA, and no agent with an expired certificate can.
     if let Ok(reply) = client.get::<AuthorityReply>("/v1/operator/ca", &[]).await {
         let ending = reply.value.authorities.iter().filter(|ca| ca.signs && ca.not_after < now.plus(CA_NOTICE));
         findings.extend(ending.map(|ca| finding(format!("the CA expires at {}", ca.not_after), "run floe operator ca rotate")));

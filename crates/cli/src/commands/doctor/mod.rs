@@ -16,7 +16,7 @@ use std::process::ExitCode;
 /// The exit code when there are findings.
 const FOUND: u8 = 2;
 
-/// Something that is wrong.
+/// A problem found by a check, and its fix.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Finding {
@@ -38,7 +38,7 @@ struct Check {
     /// `passing`, `failed` or `skipped`.
     status: &'static str,
     findings: Vec<Finding>,
-    /// Why it was skipped.
+    /// The reason why the check was skipped.
     reason: String,
 }
 
@@ -88,7 +88,7 @@ fn show(checks: &[Check]) {
     }
 }
 
-/// A result that several checks share.
+/// Borrows a result that several checks share, copying its error.
 fn shared<T>(result: &anyhow::Result<T>) -> anyhow::Result<&T> {
     result.as_ref().map_err(|error| anyhow::anyhow!("{error:#}"))
 }

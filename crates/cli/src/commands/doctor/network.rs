@@ -17,7 +17,7 @@ use tokio::{net::TcpStream, process::Command};
 const AT_A_TIME: usize = 16;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The names of the agents that this one calls, by RPC address.
+/// The names of the agents that this agent connects to, by RPC address.
 type Peers = BTreeMap<SocketAddr, String>;
 
 pub(super) fn peers(cluster: &Cluster, local: &anyhow::Result<Local>) -> anyhow::Result<Peers> {
@@ -55,7 +55,7 @@ pub(super) async fn firewall(cluster: &Cluster, peers: &anyhow::Result<Peers>) -
     Ok(findings.into_iter().flatten().collect())
 }
 
-/// A path that drops full-size packets lets connections open, and then stalls them.
+/// Detects paths that drop full-size packets, on which connections open and then stall.
 pub(super) async fn mtu(peers: &anyhow::Result<Peers>) -> Outcome {
     let check = async |(address, name): (&SocketAddr, &String)| {
         let ip = address.ip().to_string();

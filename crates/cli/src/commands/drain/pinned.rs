@@ -26,7 +26,7 @@ pub(super) async fn report(client: &ApiClient, node: &NodeId) -> Vec<Allocation>
     allocs
 }
 
-/// After the drain, prints those of `pinned` that have no replacement.
+/// After the drain, prints the `pinned` allocations that have no replacement.
 pub(super) async fn report_stopped(client: &ApiClient, node: &Node, pinned: &[Allocation]) {
     if pinned.is_empty() {
         return;
@@ -38,7 +38,7 @@ pub(super) async fn report_stopped(client: &ApiClient, node: &Node, pinned: &[Al
     }
 }
 
-/// The drain goes on whether or not the token may read these.
+/// Turns an error into a warning: the drain continues even if the token may not read allocations or claims.
 fn or_warn<T>(result: Result<Vec<T>, ApiError>) -> Vec<T> {
     result.unwrap_or_else(|error| {
         output::warning(&format!("cannot check whether volumes pin allocations to the node: {error}"));
@@ -46,11 +46,11 @@ fn or_warn<T>(result: Result<Vec<T>, ApiError>) -> Vec<T> {
     })
 }
 
-/// Each with its volume and the claim's ID.
+/// Finds the node's pinned allocations, each with its volume and claim ID.
 async fn find(client: &ApiClient, node: &NodeId) -> Result<Vec<(Allocation, DataVolume, String)>, ApiError> {
     let allocs = client.node_allocations(node.as_str()).await?;
     let mut wanted = Vec::new();
-    // A forced drain may have stopped one already.
+    // Include allocations that a forced drain has already stopped.
     let is_open = |a: &&Allocation| a.next_allocation.is_empty() && (!a.is_terminal() || a.desired_transition.migrate == Some(true));
     for alloc in allocs.iter().filter(is_open) {
         let Some((job, group)) = alloc.job.as_deref().zip(group_of(alloc)) else { continue };

@@ -27,10 +27,10 @@ enum Kind {
 }
 
 impl Kind {
-    /// Each may refer to those before it.
+    /// In dependency order: each kind may refer to earlier ones.
     const ALL: [Kind; 5] = [Kind::NodePool, Kind::Namespace, Kind::Policy, Kind::Variable, Kind::Job];
 
-    /// Its name for people, its list route, the prefix of its own route, and the field that identifies it.
+    /// The kind's display name, list route, item route prefix and identifying field.
     fn parts(self) -> [&'static str; 4] {
         match self {
             Kind::NodePool => ["node pool", "/v1/node/pools", "/v1/node/pool/", "Name"],

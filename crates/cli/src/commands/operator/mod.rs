@@ -40,8 +40,8 @@ fn warn_if_even(voters: usize) {
     }
 }
 
-/// Says when the cluster comes to an even number of voters, once its learners have their votes. What was asked for is done: that the answer is
-/// missing is no failure.
+/// Warns if the cluster will have an even number of voters once its learners are promoted. The requested change has already succeeded, so a
+/// failed query is only a warning.
 async fn warn_of_members(client: &ApiClient) {
     match client.get::<RaftConfiguration>("/v1/operator/raft/configuration", &[]).await {
         Ok(raft) => warn_if_even(raft.value.servers.len()),
@@ -80,11 +80,11 @@ pub(super) async fn transfer(client: &ApiClient, args: &PeerArgs) -> anyhow::Res
     Ok(ExitCode::SUCCESS)
 }
 
-/// What the leader knows of the servers.
+/// Fetches the leader's view of server health.
 pub(super) async fn health_of(client: &ApiClient) -> anyhow::Result<OperatorHealthReply> {
     match client.get("/v1/operator/autopilot/health", &[]).await {
         Ok(answer) => Ok(answer.value),
-        // The same answer, under a status that says that not all is well.
+        // An unhealthy cluster returns the same body with status 429.
         Err(ApiError::Refused { status: 429, message, .. }) => serde_json::from_str(&message).context("read the health of the servers"),
         Err(error) => Err(error.into()),
     }

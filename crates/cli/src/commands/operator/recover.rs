@@ -1,7 +1,8 @@
-//! `floe operator recover`: a new cluster of what is left when a majority of the servers is gone for good.
+//! `floe operator recover`: forms a new cluster from the surviving servers after a majority is permanently lost.
 //!
-//! On the server with the most recent log it makes a cluster of that server alone; on each other one that is left it sets the log aside, so that the
-//! server joins that cluster. When none is left it makes a first server from a snapshot ([`from_snapshot`]). All of them say first what they would do, and do it with `-confirm`. What runs on clients is not touched by either.
+//! On the server with the most recent log, it creates a single-server cluster. On every other survivor, it moves the log aside so that the
+//! server joins that cluster. If no server survives, it rebuilds an initial server from a snapshot ([`from_snapshot`]). Every mode is a dry
+//! run without `-confirm`. No mode touches the tasks on clients.
 
 mod from_snapshot;
 
@@ -18,11 +19,11 @@ use std::{
     process::ExitCode,
 };
 
-/// The folder of the log and the snapshots within a data folder.
+/// The subdirectory of the data directory that holds the Raft log and snapshots.
 const SERVER: &str = "server";
-/// The log's file in it.
+/// The Raft log file in that subdirectory.
 const LOG: &str = "raft.redb";
-/// What the folder of the log is called when it was set aside.
+/// The name of that subdirectory after it is moved aside.
 const ASIDE: &str = "server.before-recovery";
 
 pub(in crate::commands) async fn command(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
@@ -30,7 +31,7 @@ pub(in crate::commands) async fn command(args: &RecoverArgs) -> anyhow::Result<E
         return from_snapshot::command(args, file).await;
     }
     let data_dir = args.data_dir.as_deref().context("-data-dir is missing")?;
-    // Opening a log makes one.
+    // Check first, because opening a missing log would create it.
     let log = data_dir.join(SERVER).join(LOG);
     let has_log = log.try_exists().with_context(|| format!("look for {} (run this as root, or as the agent's user)", log.display()))?;
     let is_set_aside = args.rejoin.is_some() && data_dir.join(ASIDE).is_dir();
@@ -88,7 +89,7 @@ async fn recover(args: &RecoverArgs, folder: DataFolder) -> anyhow::Result<ExitC
 
 async fn rejoin(args: &RecoverArgs, data_dir: &Path, folder: DataFolder, recovered: Position) -> anyhow::Result<ExitCode> {
     let server = data_dir.join(SERVER);
-    // An earlier run may have got no further than setting the log aside.
+    // An earlier run may have stopped right after moving the log aside.
     if server.join(LOG).is_file() {
         let survey = survey(&folder).await?;
         show(&survey);
@@ -115,19 +116,19 @@ async fn rejoin(args: &RecoverArgs, data_dir: &Path, folder: DataFolder, recover
         std::fs::rename(&server, &aside).with_context(|| format!("set {} aside", server.display()))?;
         std::fs::File::open(data_dir).and_then(|f| f.sync_all()).context("set the log aside")?;
     }
-    // After the log is gone: a server that forgot that it was a member must not find its old log.
+    // This must follow the move: a server that has dropped its membership must not find its old log.
     crate::agent::forget_membership(data_dir)?;
     output::line("Done. Start the agent.");
     Ok(ExitCode::SUCCESS)
 }
 
-/// A name for the folder that is set aside.
+/// Picks an unused path for the directory that is moved aside.
 fn free_name(data: &Path) -> anyhow::Result<PathBuf> {
     let names = (0..1000).map(|n| data.join(if n == 0 { ASIDE.to_owned() } else { format!("{ASIDE}.{n}") }));
     names.into_iter().find(|path| !path.exists()).context("a thousand logs were set aside here already: remove some")
 }
 
-/// What the folder knows.
+/// Prints the Raft state and members found in the data directory.
 fn show(survey: &Survey) {
     let known = |p: Option<Position>| p.map_or_else(|| "unknown".to_owned(), written);
     let snapshot = survey.snapshot.map_or_else(|| "none".to_owned(), |s| format!("{}-{}", s.term, s.index));
@@ -146,7 +147,7 @@ fn show(survey: &Survey) {
     output::line(format!("{}\n", columns(&rows)));
 }
 
-/// The member that goes by this name or id.
+/// Finds a member by name or ID.
 fn find(survey: &Survey, named: &str) -> anyhow::Result<ServerId> {
     let found: Vec<&Member> = survey.members.iter().filter(|m| m.id.as_str() == named || m.address.name == named).collect();
     match found.as_slice() {

@@ -19,7 +19,7 @@ use std::{
 /// The agent's own state in a data directory. The identity moves last, so that an interrupted reset can be repeated.
 const AGENT_STATE: [&str; 3] = [STATE_FILE, "server", "identity"];
 
-/// What the machine was before the reset.
+/// The machine's identity and roles before the reset.
 struct Former {
     id: Option<String>,
     /// Differs from `id` if the identity file was replaced.

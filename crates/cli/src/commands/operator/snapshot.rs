@@ -1,4 +1,4 @@
-//! `floe operator snapshot ...`: backups of the cluster as files.
+//! `floe operator snapshot ...`: cluster backups as files.
 
 use crate::{
     args::SnapshotSaveArgs,
@@ -20,7 +20,7 @@ use std::{
     process::ExitCode,
 };
 
-/// Saves a snapshot. The file appears once it is whole, checked and on disk.
+/// Saves a snapshot. The file appears only once it is complete, verified and on disk.
 pub(in crate::commands) async fn save(client: &ApiClient, args: &SnapshotSaveArgs) -> anyhow::Result<ExitCode> {
     let path = args.file.clone().unwrap_or_else(default_name);
     refuse_overwriting(&path, args.overwrite)?;
@@ -39,7 +39,7 @@ pub(in crate::commands) async fn save(client: &ApiClient, args: &SnapshotSaveArg
     Ok(ExitCode::SUCCESS)
 }
 
-/// A name that says when, in the present folder.
+/// A timestamped file name in the current directory.
 fn default_name() -> PathBuf {
     let seconds = Timestamp(output::now_nanos() / 1_000_000_000 * 1_000_000_000).to_string();
     PathBuf::from(format!("floe-{}.snap", seconds.replace(['-', ':'], "")))
@@ -52,19 +52,19 @@ fn refuse_overwriting(path: &Path, overwrite: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads a snapshot, with all checks.
+/// Decodes a snapshot and verifies its digest.
 pub(super) fn whole(bytes: &[u8]) -> Result<Archive, ArchiveError> {
     let archive = archive::decode(bytes)?;
     archive.check_digest().map(|()| archive)
 }
 
-/// Reads a snapshot's file; returns how long it is, too.
+/// Reads and verifies a snapshot file. Also returns its size in bytes.
 fn read(path: &Path) -> anyhow::Result<(Archive, usize)> {
     let bytes = read_bounded(path, MAX_ARCHIVE_BYTES).with_context(|| format!("read {}", path.display()))?;
     Ok((whole(&bytes).with_context(|| path.display().to_string())?, bytes.len()))
 }
 
-/// Replaces the cluster's state. A file that is not whole is not even sent.
+/// Replaces the cluster's state with a snapshot. The file is verified before it is sent.
 pub(in crate::commands) async fn restore(client: &ApiClient, path: &Path, force: bool) -> anyhow::Result<ExitCode> {
     let bytes = read_bounded(path, MAX_ARCHIVE_BYTES).with_context(|| format!("read {}", path.display()))?;
     let metadata = whole(&bytes).with_context(|| path.display().to_string())?.metadata;
@@ -83,7 +83,7 @@ pub(in crate::commands) async fn restore(client: &ApiClient, path: &Path, force:
     Ok(ExitCode::SUCCESS)
 }
 
-/// Shows what is in a file.
+/// Prints a snapshot's metadata, tables and root keys.
 pub(in crate::commands) fn inspect(path: &Path, json: bool) -> anyhow::Result<ExitCode> {
     let (archive, bytes) = read(path)?;
     let sizes = archive.state.sizes();
@@ -113,7 +113,7 @@ pub(in crate::commands) fn inspect(path: &Path, json: bool) -> anyhow::Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// Which keys are needed to go on from it, if any.
+/// Prints the root keys needed to recover from the snapshot, if any.
 fn show_keys(archive: &Archive) {
     let state = &archive.state;
     let mut rows = vec![["Root Key", "State", "Encrypts", "Decryptable with"].map(output::bold).to_vec()];
@@ -155,7 +155,7 @@ fn as_json(archive: &Archive, bytes: usize, sizes: &[TableSize]) -> serde_json::
     })
 }
 
-/// Checks a file.
+/// Verifies a snapshot's integrity.
 pub(in crate::commands) fn verify(path: &Path) -> anyhow::Result<ExitCode> {
     let (archive, bytes) = read(path)?;
     let m = &archive.metadata;
@@ -175,7 +175,7 @@ pub(in crate::commands) fn verify(path: &Path) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes a copy without what may be secret.
+/// Writes a copy of a snapshot without possible secrets.
 pub(in crate::commands) fn redact(path: &Path, copy: &Path, overwrite: bool) -> anyhow::Result<ExitCode> {
     refuse_overwriting(copy, overwrite)?;
     let (archive, _) = read(path)?;

@@ -1,4 +1,4 @@
-//! Commands that steer and inspect the rollout of a registered job.
+//! Commands that control and inspect the rollout of a registered job.
 
 pub(super) mod deployment;
 pub(super) mod eval;
@@ -14,7 +14,7 @@ use floe_api::ApiClient;
 use floe_model::EvalId;
 use std::process::ExitCode;
 
-/// The exit code when a change was accepted but the job did not come up.
+/// Exit code when a change was accepted but the job failed to start.
 const NOT_UP: u8 = 2;
 
 /// Monitors the evaluation that a command created.

@@ -68,7 +68,7 @@ fn select(job: &Job, mut allocs: Vec<AllocationListStub>, args: &RestartArgs) ->
     Ok(allocs)
 }
 
-/// Restarts the allocations and waits until they run again. Returns how many do not.
+/// Restarts the allocations and waits until they run again. Returns the number that failed.
 async fn restart_batch(client: &ApiClient, job: &Job, batch: &[AllocationListStub], args: &RestartArgs) -> usize {
     let patience = START_TIMEOUT + job.longest_stop().to_std();
     let restarts = batch.iter().map(|alloc| async move {
@@ -124,7 +124,7 @@ async fn reschedule(client: &ApiClient, alloc: &AllocationListStub, args: &Resta
     .await
 }
 
-/// Watches the allocations of the job that `alloc` belongs to.
+/// Polls the allocations of the job that `alloc` belongs to until `is_done` returns true.
 async fn wait_until(
     client: &ApiClient,
     alloc: &AllocationListStub,

@@ -1,4 +1,4 @@
-//! What `floe up` runs: one job file, or a directory of jobs with their volumes, variables and agent configuration.
+//! Loads the inputs of `floe up`: one job file, or a directory of jobs with their volumes, variables and agent configuration.
 
 use crate::{
     args::{JobFileArgs, VariableArgs},
@@ -12,13 +12,13 @@ use floe_api::types::Variable;
 use floe_model::{HostVolume, Job};
 use std::path::{Path, PathBuf};
 
-/// Everything is parsed and validated before the agent starts.
+/// The inputs of `floe up`, all parsed and validated before the agent starts.
 #[derive(Default)]
 pub(super) struct Project {
     pub(super) agent_config: Vec<PathBuf>,
     pub(super) volumes: Vec<HostVolume>,
     pub(super) variables: Vec<Variable>,
-    /// In the order of their file names: each job as written, and with its defaults.
+    /// In file name order: each job as written, and with its defaults applied.
     pub(super) jobs: Vec<(Source, Job)>,
 }
 

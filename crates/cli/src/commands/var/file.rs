@@ -23,7 +23,7 @@ pub(in crate::commands) fn specification(argument: &str) -> anyhow::Result<Varia
     parsed.or_else(|error| if starts_like_env(&text) { from_env(&text).with_context(|| what.to_owned()) } else { Err(error) })
 }
 
-/// Such as `.env`, `prod.env` or `.env.production`.
+/// Matches names such as `.env`, `prod.env` or `.env.production`.
 fn is_env_file_name(argument: &str) -> bool {
     let name = argument.rsplit(['/', '@']).next().unwrap_or_default().to_ascii_lowercase();
     name.ends_with(".env") || name.starts_with(".env.")
@@ -46,7 +46,7 @@ fn from_env(text: &str) -> anyhow::Result<Variable> {
     Ok(Variable { items: items.into_iter().collect(), ..Variable::default() })
 }
 
-/// An HCL specification in the form of a JSON one.
+/// Parses an HCL specification into the shape of a JSON one.
 fn from_hcl(text: &str, what: &str) -> anyhow::Result<Value> {
     // The error omits the source line, which may hold a secret.
     let first_line = |error: floe_jobspec::ParseErrors| anyhow!("{}", error.to_string().lines().next().unwrap_or_default());
@@ -75,7 +75,8 @@ fn from_document(mut document: Value, what: &str, may_be_flat: bool) -> anyhow::
     }
 }
 
-/// Turns an integer or a boolean into a string. Other numbers have lost their written form, such as the zero of 1.10.
+/// Turns an integer or a boolean into a string. Other numbers are rejected, because parsing has lost their written form, such as the
+/// trailing zero of 1.10.
 fn stringify(key: &str, value: &mut Value, what: &str) -> anyhow::Result<()> {
     ensure!(!value.is_f64(), "{what}: put the value of {key:?} in quotes, so that its digits are stored as written");
     if value.is_number() || value.is_boolean() {

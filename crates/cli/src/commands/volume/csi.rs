@@ -48,7 +48,7 @@ pub(super) async fn list(client: &ApiClient, query: &[(&str, String)]) -> anyhow
     Ok(client.call(endpoint::CsiVolumes, query, &()).await?.value)
 }
 
-/// The ID of the volume that `prefix` means. Narrows a wildcard namespace to the volume's.
+/// Resolves a volume ID prefix, and narrows a wildcard namespace to the volume's.
 pub(super) async fn find(client: &ApiClient, prefix: &str) -> anyhow::Result<String> {
     let found = list(client, &[("prefix", prefix.to_owned())]).await?;
     let id = resolve::one("CSI volume", prefix, found.iter().map(|found| found.volume.id.clone()).collect())?;

@@ -90,7 +90,7 @@ fn check_type(kind: &str) -> anyhow::Result<()> {
     if [HOST_VOLUME, CSI].contains(&kind) { Ok(()) } else { bail!("unknown volume type {kind:?}: use \"host\" or \"csi\"") }
 }
 
-/// Whether `named` means a CSI volume. Without a type, a whole ID or name counts more than a prefix.
+/// Whether `query` refers to a CSI volume. Without a type, a full ID or name takes precedence over a prefix.
 async fn is_csi(client: &ApiClient, kind: Option<&str>, named: &str) -> anyhow::Result<bool> {
     if let Some(kind) = kind {
         return check_type(kind).map(|()| kind == CSI);

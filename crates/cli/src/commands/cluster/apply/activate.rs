@@ -1,4 +1,5 @@
-//! Activates a system on one host. `guard.sh` does it there, and rolls back by itself unless this side confirms that the host is healthy.
+//! Activates a system on one host. `guard.sh` runs the activation on the host, and rolls back automatically unless the CLI confirms that
+//! the host is healthy.
 
 use super::{
     POLL,
@@ -18,11 +19,11 @@ use floe_inventory::{
 use floe_model::node::SchedulingEligibility;
 use std::time::{Duration, Instant};
 
-/// How much longer than this side the host waits, so that a verdict at the last moment arrives.
+/// Extra time that the guard waits beyond the CLI's timeout, so that a last-moment verdict still arrives.
 const GUARD_GRACE: Duration = Duration::from_secs(10);
 const UNREACHABLE: &str = "it was unreachable over SSH";
 
-/// Rolls back a host's trial, and waits for that.
+/// Rolls back a host's trial generation and waits for the rollback to finish.
 pub(super) fn abandon(remote: Remote<'_>) -> anyhow::Result<()> {
     remote.run(&["verdict", "roll-back"])?;
     let began = Instant::now();
@@ -121,7 +122,7 @@ impl Run<'_> {
         Ok(view)
     }
 
-    /// Follows a trial to its end, and gives the verdict. Returns the guard's last status, and the last problem.
+    /// Monitors a trial until it finishes, and sends the verdict. Returns the guard's last status and the last problem seen.
     fn supervise(&self, remote: Remote<'_>, mut is_healthy: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<(String, String)> {
         let (required, name) = (self.apply.args.min_healthy_time.to_std(), &remote.0.name);
         let mut problem = "the activation failed".to_owned();

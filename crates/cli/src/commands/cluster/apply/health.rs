@@ -1,4 +1,4 @@
-//! Whether a host and the cluster's services are healthy, from one view of the cluster.
+//! Health checks for hosts and services, based on a single view of the cluster.
 
 use crate::commands::cluster::remote::View;
 use floe_api::types::{AllocationListStub, JobListStub};
@@ -12,11 +12,11 @@ type Group = (String, String, String);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Count {
     healthy: i64,
-    /// Allocations that should run, and those that are not placed yet.
+    /// Allocations that should be running, including unplaced ones.
     wanted: i64,
 }
 
-/// The groups of all running services and system jobs.
+/// Allocation counts for the task groups of all running service and system jobs.
 #[derive(Debug, Default)]
 pub(super) struct Services(BTreeMap<Group, Count>);
 
@@ -25,7 +25,7 @@ impl Services {
         Self::count(view, |_| true, |_, _| true)
     }
 
-    /// Only the jobs of `owner`, and only their current version counts as healthy.
+    /// Counts only the jobs of `owner`. Only allocations of the current job version count as healthy.
     pub(super) fn declared_by(view: &View, owner: &str) -> Self {
         Self::count(view, |job| job.meta.as_ref().and_then(owner_of) == Some(owner), |job, alloc| alloc.job_version == job.version)
     }
@@ -49,12 +49,13 @@ impl Services {
         Self(groups)
     }
 
-    /// The first group that has fewer healthy allocations than it had `before`, and than it should have. What was broken already does not count.
+    /// Describes the first group whose healthy count is below both its count `before` and its desired count. Existing failures are thus
+    /// ignored.
     pub(super) fn worse_than(&self, before: &Services) -> Option<String> {
         self.first_below(|group, count| before.0.get(group).map_or(0, |old| old.healthy).min(count.wanted))
     }
 
-    /// The first group that has fewer healthy allocations than it should have.
+    /// Describes the first group whose healthy count is below its desired count.
     pub(super) fn incomplete(&self) -> Option<String> {
         self.first_below(|_, count| count.wanted)
     }
@@ -75,7 +76,7 @@ fn is_healthy(alloc: &AllocationListStub) -> bool {
     alloc.client_status == AllocClientStatus::Running && alloc.checks.values().all(|check| check.status != CheckStatus::Critical)
 }
 
-/// Why the agent `id` is not a healthy member in its role.
+/// Returns the reason why agent `id` is not a healthy member in its role, if any.
 pub(super) fn member_problem(view: &View, id: &str, role: Role) -> Option<String> {
     let server = view.health.servers.iter().find(|server| server.id == id);
     let node = view.nodes.iter().find(|node| node.id.as_str() == id);
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// A job with allocations in these states; `critical` is one that runs and fails its check.
+    /// Builds a job with allocations in the given states; `critical` is a running allocation with a failing check.
     fn services(states: &[&str], queued: i64) -> Services {
         let alloc = |state: &&str| {
             let (status, check) = if *state == "critical" { ("running", "critical") } else { (*state, "passing") };

@@ -14,12 +14,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long an installation may take. nixos-anywhere itself retries a failed login without end.
+/// Time limit for an installation. nixos-anywhere itself retries a failed login forever.
 const INSTALL_DEADLINE: Duration = Duration::from_secs(60 * 60);
-/// Settings that nixos-anywhere chooses itself, whatever it is given.
+/// SSH settings that nixos-anywhere always overrides.
 const IGNORED_SETTINGS: [&str; 3] = ["userknownhostsfile", "globalknownhostsfile", "stricthostkeychecking"];
 
-/// Erases a machine and installs a system with the files in `extra`. It keeps its SSH host keys.
+/// Erases a machine and installs a system plus the files in `extra`. The machine keeps its SSH host keys.
 pub(super) fn run(flake: &Path, host: &Host, partitioner: &str, system: &str, extra: &Path) -> anyhow::Result<()> {
     let (name, destination) = (&host.name, Remote(host).destination());
     let settings = ssh_settings(&ssh_options(), &destination).with_context(|| format!("{name}: it was not erased"))?;
@@ -56,7 +56,8 @@ fn wait_at_most(mut child: Child, limit: Duration) -> anyhow::Result<Option<Exit
     Ok(None)
 }
 
-/// What ssh flags change for a destination, as `KEY=VALUE`. nixos-anywhere ignores `NIX_SSHOPTS` and accepts only this form, so ssh translates them.
+/// Converts ssh flags to the `KEY=VALUE` settings that they change for `destination`, using `ssh -G`. nixos-anywhere ignores `NIX_SSHOPTS`
+/// and accepts only this form.
 fn ssh_settings(flags: &str, destination: &str) -> anyhow::Result<Vec<String>> {
     let resolve = |flags: &str| {
         let output =

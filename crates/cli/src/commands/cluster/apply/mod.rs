@@ -1,5 +1,5 @@
-//! `floe cluster apply`. Everything that can fail without harm comes first: reaching the hosts, building, planning and copying. `floe_inventory::deploy`
-//! chooses the steps, and `run` performs them.
+//! `floe cluster apply`. Steps that can fail harmlessly run first: probing the hosts, building, planning and copying.
+//! `floe_inventory::deploy` chooses the steps, and `run` performs them.
 
 mod activate;
 mod health;
@@ -24,22 +24,22 @@ use report::Report;
 use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
 use tools::Nix;
 
-/// How often the cluster is observed before a refusal that may be temporary is reported.
+/// Number of planning attempts before a possibly transient refusal is reported.
 const PLAN_ATTEMPTS: u32 = 3;
-/// The pause between two looks at a host or the cluster.
+/// Interval between polls of a host or the cluster.
 const POLL: Duration = Duration::from_secs(1);
 
-/// A plan, and what its steps need.
+/// A deployment plan and the inputs of its steps.
 struct Prepared {
     deployment: Deployment,
     machines: BTreeMap<String, Machine>,
     uploads: BTreeMap<String, Vec<Upload>>,
-    /// The disko script of each host that is installed.
+    /// The disko script of each host to be installed.
     partitioners: BTreeMap<String, String>,
     is_first_start: bool,
 }
 
-/// One invocation.
+/// The context of one `floe cluster apply` run.
 struct Apply<'a> {
     args: &'a ApplyArgs,
     project: &'a Project,
@@ -103,7 +103,7 @@ impl Apply<'_> {
         probe_all(&self.hosts, |host| secrets::paths(declared, host))
     }
 
-    /// Shared secrets are created only for a cluster that has none anywhere.
+    /// Creates missing secrets. Shared secrets are created only if the cluster has none anywhere.
     fn create_secrets(&self, probes: &BTreeMap<String, Probe>) -> anyhow::Result<()> {
         let is_new =
             probes.values().all(|probe| !probe.facts.has_joined && probe.digests.is_empty()) && !secrets::has_encrypted(self.project);
@@ -129,7 +129,7 @@ impl Apply<'_> {
         Ok(prepared)
     }
 
-    /// Probes the hosts, after rolling back what an interrupted run left on trial and is no longer wanted.
+    /// Probes the hosts, after rolling back obsolete trial generations left by an interrupted run.
     fn settled_probes(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<BTreeMap<String, Probe>> {
         let probes = self.probe()?;
         let mut is_changed = false;
@@ -143,7 +143,7 @@ impl Apply<'_> {
         if is_changed { self.probe() } else { Ok(probes) }
     }
 
-    /// Plans again while a refusal may be due to an election, or to a host that is joining at this moment.
+    /// Plans the deployment, retrying refusals that may be due to an election or a host that is still joining.
     fn plan(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared> {
         use DeployError::{Cluster, NoCluster, NotAMember, StillAlive};
         let mut attempt = 1;
@@ -161,7 +161,7 @@ impl Apply<'_> {
     fn observe_and_plan(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared> {
         let declared = &self.project.declared;
         let (mut machines, mut uploads, mut members) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
-        // All three are in the order of the hosts' names.
+        // All three iterators are sorted by host name.
         for ((host, probe), target) in self.hosts.iter().zip(self.settled_probes(targets)?.into_values()).zip(targets.values()) {
             let missing = self.store.missing_on(declared, host, &probe)?;
             members.extend((host.role.is_server() && probe.facts.has_joined).then_some(*host));

@@ -1,4 +1,4 @@
-//! What `floe cluster apply` prints and asks: text, or one JSON object per line.
+//! Output and prompts of `floe cluster apply`. Output is text, or one JSON object per line.
 
 use crate::output::{self, Progress, columns};
 use anyhow::{bail, ensure};
@@ -12,7 +12,7 @@ use std::{
 
 pub(super) struct Report {
     is_json: bool,
-    /// The current step's spinner, and what it waited for last.
+    /// The current step's spinner and its last waiting message.
     current: RefCell<Option<(Progress, String)>>,
 }
 
@@ -21,12 +21,12 @@ impl Report {
         Self { is_json, current: RefCell::default() }
     }
 
-    /// A deployment goes on when nobody reads its output any more.
+    /// Prints an event. Write errors are ignored so that a closed stdout does not abort the deployment.
     fn print(&self, event: &serde_json::Value, text: &str) {
         let _ = writeln!(anstream::stdout(), "{}", if self.is_json { event.to_string() } else { output::for_terminal(text) });
     }
 
-    /// Work before the first step, such as `building`.
+    /// Reports work done before the first step, such as `building`.
     pub(super) fn preparing(&self, host: &str, what: &str) {
         self.print(&json!({ "Event": "preparing", "Host": host, "Message": what }), &format!("{host}: {what}"));
     }
@@ -62,7 +62,7 @@ impl Report {
         self.current.replace(Some((Progress::new(), String::new())));
     }
 
-    /// What the current step waits for. Repetitions are not printed.
+    /// Reports what the current step is waiting for. Consecutive duplicates are not printed.
     pub(super) fn waiting(&self, what: &str) {
         let mut current = self.current.borrow_mut();
         let Some((progress, last)) = current.as_mut().filter(|(_, last)| last != what) else { return };
@@ -88,7 +88,7 @@ impl Report {
         self.print(&json!({ "Event": "finished" }), &format!("\nThe cluster {cluster} matches the inventory"));
     }
 
-    /// The error as an event; it is printed as text in any case.
+    /// Emits the error as a JSON event. It is also printed as text in either mode.
     pub(super) fn error(&self, error: &anyhow::Error) {
         if self.is_json {
             self.print(&json!({ "Event": "error", "Message": format!("{error:#}") }), "");
@@ -103,7 +103,7 @@ fn ask(question: &str) -> anyhow::Result<String> {
     Ok(answer.trim().to_owned())
 }
 
-/// Asks for the plan as a whole, unless `yes`, and for each machine to be erased that is not in `erasable`.
+/// Prompts to confirm the plan, unless `yes`, and then to confirm erasing each host that is not in `erasable`.
 pub(super) fn confirm(steps: &[Step], yes: bool, erasable: &[String]) -> anyhow::Result<()> {
     let is_interactive = std::io::stdin().is_terminal();
     let installs = steps.iter().filter(|step| matches!(step, Step::Install { .. })).filter_map(Step::host);

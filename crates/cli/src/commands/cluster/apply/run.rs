@@ -67,7 +67,7 @@ impl Run<'_> {
         self.apply.args.timeout.to_std()
     }
 
-    /// Repeats `look` until it succeeds. Its errors are shown as progress, and the last one is returned.
+    /// Retries `check` until it succeeds or times out. Errors are shown as progress, and the last one is returned.
     pub(super) fn wait<T>(&self, limit: Duration, mut look: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let began = Instant::now();
         loop {
@@ -79,7 +79,7 @@ impl Run<'_> {
         }
     }
 
-    /// Wraps `look` so that it succeeds only after it has for `-min-healthy-time` without a break.
+    /// Wraps `check` so that it succeeds only after passing continuously for `-min-healthy-time`.
     pub(super) fn steadily(&self, mut look: impl FnMut() -> anyhow::Result<()>) -> impl FnMut() -> anyhow::Result<()> {
         let (required, mut since) = (self.apply.args.min_healthy_time.to_std(), None);
         move || {
@@ -93,7 +93,8 @@ impl Run<'_> {
         self.wait(self.timeout(), || self.apply.api.view()).context("query the cluster")
     }
 
-    /// The secrets to copy to a host. One that joins an existing cluster gets a new host secret, because it may have used its last one.
+    /// The secrets to copy to a host. A host that joins an existing cluster gets a new host secret, because its previous one may be used
+    /// up.
     pub(super) fn uploads(&self, host: &Host) -> anyhow::Result<&[Upload]> {
         let uploads = self.prepared.uploads.get(&host.name).map_or([].as_slice(), Vec::as_slice);
         if uploads.iter().any(|upload| upload.kind == Kind::Host) {
@@ -105,7 +106,7 @@ impl Run<'_> {
     fn install(&self, name: &str) -> anyhow::Result<()> {
         let (host, machine) = self.host(name)?;
         let probe = || probe_all(&[host], |_| Vec::new())?.remove(name).map(|probe| probe.facts).context("invariant: it was probed");
-        // The plan may be old by now, and nixos-anywhere does not check the host key.
+        // Probe again: the plan may be stale by now, and nixos-anywhere does not check the host key.
         let facts = probe()?;
         ensure!(!facts.is_installed && !facts.has_joined, "{name}: it is no longer empty, and was not erased: run this command again");
         let partitioner = self.prepared.partitioners.get(name).context("invariant: an installation has a disk layout")?;
@@ -158,7 +159,7 @@ impl Run<'_> {
         Remote(host).run(&["drained", "no"]).map(drop)
     }
 
-    /// Makes another server the leader, if `id` is and another can be.
+    /// Transfers leadership away from `id`, if it is the leader and another healthy voter exists.
     pub(super) fn transfer_leadership(&self, id: &str) -> anyhow::Result<()> {
         self.wait(self.timeout(), || {
             let servers = self.apply.api.view()?.health.servers;
@@ -201,7 +202,7 @@ impl Run<'_> {
         let (is_submitted, output) = self.apply.run_jobs("-force")?;
         ensure!(is_submitted, "the hosts are up to date, but the declared jobs were not all accepted:\n{output}");
         self.apply.report.waiting(output.lines().last().unwrap_or_default());
-        // As nix/lib/cluster.nix names it.
+        // Must match the owner name in nix/lib/cluster.nix.
         let owner: &String = &format!("cluster.{}", self.apply.project.declared.cluster.name).chars().take(MAX_OWNER_BYTES).collect();
         let are_healthy =
             || Services::declared_by(&self.apply.api.view()?, owner).incomplete().map_or(Ok(()), |problem| Err(anyhow!(problem)));
@@ -210,9 +211,9 @@ impl Run<'_> {
     }
 }
 
-/// The end of a host's activation log and of its agent's journal, to append to an error.
+/// The tail of a host's activation log and agent journal, for appending to an error.
 pub(super) fn journal(remote: Remote<'_>) -> String {
     let text = remote.run(&["journal"]).unwrap_or_default();
-    // The host chooses this text, so it must not control the terminal.
+    // The text comes from the host, so it must not control the terminal.
     text.lines().map(|line| format!("\n  | {}", line.replace(char::is_control, " "))).collect()
 }

@@ -1,4 +1,4 @@
-//! Nix on the operator's machine. Its messages go to standard error.
+//! Runs Nix on the operator's machine. Nix's messages go to standard error.
 
 use crate::commands::cluster::remote::ssh_options;
 use anyhow::{Context, ensure};
@@ -13,7 +13,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Builds in a flake. The results are GC roots for as long as this exists.
+/// Builds outputs of a flake. The results stay GC roots until this value is dropped.
 pub(super) struct Nix<'a> {
     flake: &'a Path,
     roots: tempfile::TempDir,

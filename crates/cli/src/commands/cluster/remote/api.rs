@@ -1,4 +1,4 @@
-//! The HTTP API, through `curl` on a host. It listens on loopback, and the host's local token never leaves the host.
+//! Calls the HTTP API through `curl` on a host. The API listens on loopback, and the host's local token never leaves the host.
 
 use super::Remote;
 use crate::commands::cluster::ask;
@@ -59,7 +59,7 @@ impl Remote<'_> {
     }
 }
 
-/// The cluster at one moment.
+/// A point-in-time view of the cluster.
 #[derive(Default)]
 pub(crate) struct View {
     pub(crate) health: OperatorHealthReply,
@@ -75,10 +75,10 @@ impl View {
     }
 }
 
-/// The cluster, through whichever declared server responds.
+/// An API client that uses whichever declared server responds.
 pub(crate) struct Api<'a> {
     servers: Vec<&'a Host>,
-    /// The one that responded last.
+    /// Index of the server that responded last.
     preferred: Cell<usize>,
 }
 
@@ -87,7 +87,7 @@ impl<'a> Api<'a> {
         Self { servers, preferred: Cell::new(0) }
     }
 
-    /// The result from the first server that gives one.
+    /// Tries each server in turn, and returns the first successful result.
     pub(crate) fn any<T>(&self, attempt: impl Fn(&Host) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut last = anyhow!("no server is available");
         for (n, host) in self.servers.iter().enumerate().cycle().skip(self.preferred.get()).take(self.servers.len()) {
@@ -119,7 +119,7 @@ impl<'a> Api<'a> {
         self.any(|host| get(host, [format!("/v1/node/{id}").as_str()]).and_then(|[node]| node.json()))
     }
 
-    /// A node, if a server can call it now. Its status alone stays `ready` for a while after it was cut off.
+    /// Fetches a node, failing unless a server can reach it now. The status alone stays `ready` for a while after the node is disconnected.
     pub(crate) fn responding_node(&self, id: &str) -> anyhow::Result<Node> {
         let paths = [format!("/v1/node/{id}"), format!("/v1/client/metadata?node_id={id}")];
         let (node, call) =

@@ -1,4 +1,5 @@
-//! The lock that keeps out a second operator: an SSH session on each server that holds a file lock. It ends with this process, however that ends.
+//! The lock that excludes a second operator: an SSH session on each server holds a file lock. It is released when this process exits for
+//! any reason.
 
 use super::Remote;
 use anyhow::{Context, bail};
@@ -9,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-/// How often a session is told that this process is alive. `host.sh` waits a minute.
+/// Interval between keepalives on a session. `host.sh` times out after a minute.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
 struct Session(Child);
@@ -45,7 +46,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // It may have ended already.
+        // ssh may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -58,7 +59,7 @@ pub(crate) struct Locks<'a> {
 }
 
 impl<'a> Locks<'a> {
-    /// Locks the hosts in order, so that of two operators one gets all of them.
+    /// Locks the hosts in order, so that one of two concurrent operators gets all locks.
     pub(crate) fn take(hosts: impl Iterator<Item = &'a Host>) -> anyhow::Result<Self> {
         let user = std::env::var("USER").unwrap_or_else(|_| nix::unistd::getuid().to_string());
         let machine = nix::unistd::gethostname().unwrap_or_default();
@@ -67,7 +68,7 @@ impl<'a> Locks<'a> {
         Ok(Self { holder, sessions })
     }
 
-    /// Takes again the locks that a reboot has ended.
+    /// Reacquires locks that were lost to a reboot.
     pub(crate) fn renew(&mut self) -> anyhow::Result<()> {
         for (host, session) in &mut self.sessions {
             if !session.is_alive() {

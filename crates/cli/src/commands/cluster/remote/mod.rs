@@ -1,4 +1,4 @@
-//! A host as seen over SSH. `host.sh` has the operations.
+//! Runs operations on a host over SSH. The operations are defined in `host.sh`.
 
 mod api;
 mod lock;
@@ -22,7 +22,7 @@ pub(super) const GUARD_SCRIPT: &str = include_str!("guard.sh");
 /// Every operation is a new connection, which proves that logins still work. Unknown host keys are accepted, and changed ones refused.
 const SSH_OPTIONS: &str = "-o BatchMode=yes -o StrictHostKeyChecking=accept-new -o ControlPath=none -o ConnectTimeout=10 \
     -o ServerAliveInterval=5 -o ServerAliveCountMax=3";
-/// The exit status of ssh when it fails itself.
+/// Exit status of ssh when the failure is its own rather than the remote command's.
 const SSH_FAILED: i32 = 255;
 
 /// The options for ssh. The user's come first, because ssh takes the first value of each.
@@ -57,10 +57,10 @@ impl Remote<'_> {
         let spawned = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child = spawned.context("run ssh (is OpenSSH installed?)")?;
         let words = Zeroizing::new(operation.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" "));
-        // The braces make the shell read everything first, so a connection that breaks runs nothing.
+        // The braces make the shell read the whole script first, so a dropped connection runs nothing.
         let script = Zeroizing::new(format!("{{\nset -- {}\n{HOST_SCRIPT}\nexit\n}}\n", *words));
         if let Some(stdin) = &mut child.stdin {
-            // If ssh has ended already, its exit status says why.
+            // If ssh has already exited, its exit status reports the error.
             let _ = stdin.write_all(script.as_bytes());
         }
         Ok(child)
@@ -86,7 +86,7 @@ impl Remote<'_> {
     }
 }
 
-/// One word of a POSIX shell.
+/// Quotes `word` for a POSIX shell.
 fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }

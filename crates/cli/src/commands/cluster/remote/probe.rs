@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 /// How many hosts are contacted at once.
 const AT_A_TIME: usize = 16;
 
-/// Output in which a line `@@ NAME` starts each part.
+/// Script output, split into sections that each start with a line `@@ NAME`.
 struct Sections<'a>(BTreeMap<&'a str, &'a str>);
 
 impl<'a> Sections<'a> {
@@ -49,7 +49,7 @@ pub(crate) struct Probe {
 impl Probe {
     fn parse(text: &str) -> Option<Self> {
         let sections = Sections::parse(text);
-        // The last section: without it, a missing answer would look like an empty machine.
+        // Require the last section, or truncated output would look like an empty machine.
         sections.has("digests").then_some(())?;
         let config: Value = serde_json::from_str(sections.text("config")).unwrap_or_default();
         let free_kib = sections.text("boot-free").lines().nth(1).and_then(|line| line.split_whitespace().nth(3)?.parse::<u64>().ok());
@@ -98,12 +98,12 @@ pub(crate) fn probe_all(hosts: &[&Host], secrets: impl Fn(&Host) -> Vec<String> 
     Ok(probes)
 }
 
-/// How far the last activation on a host is.
+/// The progress of the latest activation on a host.
 pub(crate) struct Trial {
-    /// One of the words that `guard.sh` lists.
+    /// One of the statuses listed in `guard.sh`.
     pub(crate) status: String,
     pub(crate) is_over: bool,
-    /// Whether the host gave up waiting for a verdict.
+    /// Whether the host timed out waiting for a verdict.
     pub(crate) has_expired: bool,
     /// The state of `floe.service`.
     pub(crate) agent: String,

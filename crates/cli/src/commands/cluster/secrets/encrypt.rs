@@ -25,7 +25,7 @@ fn encrypted_files(project: &Project, host: &Host) -> Vec<(Kind, PathBuf)> {
     kinds.map(|kind| (kind, directory(project, host).join(kind.name()).with_extension(extension))).collect()
 }
 
-/// What the files were made for. It is written last.
+/// Path and contents of the stamp file, which records the role and recipient that the files were encrypted for. It is written last.
 fn stamp(project: &Project, host: &Host) -> (PathBuf, String) {
     let role = if host.role.is_server() { "server" } else { "client" };
     (directory(project, host).join("encrypted-for"), format!("{role} {}\n", host.recipient.as_deref().unwrap_or_default()))

@@ -89,7 +89,7 @@ impl Store {
         Ok(Self { dir })
     }
 
-    /// The store of a project that has no secret in its flake.
+    /// Locates a project's store, and checks that its flake contains no secrets.
     pub(super) fn of(project: &Project, args: &ProjectArgs) -> anyhow::Result<Self> {
         let store = Self::locate(args.secrets_dir.as_deref(), &project.declared.cluster.name, &project.flake)?;
         let key = store.read(Kind::Keyring, "")?;
@@ -139,7 +139,7 @@ impl Store {
         Ok(created)
     }
 
-    /// Issues a host's secret, unless it has a valid one and `renew` is false. Returns whether it did.
+    /// Issues a host's secret, unless it has a valid one and `renew` is false. Returns whether a secret was issued.
     pub(super) fn issue(&self, host: &Host, renew: bool) -> anyhow::Result<bool> {
         let what = || format!("read {}", self.path(Kind::Bootstrap, "").display());
         let bytes = self.require(Kind::Bootstrap, &host.name)?;
@@ -152,7 +152,7 @@ impl Store {
         self.write(Kind::Host, &host.name, &HostSecret::issue(&cluster, &host.name, role).text()).map(|()| true)
     }
 
-    /// Writes the encrypted secrets that the flake lacks. Needs the store only if there are any.
+    /// Writes the encrypted secrets that are missing or outdated in the flake. The store is read only if there are any.
     pub(super) fn complete_encrypted(&self, project: &Project) -> anyhow::Result<Vec<PathBuf>> {
         let mut written = Vec::new();
         for host in project.declared.hosts.values().filter(|host| encrypt::is_outdated(project, host)) {
@@ -163,7 +163,7 @@ impl Store {
     }
 }
 
-/// The absolute form of a path that need not exist, without links.
+/// Makes a path absolute and resolves its symlinks. The path need not exist.
 fn resolve(path: &Path) -> anyhow::Result<PathBuf> {
     let absolute = std::path::absolute(path).with_context(|| format!("resolve {}", path.display()))?;
     let mut resolved = PathBuf::new();
@@ -178,7 +178,7 @@ fn resolve(path: &Path) -> anyhow::Result<PathBuf> {
     Ok(resolved)
 }
 
-/// Whether new shared secrets would contradict encrypted ones in the flake.
+/// Whether the flake has encrypted server secrets, which new shared secrets would conflict with.
 pub(super) fn has_encrypted(project: &Project) -> bool {
     project.declared.servers().any(|host| encrypt::exists(project, host))
 }

@@ -15,12 +15,13 @@ pub(crate) struct Upload {
     pub(crate) path: String,
 }
 
-/// Secrets under `/run` would not survive a reboot, so agenix, sops-nix or a similar tool must put them there.
+/// The secrets that are copied as files. Those under `/run` would not survive a reboot, so agenix, sops-nix or a similar tool must provide
+/// them.
 fn copied<'a>(declared: &'a Declared, host: &'a Host) -> impl Iterator<Item = (Kind, &'a str)> {
     of_host(declared, host).into_iter().filter(|(_, path)| !path.starts_with("/run/"))
 }
 
-/// The servers' secrets, if the host is not a server.
+/// Paths of the server-only secrets if the host is not a server; otherwise empty.
 fn forbidden<'a>(declared: &'a Declared, host: &Host) -> impl Iterator<Item = &'a str> {
     let (cluster, is_server) = (&declared.cluster, host.role.is_server());
     [&cluster.bootstrap_secret_file, &cluster.keyring_key_file, &cluster.hcloud_token_file]
@@ -36,10 +37,10 @@ pub(crate) fn paths(declared: &Declared, host: &Host) -> Vec<String> {
 }
 
 impl Store {
-    /// What must be copied to a host. A key is never replaced: that would lose what it encrypts.
+    /// Returns the secrets that must be copied to a host. A key is never replaced, because the data that it encrypts would be lost.
     pub(crate) fn missing_on(&self, declared: &Declared, host: &Host, probe: &Probe) -> anyhow::Result<Vec<Upload>> {
         let held: Vec<&str> = forbidden(declared, host).filter(|path| probe.digests.contains_key(*path)).collect();
-        // A member that still is a server is refused by the plan, with its own remedy.
+        // A host that is still a server member is refused by the planner instead, with a more specific remedy.
         ensure!(
             held.is_empty() || (probe.facts.has_joined && !probe.facts.admits.is_empty()),
             "{}: it is declared as a client, but holds secrets of a server. Remove them there: rm -rf {} /var/lib/floe/before-reset.*",
@@ -59,7 +60,7 @@ impl Store {
                     self.path(kind, &host.name).display()
                 ),
                 (Kind::Bootstrap | Kind::Hcloud, Some(local), Some(remote)) => local != *remote,
-                // Without host secrets it is not needed after the bootstrap.
+                // Without host secrets, the bootstrap secret is not needed after bootstrap.
                 (Kind::Bootstrap, _, None) => declared.cluster.secrets.is_some() || !probe.facts.has_joined,
                 (_, _, remote) => remote.is_none(),
             };
@@ -91,7 +92,7 @@ pub(crate) fn copy(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Re
 /// A temporary file tree with a host's secrets, for `nixos-anywhere --extra-files`.
 pub(crate) fn stage(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Result<tempfile::TempDir> {
     let what = || format!("prepare the secrets of {}", host.name);
-    // An interruption leaves it behind, so it is beside the secrets.
+    // An interruption leaves the directory behind, so create it inside the secrets directory.
     let parent = if uploads.is_empty() { std::env::temp_dir() } else { store.dir.clone() };
     let root = tempfile::Builder::new()
         .prefix("floe-install-")
@@ -101,7 +102,7 @@ pub(crate) fn stage(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::R
     for upload in uploads {
         let relative = Path::new(upload.path.trim_start_matches('/'));
         fs::create_dir_all(root.path().join(relative.parent().unwrap_or(relative))).with_context(what)?;
-        // These become /etc and others on the host, whatever the umask is here.
+        // These become /etc and other directories on the host, so their mode must not depend on the local umask.
         for directory in relative.ancestors().skip(1).filter(|directory| !directory.as_os_str().is_empty()) {
             fs::set_permissions(root.path().join(directory), fs::Permissions::from_mode(0o755)).with_context(what)?;
         }

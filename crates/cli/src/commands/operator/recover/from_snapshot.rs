@@ -1,11 +1,11 @@
-//! No server is left: the first one of a cluster that goes on from a snapshot.
+//! Recovery when no server is left: rebuilds the initial server of a cluster from a snapshot.
 //!
-//! A snapshot holds the authority's key, sealed with a root key, which key-encryption keys of the configuration open. So the new server is one of the
-//! old cluster to all clients: they come back by themselves, and their tasks never notice. All content is in place before the agent starts: clients
-//! that found a server without their jobs would end them. The agreement is another one, as after any recovery, and the servers of the old one are
-//! refused.
+//! A snapshot holds the CA key, encrypted with a root key that the configured key-encryption keys decrypt. Clients therefore accept the new
+//! server as part of the old cluster: they reconnect automatically, and their tasks are unaffected. All state is restored before the agent
+//! starts, because clients would stop their tasks if they found a server without their jobs. As after any recovery, the Raft cluster is a
+//! new one, and the old cluster's servers are refused.
 //!
-//! The log comes first and the identity last, so what an interrupted run leaves is refused by the agent and by the next run.
+//! The log is written first and the identity last, so both the agent and the next run refuse what an interrupted run leaves behind.
 
 use crate::{
     agent::{AgentConfig, Heir},
@@ -98,7 +98,7 @@ async fn ca_keys(config: &AgentConfig, data: &Path, archive: &Archive) -> anyhow
     open(archive, &keks).await
 }
 
-/// The authorities of the snapshot's cluster, that which signs first.
+/// Decrypts the CAs in the snapshot, signing CA first.
 async fn open(archive: &Archive, keks: &Keks) -> anyhow::Result<Vec<Authority>> {
     let mut authorities = Vec::new();
     for sealed in in_order(&archive.state)? {
@@ -107,7 +107,7 @@ async fn open(archive: &Archive, keks: &Keks) -> anyhow::Result<Vec<Authority>> 
     Ok(authorities)
 }
 
-/// What is sealed of the authorities, that which signs first. One that is not sealed yet is left out, if another one signs.
+/// The encrypted CAs, signing CA first. A CA whose key is not encrypted yet is omitted, unless it is the signing CA, which is an error.
 fn in_order(state: &State) -> anyhow::Result<Vec<SealedAuthority>> {
     let found: Vec<SealedAuthority> = match state.authorities() {
         None => state.sealed_authorities().map(|sealed| (**sealed).clone()).collect(),
@@ -155,14 +155,14 @@ fn show(archive: &Archive, authorities: &[Authority], data: &Path) {
     }
 }
 
-/// Who is refused from then on: the old servers that the snapshot knows, and the old agreement itself, by which those are known that joined after the
-/// snapshot was made.
+/// The IDs to refuse after recovery: the old servers listed in the snapshot, and the old Raft cluster ID, which covers servers that joined
+/// after the snapshot.
 fn given_up(archive: &Archive) -> Vec<String> {
     let metadata = &archive.metadata;
     metadata.servers.iter().chain(std::iter::once(&metadata.cluster_id)).cloned().collect()
 }
 
-/// Makes the log of a cluster of this server alone, with all content, without any port.
+/// Creates the Raft log of a single-server cluster with the restored state, without opening a port.
 async fn fill(config: &AgentConfig, data: &Path, heir: &Heir, bytes: Vec<u8>, given_up: &[String]) -> anyhow::Result<()> {
     let folder = DataFolder::open(data)?;
     let rpc = config.advertised(SocketAddr::new(config.bind, config.rpc_port));
