@@ -1,14 +1,14 @@
-//! Which failed tests get a second run, alone: decided from what `cargo test --no-fail-fast` printed.
+//! Decides from the output of `cargo test --no-fail-fast` which failed tests are retried in isolation.
 //!
-//! Tests with real clocks, processes and networks race with whatever else the machine does. One that fails beside the others and passes alone is
-//! flaky: a defect of the test or of floe that is to be mended, but not a reason to refuse the change that met it. What has no clock has no such
-//! excuse, and many failures at once have another cause; see docs/decisions/0033-flaky-tests.md.
+//! Tests with real clocks, processes and networks race with other load on the machine. One that fails in the full run and passes alone is
+//! flaky: a bug in the test or in floe that must be fixed, but no reason to reject the change that hit it. Deterministic tests have no such
+//! excuse, and many failures at once point to another cause; see docs/decisions/0033-flaky-tests.md.
 
 use std::collections::BTreeSet;
 
 use crate::layers::{Kind, kind_of};
 
-/// How many tests may be flaky in one run.
+/// Maximum number of flaky tests per run.
 const MOST: usize = 3;
 
 /// Tests that detect lost writes or non-linearizable histories, by package and name prefix. Such a bug rarely shows twice, so a retry would hide it.
@@ -18,16 +18,16 @@ const NEVER_RETRIED: &[(&str, &[&str])] = &[
     ("floe", &["durability::", "histories::", "grow::", "rolling::", "recover::", "folders::"]),
 ];
 
-/// Tests of one target.
+/// The tests to retry in one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Again {
-    /// The name of the integration test.
+    /// The name of the integration test target.
     pub(crate) target: String,
-    /// Their whole names.
+    /// The full test names.
     pub(crate) tests: BTreeSet<String>,
 }
 
-/// The tests to be run again, or why the run failed for good.
+/// Returns the tests to retry, or the reason why the failure is final.
 pub(crate) fn plan(log: &str) -> Result<Vec<Again>, String> {
     let mut all: Vec<Again> = Vec::new();
     let mut failed = BTreeSet::new();
@@ -56,7 +56,8 @@ pub(crate) fn plan(log: &str) -> Result<Vec<Again>, String> {
     }
 }
 
-/// The integration test that cargo names so, if it is one of a crate that touches the machine. Unit tests decide without one.
+/// The name of the integration test in cargo's target arguments, if its crate does I/O. Unit tests are deterministic, so they are never
+/// retried.
 fn with_a_clock(target: &str) -> Option<String> {
     match target.split_whitespace().collect::<Vec<_>>()[..] {
         ["-p", package, "--test", name] if matches!(kind_of(package), Some(Kind::Edge | Kind::Front)) => Some(name.to_owned()),
@@ -69,7 +70,7 @@ fn checks_durability(target: &str, test: &str) -> bool {
     NEVER_RETRIED.iter().any(|(name, prefixes)| package == Some(name) && prefixes.iter().any(|prefix| test.starts_with(prefix)))
 }
 
-/// Whether this output of `cargo test` says that the test ran and passed.
+/// Whether this `cargo test` output shows that the test ran and passed.
 pub(crate) fn has_passed(output: &str, test: &str) -> bool {
     let wanted = format!("test {test} ... ok");
     output.lines().any(|line| line == wanted)
@@ -141,7 +142,7 @@ test two ... ok
     fn what_died_or_did_not_compile_is_not_run_again() {
         assert!(plan("error: could not compile `floe-store` (lib)\n").is_err());
         assert!(plan("     Running x (y)\ntest a ... ok\nerror: test failed, to rerun pass `-p floe --test e2e`\n").is_err());
-        // A name of an earlier target is no name of this one.
+        // A failure from an earlier target does not count for this one.
         let died = "     Running x (y)\ntest a ... FAILED\n     Running z (y)\nerror: test failed, to rerun pass `-p floe --test e2e`\n";
         assert!(plan(died).is_err());
     }

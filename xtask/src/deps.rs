@@ -15,14 +15,14 @@ use crate::metadata::{Graph, Package};
 #[derive(Debug, Default)]
 pub(crate) struct Policy {
     licences: Vec<Licensee>,
-    /// Further licences for one crate.
+    /// Additional licences allowed for specific crates.
     exceptions: BTreeMap<String, Vec<Licensee>>,
-    /// What a crate without an SPDX expression is licensed as, by the file it carries.
+    /// Licence expressions for crates whose manifest has none, based on their licence files.
     clarified: BTreeMap<String, String>,
     registries: BTreeSet<String>,
     /// Crates that may appear in several versions.
     duplicates: BTreeSet<String>,
-    /// Banned crates, with the packages that may depend on them directly all the same.
+    /// Banned crates, with the packages that may still depend on them directly.
     pub(crate) wrappers: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -48,7 +48,7 @@ impl Policy {
     }
 }
 
-/// Everything in the graph that the policy does not allow.
+/// Returns all policy violations in the graph.
 pub(crate) fn check(policy: &Policy, graph: &Graph) -> Vec<String> {
     let mut violations = Vec::new();
     for package in graph.packages.values() {
@@ -75,7 +75,7 @@ fn check_licence(policy: &Policy, package: &Package) -> Option<String> {
     (!allowed).then(|| format!("{name} {version}: licence `{text}` is not allowed by deny.toml"))
 }
 
-/// Crates of ours that take the place of others' (`[patch.crates-io]`).
+/// Local crates that replace third-party ones (`[patch.crates-io]`).
 const STAND_INS: &[&str] = &["base2histogram"];
 
 fn check_source(policy: &Policy, package: &Package) -> Option<String> {

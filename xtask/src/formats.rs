@@ -22,7 +22,7 @@ const LOCAL: &[&str] = &[
     "agent/src/departure.rs",
 ];
 
-/// What the source says today.
+/// The schema, cluster version and test names in the current source.
 #[derive(Debug)]
 pub(crate) struct Current {
     /// Fields and variants, each prefixed with `raft` or `local`.

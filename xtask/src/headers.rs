@@ -1,6 +1,6 @@
-//! Every source file opens with `//!`: what it is for and what it must never do.
+//! Checks that every source file starts with a `//!` comment that states its purpose and constraints.
 
-/// A violation when the first line of a file is not an inner doc comment with words in it.
+/// Returns a violation unless the file's first line is a non-empty inner doc comment.
 pub(crate) fn check(path: &str, text: &str) -> Option<String> {
     let first = text.lines().next().unwrap_or_default();
     let opens_well = first.strip_prefix("//!").is_some_and(|rest| rest.starts_with(' ') && !rest.trim().is_empty());

@@ -1,7 +1,7 @@
-//! Which crate may use which: the table of ARCHITECTURE.md as data, and the check that the manifests keep to it.
+//! The allowed dependencies between crates: the table in ARCHITECTURE.md as data, and a check of the manifests against it.
 //!
-//! What must never be: a pure crate that reaches an I/O crate, the servers' side knowing how containers run, or two crates that both talk
-//! to the same edge library (one crate owns each, so replacing it touches one crate).
+//! It rules out a pure crate that reaches an I/O crate, server code that depends on the container runtime, and two crates that use the same
+//! edge library (each has one owner, so replacing it touches one crate).
 
 use std::collections::BTreeSet;
 
@@ -12,13 +12,13 @@ use crate::metadata::{DepKind, Dependency, Graph, Package};
 pub(crate) enum Kind {
     /// No I/O, no clock, no threads, no randomness: the same input gives the same output.
     Pure,
-    /// Requests, responses and the client that speaks them.
+    /// API requests, responses and the API client.
     Contract,
     /// Talks to a disk, a network, the kernel, or other processes.
     Edge,
     /// The binary: it may use every crate.
     Front,
-    /// Holds tests alone. No other crate may use it.
+    /// Contains only tests. No other crate may use it.
     Test,
 }
 
@@ -153,7 +153,7 @@ const LAYERS: &[Layer] = &[
     },
 ];
 
-/// Libraries that exactly one crate may use directly. deny.toml says the same for the whole graph.
+/// Libraries that only one crate may use directly, with that owner. deny.toml enforces the same for the whole graph.
 pub(crate) const OWNED: &[(&str, &str)] = &[
     ("redb", "store"),
     ("openraft", "consensus"),
@@ -184,7 +184,7 @@ pub(crate) const OWNED: &[(&str, &str)] = &[
     ("netlink-packet-netfilter", "network"),
 ];
 
-/// Libraries that a pure crate may not name: they do I/O, read a clock, or draw random numbers.
+/// Libraries that a pure crate may not depend on directly: they do I/O, read a clock, or generate random numbers.
 const IMPURE: &[&str] = &[
     "libc",
     "nix",
@@ -201,11 +201,11 @@ const IMPURE: &[&str] = &[
     "crossbeam",
 ];
 
-/// Libraries that a pure crate may not reach through any other.
+/// Libraries that a pure crate may not depend on, even transitively.
 const IMPURE_ANYWHERE: &[&str] =
     &["tokio", "mio", "async-std", "smol", "hyper", "reqwest", "axum", "socket2", "redb", "openraft", "libcontainer", "rtnetlink"];
 
-/// The package of the binary; every other package is called floe-NAME.
+/// The package and layer name of the binary. Every other package is called floe-NAME.
 const BINARY: (&str, &str) = ("floe", "cli");
 
 /// What kind of crate `package` is, or `None` when the table has no row for it.
@@ -235,7 +235,7 @@ fn check_edge(layer: &Layer, package: &Package, dependency: &Dependency) -> Opti
     let (from, to) = (&package.name, &dependency.name);
     let how = if dependency.kind == DepKind::Dev { "in tests " } else { "" };
     if let Some(short) = to.strip_prefix("floe-") {
-        // A test may look further down, but a pure crate's test stays pure: it runs in milliseconds and in the simulation.
+        // Tests may additionally use any pure crate. A pure crate's tests stay pure, so they run in milliseconds and in the simulation.
         let allowed = short == "errors" || layer.may_use.contains(&short);
         let pure_test = dependency.kind == DepKind::Dev && kind_of(to) == Some(Kind::Pure);
         return (!allowed && !pure_test).then(|| format!("{from} -> {to}: {} may not {how}use {short}", layer.name));
@@ -247,7 +247,7 @@ fn check_edge(layer: &Layer, package: &Package, dependency: &Dependency) -> Opti
     impure.then(|| format!("{from} -> {to}: {} is pure and may not {how}use it", layer.name))
 }
 
-/// Impure libraries that a pure crate reaches through others. Tests may: proptest and insta write files.
+/// Reports impure libraries that a pure crate reaches transitively. Dev-dependencies are exempt: proptest and insta write files.
 fn check_reach(graph: &Graph, package: &Package) -> Vec<String> {
     let direct: BTreeSet<&str> = package.declared.iter().map(|dependency| dependency.name.as_str()).collect();
     let Some(id) = graph.member_id(&package.name) else { return Vec::new() };
@@ -281,7 +281,7 @@ mod tests {
         check(&graph(edges))
     }
 
-    /// Everything that `name` can reach by the table.
+    /// All layers that `name` can reach according to the table.
     fn reach(name: &str) -> BTreeSet<&'static str> {
         let mut seen = BTreeSet::new();
         let mut open = vec![name.to_owned()];

@@ -1,14 +1,14 @@
 //! Checks of the workspace itself, run as `cargo run -p xtask -- NAME`.
 //!
-//! | name | asks |
+//! | name | checks that |
 //! |---|---|
-//! | `layers` | do the crates depend on each other as ARCHITECTURE.md allows, and do the pure ones stay pure? |
-//! | `deps` | do the dependencies keep to deny.toml: licences, sources, duplicates, who may use what? |
-//! | `formats [ROOT]` | is every change to a stored type recorded in formats/, with a version gate? |
-//! | `again LOG [CARGO ARGS]` | do the tests that failed in this output of `cargo test` pass alone, if they may be flaky? |
+//! | `layers` | crates depend on each other only as ARCHITECTURE.md allows, and pure crates stay pure |
+//! | `deps` | dependencies follow deny.toml: licences, sources, duplicates and library owners |
+//! | `formats [ROOT]` | every change to a stored type is recorded in formats/, with a version gate |
+//! | `again LOG [CARGO ARGS]` | the possibly flaky tests that failed in this `cargo test` output pass in isolation |
 //!
-//! Every check is a function from what was read (`cargo metadata`, source text, deny.toml) to a list of violations. Reading and printing
-//! happen here; the checks touch nothing and are tested with planted violations.
+//! Every check is a function from its input (`cargo metadata`, source text, deny.toml) to a list of violations. All reading and printing
+//! happens here; the checks have no side effects and are tested with injected violations.
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout)]
 
@@ -111,7 +111,7 @@ fn check_formats(root: &Path) -> Result<Vec<String>> {
     Ok(formats::check(&formats::Current::read(&sources)?, &records))
 }
 
-/// Runs failed tests once more, one after the other, and names those that passed: they are flaky.
+/// Retries failed tests serially, and reports those that pass as flaky.
 fn run_again(root: &Path, log: &Path, cargo_args: &[&str]) -> Result<Vec<String>> {
     let text = std::fs::read(log).with_context(|| format!("read {}", log.display()))?;
     let targets = match again::plan(&String::from_utf8_lossy(&text)) {
@@ -120,7 +120,7 @@ fn run_again(root: &Path, log: &Path, cargo_args: &[&str]) -> Result<Vec<String>
     };
     let mut violations = Vec::new();
     for again::Again { target, tests } in targets {
-        // The whole workspace, as before: a part of it would resolve other features and build everything again.
+        // Select the whole workspace, as in the first run: a subset would resolve different features and rebuild everything.
         let mut cargo = Command::new("cargo");
         cargo.current_dir(root).args(["test", "--workspace", "--test", &target]).args(cargo_args);
         let run =
@@ -138,7 +138,7 @@ fn run_again(root: &Path, log: &Path, cargo_args: &[&str]) -> Result<Vec<String>
     Ok(violations)
 }
 
-/// The workspace this binary was built in, wherever it is called from.
+/// The root of the workspace that this binary was built in, regardless of the working directory.
 fn workspace_root() -> Result<PathBuf> {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     Ok(own.parent().context("find the workspace: xtask has no parent folder")?.to_path_buf())

@@ -1,4 +1,4 @@
-//! What `cargo metadata` says about the workspace, reduced to what the checks ask for.
+//! The parts of `cargo metadata` that the checks need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -34,7 +34,7 @@ pub(crate) struct Package {
     pub(crate) license: Option<String>,
     /// Where it was fetched from; `None` for a package of this workspace.
     pub(crate) source: Option<String>,
-    /// The folder of its manifest.
+    /// The directory of its manifest.
     pub(crate) directory: PathBuf,
     pub(crate) is_member: bool,
     pub(crate) declared: Vec<Dependency>,
@@ -49,11 +49,11 @@ pub(crate) struct Graph {
 }
 
 impl Graph {
-    /// Asks cargo about the workspace at `root`.
+    /// Runs cargo to load the graph of the workspace at `root`.
     pub(crate) fn load(root: &Path) -> Result<Self> {
         let metadata = cargo(root, &["metadata", "--format-version", "1", "--locked", "--filter-platform", PLATFORM])?;
         let mut graph = Self::parse(&serde_json::from_str(&metadata).context("parse the output of cargo metadata")?)?;
-        // The metadata also holds packages that only a feature nobody turned on would bring in. `cargo tree` lists what is built.
+        // The metadata also lists packages that only disabled features pull in. `cargo tree` lists those that are built.
         let tree = cargo(
             root,
             &["tree", "--workspace", "--locked", "--target", PLATFORM, "--edges", "all", "--prefix", "none", "--format", "{p}"],
@@ -94,8 +94,8 @@ impl Graph {
         package.declared.iter().filter(|dependency| dependency.name.starts_with("floe-"))
     }
 
-    /// The ids of `starts` and all they reach over edges of these kinds. A development dependency counts only at the start: nobody builds
-    /// those of a dependency.
+    /// The IDs in `starts` and all packages reachable over edges of these kinds. Dev-dependencies count only for the starting packages,
+    /// because cargo does not build those of dependencies.
     pub(crate) fn closure(&self, starts: Vec<String>, kinds: &[DepKind]) -> BTreeSet<String> {
         let mut seen: BTreeSet<String> = starts.iter().cloned().collect();
         let mut open: Vec<(String, bool)> = starts.into_iter().map(|id| (id, true)).collect();
@@ -189,7 +189,7 @@ pub(crate) mod tests {
     use super::*;
     use serde_json::json;
 
-    /// A graph of workspace members with the given declared edges, and of outside packages wherever an edge names one that is no member.
+    /// Builds a graph from declared edges. Names other than `floe` and `floe-*` become third-party packages.
     pub(crate) fn graph(edges: &[(&str, &str, DepKind)]) -> Graph {
         let mut graph = Graph::default();
         for (from, to, kind) in edges {

@@ -1,7 +1,7 @@
-//! Pure crates name no files, sockets, processes, threads, clocks or random ids in the code they ship.
+//! Checks that the non-test code of pure crates uses no files, sockets, processes, threads or clocks.
 //!
-//! Time, randomness and input are arguments there: that is what lets every server apply an entry to the same result, and a whole cluster
-//! run in one thread with a simulated clock.
+//! Pure crates take time, randomness and input as arguments. That lets every server apply an entry with the same result, and lets a whole
+//! cluster run on one thread with a simulated clock.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::metadata::Package;
 use crate::scan::{Scan, scan};
 
-/// What pure code may not name, with the reason a reader gets.
+/// Paths that pure code may not use, each with the reason for the error message.
 const FORBIDDEN: &[(&str, &str)] = &[
     ("std::fs", "reads or writes files; take the content or a trait"),
     ("std::net", "opens sockets; addresses are core::net"),
@@ -38,7 +38,7 @@ const DATA: &[&str] = &[
     "std::net::AddrParseError",
 ];
 
-/// One use that is allowed, and why. One that is no longer needed is a violation too.
+/// An allowed use of a forbidden path. An exception that is no longer needed is a violation too.
 struct Exception {
     package: &'static str,
     file: &'static str,
@@ -120,7 +120,7 @@ fn unused_exceptions(package: &Package, used: &BTreeSet<usize>) -> Vec<String> {
         .collect()
 }
 
-/// Files and folders that hold tests only, because their `mod` line says so.
+/// Files and directories that hold only tests, according to their `mod` declarations.
 fn test_files(scans: &[(&Path, Scan)]) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for (file, scan) in scans {

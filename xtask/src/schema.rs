@@ -1,7 +1,7 @@
 //! Extracts the serialized shape of stored types from source text: one line for each field or variant.
 //!
-//! It reads tokens, so it also sees private types and those declared in `wire!` and `words!`. A type name is looked up in its own file, then
-//! in its crate, then in the crates given to it. The bodies of manual `Serialize` implementations are not seen.
+//! It reads tokens, so it also sees private types and those declared in `wire!` and `string_enum!`. A type name is looked up in its own
+//! file, then in its crate, then in the crates given to it. The bodies of manual `Serialize` implementations are not seen.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;

@@ -1,11 +1,11 @@
-//! HTTPS with whoever is outside the cluster. Calls to services (a bucket, a Vault): whom to trust, and connections to them; and what a server shows to users. Deadlines, the bounds of
-//! answers and what is retried belong to those who call.
+//! HTTPS with parties outside the cluster: trust roots and connections for calls to external services (S3, Vault), and the server
+//! certificate presented to users. Callers own deadlines, response size limits and retries.
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`service`] | a service that is shown a token, and one answer at a time |
+//! | [`service`] | a token-authenticated service client with buffered responses |
 //! | [`probe`] | TLS for health checks |
-//! | [`secret_file`] | files of secrets, such as that token |
+//! | [`secret_file`] | reading secret files, such as token files |
 #![forbid(unsafe_code)]
 
 mod client;
@@ -28,21 +28,21 @@ use rustls::{
 };
 use std::{error::Error, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
-/// The most bytes of a file of authorities: the system's have about 220 KiB.
+/// Maximum size of a CA bundle. The system bundle is about 220 KiB.
 const MAX_CA_BYTES: u64 = 4 << 20;
 
-/// What is wrong with the authorities.
+/// Failure to load CA certificates or set up TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
-    /// The file that was named.
+    /// The configured CA file is unusable.
     #[error("ca_cert {path}: {why}")]
     Named {
-        /// The file.
+        /// Path of the CA file.
         path: String,
-        /// What is wrong with it.
+        /// The cause.
         why: String,
     },
-    /// Those that the system has.
+    /// The system trust store is unusable.
     #[error("the system's certificates: {0}; install them (ca-certificates), or set ca_cert to the server's CA")]
     System(String),
     /// The client certificate cannot be loaded.
@@ -53,21 +53,21 @@ pub enum TrustError {
     Tls(#[from] rustls::Error),
 }
 
-/// How connections are made.
+/// Connection settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings<'a> {
-    /// A PEM file of the authorities that count, and no others; those of the system when there is none.
+    /// PEM file with the only CAs to trust. `None` uses the system trust store.
     pub ca_cert: Option<&'a Path>,
-    /// How long a connection may take to be made.
+    /// Timeout for establishing a connection.
     pub connect_deadline: Duration,
-    /// Whether a connection waits for the next request. Not worth it where calls are rare.
+    /// Whether idle connections are pooled. Not worthwhile when calls are rare.
     pub keeps_connections: bool,
 }
 
-/// A client. `http://` is not refused here: who calls knows whether what is sent may be read on the way.
+/// Builds a client. `http://` is not rejected here: only the caller knows whether its data may be sent in plaintext.
 ///
 /// # Errors
-/// [`TrustError`] when no authority would be trusted.
+/// [`TrustError`] if no CA would be trusted.
 pub fn client(settings: Settings<'_>) -> Result<Client, TrustError> {
     Client::new(settings, &TlsOptions::default())
 }
@@ -88,7 +88,7 @@ pub fn client_trusting(pem: &str, settings: Settings<'_>) -> Result<Client, Trus
     Client::with_trust(tls, settings, &TlsOptions::default())
 }
 
-/// TLS with servers that one of these authorities vouches for: those of a PEM file, or the system's.
+/// Builds a TLS client configuration that trusts the CAs in a PEM file, or the system trust store.
 ///
 /// # Errors
 /// As [`client`].
@@ -100,10 +100,10 @@ pub fn trust(ca_cert: Option<&Path>) -> Result<ClientConfig, TrustError> {
     Ok(tls.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 
-/// TLS as a server that has this certificate, with those between it and its authority, and this key; both in PEM.
+/// Builds a TLS server configuration from a PEM certificate chain (including intermediates) and a PEM private key.
 ///
 /// # Errors
-/// When one of them cannot be read, or they do not belong together.
+/// If either file cannot be read, or the key does not match the certificate.
 pub fn serve(certificate: &Path, key: &Path) -> Result<ServerConfig, String> {
     let fail = |path: &Path, why: String| format!("{}: {why}", path.display());
     let chain = certificates(certificate).map_err(|why| fail(certificate, why))?;
@@ -122,7 +122,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// The certificates in a file.
+/// Reads the certificates in a PEM file.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let about = path.metadata().map_err(|e| e.to_string())?;
     if !about.is_file() || about.len() > MAX_CA_BYTES {
@@ -132,12 +132,12 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     CertificateDer::pem_slice_iter(secret_file::without_bom(&pem)).collect::<Result<_, _>>().map_err(|e| e.to_string())
 }
 
-/// Whether a URL's host is this machine.
+/// Whether a URL's host is `localhost` or a loopback address.
 pub fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// The system's certificates. One that cannot be read is no reason to trust none of the others.
+/// Loads the system trust store, skipping certificates that cannot be read.
 fn system() -> Result<RootCertStore, TrustError> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
@@ -148,7 +148,7 @@ fn system() -> Result<RootCertStore, TrustError> {
     Ok(roots)
 }
 
-/// An error with all that is behind it: the outermost says little.
+/// Formats an error with its source chain, because the outermost message is rarely informative.
 pub fn causes(error: &dyn Error) -> String {
     let mut text = floe_errors::chain(error);
     if text.contains("invalid peer certificate") {

@@ -1,4 +1,5 @@
-//! Reading a file that holds a secret: bounded, zeroed, and refused where others may read or change it, or where it lies beside the data.
+//! Reads secret files with a size limit into zeroizing buffers. Rejects files that other users can read or modify, and files inside the
+//! data directory.
 
 use std::{
     fs,
@@ -11,14 +12,14 @@ use zeroize::Zeroizing;
 /// Who may read a file besides its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readers {
-    /// Nobody.
+    /// Only the owner.
     Owner,
-    /// Its group: systemd lets a service's user read its credentials so, and a Vault's agent writes tokens so.
+    /// Its group too. systemd credentials and tokens written by Vault Agent are group-readable.
     Group,
 }
 
 impl Readers {
-    /// The bits that a mode must not have.
+    /// Mode bits that must be clear.
     fn refused(self) -> u32 {
         match self {
             Self::Owner => 0o077,
@@ -34,32 +35,32 @@ impl Readers {
     }
 }
 
-/// Why a secret is not taken from a file.
+/// Why a secret file was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretFileError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{0}")]
     Io(#[source] std::io::Error),
-    /// A folder, a pipe, a device.
+    /// The path is a directory, pipe or device.
     #[error("is not a plain file")]
     NotAFile,
-    /// Its mode lets others in.
+    /// The file's mode grants access to other users.
     #[error(
         "is readable or writable by other users (mode {mode:04o}): chmod {wanted} it, and replace the secret if it may have been exposed"
     )]
     Open {
-        /// The mode that it has.
+        /// The actual mode.
         mode: u32,
-        /// The mode that it may have at most.
+        /// The most permissive mode allowed.
         wanted: &'static str,
     },
-    /// It is another user's.
+    /// The file belongs to another user.
     #[error("belongs to user {0}, who can change it: chown it to the user that the agent runs as, or to root")]
     Owner(u32),
-    /// It has more bytes than such a secret.
+    /// The file exceeds the size limit.
     #[error("is larger than {0} bytes, too large for a secret file")]
     TooLarge(usize),
-    /// It is in the agent's folder.
+    /// The file is inside the agent's data directory.
     #[error(
         "is inside data_dir, next to the data it protects: a copy of that directory would expose both; keep it elsewhere, such as in \
         /run/keys"
@@ -70,9 +71,9 @@ pub enum SecretFileError {
 /// Reads at most `max_bytes` from `path`, without a byte order mark.
 ///
 /// # Errors
-/// [`SecretFileError`], in words that follow the file's name.
+/// [`SecretFileError`], whose message is worded to follow the file name.
 pub fn read(path: &Path, readers: Readers, max_bytes: usize) -> Result<Zeroizing<Vec<u8>>, SecretFileError> {
-    // Not waiting for the other end of what may be a pipe.
+    // `O_NONBLOCK`, so that opening a FIFO does not wait for a writer.
     let flags = nix::libc::O_NONBLOCK | nix::libc::O_CLOEXEC;
     let file = fs::OpenOptions::new().read(true).custom_flags(flags).open(path).map_err(SecretFileError::Io)?;
     let about = file.metadata().map_err(SecretFileError::Io)?;
@@ -86,7 +87,7 @@ pub fn read(path: &Path, readers: Readers, max_bytes: usize) -> Result<Zeroizing
     if about.uid() != 0 && about.uid() != nix::unistd::geteuid().as_raw() {
         return Err(SecretFileError::Owner(about.uid()));
     }
-    // All that it may take at once: a buffer that grows leaves copies behind.
+    // Allocate the maximum up front: a growing buffer leaves unzeroed copies behind.
     let mut bytes = Zeroizing::new(Vec::with_capacity(max_bytes + 1));
     file.take(max_bytes as u64 + 1).read_to_end(&mut bytes).map_err(SecretFileError::Io)?;
     if bytes.len() > max_bytes {
@@ -102,12 +103,12 @@ pub fn without_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix(b"\xef\xbb\xbf").filter(|rest| std::str::from_utf8(rest).is_ok()).unwrap_or(bytes)
 }
 
-/// Refuses a file in `data_dir`, whichever way its name leads there.
+/// Rejects a file inside `data_dir`, after resolving symbolic links.
 ///
 /// # Errors
 /// As [`read`].
 pub fn refuse_in(data_dir: Option<&Path>, path: &Path) -> Result<(), SecretFileError> {
-    // What is not there yet holds no file.
+    // A data directory that does not exist yet contains no files.
     let Some(folder) = data_dir.and_then(|folder| folder.canonicalize().ok()) else { return Ok(()) };
     let real = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(SecretFileError::Io)?;
     if real.starts_with(folder) { Err(SecretFileError::BesideTheData) } else { Ok(()) }

@@ -1,5 +1,5 @@
-//! [`Service`]: a service that is shown a token from a file. One answer at a time, bounded in time and bytes; no redirect is followed, because the
-//! token is for one address.
+//! [`Service`]: client for a service that authenticates with a token from a file. Responses are buffered, with time and size limits.
+//! Redirects are not followed, because the token is meant for one address only.
 
 use crate::{
     Client, Settings, TlsOptions, causes, is_loopback,
@@ -21,59 +21,59 @@ use std::{
 };
 use zeroize::{Zeroize, Zeroizing};
 
-/// The most bytes of a token's file.
+/// Maximum size of a token file.
 const MAX_TOKEN_BYTES: usize = 4096;
-/// The most characters of an answer that are repeated in an error.
+/// Maximum number of response characters quoted in an error.
 const MAX_SAID_CHARS: usize = 300;
 
-/// How a service is called.
+/// Authentication, timeouts and limits for calls to a service.
 #[derive(Clone, Debug)]
 pub struct Terms {
-    /// The header that has the token; `authorization` has the word Bearer before it.
+    /// The header that carries the token. For `authorization`, the token is prefixed with `Bearer`.
     pub token_header: &'static str,
-    /// The file that holds the token, read at every call: whoever renews it writes it there. Without one, no token is shown.
+    /// The token file, read on every call so that it can be renewed externally. With `None`, no token is sent.
     pub token_file: Option<PathBuf>,
-    /// What each call says besides.
+    /// Additional headers for every request.
     pub headers: Vec<(&'static str, String)>,
-    /// How long a connection may take to be made.
+    /// Timeout for establishing a connection.
     pub connect_deadline: Duration,
-    /// How long a call may take, with everything from the connection to the last byte.
+    /// Timeout for a whole call, from connecting to the last response byte.
     pub deadline: Duration,
-    /// The most bytes of an answer.
+    /// Maximum size of a response body.
     pub max_answer_bytes: usize,
-    /// Whether a connection waits for the next call.
+    /// Whether idle connections are pooled.
     pub keeps_connections: bool,
 }
 
-/// Why there is no answer.
+/// Why a call produced no response.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// There is nothing to show.
+    /// The token could not be read.
     #[error("{0}")]
     Token(String),
-    /// It took too long.
+    /// The call timed out.
     #[error("no response within {} s", .0.as_secs())]
     Deadline(Duration),
-    /// Nobody is there, or the connection broke.
+    /// The service is unreachable, or the connection broke.
     #[error("cannot be reached: {0}")]
     Unreachable(String),
-    /// More than anybody would want to know.
+    /// The response exceeds the size limit.
     #[error("its response has more than {} KiB", .0 >> 10)]
     TooLarge(usize),
 }
 
-/// What came back.
+/// A buffered response.
 pub struct Answer {
-    /// The status of HTTP.
+    /// The HTTP status code.
     pub status: u16,
-    /// Where it sends the caller instead.
+    /// The `Location` header of a redirect.
     pub location: Option<String>,
     /// The body.
     pub body: Zeroizing<Vec<u8>>,
     token: Zeroizing<String>,
 }
 
-/// A service that is called.
+/// Client for one external service.
 pub struct Service {
     origin: String,
     client: Client,
@@ -88,7 +88,7 @@ struct Refusal {
 }
 
 impl Service {
-    /// Reads the authorities; nobody is called. `origin` is what [`origin`] made of an address.
+    /// Loads the CA certificates without contacting the service. `origin` is an address normalized by [`origin`].
     ///
     /// # Errors
     /// As [`crate::client`].
@@ -104,7 +104,7 @@ impl Service {
         Self { username, ..self }
     }
 
-    /// `scheme://host:port`, as it is called.
+    /// The `scheme://host:port` that requests are sent to.
     pub fn origin(&self) -> &str {
         &self.origin
     }
@@ -112,7 +112,7 @@ impl Service {
     /// Makes one call.
     ///
     /// # Errors
-    /// [`CallError`] when there is no whole answer. One that refuses is an answer.
+    /// [`CallError`] if no complete response arrives. An HTTP error status counts as a response.
     pub async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Answer, CallError> {
         self.send(self.token().map_err(CallError::Token)?, method, path, body).await
     }
@@ -131,7 +131,7 @@ impl Service {
         tokio::time::timeout(deadline, self.answer(request, token)).await.unwrap_or(Err(CallError::Deadline(deadline)))
     }
 
-    /// The token, as the file has it now.
+    /// Reads the current token from its file.
     fn token(&self) -> Result<Zeroizing<String>, String> {
         let Some(path) = &self.terms.token_file else { return Ok(Zeroizing::default()) };
         let bytes = secret_file::read(path, Readers::Group, MAX_TOKEN_BYTES);
@@ -196,12 +196,12 @@ impl Service {
 }
 
 impl Answer {
-    /// The reasons of a refusal in the form `{"errors": [...]}`, fit for an error; empty when there are none.
+    /// The messages of an `{"errors": [...]}` body, sanitized for use in an error. Empty if there are none.
     pub fn errors(&self) -> String {
         self.clean(&serde_json::from_slice::<Refusal>(&self.body).unwrap_or_default().errors.join("; "))
     }
 
-    /// Words of the service, fit for an error: one short line without the token.
+    /// Sanitizes text from the service for use in an error: one short line, with the token redacted.
     pub fn clean(&self, text: &str) -> String {
         let mut text = if self.token.is_empty() { text.to_owned() } else { text.replace(self.token.as_str(), "***") };
         let line: String = text.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -210,11 +210,11 @@ impl Answer {
     }
 }
 
-/// An address in the form that requests begin with: `scheme://host:port`. `secrets` is what would cross the network for all to see without TLS, which
-/// is only left out on this machine.
+/// Normalizes an address to `scheme://host:port`. `http://` is allowed only for loopback; `secrets` names what it would expose, for the
+/// error message.
 ///
 /// # Errors
-/// What is wrong with the address, beginning with the option's name.
+/// A message that starts with the option name and says what is wrong with the address.
 pub fn origin(address: &str, secrets: &str) -> Result<String, String> {
     match split(address, Some(secrets))? {
         (origin, path) if path.is_empty() => Ok(origin),
@@ -232,7 +232,7 @@ pub fn base_url(address: &str, secrets: Option<&str>) -> Result<String, String> 
 
 fn split(address: &str, secrets: Option<&str>) -> Result<(String, String), String> {
     let wrong = |why: &str| format!("address {address:?} {why}; write https://HOST:PORT");
-    // Before anything repeats it.
+    // Checked first, because the other errors quote the address.
     if address.contains('@') {
         return Err("address contains a username or password; write https://HOST:PORT".to_owned());
     }

@@ -1,5 +1,5 @@
-//! [`AgeKek`]: wraps for recipients of the age file format, opens with an identity file. A recipient whose identity is kept elsewhere is a way back in
-//! when all else is lost: `age -d` opens the wraps, too.
+//! [`AgeKek`]: wraps root keys for age recipients and unwraps them with an identity file. A recipient whose identity is stored elsewhere
+//! serves as a recovery key: `age -d` can decrypt the wrapped keys too.
 
 mod format;
 mod keys;
@@ -11,14 +11,14 @@ pub(crate) use keys::Recipient;
 use keys::{Identity, KeysError};
 use std::path::{Path, PathBuf};
 
-/// What the ids of recipients begin with.
+/// Prefix of the KEK IDs of age recipients.
 pub(crate) const KIND: &str = "age:";
-/// The most recipients of one block, and the most identities of a file.
+/// Maximum number of recipients per block, and of identities per file.
 pub(crate) const MAX_KEYS: usize = 16;
-/// The most bytes of an identity file.
+/// Maximum size of an identity file.
 const MAX_FILE_BYTES: usize = 64 << 10;
 
-/// Recipients, and perhaps identities.
+/// age recipients, with optional identities.
 pub(crate) struct AgeKek {
     recipients: Vec<Recipient>,
     identities: Vec<Identity>,
@@ -26,12 +26,12 @@ pub(crate) struct AgeKek {
 }
 
 impl AgeKek {
-    /// Reads recipients, and the identities of the file; what is wrong comes with what it is about.
+    /// Parses the recipients and reads the identity file. Errors name the offending option.
     pub(crate) fn open(recipients: &[String], identity_file: Option<&Path>) -> Result<Self, String> {
         if recipients.len() > MAX_KEYS {
             return Err(format!("recipients has {} entries: at most {MAX_KEYS} are allowed", recipients.len()));
         }
-        // Not the text of what is secret, or may be.
+        // Do not quote an entry that is a secret key.
         let parse = |(number, text): (usize, &String)| match text.parse::<Recipient>() {
             Err(why @ KeysError::SecretRecipient) => Err(format!("recipients: number {} {why}", number + 1)),
             parsed => parsed.map_err(|why| format!("recipients: {text:?} {why}")),
@@ -49,18 +49,18 @@ impl AgeKek {
         !self.identities.is_empty()
     }
 
-    /// True when this is about the wrap, whether it can open it or not.
+    /// Whether this block is responsible for the KEK ID `kek`, even if it cannot unwrap the key.
     pub(crate) fn knows(&self, kek: &str) -> bool {
         let Some(recipient) = kek.strip_prefix(KIND) else { return false };
         self.has_identities() || self.recipients.iter().any(|r| r.to_string() == recipient)
     }
 
-    /// The wrap of a root key with this payload.
+    /// Wraps a root key's payload for `recipient`.
     pub(crate) fn wrap(recipient: &Recipient, payload: &[u8]) -> Result<Vec<u8>, String> {
         format::encrypt(recipient, payload).map_err(|why| why.to_string())
     }
 
-    /// The root key `id` from the wrap that `kek` names.
+    /// Unwraps root key `id` with the identity that `kek` names.
     pub(crate) fn unwrap(&self, id: &KeyId, kek: &str, wrap: &[u8]) -> Result<RootKey, String> {
         let Some(file) = &self.identity_file else {
             return Err("there is no identity_file for it here".to_owned());

@@ -1,44 +1,45 @@
-//! The one cipher of this crate: a key of its own for every message.
+//! The crate's only cipher, which derives a separate key for every message.
 //!
-//! HKDF-SHA256 of the long key, with 32 random bytes as salt and everything that the message is bound to as info, gives a key for one use of
-//! ChaCha20-Poly1305. So a long key may seal any number of messages: a salt that comes twice is not to be feared, as a nonce of 12 bytes would be.
+//! HKDF-SHA256 of the long-term key, with 32 random bytes as salt and the message's context as info, yields a single-use ChaCha20-Poly1305
+//! key. A long-term key can therefore encrypt any number of messages: unlike with a random 12-byte nonce, the chance of a repeated salt is
+//! negligible.
 
 use ring::{aead, hkdf};
 use zeroize::Zeroizing;
 
-/// The bytes of a long key.
+/// Size of a long-term key.
 pub(crate) const KEY_BYTES: usize = 32;
-/// The random bytes that make each message's key its own.
+/// Size of the random salt that makes each message key unique.
 pub(crate) const SALT_BYTES: usize = 32;
-/// By how much a sealed message is longer than a plain one.
+/// Size of the authentication tag, by which a ciphertext exceeds its plaintext.
 pub(crate) const TAG_BYTES: usize = 16;
 
-/// One message a key, so the nonce may be fixed.
+/// Each key encrypts one message, so the nonce can be fixed.
 const NONCE: [u8; aead::NONCE_LEN] = [0; aead::NONCE_LEN];
 
-/// A long key.
+/// A long-term key.
 pub(crate) type Key = Zeroizing<[u8; KEY_BYTES]>;
 
-/// `N` random bytes of the kernel, zeroed when dropped.
+/// Returns `N` random bytes from the kernel, zeroed on drop.
 pub(crate) fn random<const N: usize>() -> Result<Zeroizing<[u8; N]>, getrandom::Error> {
     let mut drawn = Zeroizing::new([0; N]);
     getrandom::fill(drawn.as_mut_slice()).map(|()| drawn)
 }
 
-/// Seals `plain` under `key` and `salt`, bound to `bound`. The salt must be drawn anew for every message.
+/// Encrypts `plaintext` under `key` and `salt`, bound to `context`. The salt must be freshly generated for every message.
 pub(crate) fn seal(key: &Key, salt: &[u8; SALT_BYTES], bound: &[&[u8]], plain: &[u8]) -> Vec<u8> {
     seal_once(&derive(key.as_slice(), salt, bound), NONCE, plain)
 }
 
-/// Opens what [`seal`] made with the same arguments; `None` for everything else.
+/// Decrypts the output of [`seal`] for the same arguments. Returns `None` for any other input.
 pub(crate) fn open(key: &Key, salt: &[u8], bound: &[&[u8]], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     let salt: &[u8; SALT_BYTES] = salt.try_into().ok()?;
     open_once(&derive(key.as_slice(), salt, bound), NONCE, sealed)
 }
 
-/// Seals `plain` with ChaCha20-Poly1305. The same key and nonce must never be used again.
+/// Encrypts `plaintext` with ChaCha20-Poly1305. The key and nonce pair must never be reused.
 pub(crate) fn seal_once(key: &Key, nonce: [u8; aead::NONCE_LEN], plain: &[u8]) -> Vec<u8> {
-    // Room for the tag from the start: a buffer that grows leaves a copy of the plain text behind.
+    // Reserve space for the tag up front: a growing buffer leaves a copy of the plaintext behind.
     let mut bytes = Vec::with_capacity(plain.len() + TAG_BYTES);
     bytes.extend_from_slice(plain);
     let nonce = aead::Nonce::assume_unique_for_key(nonce);
@@ -47,7 +48,7 @@ pub(crate) fn seal_once(key: &Key, nonce: [u8; aead::NONCE_LEN], plain: &[u8]) -
     bytes
 }
 
-/// Opens what [`seal_once`] made.
+/// Decrypts the output of [`seal_once`].
 pub(crate) fn open_once(key: &Key, nonce: [u8; aead::NONCE_LEN], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     let mut bytes = Zeroizing::new(sealed.to_vec());
     let nonce = aead::Nonce::assume_unique_for_key(nonce);
@@ -61,7 +62,7 @@ fn cipher(key: &Key) -> aead::LessSafeKey {
     aead::LessSafeKey::new(key.expect("invariant: a key of ChaCha20 has 32 bytes"))
 }
 
-/// `N` bytes that follow from `key` and say nothing of it.
+/// Derives `N` bytes from `key` with HKDF-SHA256. They reveal nothing about the key.
 pub(crate) fn derive<const N: usize>(key: &[u8], salt: &[u8], bound: &[&[u8]]) -> Zeroizing<[u8; N]> {
     let mut into = Zeroizing::new([0; N]);
     let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(key);
@@ -70,7 +71,7 @@ pub(crate) fn derive<const N: usize>(key: &[u8], salt: &[u8], bound: &[&[u8]]) -
     into
 }
 
-/// How many bytes are derived.
+/// The HKDF output length.
 struct Length(usize);
 
 impl hkdf::KeyType for Length {

@@ -1,62 +1,62 @@
-//! [`KekConfig`]: what an agent is told of a key-encryption key. Holds paths and names, no key.
+//! [`KekConfig`]: the configuration of a key-encryption key. Holds paths and names, never key material.
 
 use std::{fmt, path::PathBuf};
 
 /// One key-encryption key of an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KekConfig {
-    /// New wraps are made with it. One that is not active only opens what is there, as while its successor takes over.
+    /// Whether it wraps root keys. An inactive key only unwraps existing ones, for example during migration to its successor.
     pub active: bool,
-    /// Where it is.
+    /// Where the key comes from.
     pub provider: Provider,
 }
 
-/// Where a key-encryption key is.
+/// The source of a key-encryption key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Provider {
-    /// A file of 32 random bytes, that only its owner may read.
+    /// A file of 32 random bytes, readable only by its owner.
     File {
-        /// Where.
+        /// Path of the key file.
         path: PathBuf,
     },
-    /// The same as a credential of systemd (`LoadCredential`, `LoadCredentialEncrypted`).
+    /// The same key format, as a systemd credential (`LoadCredential`, `LoadCredentialEncrypted`).
     Credential {
         /// The credential's name.
         name: String,
-        /// What `CREDENTIALS_DIRECTORY` says; `None` when the unit has no credentials.
+        /// The value of `CREDENTIALS_DIRECTORY`; `None` if the unit has no credentials.
         directory: Option<PathBuf>,
     },
-    /// The age file format, for X25519.
+    /// The age file format, with X25519 keys.
     Age {
-        /// Whom to wrap for, `age1...`.
+        /// The public keys to wrap for (`age1...`).
         recipients: Vec<String>,
-        /// What opens: a file with one or more `AGE-SECRET-KEY-1...`. Without one, the wraps are for recovery.
+        /// A file with one or more `AGE-SECRET-KEY-1...` lines, for unwrapping. Without it, the wrapped keys serve only for recovery.
         identity_file: Option<PathBuf>,
     },
-    /// The transit engine of Vault or OpenBao, which keeps the key to itself.
+    /// The transit engine of Vault or OpenBao, which never reveals the key.
     Transit(Transit),
 }
 
-/// How to reach a transit engine.
+/// Connection settings for a transit engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transit {
     /// `https://HOST:PORT`; `http` on loopback only.
     pub address: String,
     /// A file that holds the token; read again when it changes.
     pub token_file: PathBuf,
-    /// Where the engine is mounted.
+    /// The engine's mount path.
     pub mount_path: String,
-    /// The name of the key there.
+    /// The key's name in the engine.
     pub key_name: String,
-    /// The namespace, when there is one.
+    /// The Vault namespace, if any.
     pub namespace: Option<String>,
-    /// The certificate authorities that count, PEM; those of the system when there is none.
+    /// PEM file of trusted CAs. `None` uses the system trust store.
     pub ca_cert: Option<PathBuf>,
     /// The client certificate and the server name to verify.
     pub tls: floe_https::TlsOptions,
 }
 
-/// As the configuration calls it.
+/// Formats the provider like its configuration block.
 impl fmt::Display for Provider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,31 +1,31 @@
-//! What goes wrong, in words that say what to do. No message holds a key, a token or a part of one.
+//! Error types, with actionable messages. No message contains any part of a key or token.
 
 use floe_model::keyring::KeyId;
 use std::fmt;
 
-/// Why nothing was sealed.
+/// An encryption failure.
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
-    /// The kernel has none.
+    /// The kernel's random number generator failed.
     #[error("generate random numbers for a key")]
     Random(#[from] getrandom::Error),
-    /// More than a message may have.
+    /// The plaintext exceeds the size limit.
     #[error("at most {} bytes can be encrypted at once", crate::root::MAX_PLAIN_BYTES)]
     TooLarge,
 }
 
-/// Why something was not opened.
+/// A decryption failure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// It is not for this key.
+    /// The ciphertext names another root key.
     #[error("encrypted with root key {sealed}, not {key}")]
     OtherKey {
-        /// The key that it names.
+        /// The key that the ciphertext names.
         sealed: KeyId,
-        /// The key that was asked.
+        /// The key used for the attempt.
         key: KeyId,
     },
-    /// It was not sealed with this key for this, or it was changed since.
+    /// The ciphertext was not encrypted with this key and context, or was modified.
     #[error("not encrypted with root key {0} for this purpose, or modified since")]
     Refused(KeyId),
 }
@@ -33,60 +33,60 @@ pub enum OpenError {
 /// Why a key-encryption key cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KekError {
-    /// What was configured is not usable as it is.
+    /// The configuration is invalid, or the key cannot be loaded.
     #[error("{what}: {why}")]
     Unusable {
-        /// Which key-encryption key, or which file.
+        /// The key-encryption key or file concerned.
         what: String,
-        /// What is wrong, and what to do.
+        /// What is wrong, and how to fix it.
         why: String,
     },
-    /// Two blocks say the same.
+    /// Two blocks configure the same key.
     #[error("{what}: the same key-encryption key as {other}: leave one of them out")]
     Duplicate {
-        /// The later one.
+        /// The later block.
         what: String,
-        /// The earlier one.
+        /// The earlier block.
         other: String,
     },
-    /// Nothing wraps.
+    /// No key-encryption key is active.
     #[error("no key-encryption key is active: configure one (keyring \"file\", \"credential\", \"age\" or \"transit\") on every server")]
     NoneActive,
-    /// One of the active ones failed. Nothing is half done: there is no wrap at all.
+    /// An active key failed to wrap. Wrapping is all or nothing, so no wrapped keys are returned.
     #[error("wrap root key {key} with {kek}: {why}")]
     Wrap {
         /// The root key.
         key: KeyId,
         /// The key-encryption key.
         kek: String,
-        /// What went wrong.
+        /// The cause.
         why: String,
-        /// It may go better in a while.
+        /// Whether a later retry may succeed.
         transient: bool,
     },
-    /// None of the wraps could be opened.
+    /// No wrapped copy could be unwrapped.
     #[error("{}", describe(key, tried))]
     Unwrap {
         /// The root key.
         key: KeyId,
-        /// Every wrap that there is, and why it was not opened.
+        /// The failure for each wrapped copy.
         tried: Vec<UnwrapFailure>,
     },
 }
 
-/// Why one wrap was not opened.
+/// Why one wrapped copy could not be unwrapped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnwrapFailure {
-    /// The key-encryption key that made it.
+    /// The key-encryption key that wrapped it.
     pub kek: String,
-    /// What went wrong.
+    /// The cause.
     pub why: String,
-    /// It may go better in a while.
+    /// Whether a later retry may succeed.
     pub transient: bool,
 }
 
 impl KekError {
-    /// True when the same may go well in a while, with nothing changed here: a Vault that is sealed or out of reach.
+    /// Whether a retry may succeed without a local change, for example when Vault is sealed or unreachable.
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Unusable { .. } | Self::Duplicate { .. } | Self::NoneActive => false,

@@ -1,4 +1,4 @@
-//! [`Keks`]: the key-encryption keys that an agent is configured with, in order. Keeps no root key.
+//! [`Keks`]: an agent's key-encryption keys, in configuration order. Holds no root keys.
 
 use crate::{
     KekConfig, KekError, Provider, RootKey, UnwrapFailure,
@@ -11,7 +11,7 @@ use floe_https::secret_file::{self, Readers};
 use floe_model::keyring::{KeyId, Wrapped};
 use std::{collections::BTreeMap, fmt, path::Path};
 
-/// The most key-encryption keys of an agent.
+/// Maximum number of key-encryption keys per agent.
 pub const MAX_KEKS: usize = 16;
 
 /// The key-encryption keys of an agent.
@@ -20,7 +20,7 @@ pub struct Keks {
 }
 
 struct Kek {
-    /// What it is called in messages: the block and where it is.
+    /// The name used in messages: the configuration block and the key's location.
     what: String,
     active: bool,
     kind: Kind,
@@ -33,11 +33,11 @@ enum Kind {
 }
 
 impl Keks {
-    /// Reads what `configs` name. `data_dir` is where the agent keeps its state: a key beside what it wraps protects nothing, so one in there is
-    /// refused. No configs give keys that wrap and open nothing. Nobody is called.
+    /// Loads the keys that `configs` name, without any network calls. Key files inside the agent's `data_dir` are rejected, because a key
+    /// stored next to what it wraps protects nothing. An empty `configs` yields a set that can neither wrap nor unwrap.
     ///
     /// # Errors
-    /// When one cannot be read, is not a key, can be read by others, is in `data_dir`, or is there twice.
+    /// If a key is unreadable, invalid, readable by other users, inside `data_dir`, or configured twice.
     pub fn open(configs: Vec<KekConfig>, data_dir: Option<&Path>) -> Result<Self, KekError> {
         if configs.len() > MAX_KEKS {
             return Err(unusable("keyring", format!("{} key-encryption keys: at most {MAX_KEKS} are allowed", configs.len())));
@@ -54,10 +54,10 @@ impl Keks {
         Ok(Self { keks })
     }
 
-    /// One key that is drawn now and kept nowhere: for a cluster that ends with its process.
+    /// Generates a single in-memory key, for a cluster that ends with its process.
     ///
     /// # Errors
-    /// When the kernel gives no random numbers.
+    /// If the kernel's random number generator fails.
     pub fn throwaway() -> Result<Self, KekError> {
         let what = "the key of this process";
         let drawn = symmetric::draw_key_file().map_err(|error| unusable(what, format!("generate random numbers: {error}")))?;
@@ -65,7 +65,7 @@ impl Keks {
         Ok(Self { keks: vec![Kek { what: what.to_owned(), active: true, kind: Kind::Symmetric(kek) }] })
     }
 
-    /// The ids of those that wrap, in order. A root key is up to date when its wraps are by just these.
+    /// The IDs of the active keys, in order. A root key is up to date when it is wrapped by exactly these.
     pub fn ids(&self) -> Vec<String> {
         self.keks.iter().filter(|kek| kek.active).flat_map(Kek::ids).collect()
     }
@@ -73,7 +73,7 @@ impl Keks {
     /// Wraps `key` with every active key-encryption key.
     ///
     /// # Errors
-    /// When none is active, or one of them fails.
+    /// If no key is active, or any active key fails.
     pub async fn wrap(&self, key: &RootKey) -> Result<Vec<Wrapped>, KekError> {
         let payload = payload::of(key).expect("invariant: a root key was generated or unwrapped, and both see to its id");
         let mut wraps = Vec::new();
@@ -83,10 +83,10 @@ impl Keks {
         if wraps.is_empty() { Err(KekError::NoneActive) } else { Ok(wraps) }
     }
 
-    /// Opens the first of the wraps of root key `id` that can be opened, in the order of the configuration.
+    /// Unwraps root key `id` from the first usable wrapped copy, trying the key-encryption keys in configuration order.
     ///
     /// # Errors
-    /// When none can: with every wrap and why.
+    /// If no copy can be unwrapped. The error lists the cause for each.
     pub async fn unwrap(&self, id: &KeyId, wrapped: &[Wrapped]) -> Result<RootKey, KekError> {
         let mut tried = Vec::new();
         for kek in &self.keks {
@@ -118,7 +118,7 @@ impl Kek {
         }
     }
 
-    /// True when the wrap is this one's matter: if it is not opened, this one says why.
+    /// Whether this key is responsible for the KEK ID `kek`, and thus for explaining a failure to unwrap.
     fn knows(&self, kek: &str) -> bool {
         match &self.kind {
             Kind::Symmetric(symmetric) => symmetric.id() == kek,
@@ -164,7 +164,7 @@ impl Kind {
         let away = |path: &Path| secret_file::refuse_in(data_dir, path).map_err(|why| format!("{} {why}", path.display()));
         match &config.provider {
             Provider::File { path } => {
-                // What is wrong follows the block's name, which has the path.
+                // The error is printed after the block's label, which already includes the path.
                 secret_file::refuse_in(data_dir, path).map_err(|why| why.to_string())?;
                 symmetric(path, Readers::Owner)
             }
@@ -210,7 +210,7 @@ fn credential(name: &str, directory: Option<&Path>) -> Result<std::path::PathBuf
     if path.exists() { Ok(path) } else { Err(format!("the agent's unit has no such credential: write into it, under [Service], {unit}")) }
 }
 
-/// What to configure for a wrap that no key-encryption key of this agent is about.
+/// Says what to configure for a wrapped copy that none of this agent's key-encryption keys handles.
 fn missing(kek: &str) -> String {
     let kind = kek.split_once(':').map(|(kind, _)| format!("{kind}:"));
     match kind.as_deref() {

@@ -1,16 +1,17 @@
-//! Root keys, which seal the cluster's secrets, and the key-encryption keys that wrap them so that the log may hold them.
+//! Root keys, which encrypt the cluster's secrets, and the key-encryption keys (KEKs) that wrap them for storage in the Raft log.
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`root`] | [`RootKey`]: seals and opens |
-//! | [`keks`] | [`Keks`]: the key-encryption keys of an agent; wraps and unwraps |
+//! | [`root`] | [`RootKey`]: encryption and decryption |
+//! | [`keks`] | [`Keks`]: an agent's key-encryption keys, which wrap and unwrap root keys |
 //! | [`jwt`] | Signs and verifies workload identities |
-//! | [`config`] | [`KekConfig`]: what an agent is told of them |
+//! | [`config`] | [`KekConfig`]: the configuration of a key-encryption key |
 //!
-//! What holds everywhere:
-//! - A key is zeroed when dropped, and neither printed, nor logged, nor written anywhere.
-//! - What is sealed or wrapped carries which key opens it, and opens with no other, and for nothing that it was not made for.
-//! - Nothing here knows what is sealed, or where wraps are kept. There is no task and no clock but the deadlines of calls to a Vault.
+//! Invariants:
+//! - Keys are zeroed on drop, and are never printed, logged or written anywhere.
+//! - Every ciphertext and wrapped key names the key that decrypts it. Decryption fails with any other key or context.
+//! - This crate does not know what it encrypts or where wrapped keys are stored. It spawns no tasks, and uses no clock except for Vault
+//!   call timeouts.
 #![forbid(unsafe_code)]
 
 mod age;

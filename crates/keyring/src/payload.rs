@@ -1,17 +1,17 @@
-//! What is wrapped of a root key: its id beside its bytes, so that a wrap which is put in another's place is found out, whoever made it.
+//! The plaintext of a wrapped root key. It includes the key's ID, so that swapped wrapped keys are detected with any provider.
 
 use crate::{RootKey, cipher::KEY_BYTES};
 use floe_model::keyring::KeyId;
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-/// What it begins with: somebody who opens a wrap by hand sees what it is.
+/// Identifies the payload to an operator who unwraps it by hand.
 const MARK: [u8; 16] = *b"floe root key 1\0";
 const ID_BYTES: usize = 16;
-/// The bytes of a payload: the mark, the id, the key.
+/// Payload size: magic, ID and key.
 pub(crate) const PAYLOAD_BYTES: usize = MARK.len() + ID_BYTES + KEY_BYTES;
 
-/// What was opened is not what was asked for.
+/// The unwrapped payload is not the requested root key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PayloadError {
     #[error("it does not contain a root key")]
@@ -20,7 +20,7 @@ pub(crate) enum PayloadError {
     OtherKey,
 }
 
-/// The payload of `key`. `None` when its id is no UUID in the usual form, which no key of ours has.
+/// Encodes the payload of `key`. Returns `None` if its ID is not a canonical UUID, which never holds for generated keys.
 pub(crate) fn of(key: &RootKey) -> Option<Zeroizing<Vec<u8>>> {
     let mut payload = Zeroizing::new(Vec::with_capacity(PAYLOAD_BYTES));
     payload.extend_from_slice(&MARK);
@@ -29,7 +29,7 @@ pub(crate) fn of(key: &RootKey) -> Option<Zeroizing<Vec<u8>>> {
     Some(payload)
 }
 
-/// The root key `id` from what was opened.
+/// Decodes root key `id` from an unwrapped payload.
 pub(crate) fn read(id: &KeyId, payload: &[u8]) -> Result<RootKey, PayloadError> {
     let rest = payload.strip_prefix(&MARK).ok_or(PayloadError::Form)?;
     let (named, key) = rest.split_first_chunk::<ID_BYTES>().ok_or(PayloadError::Form)?;

@@ -1,4 +1,4 @@
-//! [`RootKey`]: 32 random bytes with an id, which seal what the cluster keeps secret. Knows nothing of what it seals.
+//! [`RootKey`]: 32 random bytes with an ID, which encrypt the cluster's secrets. Treats the plaintext as opaque.
 
 use crate::{
     OpenError, SealError,
@@ -8,38 +8,38 @@ use floe_model::keyring::{KeyId, Sealed};
 use std::fmt;
 use zeroize::Zeroizing;
 
-/// What a root key's messages are told from all others by.
+/// Domain separator for messages encrypted with a root key.
 const SEAL: &[u8] = b"floe root key seal 1\0";
 
-/// The most bytes that one call seals: 16 MiB. What the log holds is much smaller.
+/// Maximum plaintext size per call: 16 MiB. Raft log entries are much smaller.
 pub const MAX_PLAIN_BYTES: usize = 16 << 20;
 
-/// A root key. Zeroed when dropped; its bytes are neither printed nor given away.
+/// A root key. Zeroed on drop; its bytes are never printed or exposed.
 pub struct RootKey {
     id: KeyId,
     key: Key,
 }
 
 impl RootKey {
-    /// A new key with a new id.
+    /// Generates a key with a new ID.
     ///
     /// # Errors
-    /// When the kernel gives no random numbers.
+    /// If the kernel's random number generator fails.
     pub fn generate() -> Result<Self, SealError> {
         let id = uuid::Builder::from_random_bytes(*cipher::random()?).into_uuid();
         Ok(Self { id: KeyId::new(id.hyphenated().to_string()), key: cipher::random()? })
     }
 
-    /// Its public name.
+    /// The key's public ID.
     pub fn id(&self) -> &KeyId {
         &self.id
     }
 
-    /// Seals `plain` for `context`: it opens for just that context again. The context is not kept; it is what both sides know, such as the path of
-    /// what is sealed.
+    /// Encrypts `plaintext`, bound to `context`: decryption needs the same context. The context is not stored, so both sides must know it,
+    /// for example the secret's path.
     ///
     /// # Errors
-    /// When `plain` is larger than [`MAX_PLAIN_BYTES`], or the kernel gives no random numbers.
+    /// If `plaintext` is larger than [`MAX_PLAIN_BYTES`], or the kernel's random number generator fails.
     pub fn seal(&self, context: &[u8], plain: &[u8]) -> Result<Sealed, SealError> {
         if plain.len() > MAX_PLAIN_BYTES {
             return Err(SealError::TooLarge);
@@ -49,10 +49,10 @@ impl RootKey {
         Ok(Sealed { key: self.id.clone(), nonce: salt.to_vec(), bytes })
     }
 
-    /// Opens what this key sealed for this context.
+    /// Decrypts data that this key encrypted with the same context.
     ///
     /// # Errors
-    /// When another key sealed it, or it was sealed for another context, or was changed.
+    /// If the data was encrypted with another key or context, or was modified.
     pub fn open(&self, context: &[u8], sealed: &Sealed) -> Result<Zeroizing<Vec<u8>>, OpenError> {
         if sealed.key != self.id {
             return Err(OpenError::OtherKey { sealed: sealed.key.clone(), key: self.id.clone() });
@@ -68,7 +68,8 @@ impl RootKey {
         &self.key
     }
 
-    /// What a message is bound to. The id ends with a zero byte, which no id holds, so that no context can be taken for a part of it.
+    /// The HKDF info that a message is bound to. The ID is terminated by a zero byte, which no ID contains, so the boundary between ID and
+    /// context is unambiguous.
     fn bound<'a>(&'a self, context: &'a [u8]) -> [&'a [u8]; 4] {
         [SEAL, self.id.as_str().as_bytes(), b"\0", context]
     }

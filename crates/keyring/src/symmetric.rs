@@ -1,5 +1,5 @@
-//! [`SymmetricKek`]: 32 random bytes, from a file or a credential of systemd. Opens and wraps; its id follows from the key, not from where it lies, so
-//! a key that moves from a file to a credential goes on opening what it wrapped.
+//! [`SymmetricKek`]: 32 random bytes from a file or a systemd credential. Its ID is derived from the key and not from its location, so a
+//! key that moves from a file to a credential still unwraps what it wrapped.
 
 use crate::{
     cipher::{self, KEY_BYTES, Key, SALT_BYTES},
@@ -15,17 +15,17 @@ use zeroize::Zeroizing;
 
 const WRAP: &[u8] = b"floe root key wrap 1\0";
 const ID: &[u8] = b"floe key-encryption key id 1\0";
-/// The first byte of a wrap: which form the rest has.
+/// Format version: the first byte of a wrapped key.
 const FORM: u8 = 1;
-/// What the ids of such keys begin with.
+/// Prefix of the IDs of symmetric keys.
 pub(crate) const KIND: &str = "key:";
-/// The most bytes of a file with a key.
+/// Maximum size of a key file.
 pub(crate) const MAX_FILE_BYTES: usize = 256;
 
-/// Why a file holds no key. None of them repeats what it holds.
+/// Why a key file is invalid. No message quotes the file's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyFileError {
-    /// Wrong size, or other characters.
+    /// Wrong length or invalid characters.
     #[error("is not a key: it must be 32 random bytes, raw, in hex or in base64; generate one with floe server keyring-key")]
     NotAKey,
     /// All bytes are the same, as read from /dev/zero.
@@ -33,7 +33,7 @@ pub enum KeyFileError {
     NotRandom,
 }
 
-/// Why a wrap was not opened.
+/// Why a wrapped key could not be unwrapped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UnwrapError {
     #[error("the wrapped key has an unknown format: was it written by a newer version?")]
@@ -51,7 +51,7 @@ pub(crate) struct SymmetricKek {
 }
 
 impl SymmetricKek {
-    /// The key in a file of these bytes.
+    /// Parses the content of a key file.
     pub(crate) fn parse(file: &[u8]) -> Result<Self, KeyFileError> {
         let key = decode(file).ok_or(KeyFileError::NotAKey)?;
         if key.windows(2).all(|pair| pair.first() == pair.last()) {
@@ -65,14 +65,14 @@ impl SymmetricKek {
         &self.id
     }
 
-    /// The wrap of root key `id`, which has this payload.
+    /// Wraps the payload of root key `id`.
     pub(crate) fn wrap(&self, id: &KeyId, payload: &[u8]) -> Result<Vec<u8>, getrandom::Error> {
         let salt = cipher::random::<SALT_BYTES>()?;
         let sealed = cipher::seal(&self.key, &salt, &[WRAP, id.as_str().as_bytes()], payload);
         Ok([&[FORM], salt.as_slice(), &sealed].concat())
     }
 
-    /// The root key `id` from its wrap.
+    /// Unwraps root key `id`.
     pub(crate) fn unwrap(&self, id: &KeyId, wrap: &[u8]) -> Result<RootKey, UnwrapError> {
         let (form, rest) = wrap.split_first().ok_or(UnwrapError::Form)?;
         let (salt, sealed) = rest.split_first_chunk::<SALT_BYTES>().filter(|_| *form == FORM).ok_or(UnwrapError::Form)?;
@@ -81,15 +81,15 @@ impl SymmetricKek {
     }
 }
 
-/// A new key, as the line of a key file.
+/// Generates a key, encoded as the line of a key file.
 ///
 /// # Errors
-/// When the kernel gives no random numbers.
+/// If the kernel's random number generator fails.
 pub fn draw_key_file() -> Result<Zeroizing<String>, getrandom::Error> {
     Ok(Zeroizing::new(STANDARD.encode(cipher::random::<KEY_BYTES>()?.as_slice())))
 }
 
-/// By its length alone: 32 bytes are the key; 64, 44 and 43 characters are text of it; anything else is no key.
+/// Detects the encoding by length: 32 bytes are a raw key, 64 characters are hex, 44 or 43 are base64. Anything else is invalid.
 fn decode(file: &[u8]) -> Option<Key> {
     if let Ok(key) = file.try_into() {
         return Some(Zeroizing::new(key));

@@ -1,4 +1,5 @@
-//! [`TransitKek`]: a key of the transit engine of Vault or OpenBao. The key never comes here; what is wrapped goes there and back by TLS.
+//! [`TransitKek`]: a key in the transit engine of Vault or OpenBao. The key never leaves Vault; root keys are sent there over TLS to be
+//! wrapped and unwrapped.
 
 use crate::{config::Transit, payload, root::RootKey};
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
@@ -9,30 +10,30 @@ use serde::Deserialize;
 use std::{borrow::Cow, time::Duration};
 use zeroize::Zeroizing;
 
-/// What the ids of such keys begin with.
+/// Prefix of the IDs of transit keys.
 pub(crate) const KIND: &str = "transit:";
-/// How often a call is made before it is given up.
+/// Maximum number of attempts per call.
 const ATTEMPTS: u32 = 3;
-/// How long the first pause between two of them is; each further one is twice as long.
+/// Delay before the first retry. It doubles with each further retry.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
-/// How long a call may take.
+/// Timeout for a whole call.
 const DEADLINE: Duration = Duration::from_secs(8);
-/// How long a connection may take to be made.
+/// Timeout for establishing a connection.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(4);
-/// The most bytes of an answer. Those of an engine take a few hundred.
+/// Maximum response size. Transit responses are a few hundred bytes.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
-/// The most bytes of a wrap. They take about 130.
+/// Maximum size of a wrapped key. The usual size is about 130 bytes.
 const MAX_WRAP_BYTES: usize = 4096;
 
-/// Why a call came to nothing.
+/// A failed transit call.
 #[derive(Debug)]
 pub(crate) struct TransitError {
     pub(crate) why: String,
-    /// It may go better in a while.
+    /// Whether a later retry may succeed.
     pub(crate) transient: bool,
 }
 
-/// A key of a transit engine.
+/// A key in a transit engine.
 pub(crate) struct TransitKek {
     id: String,
     config: Transit,
@@ -49,7 +50,7 @@ struct Encrypted {
     ciphertext: String,
 }
 
-/// Borrowed from the answer, which is zeroed: base64 needs no escapes.
+/// Borrows from the response buffer, which is zeroed on drop. Base64 needs no JSON escapes, so nothing is copied.
 #[derive(Deserialize)]
 struct Decrypted<'a> {
     #[serde(borrow)]
@@ -57,7 +58,7 @@ struct Decrypted<'a> {
 }
 
 impl TransitKek {
-    /// Checks what is configured and reads the authorities; nobody is called.
+    /// Validates the configuration and loads the CA certificates, without contacting Vault.
     pub(crate) fn open(config: &Transit) -> Result<Self, String> {
         let config = checked(config)?;
         let origin = service::origin(&config.address, "root keys")?;
@@ -73,7 +74,7 @@ impl TransitKek {
         };
         let service = Service::new(origin, config.ca_cert.as_deref(), &config.tls, terms).map_err(|e| e.to_string())?;
         let namespace = config.namespace.as_deref().unwrap_or_default();
-        // What tells one Vault from another, without its name in the log.
+        // A short hash distinguishes Vault instances without writing their addresses to the Raft log.
         let place = ring::digest::digest(&ring::digest::SHA256, format!("{}\0{namespace}", service.origin()).as_bytes());
         let place: String = place.as_ref().iter().take(4).map(|byte| format!("{byte:02x}")).collect();
         Ok(Self { id: format!("{KIND}{}/{}@{place}", config.mount_path, config.key_name), config, service })
@@ -83,14 +84,14 @@ impl TransitKek {
         &self.id
     }
 
-    /// True when this may open the wrap: the same key by its name. The address may have changed since.
+    /// Whether the KEK ID `kek` has the same mount path and key name. The address is ignored, because it may have changed.
     pub(crate) fn knows(&self, kek: &str) -> bool {
         let name = |id: &str| id.rsplit_once('@').map(|(name, _)| name.to_owned());
         kek.starts_with(KIND) && name(kek) == name(&self.id)
     }
 
-    /// The wrap of root key `id` with this payload. It was opened once: a token that may encrypt and not decrypt is found out before anything
-    /// depends on it.
+    /// Wraps the payload of root key `id`, then unwraps it once. This detects a token that can encrypt but not decrypt before anything
+    /// depends on the result.
     pub(crate) async fn wrap(&self, id: &KeyId, payload: &[u8]) -> Result<Vec<u8>, TransitError> {
         let body = json("plaintext", &Zeroizing::new(BASE64.encode(payload)));
         let answer = self.call("encrypt", body).await?;
@@ -103,7 +104,7 @@ impl TransitKek {
         if same { Ok(wrap.into_bytes()) } else { Err(self.fatal("it returned a different key than it was given")) }
     }
 
-    /// The root key `id` from its wrap.
+    /// Unwraps root key `id`.
     pub(crate) async fn unwrap(&self, id: &KeyId, wrap: &[u8]) -> Result<RootKey, TransitError> {
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b":+/=_-".contains(byte);
         let wrap = std::str::from_utf8(wrap).ok().filter(|w| w.len() <= MAX_WRAP_BYTES && w.bytes().all(|b| is_plain(&b)));
@@ -114,7 +115,7 @@ impl TransitKek {
         payload::read(id, &plain).map_err(|why| self.fatal(&why.to_string()))
     }
 
-    /// Makes a call, again when it may go better.
+    /// Makes a call, retrying with backoff.
     async fn call(&self, verb: &str, body: Zeroizing<Vec<u8>>) -> Result<Zeroizing<Vec<u8>>, TransitError> {
         let path = format!("/v1/{}/{verb}/{}", self.config.mount_path, self.config.key_name);
         let body = bytes::Bytes::from_owner(body);
@@ -134,7 +135,7 @@ impl TransitKek {
         }
     }
 
-    /// One call; with an error, whether to try at once again.
+    /// Makes one attempt. An error comes with a flag that says whether to retry now.
     async fn try_call(&self, path: &str, body: bytes::Bytes) -> Result<Zeroizing<Vec<u8>>, (TransitError, bool)> {
         match self.service.call(Method::POST, path, body).await {
             Ok(Answer { status: 200, body, .. }) => Ok(body),
@@ -145,7 +146,7 @@ impl TransitKek {
         }
     }
 
-    /// What an answer that is not 200 means.
+    /// Converts a non-200 response into an error and a retry flag.
     fn refused(&self, answer: &Answer) -> (TransitError, bool) {
         let (status, said) = (answer.status, answer.errors());
         let said = if said.is_empty() { said } else { format!(": {said}") };
@@ -173,7 +174,7 @@ impl TransitKek {
 
     fn read<'a, T: Deserialize<'a>>(&self, body: &'a [u8]) -> Result<T, TransitError> {
         let read = serde_json::from_slice::<Data<T>>(body);
-        // Not the reader's words: they may quote what was read.
+        // Drop the parser's message, because it may quote the response.
         read.map(|read| read.data).map_err(|_| self.fatal("not a transit engine response: is this the address of a Vault?"))
     }
 
@@ -190,7 +191,7 @@ impl TransitKek {
     }
 }
 
-/// `{"name":"value"}`. The value is of characters that JSON writes as they are.
+/// Builds `{"name":"value"}`. The value must need no JSON escaping.
 fn json(name: &str, value: &str) -> Zeroizing<Vec<u8>> {
     let mut body = Zeroizing::new(Vec::with_capacity(name.len() + value.len() + 16));
     for part in ["{\"", name, "\":\"", value, "\"}"] {
@@ -199,7 +200,7 @@ fn json(name: &str, value: &str) -> Zeroizing<Vec<u8>> {
     body
 }
 
-/// The configuration with its names in the one form that they are used in.
+/// Validates and normalizes the names in the configuration.
 fn checked(config: &Transit) -> Result<Transit, String> {
     let name = |option: &str, text: &str, slashes: bool| {
         let text = text.trim_matches('/').to_owned();

@@ -1,4 +1,4 @@
-//! The cluster's certificate authority: a key that says who belongs to the cluster. The first server makes it; every server has it.
+//! The cluster's certificate authority, whose signature defines cluster membership. The first server creates it, and every server holds it.
 
 use crate::{
     CLOCK_SKEW, CertificateDer, ClusterId, Fingerprint, KeyError, Keypair, Request, Role, Validity,
@@ -11,40 +11,40 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose
 use rustls::ServerConfig;
 use std::{fmt, sync::Arc, time::Duration};
 
-/// Why an authority cannot be had, or does not issue a certificate.
+/// Failure to load or create a CA, or to issue a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    /// The certificate is not that of an authority.
+    /// The certificate is not a valid CA certificate.
     #[error("the CA certificate cannot be used: {0}; restore the server's files from another server or a backup")]
     Malformed(&'static str),
-    /// The key is no key.
+    /// The private key is invalid.
     #[error("the CA key cannot be used")]
     Key(#[source] KeyError),
-    /// Certificate and key are of two authorities.
+    /// The key does not match the certificate.
     #[error("the CA key does not match its certificate: restore both files from the same server or backup")]
     OtherKey,
-    /// The life asked for is shorter than a second.
+    /// The requested lifetime is shorter than a second.
     #[error("a certificate must be valid for at least a second, but {0} was requested")]
     Lifetime(Nanos),
-    /// The authority does not count now, so nothing that it signed would.
+    /// The CA is outside its validity period, so anything it signed would be invalid too.
     #[error(
         "the cluster CA is valid from {not_before} to {not_after}, but this machine's clock reads {now}: correct the clock if it is wrong, \
          otherwise rotate the CA"
     )]
     Time {
-        /// Its first moment.
+        /// Start of the CA's validity period.
         not_before: Timestamp,
-        /// Its last moment.
+        /// End of the CA's validity period.
         not_after: Timestamp,
-        /// The time here.
+        /// The local time.
         now: Timestamp,
     },
-    /// The library does not build the certificate.
+    /// rcgen failed to build the certificate.
     #[error("cannot build the certificate")]
     Build(#[source] rcgen::Error),
 }
 
-/// A certificate authority with its secret key.
+/// A certificate authority with its private key.
 pub struct Authority {
     certificate: CertificateDer<'static>,
     root: Root,
@@ -53,14 +53,14 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Makes an authority for `cluster` with a new key. It counts from five minutes before `now` until `lifetime` after it.
+    /// Creates a CA for `cluster` with a new key, valid from five minutes before `now` until `lifetime` after it.
     ///
     /// # Errors
-    /// When `lifetime` is shorter than a second.
+    /// If `lifetime` is shorter than a second.
     pub fn create(cluster: ClusterId, now: Timestamp, lifetime: Nanos) -> Result<Self, AuthorityError> {
         let key = Keypair::generate();
         let mut asked = blank(life(now, lifetime)?);
-        // The key's id sets the names of old and new authority apart.
+        // The key ID gives the old and the new CA distinct subject names.
         asked.distinguished_name.push(DnType::CommonName, format!("floe {cluster} {}", key.id()));
         asked.subject_alt_names = vec![uri(&certificate::cluster_uri(cluster))?];
         asked.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -69,10 +69,10 @@ impl Authority {
         Self::assemble(certificate.der().clone(), key)
     }
 
-    /// The authority of this certificate (DER) and key (PKCS#8, DER), as [`certificate`](Self::certificate) and [`key`](Self::key) gave them.
+    /// Loads a CA from a DER certificate and a PKCS#8 DER key, as returned by [`certificate`](Self::certificate) and [`key`](Self::key).
     ///
     /// # Errors
-    /// When either is damaged, or the key is not that of the certificate.
+    /// If either is malformed, or the key does not match the certificate.
     pub fn from_parts(certificate: &[u8], key: &[u8]) -> Result<Self, AuthorityError> {
         let key = Keypair::from_pkcs8(key).map_err(AuthorityError::Key)?;
         Self::assemble(CertificateDer::from(certificate.to_vec()), key)
@@ -87,38 +87,38 @@ impl Authority {
         Ok(Self { certificate, root, key, issuer })
     }
 
-    /// Its certificate, in DER. Public.
+    /// The public CA certificate, in DER.
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// Its secret key, as PKCS#8 in DER. Whoever reads it can admit anybody.
+    /// The private key, as PKCS#8 DER. Anyone who reads it can admit any agent to the cluster.
     pub fn key(&self) -> &[u8] {
         self.key.pkcs8()
     }
 
-    /// The cluster that it speaks for.
+    /// The cluster that this CA belongs to.
     pub fn cluster(&self) -> ClusterId {
         self.root.cluster
     }
 
-    /// How long it counts.
+    /// The CA's validity period.
     pub fn validity(&self) -> Validity {
         self.root.validity
     }
 
-    /// The fingerprint of its certificate, by which a join token names it.
+    /// The certificate's fingerprint, which join tokens pin.
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint::of(&self.certificate)
     }
 
-    /// Issues a certificate (DER) that says that the asker has `role` in the cluster. It counts from five minutes before `now` until `lifetime` after
-    /// it, and never outlives the authority.
+    /// Issues a DER certificate that grants the requester `role` in the cluster. It is valid from five minutes before `now` until
+    /// `lifetime` after it, and never outlives the CA.
     ///
-    /// The id is computed from the request's key. Whether the asker may have the role and the name is for the caller to say.
+    /// The ID is computed from the request's key. The caller must authorize the role and the name.
     ///
     /// # Errors
-    /// When the authority does not count at `now`, or `lifetime` is shorter than a second.
+    /// If the CA is not valid at `now`, or `lifetime` is shorter than a second.
     pub fn issue(&self, request: &Request, role: Role, now: Timestamp, lifetime: Nanos) -> Result<CertificateDer<'static>, AuthorityError> {
         let own = self.root.validity;
         if now < own.not_before || now > own.not_after {
@@ -138,11 +138,11 @@ impl Authority {
 }
 
 impl Authority {
-    /// What a server shows to users, whose programs know this authority: a new key, and a certificate for all of these names (host names and addresses).
-    /// No agent takes it for that of another one.
+    /// Builds the HTTPS configuration for API clients that trust this CA: a new key, and a certificate for all `names` (host names and IP
+    /// addresses). No agent accepts it as an agent certificate.
     ///
     /// # Errors
-    /// As [`issue`](Self::issue), and when a name is none.
+    /// As [`issue`](Self::issue), and if a name is invalid.
     pub fn for_users(&self, names: &[String], now: Timestamp, lifetime: Nanos) -> Result<Arc<ServerConfig>, AuthorityError> {
         let own = self.root.validity;
         if now < own.not_before || now > own.not_after {
@@ -172,16 +172,16 @@ impl fmt::Debug for Authority {
     }
 }
 
-/// What can be said of the certificate (DER) of an authority: its fingerprint, and how long it counts.
+/// Returns the fingerprint and validity period of a DER CA certificate.
 ///
 /// # Errors
-/// When it is none.
+/// If it is not a valid CA certificate.
 pub fn describe(certificate: &[u8]) -> Result<(Fingerprint, Validity), AuthorityError> {
     let root = certificate::read_root(certificate).map_err(AuthorityError::Malformed)?;
     Ok((Fingerprint::of(certificate), root.validity))
 }
 
-/// The life of a certificate that is made at `now`.
+/// The validity period of a certificate issued at `now`.
 fn life(now: Timestamp, lifetime: Nanos) -> Result<Validity, AuthorityError> {
     if lifetime < Nanos::from_secs(1) {
         return Err(AuthorityError::Lifetime(lifetime));
@@ -189,7 +189,7 @@ fn life(now: Timestamp, lifetime: Nanos) -> Result<Validity, AuthorityError> {
     Ok(Validity { not_before: now.plus(Nanos(-CLOCK_SKEW.0)), not_after: now.plus(lifetime) })
 }
 
-/// A certificate of which only serial number and life are said. A moment before 1970 is 1970.
+/// Certificate parameters with only the serial number and validity period set. Times before 1970 are clamped to 1970.
 fn blank(life: Validity) -> CertificateParams {
     let moment = |at: Timestamp| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(Nanos(at.0).to_std().as_secs());
     let mut asked = CertificateParams::default();

@@ -1,12 +1,12 @@
-//! The secret that the first servers of a cluster share, and how they speak before there is any authority.
+//! The secret shared by a cluster's initial servers, and the messages they exchange before a CA exists.
 //!
-//! There is nobody yet whose certificate could count, so what servers say is sealed with a key of the secret. A question says who asks and is
-//! bound to that; its answer is bound to both ids and to the very question. So an answer that was recorded earlier, or that somebody else was
-//! given, opens nothing, and a question that comes back to its sender is known by its own id. A question that is sent again by somebody else is
-//! answered again, to the same key: so the answer must cost and change nothing.
+//! No certificate can be trusted yet, so messages are encrypted with keys derived from the secret. A request is bound to its sender's ID. A
+//! response is bound to both IDs and to that specific request. A replayed response, or one meant for another server, therefore fails to
+//! decrypt, and a server recognizes its own reflected request by the ID. A replayed request is answered again under the same binding, so
+//! responding must be cheap and free of side effects.
 //!
-//! Each message has a key of its own: HKDF-SHA256 of the secret, with 32 random bytes as salt and everything that it is bound to as info, for one
-//! use of ChaCha20-Poly1305. The secret is random and long because whoever records a message may guess at it for ever.
+//! Each message has its own single-use ChaCha20-Poly1305 key: HKDF-SHA256 of the secret, with 32 random bytes as salt and the message's
+//! bindings as info. The secret is long and random because a recorded message allows unlimited offline guessing.
 
 use crate::{AgentId, Fingerprint, JoinToken, random};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -18,57 +18,57 @@ use zeroize::Zeroizing;
 const PREFIX: &str = "floe-bootstrap-1-";
 const SECRET_BYTES: usize = 32;
 const CHECKSUM_BYTES: usize = 4;
-/// The characters behind the prefix.
+/// Number of characters after the prefix.
 const BODY_CHARS: usize = (SECRET_BYTES + CHECKSUM_BYTES) * 4 / 3;
 const CHECKSUM_DOMAIN: &[u8] = b"floe bootstrap secret checksum 1\0";
 const QUESTION: &[u8] = b"floe bootstrap question 1\0";
 const ANSWER: &[u8] = b"floe bootstrap answer 1\0";
 const TOKEN: &[u8] = b"floe bootstrap token 1\0";
 
-/// The random bytes that make each message's key its own.
+/// Size of the random salt that makes each message key unique.
 pub const SALT_BYTES: usize = 32;
-/// The most bytes of a sealed message.
+/// Maximum size of an encrypted message.
 pub const MAX_SEALED_BYTES: usize = 4096;
 
-/// Why a text is not a bootstrap secret. None of them repeats the text.
+/// A bootstrap secret parse error. No message quotes the input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
-    /// It begins with something else.
+    /// The prefix is wrong.
     #[error("this is not a bootstrap secret: one begins with {PREFIX}; make one with floe server bootstrap-secret")]
     NotASecret,
-    /// It was not copied whole.
+    /// The text is truncated or altered.
     #[error("this bootstrap secret was copied incorrectly: copy it again in full (expected {BODY_CHARS} characters after {PREFIX})")]
     Damaged,
 }
 
-/// Why a message is not opened.
+/// Why a message could not be decrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// It was not sealed for this with our secret.
+    /// The message was not encrypted with our secret for this purpose.
     #[error("it was not authenticated with this server's bootstrap secret: do all initial servers have the same one?")]
     OtherSecret,
-    /// No message of ours is so large.
+    /// The message exceeds the size limit.
     #[error("it is larger than {MAX_SEALED_BYTES} bytes: is the peer running a newer version?")]
     TooLarge,
 }
 
-/// What the servers that are to begin a cluster share: 256 random bits.
+/// The secret shared by a cluster's initial servers: 256 random bits.
 #[derive(Clone, PartialEq, Eq)]
 pub struct BootstrapSecret(Zeroizing<[u8; SECRET_BYTES]>);
 
-/// A message that only holders of the secret can read or make.
+/// An encrypted message that only holders of the secret can read or create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sealed {
-    /// Who says it.
+    /// The sender.
     pub from: AgentId,
-    /// Drawn for this message.
+    /// Random for each message.
     pub salt: [u8; SALT_BYTES],
-    /// What is said.
+    /// The encrypted body.
     pub sealed: Vec<u8>,
 }
 
 impl BootstrapSecret {
-    /// A new secret.
+    /// Generates a secret.
     pub fn draw() -> Self {
         Self(random::bytes())
     }
@@ -81,7 +81,7 @@ impl BootstrapSecret {
         &self.0
     }
 
-    /// The text to carry, zeroed when dropped.
+    /// The secret's text form, zeroed on drop.
     pub fn text(&self) -> Zeroizing<String> {
         let mut bytes = Zeroizing::new(self.0.to_vec());
         bytes.extend_from_slice(&checksum(self.0.as_slice()));
@@ -89,34 +89,34 @@ impl BootstrapSecret {
         Zeroizing::new(format!("{PREFIX}{}", *body))
     }
 
-    /// Seals a question of `from`.
+    /// Encrypts a request sent by `from`.
     pub fn ask(&self, from: AgentId, question: &[u8]) -> Sealed {
         self.seal(from, question, |salt| self.key(salt, &[QUESTION, from.bytes()]))
     }
 
-    /// Opens a question.
+    /// Decrypts a request.
     ///
     /// # Errors
-    /// When it is no question that a holder of the secret asks in that name.
+    /// If it is not a request that a holder of the secret encrypted under that sender ID.
     pub fn hear(&self, question: &Sealed) -> Result<Vec<u8>, OpenError> {
         open(question, self.key(&question.salt, &[QUESTION, question.from.bytes()]))
     }
 
-    /// Seals the answer of `from` to `question`.
+    /// Encrypts the response of `from` to `request`.
     pub fn answer(&self, from: AgentId, question: &Sealed, answer: &[u8]) -> Sealed {
         self.seal(from, answer, |salt| self.key(salt, &answer_context(&from, question)))
     }
 
-    /// Opens an answer to `question`.
+    /// Decrypts a response to `request`.
     ///
     /// # Errors
-    /// When it is not the answer to just this question, or not by a holder of the secret.
+    /// If it does not respond to this exact request, or was not encrypted by a holder of the secret.
     pub fn read_answer(&self, question: &Sealed, answer: &Sealed) -> Result<Vec<u8>, OpenError> {
         open(answer, self.key(&answer.salt, &answer_context(&answer.from, question)))
     }
 
-    /// The join token of the founding server `id`, for the cluster whose authority has this fingerprint. It is always the same one: whoever asks
-    /// again is told nothing new.
+    /// The join token of the initial server `id`, for the cluster whose CA has this fingerprint. It is deterministic, so a repeated request
+    /// reveals nothing new.
     pub fn join_token(&self, fingerprint: Fingerprint, id: AgentId) -> JoinToken {
         let mut secret = Zeroizing::new([0; crate::token::SECRET_BYTES]);
         self.derive(&fingerprint.0, &[TOKEN, id.bytes()], secret.as_mut_slice());
@@ -145,7 +145,7 @@ impl BootstrapSecret {
     }
 }
 
-/// How many bytes are derived.
+/// The HKDF output length.
 struct Length(usize);
 
 impl hkdf::KeyType for Length {
@@ -154,7 +154,7 @@ impl hkdf::KeyType for Length {
     }
 }
 
-/// What an answer is bound to.
+/// The HKDF info that a response is bound to.
 fn answer_context<'a>(from: &'a AgentId, question: &'a Sealed) -> [&'a [u8]; 4] {
     [ANSWER, from.bytes(), question.from.bytes(), &question.salt]
 }
@@ -173,7 +173,7 @@ fn checksum(secret: &[u8]) -> [u8; CHECKSUM_BYTES] {
     *digest.first_chunk().expect("invariant: 32 bytes have 4 in front")
 }
 
-/// One message a key, so the nonce may be fixed.
+/// Each key encrypts one message, so the nonce can be fixed.
 fn nonce() -> aead::Nonce {
     aead::Nonce::assume_unique_for_key([0; aead::NONCE_LEN])
 }
@@ -181,7 +181,7 @@ fn nonce() -> aead::Nonce {
 impl FromStr for BootstrapSecret {
     type Err = SecretError;
 
-    /// Reads a secret; white space around it, as from a file, is no part of it.
+    /// Ignores surrounding white space.
     fn from_str(text: &str) -> Result<Self, SecretError> {
         let body = text.trim().strip_prefix(PREFIX).ok_or(SecretError::NotASecret)?;
         let bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(body).map_err(|_| SecretError::Damaged)?);

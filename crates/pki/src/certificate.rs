@@ -1,7 +1,7 @@
-//! Certificates read: what one of an agent or of an authority claims. Whether the claims count is for `trust` to say.
+//! Parses the claims of agent and CA certificates. Verification is left to `trust`.
 //!
-//! An agent's has one alternative name, `floe://<cluster>/<role>/<id>`; an authority's has `floe://<cluster>`. What does not look exactly as floe
-//! writes it is not read at all.
+//! An agent certificate has one subject alternative name, `floe://<cluster>/<role>/<id>`; a CA certificate has `floe://<cluster>`. Anything
+//! not in the exact form that floe writes is rejected.
 
 use crate::{
     AgentId, ClusterId, Name, Role, Validity,
@@ -10,20 +10,20 @@ use crate::{
 use floe_model::{Nanos, Timestamp};
 use x509_parser::prelude::*;
 
-/// What an agent's certificate claims.
+/// The claims of an agent certificate.
 #[derive(Clone, Debug)]
 pub(crate) struct Leaf {
     pub(crate) name: Name,
     pub(crate) cluster: ClusterId,
     pub(crate) role: Role,
-    /// The id that is written in it.
+    /// The ID in the subject alternative name.
     pub(crate) written_id: AgentId,
-    /// The id that its key has.
+    /// The ID computed from the public key.
     pub(crate) key_id: AgentId,
     pub(crate) validity: Validity,
 }
 
-/// What an authority's certificate claims.
+/// The claims of a CA certificate.
 #[derive(Clone, Debug)]
 pub(crate) struct Root {
     pub(crate) cluster: ClusterId,
@@ -31,17 +31,17 @@ pub(crate) struct Root {
     pub(crate) spki: Vec<u8>,
 }
 
-/// The alternative name of an agent's certificate.
+/// The subject alternative name of an agent certificate.
 pub(crate) fn agent_uri(cluster: ClusterId, role: Role, id: AgentId) -> String {
     format!("{}/{role}/{id}", cluster_uri(cluster))
 }
 
-/// The alternative name of an authority's certificate.
+/// The subject alternative name of a CA certificate.
 pub(crate) fn cluster_uri(cluster: ClusterId) -> String {
     format!("floe://{cluster}")
 }
 
-/// Reads an agent's certificate.
+/// Parses an agent certificate.
 pub(crate) fn read_leaf(der: &[u8]) -> Result<Leaf, Flaw> {
     let certificate = read(der)?;
     let (cluster, role, written_id) = read_agent_uri(only_uri(&certificate)?).ok_or("its alternative name is not that of a floe agent")?;
@@ -59,7 +59,7 @@ pub(crate) fn read_leaf(der: &[u8]) -> Result<Leaf, Flaw> {
     })
 }
 
-/// Reads an authority's certificate.
+/// Parses a CA certificate.
 pub(crate) fn read_root(der: &[u8]) -> Result<Root, Flaw> {
     let certificate = read(der)?;
     let cluster = only_uri(&certificate)?.strip_prefix("floe://").and_then(|text| text.parse().ok());

@@ -1,4 +1,5 @@
-//! What a running agent shows and whom it believes. Certificate and trust may be exchanged while connections go on: each new handshake looks them up.
+//! A running agent's certificate and trusted CAs. Both can be replaced without affecting open connections; each new handshake uses the
+//! current ones.
 
 mod verifier;
 
@@ -15,41 +16,41 @@ use std::{
 };
 use verifier::{Presenter, Verifier, Wanted};
 
-/// Why a certificate cannot be the agent's own.
+/// Why the agent cannot use a certificate as its own.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialsError {
-    /// It is for another key.
+    /// The certificate is for another key.
     #[error(
         "the certificate is for the key of {certificate}, and this agent's key is that of {ours}: restore the identity file, or run `floe operator reset -data-dir DIR` to join again"
     )]
     OtherKey {
-        /// The id of the certificate's key.
+        /// The ID of the certificate's key.
         certificate: AgentId,
-        /// The id of ours.
+        /// The ID of the agent's key.
         ours: AgentId,
     },
-    /// Those whom the agent trusts would refuse it.
+    /// The certificate is invalid under the agent's own trusted CAs.
     #[error(
         "the agent's own certificate is not valid under the CAs that it trusts: check the clock, or run `floe operator reset -data-dir DIR` to join the cluster again"
     )]
     Own(#[source] PeerError),
 }
 
-/// Key, certificate and trust of a running agent. A clone shares them: what one replaces, all have.
+/// Key, certificate and trusted CAs of a running agent. Clones share them, including replacements.
 #[derive(Clone)]
 pub struct Credentials(Arc<Shared>);
 
 struct Shared {
     key: Keypair,
     clock: Clock,
-    /// Held only for as long as it takes to copy or exchange a pointer.
+    /// Locked only to clone or swap the pointer.
     current: RwLock<Arc<Material>>,
     lag: LagWatch,
 }
 
-/// What is exchanged as a whole.
+/// The parts that are replaced atomically.
 struct Material {
-    /// The certificate and that of the authority which signed it, with the key.
+    /// The chain (leaf and issuing CA) with the private key.
     certified: Arc<CertifiedKey>,
     me: Peer,
     validity: Validity,
@@ -58,54 +59,56 @@ struct Material {
 }
 
 impl Credentials {
-    /// The credentials of the agent with `key` and `certificate` (DER), which believes `trust`. `clock` is read at every handshake.
+    /// Creates the credentials of the agent with `key` and `certificate` (DER). `clock` is read at every handshake.
     ///
-    /// The certificate's age is not looked at: an agent whose clock is wrong starts, and says so when it connects (see [`validity`](Self::validity)).
+    /// The validity period is not checked, so an agent with a wrong clock still starts and reports the problem when it connects (see
+    /// [`validity`](Self::validity)).
     ///
     /// # Errors
-    /// When the certificate is for another key, or would be refused under `trust`.
+    /// If the certificate is for another key, or is invalid under `trust`.
     pub fn new(key: Keypair, certificate: CertificateDer<'static>, trust: Trust, clock: Clock) -> Result<Self, CredentialsError> {
         let material = Material::new(&key, certificate, trust)?;
         Ok(Self(Arc::new(Shared { key, clock, current: RwLock::new(Arc::new(material)), lag: LagWatch::default() })))
     }
 
-    /// Exchanges certificate and trust. Connections that are there go on; every handshake that begins from now on uses the new ones.
+    /// Replaces the certificate and trusted CAs. Open connections continue; all later handshakes use the new ones.
     ///
     /// # Errors
-    /// As [`new`](Self::new); then nothing is exchanged.
+    /// As [`new`](Self::new), in which case nothing is replaced.
     pub fn replace(&self, certificate: CertificateDer<'static>, trust: Trust) -> Result<(), CredentialsError> {
         let material = Arc::new(Material::new(&self.0.key, certificate, trust)?);
         *self.0.current.write().unwrap_or_else(PoisonError::into_inner) = material;
         Ok(())
     }
 
-    /// The agent as others see it.
+    /// The agent's identity as peers see it.
     pub fn me(&self) -> Peer {
         self.0.current().me.clone()
     }
 
-    /// How long the agent's certificate counts, and so when to renew it.
+    /// The validity period of the agent's certificate, which determines when to renew it.
     pub fn validity(&self) -> Validity {
         self.0.current().validity
     }
 
-    /// The authority that signed the agent's certificate.
+    /// Fingerprint of the CA that signed the agent's certificate.
     pub fn issuer(&self) -> Fingerprint {
         self.0.current().issuer
     }
 
-    /// Whom the agent believes.
+    /// The CAs that the agent trusts.
     pub fn trust(&self) -> Trust {
         self.0.current().trust.clone()
     }
 
-    /// The agent's key pair, to ask for the next certificate with.
+    /// The agent's key pair, for requesting the next certificate.
     pub fn keypair(&self) -> &Keypair {
         &self.0.key
     }
 
-    /// For accepting connections. A client may present no certificate, for a joining agent has none: [`peer`](Self::peer) says who is there, and the
-    /// caller decides what nobody may do. A certificate that does not count fails the handshake.
+    /// The configuration for accepting connections. Client certificates are optional, because a joining agent has none:
+    /// [`peer`](Self::peer) identifies the client, and the caller decides what anonymous clients may do. An invalid certificate fails the
+    /// handshake.
     pub fn server_config(&self) -> Arc<ServerConfig> {
         let mut config = ServerConfig::builder_with_details(tls::provider(), Arc::new(self.0.clock.clone()))
             .with_protocol_versions(&[&rustls::version::TLS13])
@@ -113,17 +116,18 @@ impl Credentials {
             .with_client_cert_verifier(Arc::new(self.verifier(Wanted::Server)))
             .with_cert_resolver(Arc::new(Presenter(self.0.clone())));
         config.alpn_protocols = vec![ALPN_H2.to_vec()];
-        // Without a ticket nothing is resumed and nothing can be sent early.
+        // Without tickets there is no resumption and no early data.
         config.send_tls13_tickets = 0;
         Arc::new(config)
     }
 
-    /// For connecting to a server of the cluster, with the agent's own certificate. The server's role is checked, its name is not.
+    /// The configuration for connecting to any server of the cluster with the agent's certificate. Verifies the server's role but not its
+    /// name.
     pub fn client_config(&self) -> Arc<ClientConfig> {
         self.connecting(Wanted::Server)
     }
 
-    /// For connecting to one agent of the cluster, whatever its role: nobody else may answer at its address.
+    /// The configuration for connecting to a specific agent of any role. Any other agent at its address is rejected.
     pub fn agent_config(&self, id: AgentId) -> Arc<ClientConfig> {
         self.connecting(Wanted::Agent(id))
     }
@@ -137,23 +141,23 @@ impl Credentials {
         Verifier { shared: self.0.clone(), wanted }
     }
 
-    /// Who is at the other end, from the certificates that a connection's handshake left (`peer_certificates` of rustls); `None` when there are none.
+    /// Identifies the peer from a connection's certificates (rustls's `peer_certificates`). Returns `None` if there are none.
     ///
-    /// They are checked again, so a long connection can be asked whether its peer is still believed.
+    /// The chain is verified again, so this also tells whether the peer of a long-lived connection is still trusted.
     ///
     /// # Errors
-    /// When the certificates no longer count.
+    /// If the certificates are no longer valid.
     pub fn peer(&self, presented: Option<&[CertificateDer<'_>]>) -> Result<Option<Peer>, PeerError> {
         let Some(chain) = presented.filter(|chain| !chain.is_empty()) else { return Ok(None) };
         self.0.verify(chain, self.0.clock.now()).map(Some)
     }
 
-    /// What certificates of the last two minutes showed of this machine's clock, if it is behind.
+    /// Evidence from peer certificates of the last two minutes that the local clock is behind, if any.
     pub fn lag(&self) -> Option<Lag> {
         self.0.lag.present(self.0.clock.now())
     }
 
-    /// As [`lag`](Self::lag), but at most once a minute: for a warning in the log.
+    /// As [`lag`](Self::lag), but at most once a minute, for logging a warning.
     pub fn lag_to_tell(&self) -> Option<Lag> {
         self.0.lag.to_tell(self.0.clock.now())
     }
@@ -164,12 +168,12 @@ impl Shared {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Who presents these certificates, if they count at `now`.
+    /// Verifies a chain at `now` and returns its peer.
     fn verify(&self, chain: &[CertificateDer<'_>], now: Timestamp) -> Result<Peer, PeerError> {
         let trust = &self.current().trust;
         let verified = trust.verify(chain, now);
         if let Err(PeerError::NotYetValid { name, not_before, now }) = &verified {
-            // Anybody can write a certificate that begins tomorrow; only one that will count says something about clocks.
+            // Anyone can forge a certificate that starts tomorrow. Only one that will verify then is evidence about clocks.
             if trust.verify(chain, *not_before).is_ok() {
                 self.lag.note(Lag { name: name.clone(), not_before: *not_before, now: *now });
             }
@@ -184,7 +188,7 @@ impl Material {
         if leaf.key_id != key.id() {
             return Err(CredentialsError::OtherKey { certificate: leaf.key_id, ours: key.id() });
         }
-        // At its own last moment it counts, whatever the clock says.
+        // Verify at the certificate's own expiry time, so that the local clock does not matter.
         let signer = trust.check(&own, &leaf, leaf.validity.not_after).map_err(CredentialsError::Own)?;
         let issuer = Fingerprint::of(signer);
         let certified = Arc::new(CertifiedKey::new(vec![own, signer.clone()], key.tls()));

@@ -1,4 +1,4 @@
-//! The fingerprint of an authority: short enough to be carried by a token, and nobody can make a second certificate that has it.
+//! CA fingerprints: short enough to embed in a token, and infeasible to match with a second certificate.
 
 use sha2::{Digest, Sha256};
 use std::fmt;

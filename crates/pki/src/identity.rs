@@ -1,39 +1,40 @@
-//! What a certificate says of an agent: id, cluster, role and name. All of them are checked when they are made, so that they can be printed and compared.
+//! The identity fields of an agent certificate: ID, cluster, role and name. All are validated on construction, so they are safe to print
+//! and compare.
 
 use crate::{MAX_NAME_BYTES, random};
 use sha2::{Digest, Sha256};
 use std::{fmt, str::FromStr};
 use uuid::Uuid;
 
-/// Why a text is not an id, a role or a name.
+/// An ID, role or name parse error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// The text of an id is not a UUID as floe writes it.
+    /// The ID is not a canonical UUID.
     #[error("{0:?} is not an id: 32 lower-case hexadecimal digits in five groups, as in 324be2de-a8bc-8446-9b02-33e51fa48902")]
     Id(String),
-    /// The role is none that we know.
+    /// The role is unknown.
     #[error("{0:?} is not a role: use \"server\" or \"client\"")]
     Role(String),
     /// The name is empty.
     #[error("the agent's name is empty: give it one")]
     EmptyName,
-    /// The name has too many bytes.
+    /// The name is too long.
     #[error("the agent's name has {0} bytes, and at most {MAX_NAME_BYTES} are allowed: shorten it")]
     LongName(usize),
-    /// The name has a character that it may not have.
+    /// The name contains an invalid character.
     #[error("the agent's name has the character {0:?}: use letters and digits of ASCII, '-', '_' and '.'")]
     NameCharacter(char),
 }
 
-/// An agent's id: the first 16 bytes of SHA-256 of its public key (SubjectPublicKeyInfo, DER), in the form of a UUID of version 8.
+/// An agent's ID: the first 16 bytes of the SHA-256 of its public key (SubjectPublicKeyInfo, DER), formatted as a version 8 UUID.
 ///
-/// 122 bits are of the hash: nobody finds a second key with a given id. Two keys of one maker with one id would take 2^61 attempts, and gain
-/// nothing, for an id counts only together with a certificate.
+/// 122 bits come from the hash, so finding a second key for a given ID is infeasible. Finding any two keys with the same ID takes 2^61
+/// attempts and gains nothing, because an ID is only accepted together with a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct AgentId(Uuid);
 
 impl AgentId {
-    /// The id of whoever has the key with this SubjectPublicKeyInfo.
+    /// The ID of the key with this SubjectPublicKeyInfo.
     pub(crate) fn of_public_key(spki: &[u8]) -> Self {
         let digest: [u8; 32] = Sha256::digest(spki).into();
         let (first, _) = digest.split_first_chunk().expect("invariant: 32 bytes have 16 in front");
@@ -45,18 +46,18 @@ impl AgentId {
     }
 }
 
-/// A cluster's id: a random UUID, drawn when its first authority is made. Later authorities keep it.
+/// A cluster's ID: a random UUID, generated with its first CA and kept across CA rotations.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClusterId(Uuid);
 
 impl ClusterId {
-    /// An id that no other cluster has.
+    /// Generates a unique ID.
     pub fn draw() -> Self {
         Self(uuid::Builder::from_random_bytes(*random::bytes()).into_uuid())
     }
 }
 
-/// Reads a UUID in the one form that we write.
+/// Parses a UUID, accepting only the lowercase hyphenated form.
 fn parse_id(text: &str) -> Result<Uuid, IdentityError> {
     let id = Uuid::try_parse(text).ok().filter(|id| id.hyphenated().to_string() == text);
     id.ok_or_else(|| IdentityError::Id(text.chars().take(64).collect()))
@@ -78,12 +79,12 @@ macro_rules! id_text {
 }
 id_text!(AgentId, ClusterId);
 
-/// What an agent may do in the cluster. One that is server and client at once has the certificate of a server.
+/// An agent's role in the cluster. An agent that is both server and client has a server certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Role {
-    /// It keeps the state: it may speak for the cluster.
+    /// Holds the cluster state, and may act for the cluster.
     Server,
-    /// It runs allocations: it may speak for its own node only.
+    /// Runs allocations, and may act only for its own node.
     Client,
 }
 
@@ -107,7 +108,7 @@ impl FromStr for Role {
     }
 }
 
-/// What people call an agent: 1 to 255 letters and digits of ASCII, `-`, `_` and `.`. It identifies nobody: two agents may have one name.
+/// An agent's human-readable name: 1 to 255 ASCII letters, digits, `-`, `_` and `.`. It is not an identity: two agents may share a name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Name(String);
 

@@ -1,7 +1,8 @@
-//! The key pair that an agent's id comes from.
+//! The key pair that an agent's ID is derived from.
 //!
-//! Ed25519, and no other kind: a public key has exactly one encoding, so it has exactly one id (a P-256 key has several), and a signature needs no
-//! random number that could give the key away. ring signs; it keeps a copy of the secret that it never zeroes. The bytes that are held here are.
+//! Only Ed25519 is supported: a public key has exactly one encoding and thus one ID (a P-256 key has several), and signing needs no random
+//! number that could leak the key. ring does the signing, and keeps a copy of the private key that it never zeroes. The bytes held here are
+//! zeroed on drop.
 
 use crate::{AgentId, Name, parse, random, request};
 use rustls::{
@@ -12,20 +13,20 @@ use rustls::{
 use std::{fmt, sync::Arc};
 use zeroize::Zeroizing;
 
-/// What stands before the 32 secret bytes in PKCS#8 (RFC 8410, section 7): version 0, Ed25519, an octet string in an octet string.
+/// The PKCS#8 bytes that precede the 32-byte seed (RFC 8410, section 7): version 0, Ed25519, an octet string in an octet string.
 const PKCS8_PREFIX: [u8; 16] = [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
-/// Why bytes are not a key.
+/// A key parse error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// They are not an Ed25519 key in PKCS#8.
+    /// The bytes are not an Ed25519 key in PKCS#8.
     #[error(
         "this is not an Ed25519 key in PKCS#8: restore the agent's identity file, or run `floe operator reset -data-dir DIR` to join the cluster again"
     )]
     Malformed,
 }
 
-/// A secret key with its public one. A clone is the same key.
+/// An Ed25519 key pair. Clones share the same key.
 #[derive(Clone)]
 pub struct Keypair {
     pkcs8: Arc<Zeroizing<Vec<u8>>>,
@@ -34,7 +35,7 @@ pub struct Keypair {
 }
 
 impl Keypair {
-    /// A new key pair, of the kernel's random numbers.
+    /// Generates a key pair from kernel randomness.
     pub fn generate() -> Self {
         Self::from_seed(&random::bytes())
     }
@@ -46,10 +47,10 @@ impl Keypair {
         Self::from_pkcs8(&pkcs8).expect("invariant: 32 bytes behind the prefix are an Ed25519 key")
     }
 
-    /// The key pair in `der`: PKCS#8 of version 1 (as floe and OpenSSL write it) or 2.
+    /// Parses a PKCS#8 key of version 1 (as floe and OpenSSL write it) or 2.
     ///
     /// # Errors
-    /// When the bytes are not PKCS#8, or the key is not Ed25519.
+    /// If the bytes are not PKCS#8, or the key is not Ed25519.
     pub fn from_pkcs8(der: &[u8]) -> Result<Self, KeyError> {
         let key = PrivatePkcs8KeyDer::from(der);
         let signing = rustls::crypto::ring::sign::any_eddsa_type(&key).map_err(|_| KeyError::Malformed)?;
@@ -57,17 +58,17 @@ impl Keypair {
         Ok(Self { pkcs8: Arc::new(Zeroizing::new(der.to_vec())), signing, spki })
     }
 
-    /// The secret, as PKCS#8 in DER. Whoever copies it sees to it that nobody else reads it.
+    /// The private key, as PKCS#8 DER. The caller must keep any copy secret.
     pub fn pkcs8(&self) -> &[u8] {
         &self.pkcs8
     }
 
-    /// The id of whoever has this key.
+    /// The agent ID derived from this key.
     pub fn id(&self) -> AgentId {
         AgentId::of_public_key(&self.spki)
     }
 
-    /// A request (PKCS#10, DER) for a certificate in the name `name`, signed with this key: what a CA needs to know that the key is ours.
+    /// Builds a certificate signing request (PKCS#10, DER) for `name`, signed with this key to prove possession to the CA.
     pub fn request(&self, name: &Name) -> Vec<u8> {
         request::build(self, name)
     }
@@ -77,7 +78,7 @@ impl Keypair {
         &self.spki
     }
 
-    /// The key as rustls signs with it.
+    /// The signing key for rustls.
     pub(crate) fn tls(&self) -> Arc<dyn SigningKey> {
         self.signing.clone()
     }
@@ -93,7 +94,7 @@ impl fmt::Debug for Keypair {
     }
 }
 
-/// A key pair as rcgen signs with it.
+/// Adapts a key pair to rcgen's signing traits.
 pub(crate) struct CertificateSigner(pub(crate) Keypair);
 
 impl rcgen::PublicKeyData for CertificateSigner {
@@ -116,7 +117,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// The id of the seed of 32 sevens, computed with OpenSSL: `openssl pkey -pubout -outform DER`, SHA-256, 16 bytes, version 8, variant.
+    /// The ID for a seed of 32 sevens, computed with OpenSSL: `openssl pkey -pubout -outform DER`, SHA-256, 16 bytes, version 8, variant.
     const GOLDEN: &str = "324be2de-a8bc-8446-9b02-33e51fa48902";
 
     #[test]

@@ -1,7 +1,7 @@
-//! Whether this machine's clock is behind, as the certificates of others show.
+//! Detects from peer certificates that the local clock is behind.
 //!
-//! An agent refuses a certificate that has not begun by its clock. When an authority that it trusts made that certificate, one of two clocks is wrong,
-//! and nobody can do anything about it but who sets clocks: so it is worth more than the failure of one connection.
+//! An agent rejects a certificate that is not yet valid by its own clock. If a trusted CA issued that certificate, one of the two clocks is
+//! wrong. Only an operator can fix that, so it deserves more visibility than one failed connection.
 
 use crate::{CLOCK_SKEW, Name};
 use floe_model::{Nanos, Timestamp};
@@ -10,29 +10,29 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-/// How long it counts that a certificate had not begun. Agents that are refused try again more often.
+/// How long an observation stays current. Rejected agents retry more often than this.
 const COUNTS_FOR: Nanos = Nanos::from_mins(2);
-/// How long it is not told again.
+/// Minimum interval between log warnings.
 const TOLD_FOR: Nanos = Nanos::from_mins(1);
 
-/// A certificate by an authority that this agent trusts, which has not begun by this machine's clock.
+/// A certificate from a trusted CA that is not yet valid by the local clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lag {
-    /// Whose certificate it is.
+    /// The certificate's subject.
     pub name: Name,
-    /// Its first moment: [`CLOCK_SKEW`] before it was made.
+    /// Start of its validity period: [`CLOCK_SKEW`] before it was issued.
     pub not_before: Timestamp,
-    /// What this machine's clock said.
+    /// The local time of the observation.
     pub now: Timestamp,
 }
 
 impl Lag {
-    /// When the certificate was made, by the clock of the server that issued it.
+    /// When the certificate was issued, by the issuing server's clock.
     pub fn issued(&self) -> Timestamp {
         self.not_before.plus(CLOCK_SKEW)
     }
 
-    /// How far the two clocks are apart at least.
+    /// A lower bound on the difference between the two clocks.
     pub fn by(&self) -> Nanos {
         self.issued().since(self.now)
     }
@@ -52,7 +52,7 @@ impl fmt::Display for Lag {
     }
 }
 
-/// What was seen last, and when it was told.
+/// Tracks the latest observation and when it was last logged.
 #[derive(Debug, Default)]
 pub(crate) struct LagWatch(Mutex<Noted>);
 
@@ -67,14 +67,14 @@ impl LagWatch {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).last = Some(lag);
     }
 
-    /// The newest lag, as long as it counts: not when it is long ago, nor after the clock was set.
+    /// The latest observation, unless it has expired or the clock has since been changed.
     pub(crate) fn present(&self, now: Timestamp) -> Option<Lag> {
         let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         noted.last = noted.last.take().filter(|lag| now < lag.not_before && is_within(lag.now, now, COUNTS_FOR));
         noted.last.clone()
     }
 
-    /// The same, when it was not told for a while; then it counts as told.
+    /// As `current`, but rate-limited: returning an observation counts as logging it.
     pub(crate) fn to_tell(&self, now: Timestamp) -> Option<Lag> {
         let lag = self.present(now)?;
         let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -86,7 +86,7 @@ impl LagWatch {
     }
 }
 
-/// Whether not more than `span` has gone by since `then`. A clock that was set back has gone by nothing that counts.
+/// Whether less than `span` has elapsed since `then`. False if the clock was set back.
 fn is_within(then: Timestamp, now: Timestamp, span: Nanos) -> bool {
     (0..span.0).contains(&now.since(then).0)
 }

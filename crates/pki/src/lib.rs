@@ -1,26 +1,26 @@
-//! Who is who in a cluster: keys, certificates and trust, and the TLS configurations that follow from them.
+//! Cluster identity: keys, certificates, trust, and the TLS configurations built from them.
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`identity`] | [`AgentId`], [`ClusterId`], [`Role`], [`Name`]: the words of a certificate |
-//! | [`key`] | [`Keypair`]: the secret that an agent's id comes from |
-//! | [`request`] | [`Request`]: what an agent asks to be certified, with the proof that it has the key |
+//! | [`identity`] | [`AgentId`], [`ClusterId`], [`Role`], [`Name`]: the fields of a certificate |
+//! | [`key`] | [`Keypair`]: the key that an agent's ID is derived from |
+//! | [`request`] | [`Request`]: a certificate signing request, with proof of key possession |
 //! | [`authority`] | [`Authority`]: the cluster's certificate authority (CA), which issues certificates |
-//! | [`trust`] | [`Trust`]: whose certificates count; a chain becomes a [`Peer`] |
-//! | [`credentials`] | [`Credentials`]: key, certificate and trust of a running agent, exchangeable while it runs |
-//! | [`pinned`] | the configuration of a joining agent, which knows no more than a fingerprint |
-//! | [`token`] | [`JoinToken`]: what brings a new agent in |
-//! | [`bootstrap`] | [`BootstrapSecret`]: how the first servers speak before there is an authority |
+//! | [`trust`] | [`Trust`]: the trusted CAs; verifies a chain and returns its [`Peer`] |
+//! | [`credentials`] | [`Credentials`]: a running agent's key, certificate and trust, replaceable at runtime |
+//! | [`pinned`] | TLS for a joining agent, which knows only the CA fingerprint |
+//! | [`token`] | [`JoinToken`]: admits a new agent |
+//! | [`bootstrap`] | [`BootstrapSecret`]: authenticates the initial servers before a CA exists |
 //! | [`host_secret`] | [`HostSecret`]: lets a declared host join without a token |
 //! | [`validity`] | [`Validity`] and when to renew |
-//! | [`lag`] | [`Lag`]: what certificates of others say of this machine's clock |
+//! | [`lag`] | [`Lag`]: detects from peer certificates that the local clock is behind |
 //!
-//! What holds everywhere:
-//! - An id is computed from a public key, never taken from what somebody says.
-//! - Nothing here reads a clock: the time is an argument, or comes from the [`Clock`] that the agent hands over.
-//! - TLS is 1.3 with Ed25519 certificates and nothing else, from ring, with the provider passed by hand: no process default is used or set.
-//! - No session is resumed and no data is sent early: each connection looks at the certificates and the trust of its own moment.
-//! - No file is read or written, and there is no task, thread or socket.
+//! Invariants:
+//! - An agent ID is always computed from a public key, never taken from a claim.
+//! - The crate reads no system clock: the time is an argument, or comes from the [`Clock`] that the agent supplies.
+//! - TLS is version 1.3 with Ed25519 certificates only. The ring provider is passed explicitly, so no process default is used or set.
+//! - There is no session resumption and no early data: every connection is verified against the current certificates and trust.
+//! - The crate does no file I/O, and creates no tasks, threads or sockets.
 #![forbid(unsafe_code)]
 
 pub mod authority;
@@ -61,15 +61,15 @@ pub use validity::Validity;
 
 pub use rustls::{ServerConfig, pki_types::CertificateDer};
 
-/// The most bytes of one certificate. Ours take about 530, with the longest name 790.
+/// Maximum size of a certificate. Ours are about 530 bytes, or 790 with the longest name.
 pub const MAX_CERTIFICATE_BYTES: usize = 4096;
-/// The most certificates that a peer may present. Ours are two: its own and the authority's.
+/// Maximum length of a peer's certificate chain. Ours have two: the leaf and the CA.
 pub const MAX_CHAIN: usize = 4;
-/// The most authorities that are trusted at once. A rotation needs two.
+/// Maximum number of CAs trusted at once. A rotation needs two.
 pub const MAX_AUTHORITIES: usize = 4;
-/// The most bytes of a request. Ours take about 140, with the longest name 410.
+/// Maximum size of a certificate request. Ours are about 140 bytes, or 410 with the longest name.
 pub const MAX_REQUEST_BYTES: usize = 2048;
-/// The most bytes of a name.
+/// Maximum length of an agent name, in bytes.
 pub const MAX_NAME_BYTES: usize = 255;
-/// How long before its making a certificate begins: machines whose clocks are this far behind accept it at once.
+/// How far certificates are backdated, so that machines whose clocks are this far behind accept them at once.
 pub const CLOCK_SKEW: floe_model::Nanos = floe_model::Nanos::from_mins(5);

@@ -1,133 +1,133 @@
-//! Why somebody at the other end is not accepted, in words that say whose fault it may be and what to do.
+//! Peer verification errors, with messages that name the likely cause and the remedy.
 
 use crate::{AgentId, ClusterId, Fingerprint, MAX_CHAIN, Name, Role};
 use floe_model::Timestamp;
 use std::error::Error;
 
-/// Why a presented chain of certificates is refused.
+/// Why a peer's certificate chain was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// No certificate where one is needed.
+    /// A certificate is required, but none was presented.
     #[error("the peer presented no certificate: is it an agent that has joined a cluster?")]
     NoCertificate,
-    /// More certificates than anybody needs.
+    /// The chain is too long.
     #[error("the peer presented {0} certificates, and at most {MAX_CHAIN} are allowed: it is not a floe agent")]
     TooMany(usize),
-    /// Not a certificate that floe makes.
+    /// The certificate is not in floe's format.
     #[error("the peer's certificate cannot be used: {0}; is it an agent of a floe cluster?")]
     Malformed(&'static str),
-    /// Not of our cluster.
+    /// The certificate belongs to another cluster.
     #[error(
         "the peer belongs to cluster {theirs}, and this agent to {ours}: correct the address, or let one of them leave its cluster and join the other"
     )]
     OtherCluster {
         /// The cluster that the certificate names.
         theirs: ClusterId,
-        /// Ours.
+        /// The local cluster.
         ours: ClusterId,
     },
-    /// Of our cluster, as it says, but by none of its authorities that we trust.
+    /// The certificate claims our cluster, but no trusted CA signed it.
     #[error(
         "no CA that this agent trusts signed the certificate of {name}: an agent that missed a CA rotation must rejoin (`floe operator reset -data-dir DIR`)"
     )]
     UnknownAuthority {
-        /// Who, as it says.
+        /// The claimed agent name.
         name: Name,
     },
-    /// Its time is over.
+    /// The certificate has expired.
     #[error(
         "the certificate of {name} ended at {not_after}, and this machine's clock says {now}: if this clock is right, let {name} join again (`floe operator reset -data-dir DIR`); if not, set it"
     )]
     Expired {
-        /// Whose.
+        /// The agent name.
         name: Name,
-        /// Its last moment.
+        /// End of the validity period.
         not_after: Timestamp,
-        /// The time here.
+        /// The local time.
         now: Timestamp,
     },
-    /// Its time has not begun.
+    /// The certificate is not yet valid.
     #[error(
         "the certificate of {name} is not valid before {not_before}, and this machine's clock reads {now}: set the clock here or on the \
          issuing server"
     )]
     NotYetValid {
-        /// Whose.
+        /// The agent name.
         name: Name,
-        /// Its first moment.
+        /// Start of the validity period.
         not_before: Timestamp,
-        /// The time here.
+        /// The local time.
         now: Timestamp,
     },
-    /// The authority's own time is over, or has not begun.
+    /// The CA has expired or is not yet valid.
     #[error(
         "the cluster CA is valid from {not_before} to {not_after}, but this machine's clock reads {now}: correct the clock if it is wrong, \
          otherwise rotate the CA"
     )]
     AuthorityTime {
-        /// Its first moment.
+        /// Start of the CA's validity period.
         not_before: Timestamp,
-        /// Its last moment.
+        /// End of the CA's validity period.
         not_after: Timestamp,
-        /// The time here.
+        /// The local time.
         now: Timestamp,
     },
-    /// The id in the certificate is not that of its key.
+    /// The ID in the certificate does not match its key.
     #[error(
         "the certificate of {name} is written for {written}, but its key has the id {key}: it was not made by floe; let {name} join again (`floe operator reset -data-dir DIR`)"
     )]
     ForeignId {
-        /// Whose.
+        /// The agent name.
         name: Name,
-        /// The id that is written in it.
+        /// The ID in the certificate.
         written: AgentId,
-        /// The id of its key.
+        /// The ID computed from its key.
         key: AgentId,
     },
-    /// Signed by the authority, but not a certificate to connect with.
+    /// The CA signed the certificate, but it is not valid for connections.
     #[error("the certificate of {name} is not one to connect with ({flaw}): let {name} join again (`floe operator reset -data-dir DIR`)")]
     Unusable {
-        /// Whose.
+        /// The agent name.
         name: Name,
-        /// What is wrong with it.
+        /// The cause.
         flaw: String,
     },
-    /// Another role than is needed.
+    /// The peer has the wrong role.
     #[error("{name} is a {has} of the cluster, and a {needs} is needed here: correct the address")]
     WrongRole {
-        /// Who.
+        /// The agent name.
         name: Name,
-        /// Its role.
+        /// The peer's role.
         has: Role,
-        /// The role that is needed.
+        /// The required role.
         needs: Role,
     },
-    /// Another agent than the one that was to be reached.
+    /// A different agent responded than the one that was dialed.
     #[error("agent {has} ({name}) responds at the address of agent {needs}: the address now belongs to another machine, correct it")]
     OtherAgent {
-        /// What the one that answers is called.
+        /// The name of the agent that responded.
         name: Name,
-        /// Which it is.
+        /// The ID of the agent that responded.
         has: AgentId,
-        /// Which was wanted.
+        /// The ID of the agent that was dialed.
         needs: AgentId,
     },
-    /// Not the authority of the join token.
+    /// The server's CA is not the one that the join token pins.
     #[error(
         "the server's CA has the fingerprint {presented}, but the join token is for {pinned}: correct the address, or create a token there \
          (a CA rotation invalidates join tokens)"
     )]
     OtherAuthority {
-        /// What the token names.
+        /// The fingerprint in the token.
         pinned: Fingerprint,
-        /// What the server presented last.
+        /// The fingerprint of the last certificate in the server's chain.
         presented: Fingerprint,
     },
 }
 
 impl PeerError {
-    /// The refusal that lies beneath a failed handshake, as rustls, tokio-rustls or hyper report it; `None` when it failed for another reason, or
-    /// when it was the other end that refused (it has the reason, and here is only an alert).
+    /// Finds the verification error in the source chain of a handshake error from rustls, tokio-rustls or hyper. Returns `None` if the
+    /// handshake failed for another reason, or if the peer rejected it (only a TLS alert arrives here).
     pub fn beneath<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a PeerError> {
         let mut next = Some(error);
         while let Some(error) = next {

@@ -1,10 +1,10 @@
-//! The first connection of a joining agent. It knows one thing of the cluster: the fingerprint of its authority, from the join token.
+//! TLS for the first connection of a joining agent, which knows only the CA fingerprint from its join token.
 //!
-//! The server presents its own certificate and the authority's. The authority's must have the fingerprint, and must have signed the server's. The
-//! agent has no certificate to present yet.
+//! The server presents its own certificate and the CA's. The CA certificate must match the fingerprint and must have signed the server's.
+//! The agent has no client certificate yet.
 //!
-//! The servers that are to begin a cluster do not even know a fingerprint: they take any certificate, and believe only what is sealed with their
-//! secret ([`crate::bootstrap`]).
+//! Initial servers do not even know a fingerprint. They accept any certificate, and trust only messages encrypted with the bootstrap secret
+//! ([`crate::bootstrap`]).
 
 use crate::{CertificateDer, Clock, Fingerprint, PeerError, Role, Trust, tls};
 use floe_model::Timestamp;
@@ -15,15 +15,16 @@ use rustls::{
 };
 use std::sync::Arc;
 
-/// Connects to a server of the cluster whose authority has this fingerprint, without a certificate of one's own. The server's name is not checked.
+/// The configuration for connecting, without a client certificate, to a server whose CA has this fingerprint. The server's name is not
+/// checked.
 ///
-/// After the handshake [`Fingerprint::end_of`] finds the authority's certificate in the connection's peer certificates.
+/// After the handshake, [`Fingerprint::end_of`] finds the CA certificate among the connection's peer certificates.
 pub fn pinned_client_config(fingerprint: Fingerprint, clock: &Clock) -> Arc<ClientConfig> {
     client_config(Verifier(Some(fingerprint)), clock)
 }
 
-/// Connects to whoever has the key of the certificate that he presents, without one of one's own. It proves nothing of who that is: what comes
-/// must prove it by itself.
+/// The configuration for connecting, without a client certificate, to any server that holds the key of the certificate it presents. This
+/// does not authenticate the server, so the messages must authenticate themselves.
 pub fn unpinned_client_config(clock: &Clock) -> Arc<ClientConfig> {
     client_config(Verifier(None), clock)
 }
@@ -32,7 +33,7 @@ fn client_config(verifier: Verifier, clock: &Clock) -> Arc<ClientConfig> {
     tls::finish_client(tls::client_builder(Arc::new(verifier), clock).with_no_client_auth())
 }
 
-/// Believes the authority with this fingerprint; without one, anybody.
+/// Trusts the CA with this fingerprint. With `None`, accepts any certificate.
 #[derive(Debug)]
 struct Verifier(Option<Fingerprint>);
 

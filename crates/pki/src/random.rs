@@ -1,4 +1,4 @@
-//! Random bytes of the kernel, for keys, ids, serial numbers and tokens. The only place that draws any.
+//! Kernel randomness for keys, IDs, serial numbers and tokens. The crate's only source of random bytes.
 
 use zeroize::Zeroizing;
 

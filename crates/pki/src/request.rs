@@ -1,25 +1,25 @@
-//! Requests for a certificate (PKCS#10): a public key, a name, and a signature that proves that the sender has the secret key.
+//! Certificate signing requests (PKCS#10): a public key, a name, and a signature that proves possession of the private key.
 //!
-//! A request asks for nothing else. Cluster, role and id are the authority's to say, and a request that names any attribute is refused.
+//! The CA decides the cluster, role and ID, so a request with any attribute is rejected.
 
 use crate::{AgentId, Keypair, MAX_REQUEST_BYTES, Name, key::CertificateSigner, parse};
 use x509_parser::prelude::*;
 
-/// Why a request is refused.
+/// Why a request was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// It has too many bytes.
+    /// The request exceeds the size limit.
     #[error("the certificate request has {0} bytes, and at most {MAX_REQUEST_BYTES} are allowed: use one that floe made")]
     TooLarge(usize),
-    /// It is not what floe makes.
+    /// The request is not in floe's format.
     #[error("the certificate request cannot be used: {0}; use one that this version of floe made")]
     Malformed(&'static str),
-    /// The signature is not by the key within.
+    /// The signature does not match the request's key.
     #[error("the certificate request is not signed by its own key: it was damaged or forged; let the agent ask again")]
     Signature,
 }
 
-/// A request whose signature was checked. There is no other way to come by one.
+/// A certificate signing request with a verified signature. It can only be constructed by verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     name: Name,
@@ -28,10 +28,10 @@ pub struct Request {
 }
 
 impl Request {
-    /// Reads and checks a request in DER.
+    /// Parses and verifies a DER request.
     ///
     /// # Errors
-    /// When it is too large, not a request, not of an Ed25519 key, without a proper name, asks for more, or is not signed by its own key.
+    /// If it is too large, malformed, not for an Ed25519 key, lacks a valid name, has attributes, or is not signed by its own key.
     pub fn verify(der: &[u8]) -> Result<Self, RequestError> {
         if der.len() > MAX_REQUEST_BYTES {
             return Err(RequestError::TooLarge(der.len()));
@@ -58,12 +58,12 @@ impl Request {
         Ok(Self { name, id: AgentId::of_public_key(spki), key: key.to_vec() })
     }
 
-    /// The name that is asked for. Whether the asker may have it is for the caller to say.
+    /// The requested name. The caller must authorize it.
     pub fn name(&self) -> &Name {
         &self.name
     }
 
-    /// The id of the asker. On a renewal the caller compares it with that of the connection's peer.
+    /// The requester's ID. On renewal, the caller compares it with the ID of the connection's peer.
     pub fn id(&self) -> AgentId {
         self.id
     }
@@ -78,7 +78,7 @@ impl rcgen::PublicKeyData for Request {
     }
 }
 
-/// The request of `key` for `name`, in DER.
+/// Builds a DER request for `name`, signed with `key`.
 pub(crate) fn build(key: &Keypair, name: &Name) -> Vec<u8> {
     let mut asked = rcgen::CertificateParams::default();
     asked.distinguished_name = rcgen::DistinguishedName::new();

@@ -1,4 +1,4 @@
-//! What all TLS configurations have in common: the algorithms, the protocol, the clock, and how a handshake's signature is checked.
+//! Settings shared by all TLS configurations: algorithms, protocol, clock, and handshake signature verification.
 
 use crate::{CertificateDer, Keypair};
 use floe_model::{Nanos, Timestamp};
@@ -11,24 +11,24 @@ use rustls::{
 };
 use std::{fmt, sync::Arc};
 
-/// The one protocol that is spoken inside: HTTP/2.
+/// The only application protocol between agents: HTTP/2.
 pub const ALPN_H2: &[u8] = b"h2";
 
-/// The signatures that certificates and handshakes may have.
+/// The signature algorithms allowed in certificates and handshakes.
 const ED25519_ONLY: WebPkiSupportedAlgorithms =
     WebPkiSupportedAlgorithms { all: &[webpki::ring::ED25519], mapping: &[(SignatureScheme::ED25519, &[webpki::ring::ED25519])] };
 
-/// What a connection by rustls asks to be given as the server's name. It is neither sent nor checked: addresses are not identities.
+/// A placeholder for the server name that rustls requires. It is neither sent nor checked: addresses are not identities.
 pub fn server_name() -> ServerName<'static> {
     ServerName::try_from("floe").expect("invariant: \"floe\" is a DNS name")
 }
 
-/// ring, whatever the process has for a default.
+/// The ring provider, regardless of the process default.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// A client's configuration that asks `verifier` about the server; whether the client has a certificate is left open.
+/// Starts a client configuration that verifies the server with `verifier`. The caller chooses the client certificate.
 pub(crate) fn client_builder(verifier: Arc<dyn ServerCertVerifier>, clock: &Clock) -> rustls::ConfigBuilder<ClientConfig, WantsClientCert> {
     ClientConfig::builder_with_details(provider(), Arc::new(clock.clone()))
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -37,7 +37,7 @@ pub(crate) fn client_builder(verifier: Arc<dyn ServerCertVerifier>, clock: &Cloc
         .with_custom_certificate_verifier(verifier)
 }
 
-/// The rest of a client's configuration. (rustls sends nothing early unless it is told to.)
+/// Completes a client configuration. rustls disables early data by default.
 pub(crate) fn finish_client(mut config: ClientConfig) -> Arc<ClientConfig> {
     config.alpn_protocols = vec![ALPN_H2.to_vec()];
     config.resumption = Resumption::disabled();
@@ -45,7 +45,7 @@ pub(crate) fn finish_client(mut config: ClientConfig) -> Arc<ClientConfig> {
     Arc::new(config)
 }
 
-/// What users' programs connect to: HTTP of both versions, by every protocol that is safe today.
+/// The server configuration for API clients: HTTP/1.1 and HTTP/2 over rustls's default protocol versions.
 pub(crate) fn for_users(certificate: CertificateDer<'static>, key: &Keypair) -> Arc<ServerConfig> {
     let key = PrivatePkcs8KeyDer::from(key.pkcs8().to_vec()).into();
     let versions = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
@@ -55,17 +55,17 @@ pub(crate) fn for_users(certificate: CertificateDer<'static>, key: &Keypair) -> 
     Arc::new(config)
 }
 
-/// Where the present time comes from. A clone reads the same clock.
+/// A source of the current time. Clones read the same clock.
 #[derive(Clone)]
 pub struct Clock(Arc<dyn Fn() -> Timestamp + Send + Sync>);
 
 impl Clock {
-    /// A clock that is read by calling `read`, which must not wait.
+    /// Creates a clock that calls `read`, which must not block.
     pub fn new(read: impl Fn() -> Timestamp + Send + Sync + 'static) -> Self {
         Self(Arc::new(read))
     }
 
-    /// The time now.
+    /// The current time.
     pub fn now(&self) -> Timestamp {
         (self.0)()
     }
@@ -83,17 +83,17 @@ impl TimeProvider for Clock {
     }
 }
 
-/// A moment as rustls hands it to a verifier, in whole seconds.
+/// Converts the time that rustls passes to a verifier, in whole seconds.
 pub(crate) fn timestamp(at: UnixTime) -> Timestamp {
     Timestamp(Nanos::from_secs(i64::try_from(at.as_secs()).unwrap_or(i64::MAX)).0)
 }
 
-/// A presented chain in one piece.
+/// Joins the leaf and the intermediates into one chain.
 pub(crate) fn chain<'a>(own: &'a CertificateDer<'_>, rest: &'a [CertificateDer<'_>]) -> Vec<CertificateDer<'a>> {
     std::iter::once(own).chain(rest).take(crate::MAX_CHAIN + 1).map(|der| CertificateDer::from(der.as_ref())).collect()
 }
 
-/// Checks that whoever presented `own` has its key.
+/// Verifies that the peer holds the private key of `leaf`.
 pub(crate) fn verify_signature(
     message: &[u8],
     own: &CertificateDer<'_>,
@@ -102,7 +102,7 @@ pub(crate) fn verify_signature(
     rustls::crypto::verify_tls13_signature(message, own, signature, &ED25519_ONLY)
 }
 
-/// The answer to a handshake of TLS 1.2, which no configuration offers.
+/// Rejects a TLS 1.2 signature. No configuration with these verifiers offers TLS 1.2.
 pub(crate) fn refuse_tls12() -> Result<HandshakeSignatureValid, Error> {
     Err(Error::General("floe supports TLS 1.3 only".to_owned()))
 }

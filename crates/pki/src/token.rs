@@ -1,11 +1,11 @@
-//! Join tokens: what an operator carries from a cluster to a new machine. One use and a short life are the servers' to see to; they keep no more
-//! than [`JoinToken::hash`].
+//! Join tokens, which an operator copies from a cluster to a new machine. The servers enforce single use and expiry, and store only
+//! [`JoinToken::hash`].
 //!
-//! Text: `floe-join-1-` and 75 characters of base64url (RFC 4648, section 5, without padding): 32 bytes of the authority's fingerprint, 20 of the
-//! secret, and 4 of a checksum, so that a token copied badly is told from one that the servers do not know.
+//! Text form: `floe-join-1-` and 75 characters of base64url (RFC 4648, section 5, without padding). They encode the 32-byte CA fingerprint,
+//! a 20-byte secret, and a 4-byte checksum that distinguishes a miscopied token from an unknown one.
 //!
-//! Servers look a token up by its hash, so nothing that depends on the secret is compared byte by byte, and no comparison in constant time is needed:
-//! whoever measures the look-up learns about a hash that leads to no secret. 160 random bits need no slow hash.
+//! Servers look a token up by its hash, so no constant-time comparison is needed: timing the lookup reveals only information about a hash,
+//! from which the secret cannot be recovered. 160 random bits need no slow hash.
 
 use crate::{Fingerprint, random};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -18,45 +18,45 @@ const VERSION: &str = "1";
 pub(crate) const SECRET_BYTES: usize = 20;
 const PAYLOAD_BYTES: usize = 32 + SECRET_BYTES;
 const CHECKSUM_BYTES: usize = 4;
-/// The characters behind the last dash of the prefix.
+/// Number of characters after the prefix and version.
 const BODY_CHARS: usize = (PAYLOAD_BYTES + CHECKSUM_BYTES) * 4 / 3 + 1;
-/// What the hashes of tokens begin with, so that they are no hashes of anything else.
+/// Domain separator for token hashes.
 const HASH_DOMAIN: &[u8] = b"floe join token 1\0";
 const CHECKSUM_DOMAIN: &[u8] = b"floe join token checksum 1\0";
 
-/// Why a text is not a join token. None of them repeats the text, which is a secret.
+/// A join token parse error. No message quotes the input, which is secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It begins with something else.
+    /// The prefix is wrong.
     #[error("this is not a join token: it must start with {PREFIX}{VERSION}-; create one on a server of the cluster")]
     NotAToken,
-    /// It is of a version that we do not know.
+    /// The version is unknown.
     #[error("this join token is of version {0:?}, and this floe knows version {VERSION}: install the version of floe that the servers run")]
     OtherVersion(String),
-    /// Characters are missing, or there are too many.
+    /// The length is wrong.
     #[error("this join token has {0} characters after its prefix, expected {BODY_CHARS}: copy it again in full")]
     Length(usize),
-    /// A character that no token has.
+    /// The token contains an invalid character.
     #[error("this join token has an invalid character at position {0}: copy it again")]
     Character(usize),
-    /// The checksum says that a character is wrong.
+    /// The checksum does not match.
     #[error("this join token was copied wrongly, its checksum does not match: copy it again")]
     Checksum,
 }
 
-/// A join token: which cluster to join, by its authority's fingerprint, and the secret that lets one in.
+/// A join token: the CA fingerprint that identifies the cluster, and the secret that admits an agent.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     fingerprint: Fingerprint,
     secret: [u8; SECRET_BYTES],
 }
 
-/// What servers keep of a join token: SHA-256 of its secret behind a prefix of its own. It lets nobody in.
+/// What servers store of a join token: the domain-separated SHA-256 of its secret. It cannot be used to join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TokenHash(pub [u8; 32]);
 
 impl JoinToken {
-    /// A new token for the cluster whose authority has this fingerprint.
+    /// Generates a token for the cluster whose CA has this fingerprint.
     pub fn draw(fingerprint: Fingerprint) -> Self {
         Self::of(fingerprint, &random::bytes())
     }
@@ -65,17 +65,17 @@ impl JoinToken {
         Self { fingerprint, secret: *secret }
     }
 
-    /// The fingerprint of the authority of the cluster to join.
+    /// The CA fingerprint of the cluster to join.
     pub fn fingerprint(&self) -> Fingerprint {
         self.fingerprint
     }
 
-    /// What servers know the token by.
+    /// The hash by which servers look the token up.
     pub fn hash(&self) -> TokenHash {
         TokenHash(Sha256::new().chain_update(HASH_DOMAIN).chain_update(self.secret).finalize().into())
     }
 
-    /// The text to carry, zeroed when dropped.
+    /// The token's text form, zeroed on drop.
     pub fn text(&self) -> Zeroizing<String> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(PAYLOAD_BYTES + CHECKSUM_BYTES));
         bytes.extend_from_slice(&self.fingerprint.0);
@@ -90,7 +90,7 @@ impl JoinToken {
 impl FromStr for JoinToken {
     type Err = TokenError;
 
-    /// Reads a token; white space around it, as from a file, is no part of it.
+    /// Ignores surrounding white space.
     fn from_str(text: &str) -> Result<Self, TokenError> {
         let rest = text.trim().strip_prefix(PREFIX).ok_or(TokenError::NotAToken)?;
         let (version, body) = rest.split_once('-').ok_or(TokenError::NotAToken)?;
@@ -104,7 +104,7 @@ impl FromStr for JoinToken {
         if body.len() != BODY_CHARS {
             return Err(TokenError::Length(body.len()));
         }
-        // The last character has two bits to spare; a token in which they are set was not written by us.
+        // The last character has two unused bits. Decoding fails if they are set, which they never are in our tokens.
         let bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(body).map_err(|_| TokenError::Checksum)?);
         let (payload, sum) = bytes.split_at_checked(PAYLOAD_BYTES).ok_or(TokenError::Length(body.len()))?;
         if sum != checksum(payload) {

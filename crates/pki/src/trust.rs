@@ -1,4 +1,4 @@
-//! Whose certificates count: the authorities of one cluster. During a rotation there are two, the old one and the new one.
+//! The trusted CAs of one cluster, and certificate verification against them. During a rotation there are two, the old and the new.
 
 use crate::{
     AgentId, CertificateDer, ClusterId, Fingerprint, MAX_AUTHORITIES, MAX_CHAIN, Name, PeerError, Role, Validity,
@@ -7,42 +7,42 @@ use crate::{
 use floe_model::{Nanos, Timestamp};
 use rustls::pki_types::{TrustAnchor, UnixTime};
 
-/// Why certificates cannot be trusted as authorities.
+/// Why a set of certificates cannot be trusted as CAs.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TrustError {
-    /// There is none.
+    /// The set is empty.
     #[error("no CA is given: an agent needs the certificate of its cluster's CA")]
     Empty,
-    /// There are too many.
+    /// The set is too large.
     #[error("{0} CAs are given, and at most {MAX_AUTHORITIES} are allowed: remove those that are no longer used")]
     TooMany(usize),
-    /// One is not an authority's certificate as floe makes it.
+    /// A certificate is not a CA certificate in floe's format.
     #[error(
         "the CA certificate cannot be used: {0}; restore the file, or run `floe operator reset -data-dir DIR` to join the cluster again"
     )]
     Malformed(&'static str),
-    /// They are of several clusters.
+    /// The CAs belong to different clusters.
     #[error("the CAs are of two clusters, {0} and {1}: keep those of one")]
     TwoClusters(ClusterId, ClusterId),
 }
 
-/// Who is at the other end.
+/// The verified identity of the other end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Which agent: computed from its key.
+    /// The agent ID, computed from its key.
     pub id: AgentId,
-    /// What it may do.
+    /// The agent's role.
     pub role: Role,
-    /// The cluster that it is of, which is ours.
+    /// The agent's cluster, which is always the local one.
     pub cluster: ClusterId,
-    /// What people call it.
+    /// The agent's name.
     pub name: Name,
-    /// The last moment at which its certificate counts.
+    /// When the agent's certificate expires.
     pub not_after: Timestamp,
 }
 
 impl Peer {
-    /// This peer, if it has the role.
+    /// Returns this peer if it has `role`.
     pub(crate) fn must_be(self, role: Role) -> Result<Self, PeerError> {
         if self.role != role {
             return Err(PeerError::WrongRole { name: self.name, has: self.role, needs: role });
@@ -52,13 +52,13 @@ impl Peer {
 }
 
 impl From<Leaf> for Peer {
-    /// What a checked certificate says.
+    /// The certificate must already be verified.
     fn from(leaf: Leaf) -> Self {
         Self { id: leaf.key_id, role: leaf.role, cluster: leaf.cluster, name: leaf.name, not_after: leaf.validity.not_after }
     }
 }
 
-/// The authorities of one cluster, at least one and at most [`MAX_AUTHORITIES`].
+/// The trusted CAs of one cluster: at least one and at most [`MAX_AUTHORITIES`].
 #[derive(Clone, Debug)]
 pub struct Trust {
     cluster: ClusterId,
@@ -68,10 +68,10 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Trust in these authorities (certificates in DER), and in nobody else.
+    /// Trusts exactly these DER CA certificates.
     ///
     /// # Errors
-    /// When there are none or too many, one is not an authority's certificate, or they are of several clusters.
+    /// If there are none or too many, one is not a CA certificate, or they belong to different clusters.
     pub fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, TrustError> {
         if certificates.len() > MAX_AUTHORITIES {
             return Err(TrustError::TooMany(certificates.len()));
@@ -93,15 +93,16 @@ impl Trust {
         self.cluster
     }
 
-    /// The authorities' certificates, in the order in which they were given.
+    /// The CA certificates, in the order given.
     pub fn certificates(&self) -> &[CertificateDer<'static>] {
         &self.certificates
     }
 
-    /// Says whose `chain` is at `now`. The first certificate is the peer's own; what follows it proves nothing and is not looked at.
+    /// Verifies `chain` at `now` and returns its peer. Only the first certificate, the peer's own, is used; the rest proves nothing and is
+    /// ignored.
     ///
     /// # Errors
-    /// When the chain is empty or too long, or the certificate is not one of this cluster that counts now.
+    /// If the chain is empty or too long, or the certificate is not currently valid for this cluster.
     pub fn verify(&self, chain: &[CertificateDer<'_>], now: Timestamp) -> Result<Peer, PeerError> {
         let own = first(chain)?;
         let leaf = certificate::read_leaf(own).map_err(PeerError::Malformed)?;
@@ -109,18 +110,18 @@ impl Trust {
         Ok(leaf.into())
     }
 
-    /// As [`verify`](Self::verify), for where only one role will do.
+    /// As [`verify`](Self::verify), but also requires `role`.
     ///
     /// # Errors
-    /// As there, and when the peer has another role.
+    /// As `verify`, and if the peer has another role.
     pub fn verify_role(&self, chain: &[CertificateDer<'_>], role: Role, now: Timestamp) -> Result<Peer, PeerError> {
         self.verify(chain, now)?.must_be(role)
     }
 
-    /// Checks that `own`, which claims `leaf`, counts at `now`, and returns the authority that signed it.
+    /// Verifies `leaf_der`, whose parsed claims are `leaf`, at `now`. Returns the certificate of the CA that signed it.
     pub(crate) fn check(&self, own: &CertificateDer<'_>, leaf: &Leaf, now: Timestamp) -> Result<&CertificateDer<'static>, PeerError> {
         let (name, validity) = (&leaf.name, leaf.validity);
-        // The claims are not proved here, but a wrong one can only lead to another refusal.
+        // The claims are still unverified here, but a false one can only change which error is returned.
         if leaf.cluster != self.cluster {
             return Err(PeerError::OtherCluster { theirs: leaf.cluster, ours: self.cluster });
         }
@@ -141,7 +142,7 @@ impl Trust {
         Ok(signer)
     }
 
-    /// The authority that signed `own`, as it is and as we have read it.
+    /// The CA that signed `leaf_der`, both parsed and in DER.
     fn signer(&self, own: &CertificateDer<'_>, now: Timestamp) -> Result<(&Root, &CertificateDer<'static>), webpki::Error> {
         let now = UnixTime::since_unix_epoch(Nanos(now.0).to_std());
         let usage = webpki::KeyUsage::server_auth();
@@ -152,7 +153,7 @@ impl Trust {
     }
 }
 
-/// The first certificate of a chain that is not too long.
+/// The first certificate of a chain, after checking the chain's length.
 fn first<'a, 'b>(chain: &'a [CertificateDer<'b>]) -> Result<&'a CertificateDer<'b>, PeerError> {
     if chain.len() > MAX_CHAIN {
         return Err(PeerError::TooMany(chain.len()));
@@ -169,10 +170,10 @@ fn refusal(name: &Name, error: webpki::Error) -> PeerError {
 }
 
 impl Fingerprint {
-    /// The one certificate that a joining agent trusts: the last of `chain`, when it has this fingerprint.
+    /// Returns the only CA certificate that a joining agent trusts: the last of `chain`, if it has this fingerprint.
     ///
     /// # Errors
-    /// When the chain is empty or too long, or ends in another authority.
+    /// If the chain is empty or too long, or ends in another CA.
     pub fn end_of<'a, 'b>(self, chain: &'a [CertificateDer<'b>]) -> Result<&'a CertificateDer<'b>, PeerError> {
         first(chain)?;
         let last = chain.last().ok_or(PeerError::NoCertificate)?;

@@ -1,18 +1,18 @@
-//! How long a certificate counts, and when it should be replaced. Pure.
+//! Certificate validity periods and renewal times. Pure.
 
 use floe_model::{Nanos, Timestamp};
 
-/// The life of a certificate, both ends included, in whole seconds.
+/// A certificate's validity period, inclusive at both ends, in whole seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// The first moment at which it counts.
+    /// Start of the period.
     pub not_before: Timestamp,
-    /// The last moment at which it counts.
+    /// End of the period.
     pub not_after: Timestamp,
 }
 
 impl Validity {
-    /// The moment from which a new certificate should be asked for: two thirds of the life are over, so a third is left for attempts.
+    /// When to start renewing: after two thirds of the lifetime, which leaves a third for retries.
     pub fn renew_at(self) -> Timestamp {
         let life = self.not_after.since(self.not_before);
         self.not_before.plus(Nanos(life.0.max(0) / 3 * 2))

@@ -1,4 +1,4 @@
-//! The side that is called: handshakes, and who calls.
+//! The server side: TLS handshakes and caller identification.
 
 use crate::{Security, channels::tell_lag};
 use floe_pki::Peer;
@@ -18,37 +18,38 @@ use tokio::{
 };
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, server::TlsStream};
 
-/// The first byte of a connection by TLS: the type of its record.
+/// The first byte of a TLS connection: the handshake record type.
 const TLS_HANDSHAKE: u8 = 22;
-/// What somebody is told whose token everybody on the way could read.
+/// The response to plaintext HTTP from another machine, which would expose the caller's token on the network.
 const SPEAK_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n\
     this port speaks HTTPS with other machines: write https:// in place of http://\n";
-/// How long a handshake may take.
+/// Timeout for a handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
-/// Who is at the other end of a connection.
+/// The identity of the other end of a connection.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Caller {
-    /// Nobody looked who it is: where agents speak in the clear, on loopback, whoever can reach the port is trusted; at a port for users, their tokens say it.
+    /// Not authenticated by the connection. With plaintext RPC on loopback, anyone who can reach the port is trusted; on the API port, ACL
+    /// tokens authenticate users.
     Trusted,
     /// A member of the cluster.
     Member(Arc<Peer>),
-    /// Somebody without a certificate, who can only ask to be let in.
+    /// A caller without a certificate, which can only request to join.
     Stranger,
 }
 
-/// A connection, encrypted or not.
+/// A plaintext or TLS connection.
 pub enum Stream {
-    /// In the clear.
+    /// Plaintext.
     Plain(TcpStream),
     /// Encrypted.
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// Says how a user is spoken with who asks for this host, if they name one, at this address of the machine.
+/// Selects the TLS configuration for an API client, given its SNI host name (if any) and the local address that it connected to.
 pub type ChooseTls = Arc<dyn Fn(Option<&str>, IpAddr) -> io::Result<Arc<ServerConfig>> + Send + Sync>;
 
-/// Accepts connections in one way.
+/// Accepts connections from either agents or API clients.
 #[derive(Clone)]
 pub struct Acceptor(For);
 
@@ -59,25 +60,25 @@ enum For {
 }
 
 impl Acceptor {
-    /// Accepts connections that are secured this way.
+    /// Accepts agent connections with the given transport security.
     pub fn new(security: Security) -> Self {
         Self(For::Agents(security))
     }
 
-    /// Accepts users: those of this machine in the clear, others by TLS. With `in_the_clear`, others too may speak so.
+    /// Accepts API clients: plaintext from loopback, and TLS from elsewhere. With `allow_plaintext`, remote clients may use plaintext too.
     pub fn for_users(tls: Option<ChooseTls>, in_the_clear: bool) -> Self {
         Self(For::Users { tls, in_the_clear })
     }
 
-    /// Whether users come here, and not agents.
+    /// Whether this accepts API clients rather than agents.
     pub fn is_for_users(&self) -> bool {
         matches!(self.0, For::Users { .. })
     }
 
-    /// Does the handshake, and says who calls.
+    /// Performs the handshake and identifies the caller.
     ///
     /// # Errors
-    /// When the handshake fails or takes longer than ten seconds.
+    /// If the handshake fails or takes longer than ten seconds.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<(Stream, Caller)> {
         let credentials = match &self.0 {
             For::Agents(Security::Tls(credentials)) => credentials,
@@ -99,7 +100,7 @@ impl Acceptor {
     }
 }
 
-/// A user's connection. What it begins with tells TLS from HTTP, so both are at one port.
+/// Accepts an API client. The first byte distinguishes TLS from plain HTTP, so both share one port.
 async fn user(mut stream: TcpStream, tls: Option<&ChooseTls>, in_the_clear: bool) -> io::Result<Stream> {
     let mut first = [0];
     stream.peek(&mut first).await?;

@@ -1,4 +1,4 @@
-//! The caller's side: one HTTP/2 connection an address, made when it is needed, shared by all calls, made anew when it dies.
+//! The client side: one HTTP/2 connection per address, opened on demand, shared by all calls and reopened when it dies.
 
 use crate::CallError;
 use bytes::Bytes;
@@ -27,26 +27,26 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-/// How long nothing may come by a connection until its other end is asked whether it lives.
+/// How long a connection may be idle before a keepalive ping is sent.
 const PING_EVERY: Duration = Duration::from_secs(5);
-/// How long it may take to answer that. A connection whose other end is silent is given up after both.
+/// Timeout for the keepalive ping. A silent connection is closed after the ping interval plus this timeout.
 pub const SILENCE: Duration = Duration::from_secs(5);
-/// How long it may take to connect, however much longer the call may take.
+/// Timeout for connecting, regardless of the call's deadline.
 const CONNECT: Duration = Duration::from_secs(5);
-/// How many addresses are remembered before those without a living connection are forgotten.
+/// Number of cached addresses at which those without a live connection are evicted.
 const REMEMBERED: usize = 64;
 
-/// How agents speak with each other.
+/// Transport security between agents.
 #[derive(Clone)]
 pub enum Security {
-    /// In the clear: on loopback only, for development.
+    /// Plaintext: on loopback only, for development.
     Plain,
-    /// By mutual TLS.
+    /// Mutual TLS.
     Tls(Credentials),
 }
 
 impl Security {
-    /// What others' certificates show of this machine's clock, if it is behind: see [`Credentials::lag`].
+    /// Evidence from peer certificates that the local clock is behind, if any. See [`Credentials::lag`].
     pub fn lag(&self) -> Option<Lag> {
         match self {
             Security::Plain => None,
@@ -55,17 +55,17 @@ impl Security {
     }
 }
 
-/// Says in the log when a handshake failed because this machine's clock is behind; at most once a minute.
+/// Logs a warning if a handshake failed because the local clock is behind, at most once a minute.
 pub(crate) fn tell_lag(credentials: &Credentials) {
     if let Some(lag) = credentials.lag_to_tell() {
         tracing::warn!("{lag}");
     }
 }
 
-/// A body that is sent as it comes.
+/// A streaming request body.
 pub type StreamedBody = UnsyncBoxBody<Bytes, io::Error>;
 
-/// The body of a call.
+/// A buffered or streaming request body.
 enum Sent {
     Whole(Full<Bytes>),
     Streamed(StreamedBody),
@@ -99,21 +99,21 @@ impl Body for Sent {
 
 type Sender = SendRequest<Sent>;
 
-/// The way to one address; locked while a connection is made, so that many calls make one.
+/// The connection state of one address. It is locked while connecting, so concurrent calls share one attempt.
 type Slot = Arc<AsyncMutex<Line>>;
 
-/// The newest connection to an address.
+/// The latest connection to an address.
 #[derive(Default)]
 struct Line {
     sender: Option<Sender>,
-    /// Which one it is of all that there were.
+    /// Incremented for each new connection.
     number: u64,
-    /// When the last attempt to connect was given up because nobody answered.
+    /// When the last connection attempt timed out.
     unanswered: Option<Instant>,
 }
 
 impl Line {
-    /// The connection, unless it is known to be over.
+    /// The connection, unless it is known to be closed.
     fn alive(&self) -> Option<&Sender> {
         self.sender.as_ref().filter(|sender| !sender.is_closed())
     }
@@ -129,22 +129,22 @@ pub struct Channels {
 #[derive(Clone)]
 enum Dial {
     By(Security),
-    /// One fixed way, for who has no credentials yet.
+    /// A fixed configuration, for an agent that has no credentials yet.
     With(Arc<ClientConfig>),
 }
 
 impl Channels {
-    /// Connections that are secured this way.
+    /// Creates a pool with the given transport security.
     pub fn new(security: Security) -> Self {
         Self { dial: Dial::By(security), slots: Arc::default() }
     }
 
-    /// Connections by TLS with a configuration of the caller's.
+    /// Creates a pool that uses the caller's TLS configuration.
     pub fn with_config(config: Arc<ClientConfig>) -> Self {
         Self { dial: Dial::With(config), slots: Arc::default() }
     }
 
-    /// What the URI of a request begins with.
+    /// The URI scheme of requests.
     fn scheme(&self) -> &'static str {
         match self.dial {
             Dial::By(Security::Plain) => "http",
@@ -157,15 +157,15 @@ impl Channels {
         format!("{}://{address}{path_and_query}", self.scheme())
     }
 
-    /// Sends a request (whose URI is one of [`Channels::uri`]) and waits for the head of the answer, at most until `deadline` from now.
+    /// Sends a request, whose URI comes from [`Channels::uri`], and waits at most `deadline` for the response headers.
     ///
     /// # Errors
-    /// When there is no connection, it breaks, or there is no answer in time.
+    /// If connecting fails, the connection breaks, or the call times out.
     pub async fn call(&self, address: &str, request: Request<Full<Bytes>>, deadline: Duration) -> Result<Response<Incoming>, CallError> {
         self.send(address, request.map(Sent::Whole), deadline).await
     }
 
-    /// As [`Channels::call`], with a body that goes on after the answer has begun.
+    /// As [`Channels::call`], with a request body that keeps streaming after the response has started.
     ///
     /// # Errors
     /// As [`Channels::call`].
@@ -184,7 +184,7 @@ impl Channels {
             match timeout_at(end, sender.try_send_request(request)).await.map_err(|_| late(false))? {
                 Ok(response) => return Ok(response),
                 Err(mut failed) => match failed.take_message() {
-                    // The connection had died unnoticed: what did not leave may go by another one.
+                    // The connection had died unnoticed. The request was not sent, so retry it on a new connection.
                     Some(unsent) if dead.is_none() => (request, dead) = (unsent, Some(number)),
                     message => {
                         let reason = floe_errors::chain(failed.error());
@@ -195,19 +195,20 @@ impl Channels {
         }
     }
 
-    /// The living connection to `address` and its number, or a new one: in any case another than `dead`.
+    /// Returns the live connection to `address` and its generation, or opens a new one. Never returns the generation `dead`.
     async fn connection(&self, address: &str, dead: Option<u64>) -> io::Result<(Sender, u64)> {
         let asked = Instant::now();
         let line = self.slot(address).lock_owned().await;
         if let Some(sender) = line.alive().filter(|_| dead != Some(line.number)) {
             return Ok((sender.clone(), line.number));
         }
-        // Who waited while nobody answered another call would only wait as long again, one after the other, and there may be other servers.
+        // Another call's attempt timed out while this one waited. Fail now instead of queueing for the same timeout, so the caller can try
+        // another server.
         if line.unanswered.is_some_and(|at| at > asked) {
             return Err(unanswered());
         }
-        // In a task of its own: a call with a short deadline gives up, but the connection is there for the next one. Otherwise no call would
-        // ever come through to a server that is farther away than its deadline.
+        // Connect in a separate task, so that the attempt outlives a call with a short deadline and serves the next one. Otherwise no call
+        // could reach a server whose connect time exceeds the deadline.
         tokio::spawn(self.clone().make(line, address.to_owned())).await.map_err(io::Error::other)?
     }
 
@@ -223,7 +224,7 @@ impl Channels {
         Ok((sender, line.number))
     }
 
-    /// What others' certificates show of this machine's clock, if it is behind.
+    /// Evidence from peer certificates that the local clock is behind, if any.
     pub fn lag(&self) -> Option<Lag> {
         match &self.dial {
             Dial::By(security) => security.lag(),
@@ -234,7 +235,7 @@ impl Channels {
     fn slot(&self, address: &str) -> Slot {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         if slots.len() >= REMEMBERED && !slots.contains_key(address) {
-            // One that somebody else holds is about to be used.
+            // A slot with another reference is about to be used.
             slots.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.try_lock().is_ok_and(|line| line.alive().is_some()));
         }
         Arc::clone(slots.entry(address.to_owned()).or_default())
@@ -242,7 +243,7 @@ impl Channels {
 
     async fn connect(&self, address: &str) -> io::Result<Sender> {
         let stream = TcpStream::connect(address).await?;
-        // Small messages must not wait for the next ones.
+        // Disable Nagle's algorithm, so that small messages are not delayed.
         stream.set_nodelay(true)?;
         let (config, credentials) = match &self.dial {
             Dial::By(Security::Plain) => return speak(stream).await,
@@ -261,7 +262,7 @@ fn unanswered() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("not connected in {CONNECT:?}"))
 }
 
-/// Why the other end is not believed, in the words made for it rather than in those of the layers above.
+/// Replaces a TLS error with the peer verification error inside it, whose message is clearer.
 fn plainly(error: io::Error) -> io::Error {
     match PeerError::beneath(&error) {
         Some(refusal) => io::Error::new(io::ErrorKind::InvalidData, refusal.clone()),
@@ -269,7 +270,7 @@ fn plainly(error: io::Error) -> io::Error {
     }
 }
 
-/// HTTP/2 on a connection, driven by a task of its own until it ends.
+/// Performs the HTTP/2 handshake, and spawns a task that drives the connection until it ends.
 async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream: S) -> io::Result<Sender> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new()).keep_alive_interval(PING_EVERY).keep_alive_timeout(SILENCE).keep_alive_while_idle(true);
@@ -282,10 +283,10 @@ async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream: S) ->
     Ok(sender)
 }
 
-/// Reads a body that must not be larger than `limit`.
+/// Reads a body of at most `limit` bytes.
 ///
 /// # Errors
-/// When it is larger, the connection breaks, or it takes longer than `within`.
+/// If the body is larger, the connection breaks, or reading takes longer than `within`.
 pub async fn read_body(body: Incoming, limit: usize, within: Duration) -> io::Result<Bytes> {
     let collected = timeout(within, Limited::new(body, limit).collect()).await;
     let collected = collected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;

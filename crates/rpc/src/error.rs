@@ -1,33 +1,33 @@
-//! What a caller is told when there is no answer.
+//! Errors for calls that got no response.
 
 use std::{io, time::Duration};
 
-/// A call that did not come to an answer.
+/// A call that got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// There is no connection.
+    /// Connecting failed.
     #[error("connect to {address}: {source}")]
     Connect {
-        /// Where to.
+        /// The target address.
         address: String,
-        /// Why not.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// The connection broke. The call may have been carried out.
+    /// The connection broke. The call may have been executed.
     #[error("call {address}: the connection broke: {reason}")]
     Broken {
-        /// Where to.
+        /// The target address.
         address: String,
-        /// How.
+        /// The cause.
         reason: String,
         /// The request did not leave this machine.
         unsent: bool,
     },
-    /// No answer in time. The call may have been carried out.
+    /// The call timed out. It may have been executed.
     #[error("call {address}: no response in {after:?}")]
     Timeout {
-        /// Where to.
+        /// The target address.
         address: String,
         /// The deadline.
         after: Duration,
@@ -37,17 +37,17 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// True when the other machine said that nobody listens there: no process, so nobody who acts.
+    /// Whether the connection was refused, which means that no process is serving the address.
     pub fn is_nobody_there(&self) -> bool {
         matches!(self, CallError::Connect { source, .. } if source.kind() == std::io::ErrorKind::ConnectionRefused)
     }
 
-    /// True when somebody is there, whose certificate this side does not take.
+    /// Whether a peer responded, but this side rejected its certificate.
     pub fn is_distrust(&self) -> bool {
         matches!(self, CallError::Connect { source, .. } if source.kind() == std::io::ErrorKind::InvalidData)
     }
 
-    /// True when the other side cannot have seen the request.
+    /// Whether the peer cannot have seen the request.
     pub fn is_certainly_unsent(&self) -> bool {
         match self {
             CallError::Connect { .. } => true,

@@ -1,26 +1,27 @@
-//! Calls between agents: HTTP/2 over mutual TLS, on the RPC port.
+//! RPC between agents: HTTP/2 over mutual TLS, on the RPC port.
 //!
 //! ```text
-//! Channels::call(address, request, deadline) --one connection an address--> Acceptor::accept --> (stream, Caller)
+//! Channels::call(address, request, deadline) --one connection per address--> Acceptor::accept --> (stream, Caller)
 //! ```
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`channels`] | the caller's side: connections that are made when needed, shared, and made anew when they die |
-//! | [`pipes`] | many small calls by one exchange |
-//! | [`servers`] | which servers there are, and which is asked |
-//! | [`error`] | what a caller is told when there is no answer |
-//! | [`accept`] | the other side: the handshake, and who calls |
+//! | [`channels`] | the client side: shared connections, opened on demand and reopened when they die |
+//! | [`pipes`] | multiplexes many small calls over one HTTP request |
+//! | [`servers`] | the list of known servers, and which one to call |
+//! | [`error`] | errors for calls that got no response |
+//! | [`accept`] | the server side: the handshake and the caller's identity |
 //!
-//! An address is no identity: a call that is meant for one server names it in a header, and the server looks. Every call has a deadline. A
-//! connection whose other end is silent for ten seconds is given up ([`channels::SILENCE`]). What was certainly not sent is told from what may
-//! have been done ([`CallError::is_certainly_unsent`]), because only the first may be tried again by itself.
+//! An address is not an identity: a call meant for a specific server names it in a header, which the server checks. Every call has a
+//! deadline. A connection is closed when its peer is silent for ten seconds ([`channels::SILENCE`]). Calls that were certainly not sent are
+//! distinguished from calls that may have been executed ([`CallError::is_certainly_unsent`]), because only the former may be retried
+//! automatically.
 //!
 //! | task | input | output |
 //! |---|---|---|
-//! | one for each connection that is being made, at most five seconds | an address | a connection, shared by all calls that wait for it |
-//! | one for each connection (of hyper) | requests, frames | answers; ends with the connection |
-//! | two for each pipe, one at each end | frames | answers; one more task for each call |
+//! | one per connection attempt, for at most five seconds | an address | a connection, shared by all calls that wait for it |
+//! | one per connection (hyper's) | requests, frames | responses; ends with the connection |
+//! | two per pipe, one at each end | frames | responses; one more task per call |
 #![forbid(unsafe_code)]
 
 pub mod accept;

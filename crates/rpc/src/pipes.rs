@@ -1,15 +1,15 @@
-//! Many small calls by one exchange that goes on, instead of one exchange each.
+//! Pipes: many small calls multiplexed over one long-lived HTTP request, instead of one request each.
 //!
-//! Servers call each other several times for each write. As requests of HTTP these calls cost more than what they ask for. By a pipe each of them,
-//! and each answer, is a frame of a body ([`frames`]), and what waits goes together:
+//! Servers call each other several times per write, and the HTTP overhead of such a call exceeds the work that it requests. In a pipe, each
+//! call and each response is a frame in a body ([`frames`]), and queued frames are batched:
 //!
 //! ```text
-//! call -> frames of one request's body -> answer_calls -> a task for each call
-//! call <- frames of its answer's body  <-------------------'
+//! call -> frames of one request body   -> serve_pipe -> one task per call
+//! call <- frames of its response body  <-------------------'
 //! ```
 //!
-//! A pipe is never waited for. While there is none (yet), the caller sends a request of its own, which also says why there is no connection. An agent
-//! that goes away says so, and gets no more calls by the pipe; those that it has are answered.
+//! Callers never wait for a pipe to open. Without one, the caller sends an ordinary request, which also reports any connection error. An
+//! agent that shuts down sends a goodbye frame and receives no more calls on the pipe; it still responds to the calls in flight.
 
 mod answering;
 mod frames;
@@ -30,34 +30,34 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// How many calls may wait to be sent.
+/// Capacity of the queue of outgoing calls.
 const QUEUED: usize = 1024;
-/// How long the other end may take to open its end.
+/// Timeout for the peer to accept a pipe.
 const OPEN: Duration = Duration::from_secs(5);
-/// How long after a pipe was not to be had another one is tried.
+/// Delay before retrying a pipe that failed to open.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// What came of a call.
+/// The outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It was carried out.
+    /// The call was executed.
     Done,
-    /// Nothing was done.
+    /// The call was rejected without any effect.
     Refused,
-    /// It failed, and something may have been done.
+    /// The call failed, and may have had an effect.
     Failed,
 }
 
-/// The answer to a call.
+/// The response to a call.
 #[derive(Debug)]
 pub struct Answer {
-    /// What came of it.
+    /// The outcome.
     pub verdict: Verdict,
-    /// What was asked for, or why there is none.
+    /// The result, or the error.
     pub body: Bytes,
 }
 
-/// The pipes to other agents, by their ids. Clones share them.
+/// Pipes to other agents, by agent ID. Clones share them.
 #[derive(Clone)]
 pub struct Pipes {
     channels: Channels,
@@ -68,7 +68,7 @@ pub struct Pipes {
 
 type Known = HashMap<String, Way>;
 
-/// What is known of the way to an agent.
+/// The address of an agent and the state of its pipe.
 struct Way {
     address: String,
     state: State,
@@ -77,17 +77,17 @@ struct Way {
 enum State {
     Opening,
     Open(Arc<Pipe>),
-    /// There was none to be had then.
+    /// Opening failed at this time.
     None(Instant),
 }
 
 struct Pipe {
-    /// When nobody has this any more, the other end is told that no more calls will come.
+    /// Dropping the last sender ends the request body, which tells the peer that no more calls will come.
     calls: mpsc::Sender<Bytes>,
     waiting: Arc<Waiting>,
 }
 
-/// Who waits for the answer to which call; nobody when the pipe is over.
+/// The callers that await a response, by call ID. `None` once the pipe has closed.
 struct Waiting(Mutex<Option<Callers>>);
 
 #[derive(Default)]
@@ -97,13 +97,13 @@ struct Callers {
 }
 
 impl Pipes {
-    /// Pipes that are opened at this path, with a header that says whom they are for.
+    /// Creates pipes that are opened at `path`, with the target agent's ID in `target_header`.
     pub fn new(channels: Channels, path: &'static str, target_header: &'static str) -> Self {
         Self { channels, path, target_header, known: Arc::default() }
     }
 
-    /// Makes a call by the pipe to an agent. Nothing when it must go another way, because there is no pipe (yet) or it is too large for one; then it
-    /// was not sent.
+    /// Makes a call over the pipe to an agent. Returns `None`, without sending, if there is no pipe yet or the body is too large; the
+    /// caller must then use an ordinary request.
     pub async fn call(
         &self,
         address: &str,
@@ -118,7 +118,7 @@ impl Pipes {
         self.pipe(address, target)?.call(address, name, body, deadline).await
     }
 
-    /// The pipe to an agent. If there is none, one is being opened when this returns.
+    /// Returns the open pipe to an agent. Otherwise starts opening one, unless an attempt is running or failed recently.
     fn pipe(&self, address: &str, target: &str) -> Option<Arc<Pipe>> {
         let mut known = lock(&self.known);
         match known.get(target).filter(|way| way.address == address).map(|way| &way.state) {
@@ -140,7 +140,7 @@ impl Pipes {
             Err(_) => None,
         };
         let mut known = lock(&self.known);
-        // Else the agent has moved meanwhile.
+        // The agent's address may have changed in the meantime.
         let Some(way) = known.get_mut(&target).filter(|way| way.address == address) else { return };
         way.state = State::None(Instant::now());
         if let Some(answers) = answers {
@@ -155,7 +155,7 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Hands the answers of a pipe to who waits for them, until it is over.
+/// Dispatches a pipe's responses to the waiting callers until the pipe closes.
 async fn hear(answers: Incoming, waiting: Arc<Waiting>, known: Weak<Mutex<Known>>, target: String) {
     let forget = || {
         let Some(known) = known.upgrade() else { return };
@@ -172,7 +172,7 @@ async fn hear(answers: Incoming, waiting: Arc<Waiting>, known: Weak<Mutex<Known>
         }
         let caller = lock(&waiting.0).as_mut().and_then(|callers| callers.by_number.remove(&frame.number));
         if let Some(caller) = caller {
-            // It may have given up.
+            // The caller may have been cancelled.
             drop(caller.send(Answer { verdict: Verdict::of(&frame.word), body: frame.body }));
         }
     }
@@ -191,7 +191,7 @@ impl Waiting {
     }
 }
 
-/// A call under way. It is forgotten when its caller gives up.
+/// Guard for a call in flight. Unregisters it on drop, for example when the caller is cancelled.
 struct UnderWay<'a>(&'a Waiting, u64);
 
 impl Drop for UnderWay<'_> {

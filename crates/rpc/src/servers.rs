@@ -1,9 +1,9 @@
-//! Where servers are, and which of them is asked.
+//! The list of known server addresses, and which one to call.
 
 use crate::Channels;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The servers that an agent may ask, best first. Clones share the list.
+/// The servers that an agent can call, in order of preference. Clones share the list.
 #[derive(Clone)]
 pub struct Servers {
     channels: Channels,
@@ -13,32 +13,32 @@ pub struct Servers {
 #[derive(Default)]
 struct Known {
     configured: Vec<String>,
-    /// Best first.
+    /// In order of preference.
     list: Vec<String>,
 }
 
 impl Servers {
-    /// The servers that the configuration names.
+    /// Starts with the configured servers.
     pub fn new(channels: Channels, configured: Vec<String>) -> Self {
         Self { channels, known: Arc::new(Mutex::new(Known { list: configured.clone(), configured })) }
     }
 
-    /// The connections to them.
+    /// The connection pool for these servers.
     pub fn channels(&self) -> &Channels {
         &self.channels
     }
 
-    /// All, the one to ask first.
+    /// All addresses, in order of preference.
     pub fn all(&self) -> Vec<String> {
         self.lock().list.clone()
     }
 
-    /// The one to ask.
+    /// The server to call.
     pub fn first(&self) -> Option<String> {
         self.lock().list.first().cloned()
     }
 
-    /// A server did not answer: another one is asked from now on.
+    /// Records that a server did not respond. If it is the preferred one, it moves to the end.
     pub fn failed(&self, address: &str) {
         let list = &mut self.lock().list;
         if list.first().is_some_and(|first| first == address) {
@@ -46,8 +46,8 @@ impl Servers {
         }
     }
 
-    /// The cluster says where its servers are. Those of the configuration stay, behind: they may be right again after a change of all addresses.
-    /// Whoever is being asked goes on being asked, as long as the cluster says that it is a server.
+    /// Updates the list with the servers that the cluster reports. Configured addresses stay at the end as a fallback, in case all server
+    /// addresses change. The preferred server stays first as long as the cluster lists it.
     pub fn learn(&self, servers: &[String]) {
         if servers.is_empty() {
             return;
@@ -61,7 +61,7 @@ impl Servers {
         known.list = learned;
     }
 
-    /// The configuration names other servers now. Those that the old one named are forgotten, until the cluster says them again.
+    /// Replaces the configured addresses. Those that are no longer configured are removed until the cluster reports them again.
     pub fn configure(&self, configured: Vec<String>) {
         let mut known = self.lock();
         let old = std::mem::replace(&mut known.configured, configured.clone());

@@ -1,4 +1,4 @@
-//! One call: signed anew for each try, tried again when what went wrong may pass, and told in words when it does not.
+//! Executes S3 calls: signs each attempt, retries transient failures, and explains permanent ones.
 
 use crate::{
     encryption::{CustomerKey, md5_base64},
@@ -11,15 +11,15 @@ use crate::{
 use hyper::Method;
 use std::time::{Duration, SystemTime};
 
-/// The longest pause between two tries.
+/// Maximum delay between attempts.
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// How far clocks may be apart before that is told as the reason. Stores refuse more than 15 minutes.
+/// Clock skew above which an error blames the clock. Stores reject more than 15 minutes.
 const SKEW_SECONDS: i64 = 300;
-/// The most characters of a store's message that are shown.
+/// Maximum number of characters quoted from a store's error message.
 const MAX_MESSAGE_CHARS: usize = 300;
 
 impl Store {
-    /// Makes a call until it succeeds, is refused for good, or was tried often enough.
+    /// Retries a call until it succeeds, fails permanently, or runs out of attempts.
     pub(crate) async fn call(&self, call: &Call<'_>) -> Result<Answer, S3Error> {
         let tuning = self.config.tuning;
         let mut pause = tuning.backoff;
@@ -39,7 +39,7 @@ impl Store {
         }
     }
 
-    /// One try.
+    /// Makes one attempt.
     pub(crate) async fn once(&self, call: &Call<'_>) -> Result<Answer, Reason> {
         let mut call = call.clone();
         if call.method == Method::PUT {
@@ -53,14 +53,14 @@ impl Store {
         }
         let request = call.request(&self.config, &self.keys, SystemTime::now())?;
         let answer = self.transport.send(request, self.config.tuning.deadline_for(call.body.len())).await?;
-        // A store may begin to answer before it knows how it ends, and say in the body that it failed after all.
+        // A store may send a success status before it knows the outcome, and then report an error in the body.
         match answer.status {
             200..=299 if xml::error(&answer.body).is_none() => Ok(answer),
             _ => Err(self.refused(&answer)),
         }
     }
 
-    /// An error with the object, bucket and endpoint that it is about.
+    /// Wraps a failure with its object, bucket and endpoint.
     pub(crate) fn failed(&self, action: &'static str, key: &str, reason: Reason) -> S3Error {
         let config = &self.config;
         let key = if key.is_empty() { String::new() } else { format!("{key} in ") };
@@ -70,13 +70,13 @@ impl Store {
     fn refused(&self, answer: &Answer) -> Reason {
         let (code, message) = xml::error(&answer.body).unwrap_or_default();
         let code = if code.is_empty() { default_code(answer.status).to_owned() } else { self.shown(&code) };
-        // An error in the body of an answer that began well.
+        // An error in the body of a 2xx response counts as a server error.
         let status = if answer.status < 300 { 500 } else { answer.status };
         let advice = self.advice(&code, answer);
         Reason::Refused { status, message: self.shown(&message), code, advice }
     }
 
-    /// What a store says, without what controls a terminal, and without keys.
+    /// Sanitizes text from the store: redacts credentials and keys, and removes control characters.
     fn shown(&self, text: &str) -> String {
         let customer_key = self.customer_key.as_ref().map(|key| key.base64.as_str());
         let keys = [Some(self.keys.secret_access_key()), self.keys.session_token(), Some(self.keys.access_key_id()), customer_key];
@@ -84,7 +84,7 @@ impl Store {
         text.chars().filter(|c| !c.is_control()).take(MAX_MESSAGE_CHARS).collect()
     }
 
-    /// What to do about it.
+    /// Suggests a remedy for an error response.
     fn advice(&self, code: &str, answer: &Answer) -> String {
         if let Some(apart) = apart(answer.header("date")).filter(|apart| apart.abs() > SKEW_SECONDS || code == "RequestTimeTooSkewed") {
             let which = if apart > 0 { "ahead of" } else { "behind" };
@@ -105,7 +105,7 @@ impl Store {
     }
 }
 
-/// Answers to HEAD have no body that says why.
+/// The error code for a response without a body, such as a response to HEAD.
 fn default_code(status: u16) -> &'static str {
     match status {
         401 | 403 => "AccessDenied",
@@ -114,7 +114,7 @@ fn default_code(status: u16) -> &'static str {
     }
 }
 
-/// How many seconds this machine's clock is ahead of what the header `Date` says.
+/// How many seconds the local clock is ahead of a `Date` header.
 fn apart(date: &str) -> Option<i64> {
     let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok()?;
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();

@@ -1,45 +1,45 @@
-//! Which bucket, where it is, and how long things may take.
+//! Bucket configuration: name, endpoint, timeouts and sizes.
 
 use crate::credentials::CredentialFiles;
 use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
 
-/// A bucket.
+/// The configuration of a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Its name.
+    /// The bucket name.
     pub bucket: String,
-    /// The region that requests are signed for. Stores that have no regions say which name they take; most take `us-east-1`.
+    /// The region that requests are signed for. Stores without regions document which name to use; most accept `us-east-1`.
     pub region: String,
-    /// Where the store is.
+    /// The store's endpoint.
     pub endpoint: Endpoint,
     /// `https://store/bucket/key` rather than `https://bucket.store/key`.
     pub path_style: bool,
-    /// What every key begins with, a slash at its end; may be empty.
+    /// Prefix of every object key. Ends with a slash, unless it is empty.
     pub key_prefix: String,
-    /// The certificates to trust in place of the system's (PEM).
+    /// PEM file of CAs to trust instead of the system trust store.
     pub ca_cert: Option<PathBuf>,
-    /// Where the keys are.
+    /// The credential files.
     pub credentials: CredentialFiles,
     /// The file with the key that the store encrypts objects with (SSE-C).
     pub sse_customer_key_file: Option<PathBuf>,
-    /// How long things may take, and how large.
+    /// Timeouts, retries and sizes.
     pub tuning: Tuning,
 }
 
-/// What could be otherwise only in tests.
+/// Timeouts, retries and sizes. Only tests change the defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tuning {
-    /// More bytes than this are sent in parts.
+    /// Objects larger than this many bytes use a multipart upload.
     pub in_parts_above: usize,
-    /// How large a part is. Stores take 5 MiB at least, and 10,000 parts at most.
+    /// Part size. Stores require at least 5 MiB per part, and allow at most 10,000 parts.
     pub part_bytes: usize,
-    /// How often a call is tried.
+    /// Maximum number of attempts per call.
     pub tries: u32,
-    /// How long to wait before the second try; twice as long before each further one, ten seconds at most.
+    /// Delay before the first retry. It doubles with each retry, up to ten seconds.
     pub backoff: Duration,
-    /// How long one try may take, without the bytes that it sends.
+    /// Timeout per attempt, not counting the allowance for the request body.
     pub deadline: Duration,
-    /// How many keys to ask for at once.
+    /// Number of keys requested per list page.
     pub page: u16,
 }
 
@@ -56,37 +56,37 @@ impl Default for Tuning {
     }
 }
 
-/// The slowest connection that an upload may have: its deadline grows by a second for so many bytes.
+/// The slowest supported upload rate: the timeout grows by one second per this many bytes.
 const SLOWEST_BYTES_PER_SECOND: u64 = 128 << 10;
 
 impl Tuning {
-    /// How long a try that sends so many bytes may take.
+    /// The timeout for an attempt that sends `bytes` bytes.
     pub(crate) fn deadline_for(&self, bytes: usize) -> Duration {
         self.deadline + Duration::from_secs(bytes as u64 / SLOWEST_BYTES_PER_SECOND)
     }
 }
 
-/// What is wrong with where a bucket is said to be.
+/// An invalid bucket configuration.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// Not a URL of a host alone.
+    /// The endpoint is not a URL with only a host and port.
     #[error("{0:?} is not an endpoint: write https://HOST or https://HOST:PORT")]
     Endpoint(String),
-    /// Anybody on the way could read what is stored.
+    /// The endpoint is remote and does not use TLS.
     #[error("{0:?} is without TLS, so data would be sent in plaintext: use https:// (set ca_cert for a private CA)")]
     Plain(String),
-    /// Not a name that a bucket can have.
+    /// The bucket name is invalid.
     #[error("{0:?} is not a valid bucket name: use 3 to 63 lower-case letters, digits, - and .")]
     Bucket(String),
-    /// Not a name that a region can have.
+    /// The region name is invalid.
     #[error("{0:?} is not a valid region name: use letters, digits and -, such as eu-central-1")]
     Region(String),
-    /// Not what keys can begin with.
+    /// The key prefix is invalid.
     #[error("{0:?} is not a valid key prefix: use at most 512 letters, digits, -, _, . and /, with no leading /")]
     KeyPrefix(String),
 }
 
-/// The address of a store: `https://HOST`, with a port when it is another one. Without TLS on this machine alone.
+/// A store's address: `https://HOST`, with an optional port. Plain HTTP is allowed only for loopback.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     pub(crate) scheme: &'static str,
@@ -94,10 +94,10 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Reads what people write.
+    /// Parses an endpoint URL.
     ///
     /// # Errors
-    /// When it is no endpoint, or would send everything in the clear.
+    /// If it is invalid, or would send data in plaintext to another machine.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let wrong = || ConfigError::Endpoint(text.to_owned());
         let uri: hyper::Uri = text.parse().map_err(|_| wrong())?;
@@ -114,7 +114,7 @@ impl Endpoint {
         Ok(Self { scheme, authority: authority.as_str().to_owned() })
     }
 
-    /// Amazon's, for a region.
+    /// The Amazon S3 endpoint of a region.
     pub fn amazon(region: &str) -> Self {
         Self { scheme: "https", authority: format!("s3.{region}.amazonaws.com") }
     }
@@ -132,10 +132,10 @@ impl fmt::Display for Endpoint {
 }
 
 impl Config {
-    /// Refuses names that no store takes, before anything is asked of one.
+    /// Validates the bucket name, region and key prefix without contacting the store.
     ///
     /// # Errors
-    /// Which name, and what it must be.
+    /// Names the invalid value and its rules.
     pub fn check(&self) -> Result<(), ConfigError> {
         let is_bucket = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.';
         let (bucket, region, prefix) = (&self.bucket, &self.region, &self.key_prefix);
@@ -159,7 +159,7 @@ impl Config {
         if self.path_style { store.clone() } else { format!("{}.{store}", self.bucket) }
     }
 
-    /// The path of a key, as yet without escapes; the bucket's own for an empty one.
+    /// The unescaped request path of a key. An empty key gives the bucket's path.
     pub(crate) fn path(&self, key: &str) -> String {
         if self.path_style { format!("/{}/{key}", self.bucket) } else { format!("/{key}") }
     }

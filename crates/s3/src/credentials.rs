@@ -1,5 +1,5 @@
-//! The keys of a bucket, from files. They are read anew for each [`Store`](crate::Store), so new keys need no restart, and are overwritten when they
-//! are dropped.
+//! Reads a bucket's credentials from files. Each [`Store`](crate::Store) reads them again, so rotating them needs no restart. They are
+//! zeroed on drop.
 
 use crate::error::S3Error;
 use aws_credential_types::Credentials;
@@ -11,42 +11,42 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-/// The largest file of keys in bytes.
+/// Maximum size of a credentials file.
 const MAX_FILE_BYTES: usize = 64 << 10;
-/// Who the library is told gave the keys.
+/// The provider name passed to the AWS library.
 const PROVIDER: &str = "files";
 
-/// Where the keys are. Readable by everybody is refused.
+/// The location of the credentials. World-readable files are rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CredentialFiles {
-    /// One file, as other tools have it: lines `aws_access_key_id = ...` and `aws_secret_access_key = ...`, maybe `aws_session_token = ...`, below
-    /// `[default]` or no heading.
+    /// An AWS shared credentials file: lines `aws_access_key_id = ...` and `aws_secret_access_key = ...`, and optionally `aws_session_token
+    /// = ...`, under `[default]` or before any section.
     One(PathBuf),
-    /// Two files with nothing else in them.
+    /// Two files that each hold only one value.
     Two {
-        /// The file of the key's id.
+        /// The file with the access key ID.
         access_key_id: PathBuf,
-        /// The file of the secret.
+        /// The file with the secret access key.
         secret_access_key: PathBuf,
     },
 }
 
 impl CredentialFiles {
-    /// Reads the keys.
+    /// Reads the credentials.
     pub(crate) fn read(&self) -> Result<Credentials, S3Error> {
         let (id, secret, token) = match self {
             CredentialFiles::One(path) => parse(path, &read_file(path)?)?,
             CredentialFiles::Two { access_key_id, secret_access_key } => (word(access_key_id)?, word(secret_access_key)?, None),
         };
         let token = token.map(|token| token.as_str().to_owned());
-        // The library keeps its copies in memory that it overwrites.
+        // The library zeroes its own copies on drop.
         Ok(Credentials::new(id.as_str(), secret.as_str(), token, None, PROVIDER))
     }
 }
 
 type Text = Zeroizing<String>;
 
-/// The only word of a file.
+/// Reads a file that holds a single value.
 fn word(path: &Path) -> Result<Text, S3Error> {
     let text = read_file(path)?;
     let word = text.trim();
@@ -86,7 +86,7 @@ fn read_file(path: &Path) -> Result<Text, S3Error> {
     if file.metadata().map_err(failed)?.mode() & 0o007 != 0 {
         return Err(wrong(path, "it is world-readable: chmod 0600 it, and rotate the keys if they may have been exposed"));
     }
-    // Large enough from the start: a buffer that grows leaves copies behind.
+    // Allocate the maximum up front: a growing buffer leaves unzeroed copies behind.
     let mut bytes = Zeroizing::new(Vec::with_capacity(MAX_FILE_BYTES + 1));
     file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(failed)?;
     if bytes.len() > MAX_FILE_BYTES {

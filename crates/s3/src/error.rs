@@ -1,46 +1,46 @@
-//! What can go wrong, in words that name the bucket, the endpoint and the reason, and never a key.
+//! Error types. Messages name the bucket, the endpoint and the cause, and never contain credentials.
 
 use std::{io, path::PathBuf, time::Duration};
 
-/// Something that was not done.
+/// A failed S3 operation.
 #[derive(Debug, thiserror::Error)]
 pub enum S3Error {
     /// A file could not be read.
     #[error("read {what} {}", .path.display())]
     File {
-        /// What it holds.
+        /// The kind of file.
         what: &'static str,
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// What went wrong.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// A file of keys holds no keys, or is open to everybody.
+    /// A credentials or key file is invalid or has insecure permissions.
     #[error("read keys {}: {why}", .path.display())]
     Keys {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
         /// What is wrong with it.
         why: String,
     },
-    /// No certificate to trust.
+    /// The CA certificates could not be loaded.
     #[error("trust the store's certificate: {0}")]
     Trust(#[from] floe_https::TrustError),
-    /// The store did not do what was asked.
+    /// A call to the store failed.
     #[error("{action} {place}: {reason}")]
     Call {
-        /// What was asked.
+        /// The operation.
         action: &'static str,
-        /// Of which object, bucket and endpoint.
+        /// The object, bucket and endpoint.
         place: String,
-        /// Why not.
+        /// The cause.
         reason: Reason,
     },
 }
 
 impl S3Error {
-    /// Whether the store says that there is no such thing.
+    /// Whether the store returned 404.
     pub(crate) fn is_missing(&self) -> bool {
         matches!(self, S3Error::Call { reason: Reason::Refused { status: 404, .. }, .. })
     }
@@ -49,44 +49,44 @@ impl S3Error {
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
-    /// The store answered that it will not.
+    /// The store returned an error response.
     #[error("the store returned {status} {code}{}{advice}", if message.is_empty() { String::new() } else { format!(": {message}") })]
     Refused {
-        /// The status of the answer.
+        /// The HTTP status code.
         status: u16,
-        /// The store's word for it.
+        /// The S3 error code.
         code: String,
-        /// What it says, cut short.
+        /// The store's message, truncated.
         message: String,
-        /// What to do; begins with a separator.
+        /// A suggested remedy, starting with a separator.
         advice: String,
     },
-    /// No answer came, or only a part.
+    /// The response was missing or incomplete.
     #[error("no complete response: {0}")]
     Connection(String),
-    /// It took too long.
+    /// The call timed out.
     #[error("no response within {} s", .0.as_secs())]
     Deadline(Duration),
-    /// The answer is larger than any that is right, or cannot be read.
+    /// The response is too large or malformed.
     #[error("the store's response cannot be read: {0}")]
     Answer(String),
-    /// The store has something else than it was given.
+    /// The stored object differs from the upload.
     #[error("the stored object differs from the upload: {0}")]
     Different(String),
-    /// The request cannot be written or signed.
+    /// The request cannot be built or signed.
     #[error("the request cannot be made: {0}")]
     Request(String),
-    /// There are more keys than are read.
+    /// The listing exceeds the key limit.
     #[error("more than {0} keys have this prefix: use a dedicated bucket or s3_key_prefix for snapshots")]
     TooMany(usize),
 }
 
-/// The store's words for what passes by itself.
+/// S3 error codes for transient failures.
 const PASSING: &[&str] =
     &["InternalError", "OperationAborted", "RequestTimeout", "ServiceUnavailable", "SlowDown", "Throttling", "ThrottlingException"];
 
 impl Reason {
-    /// Whether the same call may succeed a little later. All calls that are made may be made twice.
+    /// Whether a retry may succeed. Every call that this crate makes is safe to repeat.
     pub(crate) fn is_passing(&self) -> bool {
         match self {
             Reason::Refused { status, code, .. } => matches!(status, 408 | 429 | 500 | 502 | 503 | 504) || PASSING.contains(&code.as_str()),

@@ -1,18 +1,18 @@
-//! Objects in a store that speaks S3: Amazon's, Hetzner Object Storage, MinIO, Garage, Ceph.
+//! A client for S3-compatible object stores: Amazon S3, Hetzner Object Storage, MinIO, Garage, Ceph.
 //!
-//! What it promises: an object is there as a whole or not at all, and [`Store::put`] says so only after the store showed that it has it.
-//! Every call is signed (Signature Version 4, the body's SHA-256 among it), has a deadline, is tried again when that may help, and reads a
-//! bounded answer. It never knows what is in an object, keeps nothing between two stores, and never shows a key.
+//! Objects are stored completely or not at all, and [`Store::put`] succeeds only after verifying that the store has the object. Every call
+//! is signed (Signature Version 4, including the body's SHA-256), has a timeout, is retried on transient errors, and has a response size
+//! limit. The crate treats object content as opaque, shares no state between `Store`s, and never prints credentials.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `config` | which bucket, where, and what its objects are called |
-//! | `credentials` | the keys, from files |
-//! | `sign` | a call as a signed request |
-//! | `transport` | HTTP over TLS, with deadlines and bounds |
-//! | `calls` | one call, tried again; what went wrong in words |
-//! | `store`, `upload` | what can be done with objects |
-//! | `xml` | the answers |
+//! | `config` | the bucket, its endpoint and the key prefix |
+//! | `credentials` | access keys, read from files |
+//! | `sign` | request signing |
+//! | `transport` | HTTP over TLS, with timeouts and size limits |
+//! | `calls` | retries and error messages |
+//! | `store`, `upload` | object operations and multipart uploads |
+//! | `xml` | response parsing |
 #![forbid(unsafe_code)]
 
 mod calls;

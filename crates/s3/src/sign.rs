@@ -1,4 +1,4 @@
-//! A call as a signed request: Signature Version 4 in headers, so that nothing of it is in an address that somebody logs.
+//! Signs requests with Signature Version 4. The signature goes in headers, so that it never appears in a logged URL.
 
 use crate::{config::Config, error::Reason};
 use aws_credential_types::Credentials;
@@ -14,15 +14,15 @@ use hyper::{Method, Request, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::time::SystemTime;
 
-/// What stands for itself in a value of a query.
+/// Characters to percent-encode in a query value: all but the unreserved ones.
 const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-/// What stands for itself in a key.
+/// Characters to percent-encode in an object key: the same, except for `/`.
 const IN_PATH: &AsciiSet = &IN_QUERY.remove(b'/');
 
-/// What is asked of the store.
+/// An unsigned S3 request.
 #[derive(Clone, Debug)]
 pub(crate) struct Call<'a> {
-    /// What it is called in errors.
+    /// The operation's name in error messages.
     pub(crate) action: &'static str,
     pub(crate) method: Method,
     /// Empty for the bucket itself.
@@ -30,11 +30,11 @@ pub(crate) struct Call<'a> {
     pub(crate) query: Vec<(&'static str, String)>,
     pub(crate) headers: Vec<(&'static str, String)>,
     pub(crate) body: Bytes,
-    /// The body's SHA-256 in hexadecimal digits.
+    /// The body's SHA-256, in hex.
     pub(crate) sha256: String,
 }
 
-/// SHA-256 of nothing.
+/// SHA-256 of the empty body.
 const SHA256_OF_NOTHING: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 impl<'a> Call<'a> {
@@ -44,7 +44,7 @@ impl<'a> Call<'a> {
         Self { action, method, key, query: Vec::new(), headers: Vec::new(), body: Bytes::new(), sha256 }
     }
 
-    /// With a value in the query.
+    /// Adds a query parameter.
     pub(crate) fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.query.push((name, value.into()));
         self
@@ -58,7 +58,7 @@ impl<'a> Call<'a> {
         format!("{}://{}{path}{question}{}", config.endpoint.scheme, config.authority(), pairs.join("&"))
     }
 
-    /// The request, signed for this moment.
+    /// Builds the HTTP request, signed for the time `now`.
     pub(crate) fn request(&self, config: &Config, keys: &Credentials, now: SystemTime) -> Result<Request<Full<Bytes>>, Reason> {
         let uri = self.uri(config);
         let headers = self.headers.iter().map(|(name, value)| (*name, value.as_str()));
@@ -70,11 +70,11 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Headers by which an object can be read at an address that its reader knows, `https://bucket.store/key` or `https://store/bucket/key`. `keys` are the
-/// id, the secret and a session's token, which may be empty.
+/// Returns the headers that authorize a GET of `address`, which is `https://bucket.store/key` or `https://store/bucket/key`. The
+/// credentials are the access key ID, the secret and a session token, which may be empty.
 ///
 /// # Errors
-/// When the address cannot be signed.
+/// If the address cannot be signed.
 pub fn signed_get(address: &str, region: &str, (id, secret, token): (&str, &str, &str)) -> Result<Signed, Reason> {
     let keys = Credentials::new(id, secret, Some(token.to_owned()).filter(|t| !t.is_empty()), None, "job");
     signature(&Call::new("read", Method::GET, ""), address, std::iter::empty(), (region, &keys, SystemTime::now()))
@@ -82,7 +82,7 @@ pub fn signed_get(address: &str, region: &str, (id, secret, token): (&str, &str,
 
 type Signed = Vec<(&'static str, String)>;
 
-/// The headers that prove who asks, and for what.
+/// Computes the signature headers of a request.
 fn signature<'a>(
     call: &'a Call<'_>,
     uri: &'a str,
@@ -98,7 +98,7 @@ fn signature<'a>(
     let params = params.build().map_err(wrong)?.into();
     let body = SignableBody::Precomputed(call.sha256.clone());
     let request = SignableRequest::new(call.method.as_str(), uri, headers, body).map_err(wrong)?;
-    // The library traces what it signs, the token of a session among it.
+    // The library logs what it signs, including the session token, so suppress its tracing.
     let silent = tracing::subscriber::NoSubscriber::default();
     let output = tracing::subscriber::with_default(silent, || sign(request, &params)).map_err(wrong)?;
     let (instructions, _) = output.into_parts();
@@ -117,7 +117,7 @@ mod tests {
     use crate::{Endpoint, config::Tuning, credentials::CredentialFiles};
     use std::time::Duration;
 
-    /// The example of Amazon's documentation: a list, of a bucket that has a host of its own.
+    /// The example from Amazon's documentation: listing a bucket with virtual-hosted addressing.
     #[test]
     fn a_request_is_signed_as_in_the_documentation() {
         let config = Config {

@@ -1,4 +1,4 @@
-//! What can be done with the objects of a bucket.
+//! Operations on the objects of a bucket.
 
 use crate::{
     config::Config,
@@ -13,16 +13,16 @@ use aws_credential_types::Credentials;
 use bytes::Bytes;
 use hyper::Method;
 
-/// How many keys are read of one list.
+/// Maximum number of keys read per listing.
 const MAX_KEYS: usize = 100_000;
-/// How many pages: a store may send some that are empty.
+/// Maximum number of pages per listing. A store may return empty pages.
 const MAX_PAGES: usize = 1000;
-/// Says of an object what its SHA-256 is. Kept by the store, and given back with it.
+/// Metadata header with the object's SHA-256.
 pub(crate) const META_SHA256: &str = "x-amz-meta-floe-sha256";
-/// Says of an object how many bytes it has.
+/// Metadata header with the object's size in bytes.
 pub(crate) const META_BYTES: &str = "x-amz-meta-floe-bytes";
 
-/// A bucket of a store. Made for a piece of work: it has the keys and certificates that were there when it was made.
+/// A client for one bucket. It is meant to be short-lived: credentials and CA certificates are loaded once, on creation.
 #[derive(Debug)]
 pub struct Store {
     pub(crate) config: Config,
@@ -31,24 +31,24 @@ pub struct Store {
     pub(crate) transport: Transport,
 }
 
-/// An object of a list.
+/// An entry of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
     /// Its key, without the prefix of [`Config::key_prefix`].
     pub name: String,
-    /// How many bytes it has.
+    /// Its size in bytes.
     pub bytes: u64,
 }
 
-/// An upload in parts that nobody ended.
+/// An incomplete multipart upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upload {
-    /// What its object would be called.
+    /// The name of the object being uploaded.
     pub name: String,
     pub(crate) id: String,
 }
 
-/// What the store has under a key.
+/// An object's size and metadata, from a HEAD request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Facts {
     pub(crate) bytes: String,
@@ -57,17 +57,17 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    /// As long as it says of itself. One that says nothing was brought there by somebody else, who knows what it is.
+    /// Whether the size matches the metadata. An object without that metadata was written by another tool and is assumed complete.
     fn is_whole(&self) -> bool {
         self.meta_bytes.is_empty() || self.meta_bytes == self.bytes
     }
 }
 
 impl Store {
-    /// Reads keys and certificates. Asks nothing of the store yet. Blocks: to be called where files may be read.
+    /// Loads credentials and CA certificates without contacting the store. Blocks on file I/O.
     ///
     /// # Errors
-    /// When keys or certificates cannot be read, or are none.
+    /// If the credentials or certificates are unreadable or invalid.
     pub fn open(config: Config) -> Result<Self, S3Error> {
         let keys = config.credentials.read()?;
         let transport = Transport::open(config.ca_cert.as_deref())?;
@@ -79,10 +79,10 @@ impl Store {
         format!("{}{name}", self.config.key_prefix)
     }
 
-    /// The objects whose names begin so, in the store's order.
+    /// Lists the objects whose names start with `prefix`, in the store's order.
     ///
     /// # Errors
-    /// When the store does not say, or there are more than 100,000.
+    /// If a request fails, or there are more than 100,000 objects.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Object>, S3Error> {
         let (prefix, mut found, mut token) = (self.key(prefix), Vec::new(), None);
         let failed = |reason| self.failed("list", "", reason);
@@ -107,10 +107,11 @@ impl Store {
         Err(failed(Reason::TooMany(found.len())))
     }
 
-    /// Puts an object there, in parts when it is large, and looks whether the store has it. `bytes` are not copied.
+    /// Uploads an object, in parts if it is large, and verifies that the store has it. `bytes` are not copied.
     ///
     /// # Errors
-    /// When it is not there as a whole. What is there then is removed, unless somebody else put a whole object there in the same moment.
+    /// If the object was not stored completely. A partial object is removed, but a complete one written concurrently by another client
+    /// stays.
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), S3Error> {
         let key = self.key(name);
         let digest = sha256(bytes.clone()).await;
@@ -125,14 +126,14 @@ impl Store {
         match sent {
             Ok(()) => self.verify(&key, bytes.len(), &digest).await,
             Err(error) => {
-                // What failed may have been done all the same: nothing that is not whole may stay.
+                // A failed request may still have taken effect, and no partial object may remain.
                 let _ = self.remove_if_torn(name).await;
                 Err(error)
             }
         }
     }
 
-    /// Asks whether the store has what it was given.
+    /// Checks that the stored size and SHA-256 metadata match the upload.
     async fn verify(&self, key: &str, bytes: usize, sha256: &str) -> Result<(), S3Error> {
         let facts = self.facts(key).await?;
         if facts.bytes == bytes.to_string() && facts.meta_sha256 == sha256 {
@@ -151,10 +152,10 @@ impl Store {
         Ok(Facts { bytes: text("content-length"), meta_bytes: text(META_BYTES), meta_sha256: text(META_SHA256) })
     }
 
-    /// Removes an object that is not as long as it says; returns whether it was so, or is not there at all.
+    /// Removes an object whose size differs from its metadata. Returns whether it was removed or did not exist.
     ///
     /// # Errors
-    /// When the store does not say, or does not remove it.
+    /// If the object cannot be inspected or removed.
     pub async fn remove_if_torn(&self, name: &str) -> Result<bool, S3Error> {
         let key = self.key(name);
         match self.facts(&key).await {
@@ -168,10 +169,10 @@ impl Store {
         }
     }
 
-    /// Removes an object. One that is not there is as good as removed.
+    /// Removes an object. A missing object is not an error.
     ///
     /// # Errors
-    /// When the store does not remove it.
+    /// If the store does not remove it.
     pub async fn remove(&self, name: &str) -> Result<(), S3Error> {
         match self.call(&Call::new("remove", Method::DELETE, &self.key(name))).await {
             Err(error) if !error.is_missing() => Err(error),

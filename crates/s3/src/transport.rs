@@ -1,4 +1,4 @@
-//! HTTP over TLS: deadlines and bounded answers.
+//! HTTP over TLS, with timeouts and a response size limit.
 
 use crate::error::{Reason, S3Error};
 use bytes::Bytes;
@@ -7,16 +7,16 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::{HeaderMap, Request};
 use std::{path::Path, time::Duration};
 
-/// How long a connection may take to come about.
+/// Timeout for establishing a connection.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
-/// The largest answer that is read: a page of keys has a few hundred bytes each.
+/// Maximum response size. A list page takes a few hundred bytes per key.
 const MAX_ANSWER_BYTES: usize = 4 << 20;
 
 /// Connections to a store.
 #[derive(Clone, Debug)]
 pub(crate) struct Transport(Client);
 
-/// What came back.
+/// A buffered response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -25,7 +25,7 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// A header as text; empty when it is not there.
+    /// A header's value, or an empty string if it is absent.
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
@@ -37,7 +37,7 @@ impl Transport {
         Ok(Self(floe_https::client(Settings { ca_cert, connect_deadline: CONNECT_DEADLINE, keeps_connections: true })?))
     }
 
-    /// Sends a request and reads the whole answer.
+    /// Sends a request and reads the whole response.
     pub(crate) async fn send(&self, request: Request<Full<Bytes>>, deadline: Duration) -> Result<Answer, Reason> {
         tokio::time::timeout(deadline, self.exchange(request)).await.map_err(|_| Reason::Deadline(deadline))?
     }

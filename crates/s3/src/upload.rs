@@ -1,5 +1,5 @@
-//! Uploads in parts. The object is there when the last call is done, and not before; an upload that fails is taken back, because stores keep, and
-//! bill, the parts of those that nobody ends.
+//! Multipart uploads. The object appears only when the upload is completed. A failed upload is aborted, because stores keep and bill the
+//! parts of incomplete uploads.
 
 use crate::{
     error::{Reason, S3Error},
@@ -11,17 +11,17 @@ use bytes::Bytes;
 use hyper::Method;
 use sha2::{Digest, Sha256};
 
-/// How many open uploads are read of a list.
+/// Maximum number of incomplete uploads read per listing.
 const MAX_UPLOADS: usize = 1000;
 
-/// The SHA-256 of bytes in hexadecimal digits, on a thread of its own when they are many.
+/// The hex SHA-256 of `bytes`, computed on a blocking thread.
 pub(crate) async fn sha256(bytes: Bytes) -> String {
     let digest = move || Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
     tokio::task::spawn_blocking(digest).await.unwrap_or_default()
 }
 
 impl Store {
-    /// Puts an object there in parts.
+    /// Stores an object with a multipart upload.
     pub(crate) async fn put_in_parts(&self, key: &str, bytes: &Bytes, meta: Vec<(&'static str, String)>) -> Result<(), S3Error> {
         let whole = meta.iter().find(|(name, _)| *name == META_SHA256).map(|(_, digest)| digest.clone()).unwrap_or_default();
         let begin = Call { headers: meta, ..Call::new("start the upload of", Method::POST, key).with("uploads", "") };
@@ -39,7 +39,7 @@ impl Store {
         done
     }
 
-    /// Sends all parts, one after the other; returns what the store calls them.
+    /// Uploads all parts in sequence and returns their ETags.
     async fn send_parts(&self, key: &str, id: &str, bytes: &Bytes) -> Result<Vec<String>, S3Error> {
         let size = self.config.tuning.part_bytes.max(1);
         let mut tags = Vec::new();
@@ -56,8 +56,8 @@ impl Store {
         Ok(tags)
     }
 
-    /// Makes the parts an object. When the answer is lost and the call is made again, the store knows the upload no more: then it is done if the
-    /// object is there.
+    /// Completes the upload. If the response is lost, the retry finds that the upload no longer exists; that counts as success if the
+    /// object is there with the expected digest.
     async fn complete(&self, key: &str, id: &str, tags: &[String], whole: &str) -> Result<(), S3Error> {
         let body = Bytes::from(xml::complete(tags));
         let call = Call::new("complete the upload of", Method::POST, key).with("uploadId", id);
@@ -79,16 +79,16 @@ impl Store {
         }
     }
 
-    /// The uploads that nobody ended of objects whose names begin so: of a machine that died while it sent.
+    /// Lists the incomplete uploads whose names start with `prefix`, such as those left by a machine that crashed.
     ///
     /// # Errors
-    /// When the store does not say; some cannot.
+    /// If the request fails. Some stores do not support it.
     pub async fn open_uploads(&self, prefix: &str) -> Result<Vec<Upload>, S3Error> {
         let found = self.list_uploads(&self.key(prefix)).await?;
         if !found.is_empty() {
             return Ok(found);
         }
-        // MinIO takes a prefix for a whole key, but lists everything without one. A policy that is limited to the prefix may deny that.
+        // MinIO treats the prefix as a whole key, but lists everything without one. A policy that is limited to the prefix may deny that.
         let all = self.list_uploads("").await.unwrap_or_default();
         Ok(all.into_iter().filter(|upload| upload.name.starts_with(prefix)).collect())
     }
@@ -105,7 +105,7 @@ impl Store {
             let is_last = page.entries.is_empty() || page.next.is_none();
             let names = page.entries.into_iter().filter_map(|(key, id)| Some((key.strip_prefix(&self.config.key_prefix)?.to_owned(), id)));
             found.extend(names.map(|(name, id)| Upload { name, id }));
-            // What is beyond is taken back the next time.
+            // Any remaining uploads are found by the next cleanup.
             if is_last || seen >= MAX_UPLOADS {
                 return Ok(found);
             }
@@ -113,10 +113,10 @@ impl Store {
         }
     }
 
-    /// Takes an upload back.
+    /// Aborts an incomplete upload.
     ///
     /// # Errors
-    /// When the store does not.
+    /// If the store does not abort it.
     pub async fn take_back(&self, upload: &Upload) -> Result<(), S3Error> {
         self.abort(&self.key(&upload.name), &upload.id).await
     }

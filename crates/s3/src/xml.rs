@@ -1,17 +1,17 @@
-//! The answers of a store. They are read with bounds and without DTDs, and looked through for what is needed and nothing else.
+//! Parses S3 responses, with a node limit and without DTDs. Extracts only the fields that are needed.
 
 use crate::error::Reason;
 use percent_encoding::percent_decode_str;
 use roxmltree::{Document, Node, ParsingOptions};
 
-/// The most elements and texts of an answer.
+/// Maximum number of XML nodes in a response.
 const MAX_NODES: u32 = 100_000;
 
-/// A page of a list.
+/// A page of a listing.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Page<T> {
     pub(crate) entries: Vec<T>,
-    /// Where the next page begins; `None` at the end.
+    /// The marker of the next page; `None` on the last page.
     pub(crate) next: Option<T>,
 }
 
@@ -19,7 +19,7 @@ fn wrong(why: impl ToString) -> Reason {
     Reason::Answer(why.to_string())
 }
 
-/// Reads an answer whose root must be `root`.
+/// Parses a response whose root element must be `root`.
 fn read<T>(body: &[u8], root: &str, take: impl FnOnce(Node<'_, '_>) -> Result<T, Reason>) -> Result<T, Reason> {
     let text = std::str::from_utf8(body).map_err(wrong)?;
     let options = ParsingOptions { nodes_limit: MAX_NODES, ..ParsingOptions::default() };
@@ -31,23 +31,23 @@ fn read<T>(body: &[u8], root: &str, take: impl FnOnce(Node<'_, '_>) -> Result<T,
     take(found)
 }
 
-/// The text of a child; empty when there is none.
+/// The text of a child element, or an empty string if there is none.
 fn child<'a>(node: Node<'a, '_>, name: &str) -> &'a str {
     node.children().find(|c| c.tag_name().name() == name).and_then(|c| c.text()).unwrap_or_default()
 }
 
-/// The same, where it is escaped as in a query.
+/// The URL-decoded text of a child element.
 fn unescaped(node: Node<'_, '_>, name: &str) -> Result<String, Reason> {
     let text = child(node, name).replace('+', " ");
     percent_decode_str(&text).decode_utf8().map(std::borrow::Cow::into_owned).map_err(wrong)
 }
 
-/// The store's word for what went wrong, and what it says of it; `None` when that is not what it answered.
+/// The code and message of an error response; `None` if the body is not one.
 pub(crate) fn error(body: &[u8]) -> Option<(String, String)> {
     read(body, "Error", |root| Ok((child(root, "Code").to_owned(), child(root, "Message").to_owned()))).ok()
 }
 
-/// The keys and sizes of a page, and the token of the next.
+/// The keys and sizes of a page, and the next continuation token.
 pub(crate) fn objects(body: &[u8]) -> Result<Page<(String, u64)>, Reason> {
     read(body, "ListBucketResult", |root| {
         let mut entries = Vec::new();
@@ -60,7 +60,7 @@ pub(crate) fn objects(body: &[u8]) -> Result<Page<(String, u64)>, Reason> {
     })
 }
 
-/// The keys and ids of uploads that nobody ended, and where the next page begins.
+/// The keys and IDs of incomplete uploads, and the marker of the next page.
 pub(crate) fn uploads(body: &[u8]) -> Result<Page<(String, String)>, Reason> {
     read(body, "ListMultipartUploadsResult", |root| {
         let mut entries = Vec::new();
@@ -72,7 +72,7 @@ pub(crate) fn uploads(body: &[u8]) -> Result<Page<(String, String)>, Reason> {
     })
 }
 
-/// Where the next page begins, if there is one.
+/// The marker of the next page, if the listing is truncated.
 fn next<T>(root: Node<'_, '_>, marker: Option<T>) -> Result<Option<T>, Reason> {
     match child(root, "IsTruncated") == "true" {
         false => Ok(None),
@@ -80,7 +80,7 @@ fn next<T>(root: Node<'_, '_>, marker: Option<T>) -> Result<Option<T>, Reason> {
     }
 }
 
-/// The id of an upload that began.
+/// The ID of a newly initiated upload.
 pub(crate) fn upload_id(body: &[u8]) -> Result<String, Reason> {
     read(body, "InitiateMultipartUploadResult", |root| {
         let id = child(root, "UploadId");
@@ -88,7 +88,7 @@ pub(crate) fn upload_id(body: &[u8]) -> Result<String, Reason> {
     })
 }
 
-/// What ends an upload: all its parts, by number and tag.
+/// The request body that completes an upload: the number and ETag of every part.
 pub(crate) fn complete(tags: &[String]) -> String {
     let parts = tags.iter().zip(1..).map(|(tag, number)| {
         let tag = tag.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");

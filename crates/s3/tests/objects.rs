@@ -1,4 +1,4 @@
-//! Objects in a store that checks every signature and fails on command.
+//! Object operations against a fake store that verifies every signature and injects faults.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 mod support;
@@ -42,7 +42,7 @@ fn world() -> World {
 fn world_with(edit: impl FnOnce(&mut Config)) -> World {
     let (fake, folder) = (Fake::start(), tempfile::tempdir().unwrap());
     let mut config = config(&fake, folder.path());
-    // Amazon's, so that it need not look for the system's.
+    // Use the test CA, so that the system trust store is not needed.
     let ca = folder.path().join("ca.pem");
     fs::write(&ca, CA_CERT).unwrap();
     config.ca_cert = Some(ca);
@@ -55,7 +55,7 @@ fn bytes(length: usize) -> Bytes {
 }
 
 impl World {
-    /// What the store has under a name.
+    /// The stored content of an object.
     fn stored(&self, name: &str) -> Option<Bytes> {
         self.fake.state().objects.get(&format!("floe/{name}")).map(|stored| stored.bytes.clone())
     }
@@ -145,7 +145,7 @@ async fn an_object_that_the_store_has_by_half_is_removed() {
         let why = world.put_fails(length).await;
         assert!(why.contains("stored object differs from the upload"), "{why}");
         assert_eq!(world.fake.keys(), Vec::<String>::new(), "{operation}");
-        // It could not be removed: whoever looks next does it.
+        // If removal fails too, a later check removes the object.
         world.fake.fail(operation, Fault::Truncate);
         world.fake.fail_times(3, "delete", SLOW_DOWN);
         world.put_fails(length).await;
@@ -197,7 +197,7 @@ async fn a_wrong_clock_is_told_as_such() {
 
 #[tokio::test]
 async fn keys_are_never_shown() {
-    // The store says the secret in its refusal, as no store should.
+    // The fake quotes the secret in its error message, which no real store should do.
     let world = world_with(|config| config.region = "elsewhere".to_owned());
     let why = world.put_fails(10).await;
     assert!(why.contains("InvalidAccessKeyId") && why.contains("check the credential files"), "{why}");
@@ -213,7 +213,7 @@ async fn keys_are_never_shown() {
 
 #[tokio::test]
 async fn answers_are_bounded_in_time() {
-    // Somebody who takes connections and says nothing.
+    // A server that accepts connections and never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap();
     let world = world_with(|config| {
@@ -235,13 +235,13 @@ async fn only_the_named_authority_is_trusted() {
     fs::write(&ca, "no certificate").unwrap();
     let none = Store::open(Config { ca_cert: Some(ca), ..config(&fake, folder.path()) }).unwrap_err();
     assert!(none.to_string().contains("holds no certificate"), "{none}");
-    // The system does not know the authority, whichever it knows.
+    // The test CA is in no system trust store.
     match Store::open(Config { ca_cert: None, ..config(&fake, folder.path()) }) {
         Ok(system) => {
             let why = system.list("").await.unwrap_err().to_string();
             assert!(why.contains("invalid peer certificate") && why.contains("no complete response"), "{why}");
         }
-        // A machine without any says so, rather than trust anybody.
+        // A machine without a trust store reports an error instead of trusting everything.
         Err(error) => assert!(error.to_string().contains("the system's certificates"), "{error}"),
     }
 }

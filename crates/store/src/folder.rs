@@ -1,4 +1,4 @@
-//! The data folder: made private, and held by one agent at a time.
+//! The data directory: private to its owner, and locked by one agent at a time.
 
 use std::{
     fs::{DirBuilder, File, OpenOptions, TryLockError},
@@ -8,38 +8,38 @@ use std::{
     sync::Arc,
 };
 
-/// Who may enter: the owner alone. The folder holds secrets.
+/// Owner-only access, because the directory holds secrets.
 const MODE: u32 = 0o700;
-/// The file whose lock is the folder's lock. It stays when the agent ends; only the lock counts.
+/// The lock file. It remains after the agent exits; only the lock on it matters.
 const LOCK_FILE: &str = "lock";
-/// The most of the lock file that is read, in bytes.
+/// Maximum number of bytes read from the lock file.
 const LOCK_FILE_BYTES: u64 = 4096;
 
-/// The folder cannot be used.
+/// The data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// Another agent runs on it.
+    /// Another agent holds the lock.
     #[error("data directory {path} is in use by process {pid} ({command}); stop it, or give this agent another directory with -data-dir")]
     InUse {
-        /// The folder.
+        /// The data directory.
         path: PathBuf,
-        /// The other process, as it wrote it down itself.
+        /// The PID that the lock holder recorded.
         pid: String,
-        /// Its program and first argument.
+        /// The lock holder's executable and first argument.
         command: String,
     },
-    /// It cannot be made or locked.
+    /// The directory cannot be created or locked.
     #[error("prepare data directory {path}; check that it exists and that this user may write there")]
     Io {
-        /// The folder or file.
+        /// The directory or file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         #[source]
         source: io::Error,
     },
 }
 
-/// An agent's data folder, locked as long as a clone of this lives, and released by the kernel when the process dies in any way.
+/// An agent's data directory. It stays locked while any clone exists, and the kernel releases the lock however the process exits.
 #[derive(Clone, Debug)]
 pub struct DataFolder {
     inner: Arc<Inner>,
@@ -52,10 +52,10 @@ struct Inner {
 }
 
 impl DataFolder {
-    /// Makes the folder if need be and locks it.
+    /// Creates the directory if needed, and locks it.
     ///
     /// # Errors
-    /// When another process holds it, or it cannot be made.
+    /// If another process holds the lock, or the directory cannot be created.
     pub fn open(path: &Path) -> Result<Self, FolderError> {
         make_private(path)?;
         let at = path.join(LOCK_FILE);
@@ -71,23 +71,23 @@ impl DataFolder {
         Ok(Self { inner: Arc::new(Inner { path: path.to_owned(), _lock: file }) })
     }
 
-    /// The folder.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.inner.path
     }
 
-    /// The folder of the server's files; made if need be.
+    /// The server's subdirectory, created if needed.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// If it cannot be created.
     pub fn server(&self) -> Result<PathBuf, FolderError> {
         self.sub("server")
     }
 
-    /// The folder of the client's files; made if need be.
+    /// The client's subdirectory, created if needed.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// If it cannot be created.
     pub fn client(&self) -> Result<PathBuf, FolderError> {
         self.sub("client")
     }
@@ -99,7 +99,7 @@ impl DataFolder {
     }
 }
 
-/// Makes the folder and its parents, and makes sure that its name outlives a power cut.
+/// Creates a private directory and its parents, and syncs the parent so that the entry survives a power loss.
 pub(crate) fn make_private(path: &Path) -> Result<(), FolderError> {
     let fail = |source| FolderError::Io { path: path.to_owned(), source };
     if path.is_dir() {
@@ -112,21 +112,21 @@ pub(crate) fn make_private(path: &Path) -> Result<(), FolderError> {
     }
 }
 
-/// Makes the names in a directory durable.
+/// Makes a directory's entries durable.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
 fn in_use(path: &Path, file: File) -> FolderError {
     let mut note = String::new();
-    // Who holds it is a courtesy: that somebody does is known already.
+    // Best effort: the holder's identity only improves the error message.
     let _ = file.take(LOCK_FILE_BYTES).read_to_string(&mut note);
     let mut lines = note.lines();
     let mut line = || lines.next().filter(|l| !l.is_empty()).unwrap_or("unknown").to_owned();
     FolderError::InUse { path: path.to_owned(), pid: line(), command: line() }
 }
 
-/// The program and its first argument. The rest may hold secrets.
+/// The executable and its first argument. Later arguments may hold secrets.
 fn own_command() -> String {
     std::env::args().take(2).map(|a| a.replace(char::is_control, " ")).collect::<Vec<_>>().join(" ")
 }

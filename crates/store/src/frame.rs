@@ -1,11 +1,11 @@
-//! A checksum in front of every record.
+//! Record framing: a checksum before every record.
 //!
-//! CRC-32 because it finds every burst of up to 32 bits for certain and other damage but for one in 2^32, runs at many GB/s with the
-//! carry-less multiplication of every 64-bit machine, and `crc32fast` (MIT or Apache-2.0) is in the tree already. xxh3 would be as fast but
-//! promises nothing about bursts. Against somebody who forges records no such sum helps; the data folder is private.
-//! The key is part of the sum, so that a record in another's place does not match.
+//! CRC-32 detects every error burst of up to 32 bits, and misses other corruption with probability 2^-32. It runs at many GB/s with the
+//! carry-less multiplication of any 64-bit CPU, and `crc32fast` (MIT or Apache-2.0) is already a dependency. xxh3 would be as fast, but
+//! guarantees nothing about bursts. No such checksum protects against forged records; the data directory is private. The checksum covers
+//! the key, so a record stored under the wrong key does not verify.
 
-/// How many bytes come before the body.
+/// Size of the checksum that precedes the body.
 pub(crate) const HEADER_BYTES: usize = 4;
 
 /// The checksum of a body that is stored under `key`.
@@ -19,7 +19,7 @@ pub(crate) fn checksum(key: &[u8], parts: &[&[u8]]) -> [u8; HEADER_BYTES] {
     hasher.finalize().to_be_bytes()
 }
 
-/// The body with its checksum.
+/// Prefixes the body with its checksum.
 pub(crate) fn seal(key: &[u8], body: &[u8]) -> Vec<u8> {
     let mut record = Vec::with_capacity(HEADER_BYTES + body.len());
     record.extend(checksum(key, &[body]));
@@ -27,7 +27,7 @@ pub(crate) fn seal(key: &[u8], body: &[u8]) -> Vec<u8> {
     record
 }
 
-/// The body, unless it is damaged.
+/// Returns the body if its checksum matches.
 pub(crate) fn open<'a>(key: &[u8], record: &'a [u8]) -> Option<&'a [u8]> {
     let (sum, body) = record.split_first_chunk::<HEADER_BYTES>()?;
     (*sum == checksum(key, &[body])).then_some(body)

@@ -1,23 +1,23 @@
-//! What floe keeps on disk. The only crate that names redb.
+//! floe's on-disk storage. The only crate that depends on redb.
 //!
-//! | module | holds | in the data folder |
+//! | module | holds | in the data directory |
 //! |---|---|---|
-//! | [`folder`] | [`DataFolder`]: the folder, held by one agent at a time | `lock` |
-//! | [`log`] | [`LogStore`]: the Raft log, the vote, how far is committed and purged | `server/raft.redb` |
-//! | [`snapshot`] | [`SnapshotStore`]: snapshots of the state, the newest two | `server/snapshots/<index>-<term>.snap` |
-//! | [`local`] | [`LocalState`]: what a client remembers over a restart | `client/state.redb` |
-//! | [`planted`] | defects that a test of the simulation switches on | |
-//! | [`twin`] | a disk and a directory in memory that lose power at a chosen moment | |
+//! | [`folder`] | [`DataFolder`]: the data directory, locked by one agent at a time | `lock` |
+//! | [`log`] | [`LogStore`]: the Raft log, the vote, and the committed and purged positions | `server/raft.redb` |
+//! | [`snapshot`] | [`SnapshotStore`]: the two newest state snapshots | `server/snapshots/<index>-<term>.snap` |
+//! | [`local`] | [`LocalState`]: client state that persists across restarts | `client/state.redb` |
+//! | [`planted`] | injected bugs for testing the simulation | |
+//! | [`twin`] | an in-memory disk and directory with fault injection | |
 //!
 //! | thread | input | output |
 //! |---|---|---|
-//! | `raft-log-writer`, one for each open log | a bounded queue of writes | one transaction and one fdatasync a batch, then the callbacks |
+//! | `raft-log-writer`, one per open log | a bounded queue of writes | one transaction and one fdatasync per batch, then the callbacks |
 //!
 //! Invariants:
-//! - What was acknowledged is on disk, and is there after a crash.
-//! - Every record carries a checksum of its own. What does not match is reported, never served.
-//! - After a failed write or sync nothing more is written until the file is opened again: what the kernel then holds is unknown.
-//! - Nothing here knows what a vote, an entry or a snapshot means.
+//! - An acknowledged write is durable and survives a crash.
+//! - Every record has its own checksum. A mismatch is reported, and the record is never served.
+//! - After a failed write or sync, nothing more is written until the file is reopened, because the state of the page cache is unknown.
+//! - Votes, entries and snapshots are opaque to this crate.
 #![forbid(unsafe_code)]
 
 pub mod folder;
@@ -34,12 +34,12 @@ pub use local::{LocalError, LocalState};
 pub use log::{LogError, LogRecord, LogStore, Position};
 pub use snapshot::{SnapshotError, SnapshotFile, SnapshotId, SnapshotStore};
 
-/// The cause of an error, shared by all who get it. (Which library it came from is nobody's business.)
+/// A shared, type-erased error source, which hides the library that it came from.
 pub type Cause = std::sync::Arc<dyn std::error::Error + Send + Sync>;
 
-/// What to do about a damaged file of a server.
+/// The remedy for a corrupt server file.
 pub(crate) const SERVER_ADVICE: &str = "stop the agent and run `floe operator reset -data-dir DIR`, which keeps host volumes and shows how to \
                                         rejoin the cluster or restore a backup";
 
-/// Redb's page cache for one file, in bytes. Its default of 1 GiB suits a database; here all hot data is in memory already.
+/// redb's page cache size per file, in bytes. Its default of 1 GiB suits a database, but here all hot data is already in memory.
 pub(crate) const PAGE_CACHE_BYTES: usize = 4 << 20;

@@ -1,5 +1,5 @@
-//! Redb's panics. It panics over pages that make no sense; to us that is a damaged file, which an error tells better than a panic's words on
-//! the standard error of an agent that goes on.
+//! Catches redb's panics on corrupt pages. They are reported as corruption errors, without a panic message on the stderr of an agent that
+//! keeps running.
 
 use std::{
     cell::Cell,
@@ -8,11 +8,11 @@ use std::{
 };
 
 thread_local! {
-    /// Whether a panic of this thread is caught by [`caught`], and so is nobody's news.
+    /// Whether [`caught`] will catch a panic on this thread, in which case the panic hook stays silent.
     static CAUGHT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs something on this thread; `None` when it panicked.
+/// Runs a closure on this thread. Returns `None` if it panicked.
 pub(crate) fn caught<T>(run: impl FnOnce() -> T) -> Option<T> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {

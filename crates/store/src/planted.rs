@@ -1,79 +1,79 @@
-//! Defects that can be switched on, to see that the simulation catches them. A net that was never seen to catch anything is none.
+//! Bugs that can be injected to verify that the simulation detects them.
 //!
-//! They are built in with the feature `planted-bugs` alone, which only floe-sim turns on; the binary refuses to be built with it. Without the
-//! feature [`is_on`] is a constant `false`, and nothing of a defect is left in the code.
+//! They are compiled in only with the feature `planted-bugs`, which only floe-sim enables; the binary refuses to build with it. Without the
+//! feature, [`is_on`] is a constant `false` and the buggy code is optimized away.
 
-/// A defect, each of a kind that was found in some system that agrees by a log.
+/// An injectable bug. Each is of a kind that was found in a real consensus system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Bug {
-    /// Entries are acknowledged before they are on the disk.
+    /// Entries are acknowledged before they are durable.
     AckBeforeFsync,
-    /// A vote is given and not kept.
+    /// A vote is granted but not persisted.
     VoteNotSynced,
-    /// Entries that were cut off stay on the disk.
+    /// Truncated entries stay on disk.
     TruncationNotWritten,
-    /// A failed sync is taken for a good one.
+    /// A failed sync is treated as successful.
     FailedSyncIgnored,
-    /// The last entry of every batch is forgotten on its way to the disk.
+    /// The last entry of every append is not written.
     AppendLosesEntry,
-    /// A snapshot gets its name before it is on the disk.
+    /// A snapshot is renamed into place without being synced.
     SnapshotNotSynced,
-    /// A leader answers reads without asking whether it still leads.
+    /// A leader serves reads without confirming its leadership.
     MissingReadIndex,
-    /// A follower answers reads from what it has.
+    /// A follower serves reads from its local state.
     FollowerServesReads,
-    /// A snapshot forgets who the members are.
+    /// A snapshot omits the membership.
     SnapshotWithoutMembership,
-    /// A snapshot is installed, but not what is in it.
+    /// A snapshot is installed without its state.
     SnapshotStateNotInstalled,
     /// An entry is applied twice.
     DoubleApply,
-    /// The first command after the snapshot that a server starts with is passed over.
+    /// The first command after the snapshot that a server starts from is skipped.
     EntryAfterSnapshotSkipped,
-    /// What was passed on and may have been done is passed on again.
+    /// A forwarded request with an unknown outcome is forwarded again.
     ForwardRepeatedInDoubt,
-    /// A proposal that a network delivers twice is done twice.
+    /// A proposal that the network delivers twice is applied twice.
     DuplicateProposalTaken,
-    /// A follower that does not answer counts as one that has the entries.
+    /// A follower that does not respond is counted as having the entries.
     LostAnswerIsSuccess,
-    /// A quorum is one voter short of a majority: the first of the others counts as one that has the entries, whether it answers or not.
+    /// A quorum is one voter short of a majority: the first peer is counted as having the entries, whether or not it responds.
     QuorumOffByOne,
-    /// A server without its log votes under its old id.
+    /// A server that lost its log votes under its old ID.
     LostLogVotes,
-    /// A candidate gets votes whatever its log lacks.
+    /// A candidate receives votes even if its log is behind.
     ShortLogGetsVotes,
-    /// After a start everything in the log counts as committed.
+    /// After a restart, the whole log is treated as committed.
     WholeLogIsCommitted,
-    /// What a server was doing when it stopped is said to be not done.
+    /// A request interrupted by shutdown is reported as not executed.
     InterruptedIsRefused,
-    /// A server that is taken in has a vote at once.
+    /// A new member becomes a voter immediately.
     LearnerIsVoter,
-    /// A server gets a vote whatever it lacks, and whether it answers or not.
+    /// A server is promoted to voter even if it is behind or unreachable.
     PromotionUnchecked,
-    /// One change takes the votes of two servers.
+    /// One membership change removes two voters.
     TwoVotersLeaveAtOnce,
-    /// A change is made to the membership as it was when somebody asked for it, whatever was changed since.
+    /// A membership change is based on the membership at request time, ignoring later changes.
     ChangeOfOldMembership,
-    /// An elected server counts as leader before it has applied what came before.
+    /// An elected server acts as leader before it has applied the earlier entries.
     UnconfirmedLeaderActs,
-    /// A recovered cluster has the id of the old one.
+    /// A recovered cluster keeps the old cluster ID.
     RecoveryKeepsCluster,
-    /// A restore whose last entry was lost with the leader is said to be done.
+    /// A restore whose last entry was lost with the leader is reported as complete.
     LostRestoreIsDone,
-    /// A leader's desk goes on with what it knew before a restore.
+    /// The leader control loop keeps its state from before a restore.
     DeskMissesRestore,
-    /// What a leader's desk decided is passed on to the next leader.
+    /// A decision of the leader control loop is forwarded to the next leader.
     DeskPassesOn,
-    /// A new leader's desk waits for no node.
+    /// A new leader starts no heartbeat timers for nodes.
     NewDeskExpectsNobody,
-    /// An evaluation that a worker gave back counts as done.
+    /// An evaluation that a worker nacked is treated as complete.
     FailedEvaluationIsDone,
-    /// A new leader's desk takes up nothing that was begun before.
+    /// A new leader does not resume unfinished evaluations.
     NewDeskForgetsEvaluations,
 }
 
 impl Bug {
-    /// All of them.
+    /// Every bug.
     pub const ALL: [Bug; 32] = [
         Bug::AckBeforeFsync,
         Bug::VoteNotSynced,
@@ -110,10 +110,10 @@ impl Bug {
     ];
 }
 
-/// Whether this build can have defects switched on.
+/// Whether this build supports injecting bugs.
 pub const ARE_BUILT_IN: bool = cfg!(feature = "planted-bugs");
 
-/// Whether a defect is switched on, on this thread.
+/// Whether a bug is enabled on this thread.
 #[cfg(not(feature = "planted-bugs"))]
 pub const fn is_on(_bug: Bug) -> bool {
     false
@@ -131,16 +131,16 @@ mod switched {
         static ON: Cell<Option<Bug>> = const { Cell::new(None) };
     }
 
-    /// Whether a defect is switched on, on this thread.
+    /// Whether a bug is enabled on this thread.
     pub fn is_on(bug: Bug) -> bool {
         ON.get() == Some(bug)
     }
 
-    /// As long as this lives, a defect is switched on, on this thread.
+    /// Guard that keeps a bug enabled on this thread until it is dropped.
     pub struct Planted(());
 
     impl Planted {
-        /// From now on. Another one is off.
+        /// Enables `bug`, replacing any other.
         pub fn on(bug: Bug) -> Self {
             ON.set(Some(bug));
             Self(())

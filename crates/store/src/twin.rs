@@ -1,7 +1,7 @@
-//! Twins of the disk, in memory, that lose power or fail at a chosen moment: for tests here and for the simulator.
+//! An in-memory disk and directory that lose power or fail at a chosen operation, for this crate's tests and the simulator.
 //!
-//! What was written but not synced may or may not survive: each such write is kept, lost or torn at a sector, as a seed decides. A failed
-//! sync leaves what it should have synced in that same limbo for ever, as Linux does.
+//! An unsynced write may or may not survive a crash: a seed decides whether it is kept, lost, or torn at sector boundaries. As on Linux,
+//! the writes covered by a failed sync stay in that uncertain state forever.
 
 use crate::snapshot::Directory;
 use redb::StorageBackend;
@@ -11,32 +11,32 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-/// A disk writes this many bytes at once or not at all.
+/// Size of an atomic disk write.
 const SECTOR: usize = 512;
 
-/// When and how a twin fails. Operations are writes, changes of length, syncs, renames and removals, counted from zero.
+/// When and how a fake disk fails. Operations are writes, length changes, syncs, renames and removals, counted from zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Never.
+    /// No failure.
     None,
-    /// The power goes with this operation: it and everything after it fails.
+    /// Power is lost: this operation and all later ones fail.
     PowerCut {
         /// The operation.
         at: u64,
     },
-    /// From this operation on, writes fail for want of room; syncs go on.
+    /// From this operation on, writes fail because the disk is full. Syncs still succeed.
     Full {
         /// The operation.
         at: u64,
     },
-    /// The first sync from this operation on fails, and later ones claim success without syncing what it should have.
+    /// The first sync from this operation on fails. Later syncs report success, but do not cover the writes of the failed one.
     SyncFails {
         /// The operation.
         at: u64,
     },
 }
 
-/// A small generator of equal chances from a seed (splitmix64).
+/// A small seeded random number generator (splitmix64).
 #[derive(Clone, Debug)]
 pub struct Chance(u64);
 
@@ -58,7 +58,7 @@ impl Chance {
     }
 }
 
-/// Flips one bit of what is on a disk at rest, and says which. Nothing to flip, nothing done.
+/// Flips a random bit of a disk image, and returns the byte's offset. Returns `None` for an empty image.
 pub fn flip_bit(content: &mut [u8], chance: &mut Chance) -> Option<usize> {
     let at = usize::try_from(chance.below(content.len() as u64)).ok()?;
     let bit = chance.below(8);
@@ -89,24 +89,24 @@ impl Change {
     }
 }
 
-/// What became of changes that were not synced when the power went.
+/// What happened to the unsynced changes in a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Left {
-    /// Happened all the same.
+    /// Changes that reached the disk.
     pub kept: u64,
-    /// Never happened.
+    /// Changes that were lost.
     pub lost: u64,
-    /// Writes of several sectors of which some may have happened.
+    /// Multi-sector writes that may have partly reached the disk.
     pub torn: u64,
 }
 
-/// Bytes of which some are on the platter and some are on their way.
+/// File content, with its durable state and unsynced changes.
 #[derive(Clone, Debug, Default)]
 struct Bytes {
     durable: Vec<u8>,
     current: Vec<u8>,
     pending: Vec<Change>,
-    /// What a failed sync left behind: in the cache, but never to be synced again.
+    /// Changes covered by a failed sync: still in the cache, but never synced again.
     forsaken: Vec<Change>,
 }
 
@@ -120,7 +120,7 @@ impl Bytes {
             change.apply(&mut self.durable);
         }
     }
-    /// What a reader finds after the power came back.
+    /// The content after a crash and restart.
     fn after_crash(&self, chance: &mut Chance, left: &mut Left) -> Vec<u8> {
         let mut found = self.durable.clone();
         for change in self.forsaken.iter().chain(&self.pending) {
@@ -184,7 +184,7 @@ impl Switch {
     }
 }
 
-/// A disk for redb. Clones share it.
+/// A fake storage backend for redb. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Disk {
     inner: Arc<Mutex<(Switch, Bytes)>>,
@@ -196,29 +196,29 @@ impl Disk {
         Self::with(Vec::new(), fault)
     }
 
-    /// A disk that holds this.
+    /// A disk with this content.
     pub fn with(content: Vec<u8>, fault: Fault) -> Self {
         let bytes = Bytes { durable: content.clone(), current: content, ..Bytes::default() };
         Self { inner: Arc::new(Mutex::new((Switch::new(fault), bytes))) }
     }
 
-    /// What is on it after the power came back. Unsynced writes are kept, lost or torn as `chance` decides.
+    /// The content after a crash. `rng` decides whether each unsynced write is kept, lost or torn.
     pub fn after_crash(&self, chance: &mut Chance) -> Vec<u8> {
         self.left_after_crash(chance).0
     }
 
-    /// As [`Disk::after_crash`], and what was decided.
+    /// As [`Disk::after_crash`], with counts of those outcomes.
     pub fn left_after_crash(&self, chance: &mut Chance) -> (Vec<u8>, Left) {
         let mut left = Left::default();
         (self.lock().1.after_crash(chance, &mut left), left)
     }
 
-    /// How many changes were not synced.
+    /// Number of unsynced changes.
     pub fn unsynced(&self) -> usize {
         self.lock().1.pending.len()
     }
 
-    /// What is on it after the power came back, if just these of the changes happened that were not synced, counted from zero.
+    /// The content after a crash that only the selected unsynced changes survive, indexed from zero.
     pub fn after_crash_with(&self, happened: impl Fn(usize) -> bool) -> Vec<u8> {
         let inner = self.lock();
         let mut found = inner.1.durable.clone();
@@ -226,22 +226,22 @@ impl Disk {
         found
     }
 
-    /// How many operations there were.
+    /// Number of operations so far.
     pub fn operations(&self) -> u64 {
         self.lock().0.operations
     }
 
-    /// Fails in this way from now on, in place of how it would have.
+    /// Replaces the configured fault.
     pub fn set_fault(&self, fault: Fault) {
         self.lock().0.fault = fault;
     }
 
-    /// Whether the power went, and something noticed.
+    /// Whether an operation has hit the power cut.
     pub fn is_out(&self) -> bool {
         self.lock().0.is_out()
     }
 
-    /// What a reader sees now.
+    /// The current content, including unsynced changes.
     pub fn content(&self) -> Vec<u8> {
         self.lock().1.current.clone()
     }
@@ -300,7 +300,7 @@ impl StorageBackend for Disk {
     }
 }
 
-/// A directory of whole files. Clones share it.
+/// A fake directory of whole files. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Folder {
     inner: Arc<Mutex<FolderState>>,
@@ -309,11 +309,11 @@ pub struct Folder {
 #[derive(Debug)]
 struct FolderState {
     switch: Switch,
-    /// The names that a reader sees.
+    /// The current directory entries.
     names: BTreeMap<String, u64>,
-    /// The names that are on the platter.
+    /// The durable directory entries.
     durable_names: BTreeMap<String, u64>,
-    /// Changes of names that were not synced: the name, and what it stands for then.
+    /// Unsynced entry changes. Each is an atomic group of names with their new file IDs, or `None` for a removal.
     pending_names: Vec<Vec<(String, Option<u64>)>>,
     files: BTreeMap<u64, Bytes>,
 }
@@ -335,7 +335,7 @@ impl Folder {
         Self { inner: Arc::new(Mutex::new(state)) }
     }
 
-    /// What is in it after the power came back. Each unsynced change of names happened or did not, as a whole.
+    /// The files after a crash. Each unsynced entry change survives entirely or not at all.
     pub fn after_crash(&self, chance: &mut Chance) -> BTreeMap<String, Vec<u8>> {
         let state = self.lock();
         let mut names = state.durable_names.clone();
@@ -350,17 +350,17 @@ impl Folder {
         names.into_keys().zip(contents).collect()
     }
 
-    /// How many operations there were.
+    /// Number of operations so far.
     pub fn operations(&self) -> u64 {
         self.lock().switch.operations
     }
 
-    /// Fails in this way from now on, in place of how it would have.
+    /// Replaces the configured fault.
     pub fn set_fault(&self, fault: Fault) {
         self.lock().switch.fault = fault;
     }
 
-    /// Whether the power went, and something noticed.
+    /// Whether an operation has hit the power cut.
     pub fn is_out(&self) -> bool {
         self.lock().switch.is_out()
     }

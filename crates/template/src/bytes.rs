@@ -1,11 +1,11 @@
 //! Binary data in template strings.
 //!
-//! A Go string holds any bytes, and the engine's holds only UTF-8. Each invalid byte therefore travels as one of the last 128 code points, which are
-//! reserved for private use. They are converted back only in a rendering that has read binary data.
+//! A Go string holds any bytes, but the engine's holds only UTF-8. Each invalid byte is therefore encoded as one of the last 128 code
+//! points, which are reserved for private use. They are converted back only in a rendering that has read binary data.
 
 use crate::lookup::{has_binary, note_binary};
 
-/// Byte `b` travels as the code point `BASE + b`.
+/// Byte `b` is encoded as the code point `BASE + b`.
 const BASE: u32 = 0x10_FF00;
 
 /// The byte that a character stands for.

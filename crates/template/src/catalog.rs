@@ -63,7 +63,7 @@ pub(crate) fn service(args: &[Value]) -> Answer {
     let mut instances = read(Dependency::Service(selector.name.to_owned()));
     if stores().contains_key(&Store::Consul) {
         let name = selector.datacenter.map_or_else(|| selector.name.to_owned(), |datacenter| format!("{}@{datacenter}", selector.name));
-        // The built-in catalog has this namespace's instances already, and sooner.
+        // The built-in catalog already has this namespace's instances, and is more current.
         let namespace = variable("NOMAD_NAMESPACE");
         let is_foreign = |instance: &ServiceRegistration| namespace.as_deref() != Some(instance.namespace.as_str());
         instances.extend(read(Dependency::ConsulService(name)).into_iter().filter(is_foreign));

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 
 type Answer = Result<Value, FuncError>;
 
-/// The elements of a list; of a text, nothing.
+/// The list argument at `index`. A nil value is an empty list.
 fn elements<'a>(name: &str, args: &'a [Value], index: usize) -> Result<&'a [Value], FuncError> {
     match args.get(index) {
         Some(Value::Array(items)) => Ok(items),
@@ -43,7 +43,7 @@ pub(crate) fn contains(args: &[Value]) -> Answer {
     holds("contains", args, 1, &needle).map(Value::from)
 }
 
-/// How many of the first list are in the second one, and how many there are.
+/// Returns how many elements of the first list are in the second, and the length of the first.
 fn common(name: &str, args: &[Value]) -> Result<(usize, usize), FuncError> {
     exactly(name, args, 2)?;
     let needles = elements(name, args, 0)?;
@@ -67,7 +67,7 @@ pub(crate) fn contains_not_all(args: &[Value]) -> Answer {
     common("containsNotAll", args).map(|(found, of)| Value::from(found < of))
 }
 
-/// `byTag SERVICES`: the services of each tag.
+/// `byTag SERVICES`: groups services by tag.
 pub(crate) fn by_tag(args: &[Value]) -> Answer {
     grouped("byTag", args, |service| match service.get("Tags") {
         Some(Value::Array(tags)) => Some(tags.iter().map(Value::to_string).collect()),
@@ -75,12 +75,12 @@ pub(crate) fn by_tag(args: &[Value]) -> Answer {
     })
 }
 
-/// `byPort SERVICES`: the services of each port.
+/// `byPort SERVICES`: groups services by port.
 pub(crate) fn by_port(args: &[Value]) -> Answer {
     grouped("byPort", args, |service| Some(vec![service.get("Port")?.to_string()]))
 }
 
-/// The services by what each is to be found under.
+/// Groups services under each key that `keys_of` returns for them.
 fn grouped(name: &str, args: &[Value], under: impl Fn(&HashMap<String, Value>) -> Option<Vec<String>>) -> Answer {
     exactly(name, args, 1)?;
     let mut groups: HashMap<String, Vec<Value>> = HashMap::new();
@@ -95,7 +95,7 @@ fn grouped(name: &str, args: &[Value], under: impl Fn(&HashMap<String, Value>) -
     Ok(Value::Map(groups.into_iter().map(|(key, services)| (key, Value::Array(services))).collect()))
 }
 
-/// A key of a store, as `ls` and `tree` give it, and all its fields.
+/// A key and all its fields, as returned by `ls` and `tree`.
 type Pair<'a> = (&'a str, &'a HashMap<String, Value>);
 
 fn pairs<'a>(name: &str, args: &'a [Value]) -> Result<Vec<Pair<'a>>, FuncError> {
@@ -111,7 +111,7 @@ fn pairs<'a>(name: &str, args: &'a [Value]) -> Result<Vec<Pair<'a>>, FuncError> 
     found.map_or_else(|| failed(format!("{name}: the argument must be a list of keys, as tree gives it")), Ok)
 }
 
-/// `byKey KEYS`: by the first part of their paths, and there by what follows.
+/// `byKey KEYS`: groups keys by their first path segment, then by the rest of the path.
 pub(crate) fn by_key(args: &[Value]) -> Answer {
     let mut groups: HashMap<String, HashMap<String, Value>> = HashMap::new();
     for (key, fields) in pairs("byKey", args)? {
@@ -123,7 +123,7 @@ pub(crate) fn by_key(args: &[Value]) -> Answer {
     Ok(map(groups.into_iter().map(|(first, below)| (first, map(below))).collect()))
 }
 
-/// `explode KEYS`: their values in maps, as `explodeMap` makes them.
+/// `explode KEYS`: converts keys and values into nested maps, like `explodeMap`.
 pub(crate) fn explode(args: &[Value]) -> Answer {
     let values =
         pairs("explode", args)?.into_iter().map(|(key, fields)| (key.to_owned(), fields.get("Value").cloned().unwrap_or(Value::Nil)));
@@ -148,7 +148,7 @@ fn entries(name: &str, args: &[Value], index: usize) -> Result<HashMap<String, V
     }
 }
 
-/// How many maps may be in each other: whoever reads or drops them goes down into each.
+/// Maximum nesting depth of built values, because reading and dropping them is recursive.
 pub(crate) const DEEPEST: usize = 64;
 
 /// `explodeMap MAP`: a key `a/b` becomes a key `b` of the map `a`.
@@ -174,7 +174,7 @@ fn put(into: &mut HashMap<String, Value>, path: &str, value: Value) -> Result<()
             Value::Map(below) | Value::Object(below) => put(below, rest, value),
             _ => Err(()),
         },
-        // A folder of variables has a key of its own in some stores.
+        // Some stores have a key for the directory itself.
         None if path.is_empty() => Ok(()),
         None => {
             into.insert(path.to_owned(), value);
@@ -183,12 +183,12 @@ fn put(into: &mut HashMap<String, Value>, path: &str, value: Value) -> Result<()
     }
 }
 
-/// `mergeMap FIRST SECOND`: all keys of both; where both have one, the first counts.
+/// `mergeMap FIRST SECOND`: the keys of both maps. On a conflict, the first wins.
 pub(crate) fn merge_map(args: &[Value]) -> Answer {
     merged("mergeMap", args, false)
 }
 
-/// `mergeMapWithOverride FIRST SECOND`: the same, and the second counts.
+/// `mergeMapWithOverride FIRST SECOND`: the keys of both maps. On a conflict, the second wins.
 pub(crate) fn merge_map_with_override(args: &[Value]) -> Answer {
     merged("mergeMapWithOverride", args, true)
 }
@@ -274,7 +274,7 @@ fn written<E>(name: &str, args: &[Value], write: impl FnOnce(&serde_json::Value)
     write(&value).or_else(|_| failed(format!("{name}: the value cannot be written")))
 }
 
-/// As Go writes it: what would end a script in a page is written as its number.
+/// Escapes `<`, `>` and `&` like Go, so that the JSON is safe inside an HTML script.
 fn escaped(json: &str) -> Value {
     portable(json.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026"))
 }
@@ -300,14 +300,14 @@ pub(crate) fn json_unescaped_pretty(args: &[Value]) -> Answer {
     written("toUnescapedJSONPretty", args, serde_json::to_string_pretty).map(portable)
 }
 
-/// Without the line break at the end, as consul-template writes it.
+/// Omits the trailing newline, like consul-template.
 pub(crate) fn yaml(args: &[Value]) -> Answer {
     // A folded scalar would break `key: {{ .token | toYAML }}` in an indented block.
     let options = serde_saphyr::ser_options! { folded_wrap_chars: crate::MAX_OUTPUT_BYTES };
     written("toYAML", args, |value| serde_saphyr::to_string_with_options(value, options)).map(|s| Value::from(s.trim_end_matches('\n')))
 }
 
-/// A map, without line breaks around it, as consul-template writes it.
+/// Serializes a map, without surrounding newlines, like consul-template.
 pub(crate) fn toml(args: &[Value]) -> Answer {
     written("toTOML", args, |value| toml::to_string(&without_nulls(value))).map(|s| Value::from(s.trim()))
 }
@@ -339,12 +339,12 @@ pub(crate) fn parse_yaml(args: &[Value]) -> Answer {
     })
 }
 
-/// `parse` says where a text is wrong, and never what it holds.
+/// The errors of `parse` must give a position and never quote the input.
 fn parsed(name: &str, args: &[Value], integer: fn(i64) -> Value, parse: impl FnOnce(&str) -> Result<serde_json::Value, String>) -> Answer {
     exactly(name, args, 1)?;
     let source = text(name, args, 0)?;
     if source.is_empty() {
-        // What stands for something that is missing.
+        // Empty text may be the placeholder for a missing value.
         return Ok(map(HashMap::new()));
     }
     parse(&source).map_or_else(|why| failed(format!("{name}: {why}")), |v| Ok(convert(v, integer)))

@@ -14,7 +14,7 @@ pub(crate) fn normalise(source: &str, delimiters: &Delimiters) -> String {
     while let Some((text, after)) = rest.split_once(left) {
         out.push_str(&literal(text));
         let Some((action, tail)) = after.split_once(right) else {
-            // An action without an end: the engine says so.
+            // An unclosed action: let the engine report it.
             out.push_str("{{");
             out.push_str(after);
             return out;

@@ -1,9 +1,9 @@
-//! The functions that templates may call, beside Go's own, by their names.
+//! The table of template functions, in addition to Go's built-in ones.
 
 use crate::{catalog, data, lookup, numbers, outside, sprig, text, values::Store};
 use gtmpl_ng::Func;
 
-/// Name and function of all.
+/// All functions with their names.
 pub(crate) fn all() -> impl Iterator<Item = &'static (&'static str, Func)> {
     OWN.iter().chain(sprig::ALL)
 }
@@ -96,7 +96,7 @@ pub(crate) fn of(store: Store) -> &'static [&'static str] {
     }
 }
 
-/// Functions that other renderers of the same templates have, so that the error can say that they are to come.
+/// Functions of other renderers of these templates, which get a "not supported yet" error.
 const NOT_YET: &[&str] = &[
     "connect",
     "partitions",
@@ -120,7 +120,7 @@ const NOT_YET: &[&str] = &[
     "spew_sprintf",
 ];
 
-/// The function of [`NOT_YET`], or of sprig, that a parse error speaks of.
+/// The [`NOT_YET`] or sprig function that a parse error mentions.
 pub(crate) fn not_yet(message: &str) -> Option<&str> {
     let words: Vec<&str> = message.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').collect();
     if !message.contains("function") && !message.contains("defined") {
@@ -129,7 +129,7 @@ pub(crate) fn not_yet(message: &str) -> Option<&str> {
     words.into_iter().find(|word| NOT_YET.contains(word) || word.starts_with("sprig_"))
 }
 
-/// The names of all, for the error that names them.
+/// All function names, for the error message that lists them.
 pub(crate) fn names() -> String {
     all().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
 }

@@ -64,13 +64,13 @@ pub(crate) fn as_printed(value: &Value) -> Option<&Value> {
     marked(value, ITEM).and_then(|item| item.get("Value")).or_else(|| marked(value, METADATA)?.get("Path"))
 }
 
-/// One of the items, if a map holds items only.
+/// Any one item, if the map holds only items.
 fn any_item(entries: &Fields) -> Option<&Fields> {
     let all_items = entries.values().all(|value| marked(value, ITEM).is_some());
     marked(entries.iter().take_while(|_| all_items).min_by_key(|(key, _)| *key)?.1, ITEM)
 }
 
-/// What a map of items has for a missing key.
+/// The value of a missing key in a map of items.
 pub(crate) fn zero_value(entries: &Fields) -> Option<Value> {
     any_item(entries).map(|_| item("", "", ""))
 }

@@ -1,8 +1,9 @@
-//! Go templates as tasks use them: `{{ env "NOMAD_PORT_http" }}`, `{{ with nomadVar "nomad/jobs/web" }}{{ .password }}{{ end }}` and helpers.
+//! Go templates for tasks: `{{ env "NOMAD_PORT_http" }}`, `{{ with nomadVar "nomad/jobs/web" }}{{ .password }}{{ end }}` and helper
+//! functions.
 //!
-//! A rendering reads the [`Values`] that it is given and nothing else, and tells what it read and what was missing: who renders fetches that
-//! and renders again. Functions that floe does not have are refused by name. Templates are hostile input: size, output, loops and nesting are
-//! bounded. What variables and files hold is in no error.
+//! Rendering reads only the [`Values`] that it is given, and reports what it read and what was missing; the caller fetches the missing
+//! values and renders again. Unsupported functions are rejected by name. Templates are untrusted input, so size, output, loops and nesting
+//! are limited. Errors never contain the content of variables or files.
 #![forbid(unsafe_code)]
 
 mod builtins;
@@ -36,7 +37,7 @@ pub use vault::{VaultOperation, VaultRequest};
 pub const MAX_SOURCE_BYTES: usize = 1 << 20;
 /// Largest result in bytes.
 pub const MAX_OUTPUT_BYTES: usize = 4 << 20;
-/// Turns of all loops together.
+/// Maximum total number of loop iterations.
 pub const MAX_ITERATIONS: usize = 100_000;
 /// Largest file that `file` reads, in bytes.
 pub const MAX_FILE_BYTES: usize = 512 << 10;
@@ -50,7 +51,7 @@ pub enum TemplateError {
     /// Uses a function that floe does not have yet.
     #[error("not supported yet: template function {0:?}; supported are Go's own and {names}", names = functions::names())]
     NotSupportedYet(String),
-    /// Not a template.
+    /// The template has a syntax error.
     #[error("parse template: {0}")]
     Parse(String),
     /// Failed while rendering.
@@ -58,21 +59,21 @@ pub enum TemplateError {
     Render(String),
 }
 
-/// The marks that begin and end an action.
+/// The delimiters of an action.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delimiters {
-    /// What begins an action; empty for `{{`.
+    /// The left delimiter; empty for `{{`.
     pub left: String,
-    /// What ends an action; empty for `}}`.
+    /// The right delimiter; empty for `}}`.
     pub right: String,
 }
 
-/// How a template is read.
+/// Options for parsing and rendering a template.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Style {
     /// Its delimiters.
     pub delimiters: Delimiters,
-    /// A key that a map lacks fails the rendering, rather than be written as `<no value>`.
+    /// Whether a missing map key fails the rendering, instead of printing `<no value>`.
     pub error_on_missing_key: bool,
 }
 
@@ -80,7 +81,7 @@ fn parse(source: &str, delimiters: &Delimiters) -> Result<(Template, Rewritten),
     parse_without(&[], source, delimiters)
 }
 
-/// Parses a template as if there were none of these functions.
+/// Parses a template as if these functions were not defined.
 fn parse_without(functions: &[&str], source: &str, delimiters: &Delimiters) -> Result<(Template, Rewritten), TemplateError> {
     if source.len() > MAX_SOURCE_BYTES {
         return Err(TemplateError::TooLarge(source.len()));
@@ -107,24 +108,25 @@ fn parse_without(functions: &[&str], source: &str, delimiters: &Delimiters) -> R
     Ok((template, rewritten))
 }
 
-/// Whether a template can be rendered, as far as that can be said without its values. Returns the stores outside of the cluster that it reads.
+/// Validates a template as far as possible without its values. Returns the external stores that it reads.
 ///
 /// # Errors
-/// When it is too large, no template, or uses a function that is not supported yet.
+/// If it is too large, has a syntax error, or uses a function that is not supported yet.
 pub fn check(source: &str, delimiters: &Delimiters) -> Result<BTreeSet<Store>, TemplateError> {
     parse(source, delimiters)?;
     let reads = |store: &Store| {
         let of_store = functions::of(*store);
-        // It cannot be parsed without a function that it calls.
+        // Parsing fails without these functions only if the template calls one.
         of_store.iter().any(|name| source.contains(name)) && parse_without(of_store, source, delimiters).is_err()
     };
     Ok([Store::Vault, Store::Consul].into_iter().filter(reads).collect())
 }
 
-/// Renders a template. While something is missing there is no text, and what was missing tells what to fetch; it may miss more then.
+/// Renders a template. If any dependency is missing, there is no text and the result lists what to fetch. The next rendering may reveal
+/// more missing dependencies.
 ///
 /// # Errors
-/// As [`check`], when a function fails or a bound is reached, and when it reads a path of a store that the task may not read.
+/// As [`check`], and if a function fails, a limit is reached, or the template reads a store path that the task may not read.
 pub fn render(source: &str, style: &Style, values: &Values) -> Result<Rendered, TemplateError> {
     let (template, rewritten) = parse(source, &style.delimiters)?;
     let work = || template.render(&Context::from(Value::NoValue)).map(|text| bytes::from_text(&text));
@@ -133,7 +135,7 @@ pub fn render(source: &str, style: &Style, values: &Values) -> Result<Rendered, 
     let mut output = None;
     match result {
         Ok(rendered) => output = Some(rendered).filter(|_| session.missing.is_empty()),
-        // An empty value that stood for something missing may fail whatever comes after it; a refusal stays one.
+        // A placeholder for a missing value can cause spurious errors, so ignore those. A denial is final.
         Err(_) if !session.missing.is_empty() && !session.refused => {}
         Err(error) => return Err(TemplateError::Render(words(&error, &session, &rewritten))),
     }
@@ -142,7 +144,7 @@ pub fn render(source: &str, style: &Style, values: &Values) -> Result<Rendered, 
     Ok(Rendered { text, binary, reads: session.reads, missing: session.missing })
 }
 
-/// What failed, without what variables and files hold: the engine's words quote values.
+/// Formats a render error without leaking variable or file content, which the engine's messages may quote.
 fn words(error: &ExecError, session: &lookup::Session, rewritten: &Rewritten) -> String {
     let message = error.as_structured().map_or_else(|| error.to_string(), |s| s.message.clone());
     let field =
@@ -181,14 +183,14 @@ pub fn parse_env_file(text: &str) -> Result<Vec<(String, String)>, String> {
         if key.is_empty() || key.contains(char::is_whitespace) {
             return Err(format!("line {}: the text before the = is not a valid variable name", number + 1));
         }
-        // Quotes that were put around anything, without escapes.
+        // Fallback: strip surrounding quotes without processing escapes.
         let bare = || ['"', '\''].iter().find_map(|q| value.strip_prefix(*q)?.strip_suffix(*q)).unwrap_or(value).to_owned();
         vars.push((key.to_owned(), env_value(value).unwrap_or_else(bare)));
     }
     Ok(vars)
 }
 
-/// A value without its quotes, and without a comment behind it.
+/// Parses a value, removing its quotes and any trailing comment.
 fn env_value(text: &str) -> Option<String> {
     let (value, rest) = if text.starts_with('"') {
         let mut values = serde_json::Deserializer::from_str(text).into_iter::<String>();

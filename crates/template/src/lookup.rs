@@ -1,7 +1,7 @@
-//! Functions that read something outside of the template, and the rendering under way.
+//! Functions that read data from outside the template, and the state of the current rendering.
 //!
-//! The engine takes plain functions without state, so the rendering under way stands in a thread-local for its time; it never leaves its
-//! thread. A function that misses something notes that and goes on with an empty value, so that one rendering finds all that is missing.
+//! The engine takes only stateless functions, so that state lives in a thread-local; a rendering never leaves its thread. A function that
+//! lacks a value records the dependency and continues with an empty placeholder, so that one pass finds all missing values.
 
 use crate::values::{Dependency, Found, Store, Values, VariableItems};
 use floe_model::ServiceRegistration;
@@ -15,24 +15,24 @@ use std::{
 
 type Answer = Result<Value, FuncError>;
 
-/// A rendering under way.
+/// The state of one rendering.
 #[derive(Default)]
 pub(crate) struct Session {
     values: Values,
-    /// A key that a map lacks is an error.
+    /// Whether a missing map key is an error.
     strict: bool,
     pub(crate) reads: BTreeSet<Dependency>,
     pub(crate) missing: BTreeSet<Dependency>,
-    /// What the last function that failed said. Functions say nothing of what variables hold; the engine does not know that it must not.
+    /// The message of the last failed function. Unlike the engine's messages, these never quote variable content.
     pub(crate) said: Option<String>,
-    /// It wanted what the task may not have, which no value that comes later changes.
+    /// The template requested something forbidden, which no later value can change.
     pub(crate) refused: bool,
     /// Strings may hold bytes that are not UTF-8; see [`crate::bytes`].
     has_binary: bool,
 }
 
 impl Session {
-    /// True once it may know a secret.
+    /// Whether the rendering may have read a secret.
     pub(crate) fn knows_secrets(&self) -> bool {
         self.reads.iter().any(|d| matches!(d, Dependency::Variable(_) | Dependency::File(_)) || d.store().is_some())
     }
@@ -42,7 +42,7 @@ thread_local! {
     static SESSION: RefCell<Session> = RefCell::default();
 }
 
-/// Runs a rendering, and gives back what became of the session.
+/// Runs a rendering, and returns its result with the final session.
 pub(crate) fn with_session<T>(values: &Values, strict: bool, f: impl FnOnce() -> T) -> (T, Session) {
     let session = Session { values: values.clone(), strict, ..Session::default() };
     let before = SESSION.with(|s| s.replace(session));
@@ -50,12 +50,12 @@ pub(crate) fn with_session<T>(values: &Values, strict: bool, f: impl FnOnce() ->
     (result, SESSION.with(|s| s.replace(before)))
 }
 
-/// Whether the rendering under way takes a missing key for an error.
+/// Whether a missing map key is an error in the current rendering.
 pub(crate) fn is_strict() -> bool {
     SESSION.with(|s| s.borrow().strict)
 }
 
-/// Whether the rendering under way may know a secret.
+/// Whether the current rendering may have read a secret.
 pub(crate) fn knows_secrets() -> bool {
     SESSION.with(|s| s.borrow().knows_secrets())
 }
@@ -68,16 +68,16 @@ pub(crate) fn note_binary() {
     SESSION.with(|s| s.borrow_mut().has_binary = true);
 }
 
-/// A failure in words, which hold no value.
+/// Fails the function with a message, which must not contain values.
 pub(crate) fn failed<T>(words: impl Into<String>) -> Result<T, FuncError> {
     let words = words.into();
     SESSION.with(|s| s.borrow_mut().said = Some(words.clone()));
     Err(FuncError::Generic(words))
 }
 
-/// A map as templates see it.
+/// Builds a template map that honors the missing-key setting.
 pub(crate) fn map(entries: HashMap<String, Value>) -> Value {
-    // The engine lets a map lack a key, and an object not.
+    // The engine tolerates missing keys in a map, but not in an object.
     if is_strict() { Value::Object(entries) } else { Value::Map(entries) }
 }
 
@@ -125,7 +125,7 @@ pub(crate) fn must_env(args: &[Value]) -> Answer {
         .map_or_else(|| failed(format!("mustEnv: variable {key:?} is not set or is empty")), |value| Ok(Value::from(value)))
 }
 
-/// What is known of a dependency. What is not known counts as missing.
+/// Looks up a dependency and records the read. An unknown dependency is recorded as missing.
 pub(crate) fn look(dependency: Dependency) -> Option<Found> {
     SESSION.with(|s| {
         let mut session = s.borrow_mut();
@@ -138,28 +138,28 @@ pub(crate) fn look(dependency: Dependency) -> Option<Found> {
     })
 }
 
-/// It is known not to be there, and the template cannot do without.
+/// Records a dependency as missing: it is known to be absent, but the template requires it.
 pub(crate) fn needs(dependency: Dependency) {
     SESSION.with(|s| s.borrow_mut().missing.insert(dependency));
 }
 
-/// A failure that stays one, whatever is found later.
+/// Fails permanently, regardless of values that arrive later.
 pub(crate) fn refused<T>(words: String) -> Result<T, FuncError> {
     SESSION.with(|s| s.borrow_mut().refused = true);
     failed(words)
 }
 
-/// The same, unless something is missing: an empty value in its place may have led here.
+/// Fails permanently, unless a value is missing: its placeholder may have caused the failure.
 pub(crate) fn refused_as_far_as_known<T>(words: String) -> Result<T, FuncError> {
     if SESSION.with(|s| s.borrow().missing.is_empty()) { refused(words) } else { failed(words) }
 }
 
-/// The stores that the node reads, with what is open to the job.
+/// The node's external stores, with the paths that the job may read.
 pub(crate) fn stores() -> BTreeMap<Store, Vec<String>> {
     SESSION.with(|s| s.borrow().values.stores.clone())
 }
 
-/// Whether the rendering has gone on with a placeholder for a missing value.
+/// Whether the rendering has continued with a placeholder for a missing value.
 pub(crate) fn misses_anything() -> bool {
     SESSION.with(|s| !s.borrow().missing.is_empty())
 }
@@ -185,7 +185,7 @@ fn variable_name(name: &str, args: &[Value]) -> Result<String, FuncError> {
     Ok(text.trim_start_matches('/').trim_end_matches('@').to_owned())
 }
 
-/// The name of one variable.
+/// The normalized path of a single variable.
 fn readable(name: &str, args: &[Value]) -> Result<String, FuncError> {
     let path = variable_name(name, args)?.trim_end_matches('/').replace("/@", "@");
     if path.is_empty() { failed(format!("{name}: the path is empty")) } else { Ok(path) }
@@ -198,12 +198,12 @@ fn items(path: &str) -> Option<Arc<VariableItems>> {
     }
 }
 
-/// A variable that the template has read. A template can forge the path in an item.
+/// Returns a variable only if the template has already read it, because a template can forge the path in an item.
 pub(crate) fn own_variable(path: &str) -> Option<Arc<VariableItems>> {
     if SESSION.with(|s| s.borrow().reads.contains(&Dependency::Variable(path.to_owned()))) { items(path) } else { None }
 }
 
-/// `nomadVar PATH`: what it holds. The rendering waits for a variable that is not there.
+/// `nomadVar PATH`: the variable's items. Rendering waits until the variable exists.
 pub(crate) fn nomad_var(args: &[Value]) -> Answer {
     exactly("nomadVar", args, 1)?;
     let path = readable("nomadVar", args)?;
@@ -222,12 +222,12 @@ pub(crate) fn nomad_var_exists(args: &[Value]) -> Answer {
     Ok(Value::from(items(&readable("nomadVarExists", args)?).is_some()))
 }
 
-/// `nomadVarList [PREFIX]`: those that there are of the ones that the task may list.
+/// `nomadVarList [PREFIX]`: the variables with this prefix that the task may list.
 pub(crate) fn nomad_var_list(args: &[Value]) -> Answer {
     Ok(Value::Array(list("nomadVarList", args)?.1))
 }
 
-/// The same; the rendering waits while there is none.
+/// Like `nomadVarList`, but rendering waits while the list is empty.
 pub(crate) fn nomad_var_list_safe(args: &[Value]) -> Answer {
     let (dependency, found) = list("nomadVarListSafe", args)?;
     if found.is_empty() {
@@ -249,7 +249,7 @@ fn list(name: &str, args: &[Value]) -> Result<(Dependency, Vec<Value>), FuncErro
     Ok((dependency, found))
 }
 
-/// `nomadService NAME`, or `nomadService COUNT KEY NAME`: that many of the instances, which stay the same ones for a key as far as they can.
+/// `nomadService NAME`, or `nomadService COUNT KEY NAME`: all instances, or COUNT of them, chosen as stably as possible for KEY.
 pub(crate) fn nomad_service(args: &[Value]) -> Answer {
     const NAME: &str = "nomadService";
     let (choice, name) = match args.len() {
@@ -269,7 +269,8 @@ pub(crate) fn nomad_service(args: &[Value]) -> Answer {
     Ok(Value::Array(chosen.into_iter().map(instance).collect()))
 }
 
-/// The instances with the highest hashes of key and id: when one comes or goes, no other one changes its place for a key.
+/// Rendezvous hashing: the `count` instances with the highest hash of `key` and instance ID. Adding or removing an instance does not
+/// reorder the others.
 pub fn choose<'a>(instances: &'a [ServiceRegistration], count: usize, key: &str) -> Vec<&'a ServiceRegistration> {
     let score = |instance: &ServiceRegistration| Sha256::digest(format!("{key}\0{}", instance.id));
     let mut chosen: Vec<_> = instances.iter().map(|i| (score(i), i)).collect();
@@ -309,7 +310,7 @@ pub(crate) fn nomad_services(args: &[Value]) -> Answer {
     Ok(Value::Array(names.iter().map(entry).collect()))
 }
 
-/// `file PATH`: the text of a file among the task's own.
+/// `file PATH`: the text of one of the task's files.
 pub(crate) fn file(args: &[Value]) -> Answer {
     exactly("file", args, 1)?;
     let path = text("file", args, 0)?;

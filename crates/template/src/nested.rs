@@ -7,9 +7,9 @@ use crate::{
 use gtmpl_ng::{Context, FuncError, Template, Value};
 use std::cell::RefCell;
 
-/// The most calls in one rendering.
+/// Maximum number of calls per rendering.
 const MAX_CALLS: usize = 1_000;
-/// The most calls inside each other.
+/// Maximum nesting depth of calls.
 const MAX_DEPTH: usize = 8;
 
 #[derive(Default)]
@@ -23,7 +23,7 @@ thread_local! {
     static CALLS: RefCell<Calls> = RefCell::default();
 }
 
-/// Runs a rendering of `source`, of which `parse` makes a copy.
+/// Runs a rendering of `source`. `parse` creates the template copies for nested calls.
 pub(crate) fn scope<T>(source: &str, parse: impl Fn() -> Option<Template>, render: impl FnOnce() -> T) -> T {
     let levels = if source.contains("executeTemplate") { MAX_DEPTH } else { 0 };
     CALLS.set(Calls { idle: std::iter::from_fn(parse).take(levels).collect(), count: 0 });

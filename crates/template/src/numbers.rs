@@ -1,11 +1,11 @@
-//! Numbers: arithmetic, and numbers out of texts. The last argument is the one that a pipe brings: `5 | subtract 2` is 3.
+//! Arithmetic and number parsing. The piped value is the last argument: `5 | subtract 2` is 3.
 
 use crate::lookup::{between, exactly, failed, text};
 use gtmpl_ng::{FuncError, Value};
 
 type Answer = Result<Value, FuncError>;
 
-/// The most numbers that one `loop` yields.
+/// Maximum number of values that one `loop` yields.
 const MAX_LOOP: i64 = 10_000;
 
 #[derive(Clone, Copy)]
@@ -14,7 +14,7 @@ enum Number {
     Fraction(f64),
 }
 
-/// A float that stays one. `Value::from` turns a whole float into an integer.
+/// A float value. Unlike `Value::from`, this does not turn a whole float into an integer.
 pub(crate) fn float(number: f64) -> Value {
     Value::Number(gtmpl_ng::Number::float(number))
 }
@@ -43,7 +43,7 @@ fn whole(name: &str, args: &[Value], index: usize) -> Result<i64, FuncError> {
     args.get(index).and_then(as_integer).map_or_else(|| failed(format!("{name}: argument {} is not a whole number", index + 1)), Ok)
 }
 
-/// A count of things.
+/// A non-negative integer argument.
 pub(crate) fn count(name: &str, args: &[Value], index: usize) -> Result<usize, FuncError> {
     usize::try_from(whole(name, args, index)?).or_else(|_| failed(format!("{name}: argument {} is negative", index + 1)))
 }
@@ -95,7 +95,7 @@ fn argument_equal_to(result: Value, args: &[Value]) -> Value {
     args.iter().find(|argument| **argument == result).cloned().unwrap_or(result)
 }
 
-/// `loop END`, or `loop BEGIN END`: the numbers from zero or the first one up to the last one, which is not among them.
+/// `loop END` or `loop START END`: the integers from START (default zero) up to but excluding END.
 pub(crate) fn numbers(args: &[Value]) -> Answer {
     between("loop", args, 1, 2)?;
     let bound = |index: usize| match args.get(index).map(crate::items::unwrap) {
@@ -113,7 +113,7 @@ fn parse<T: Into<Value>>(name: &str, what: &str, args: &[Value], read: impl FnOn
     exactly(name, args, 1)?;
     let source = text(name, args, 0)?;
     if source.is_empty() {
-        // What stands for something that is missing.
+        // Empty text may be the placeholder for a missing value.
         return Ok(Value::from(0));
     }
     read(&source).map_or_else(|| failed(format!("{name}: the text is not {what}")), |n| Ok(n.into()))

@@ -1,6 +1,6 @@
-//! Functions that read stores outside of the cluster: `secret` of Vault, `key` and its like of Consul.
+//! Functions that read external stores: `secret` for Vault, and `key` and related functions for Consul.
 //!
-//! Each node knows which folders of a store a job may read there. What lies elsewhere is refused before anybody is asked for it.
+//! Each node's configuration lists the store paths that a job may read. Other paths are denied before any request is made.
 
 use crate::{
     bytes::to_text,
@@ -13,10 +13,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 type Answer = Result<Value, FuncError>;
 
-/// The most bytes of a path in a store.
+/// Maximum length of a store path, in bytes.
 pub const MAX_STORE_PATH_BYTES: usize = 512;
 
-/// A path of a store that the job may read.
+/// Validates the path argument, and checks that the job may read it.
 fn readable(name: &str, args: &[Value], store: Store) -> Result<String, FuncError> {
     let text = text(name, args, 0)?;
     let path = text.trim_matches('/');
@@ -54,12 +54,12 @@ fn kv2_paths(path: &str) -> impl Iterator<Item = String> {
     splits.take_while(|(_, rest)| !is_kv2_api_path(rest.trim_start_matches('/'))).map(|(mount, rest)| format!("{mount}/data{rest}"))
 }
 
-/// Whether a path below a KV v2 mount names its endpoint already.
+/// Whether a path below a KV v2 mount already starts with an API endpoint.
 pub fn is_kv2_api_path(path: &str) -> bool {
     ["data/", "metadata/", "subkeys/"].iter().any(|endpoint| path.starts_with(endpoint))
 }
 
-/// Whether a path is this folder, or lies in it. The folder without a name holds all.
+/// Whether `path` is `prefix` or below it. The empty prefix matches everything.
 fn is_in(path: &str, folder: &str) -> bool {
     folder.is_empty() || path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -73,7 +73,7 @@ fn refusal(path: &str, store: Store, folders: &[String]) -> String {
     )
 }
 
-/// `secret PATH`: what Vault has there, below `.Data`. The rendering waits for a secret that is not there.
+/// `secret PATH`: a Vault secret, with its data under `.Data`. Rendering waits until the secret exists.
 pub(crate) fn secret(args: &[Value]) -> Answer {
     if crate::lookup::has_vault_token() || args.len() > 1 {
         return crate::vault::secret(args);
@@ -81,9 +81,9 @@ pub(crate) fn secret(args: &[Value]) -> Answer {
     exactly("secret", args, 1)?;
     let dependency = Dependency::Secret(readable("secret", args, Store::Vault)?);
     match look(dependency.clone()) {
-        // An object: a mistyped .data is an error, and no empty text.
+        // Use an object, so that a typo such as `.data` is an error instead of empty text.
         Some(Found::Secret(data, lease_seconds)) => {
-            // Secrets with a lease are refused when they are read.
+            // Secrets with a lease are rejected when they are fetched.
             let lease = [("LeaseDuration", Value::from(lease_seconds)), ("LeaseID", Value::from("")), ("Renewable", Value::from(false))];
             let fields = lease.into_iter().chain([("Data", from_json((*data).clone()))]);
             Ok(Value::Object(fields.map(|(name, value)| (name.to_owned(), value)).collect()))
@@ -107,7 +107,7 @@ fn value_of(name: &str, args: &[Value]) -> Result<(Option<Dependency>, Option<St
     Ok((Some(dependency), found))
 }
 
-/// `key PATH`: the value of a key of Consul. The rendering waits for a key that is not there.
+/// `key PATH`: the value of a Consul key. Rendering waits until the key exists.
 pub(crate) fn key(args: &[Value]) -> Answer {
     exactly("key", args, 1)?;
     let (dependency, found) = value_of("key", args)?;
@@ -123,7 +123,7 @@ pub(crate) fn key_exists(args: &[Value]) -> Answer {
     Ok(Value::from(value_of("keyExists", args)?.1.is_some()))
 }
 
-/// `keyOrDefault PATH DEFAULT`: the default also for an empty value, as consul-template has it.
+/// `keyOrDefault PATH DEFAULT`: as in consul-template, an empty value also yields the default.
 pub(crate) fn key_or_default(args: &[Value]) -> Answer {
     exactly("keyOrDefault", args, 2)?;
     let (_, found) = value_of("keyOrDefault", args)?;
@@ -133,29 +133,29 @@ pub(crate) fn key_or_default(args: &[Value]) -> Answer {
     }
 }
 
-/// Which keys below a folder a function gives, and whether the rendering waits for the first one.
+/// Whether a listing function is recursive, and whether rendering waits for at least one key.
 struct Listing {
     name: &'static str,
     is_deep: bool,
     needs_one: bool,
 }
 
-/// `ls FOLDER`: the keys right in it.
+/// `ls PREFIX`: the keys directly below the prefix.
 pub(crate) fn ls(args: &[Value]) -> Answer {
     list(args, &Listing { name: "ls", is_deep: false, needs_one: false })
 }
 
-/// The same; the rendering waits while there is none.
+/// Like `ls`, but rendering waits while there are no keys.
 pub(crate) fn safe_ls(args: &[Value]) -> Answer {
     list(args, &Listing { name: "safeLs", is_deep: false, needs_one: true })
 }
 
-/// `tree FOLDER`: all keys below it.
+/// `tree PREFIX`: all keys below the prefix, recursively.
 pub(crate) fn tree(args: &[Value]) -> Answer {
     list(args, &Listing { name: "tree", is_deep: true, needs_one: false })
 }
 
-/// The same; the rendering waits while there is none.
+/// Like `tree`, but rendering waits while there are no keys.
 pub(crate) fn safe_tree(args: &[Value]) -> Answer {
     list(args, &Listing { name: "safeTree", is_deep: true, needs_one: true })
 }

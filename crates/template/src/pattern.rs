@@ -2,7 +2,7 @@
 //!
 //! In Go, `\d`, `\s`, `\w` and `\b` are ASCII, a brace that is not a repetition is a literal, and classes have no nesting or set operations.
 
-/// The same pattern for `regex`. Invalid syntax is passed on for `regex` to report.
+/// Translates a Go pattern. Invalid syntax is left unchanged for `regex` to report.
 pub(crate) fn translate(mut rest: &str) -> String {
     let mut out = String::new();
     while let Some(c) = next(&mut rest) {
@@ -50,7 +50,7 @@ fn literal(c: char) -> String {
     regex::escape(c.encode_utf8(&mut [0; 4]))
 }
 
-/// Translates what follows a backslash. A set of characters comes back in brackets.
+/// Translates what follows a backslash. A character class is returned in brackets.
 fn escape(rest: &mut &str) -> String {
     let Some(c) = next(rest) else { return "\\".to_owned() };
     let set = |members: &str| format!("[{}{members}]", if c.is_ascii_uppercase() { "^" } else { "" });

@@ -13,7 +13,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 
 const KEYWORDS: [&str; 10] = ["if", "else", "with", "range", "end", "define", "block", "template", "break", "continue"];
 
-/// A rewritten template, with the way back to positions in its source.
+/// A rewritten template, with a map back to source positions.
 pub(crate) struct Rewritten {
     pub(crate) text: String,
     source: String,

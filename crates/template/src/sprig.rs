@@ -1,6 +1,7 @@
-//! What is used most of the functions of sprig, which consul-template has under `sprig_`. They count any value as they can: a text that is no number is 0.
+//! The most used sprig functions, which consul-template exposes with the prefix `sprig_`. They coerce their arguments: a non-numeric string
+//! counts as 0.
 //!
-//! What reads clocks, random numbers, files or the network is not among them, nor is what would render differently each time.
+//! Functions that read clocks, random numbers, files or the network, or that are otherwise non-deterministic, are left out.
 
 use crate::{
     data::{self, DEEPEST, is_empty},
@@ -13,7 +14,7 @@ use std::collections::HashMap;
 
 type Answer = Result<Value, FuncError>;
 
-/// Name and function.
+/// The functions with their names.
 pub(crate) const ALL: &[(&str, Func)] = &[
     ("sprig_default", default),
     ("sprig_coalesce", |args| Ok(args.iter().find(|v| !is_empty(v)).cloned().unwrap_or(Value::Nil))),
@@ -94,14 +95,14 @@ fn join(args: &[Value]) -> Answer {
     ])
 }
 
-/// Each value that there is as a text, with a space between them.
+/// Formats each non-nil argument, and joins the results with spaces.
 fn each(args: &[Value], write: impl Fn(String) -> String) -> Answer {
     let given = args.iter().filter(|v| !matches!(v, Value::Nil | Value::NoValue));
     let written = given.map(|v| text("sprig_quote", std::slice::from_ref(v), 0).map(&write)).collect::<Result<Vec<_>, _>>()?;
     Ok(Value::from(written.join(" ")))
 }
 
-/// `indent SPACES TEXT`: in front of each line, also of an empty one.
+/// `indent SPACES TEXT`: indents every line, including empty ones.
 fn indented(name: &str, args: &[Value], before: &str) -> Answer {
     exactly(name, args, 2)?;
     let (spaces, subject) = (count(name, args, 0)?, text(name, args, 1)?);
@@ -119,13 +120,13 @@ fn repeat(args: &[Value]) -> Answer {
     Ok(Value::from(subject.repeat(times)))
 }
 
-/// `contains PART TEXT`, and the like.
+/// `contains PART TEXT` and similar predicates.
 fn of_part(name: &str, args: &[Value], is: impl FnOnce(&str, &str) -> bool) -> Answer {
     exactly(name, args, 2)?;
     Ok(Value::from(is(&text(name, args, 1)?, &text(name, args, 0)?)))
 }
 
-/// `splitList SEPARATOR TEXT`, with empty pieces.
+/// `splitList SEPARATOR TEXT`, keeping empty parts.
 fn split_list(args: &[Value]) -> Answer {
     exactly("sprig_splitList", args, 2)?;
     let (separator, subject) = (text("sprig_splitList", args, 0)?, text("sprig_splitList", args, 1)?);
@@ -142,13 +143,13 @@ fn end(name: &str, args: &[Value], choose: impl FnOnce(&[Value]) -> Option<&Valu
     }
 }
 
-/// `dict KEY VALUE ...`; a key without a value has an empty one.
+/// `dict KEY VALUE ...`. A key without a value gets an empty string.
 fn dict(args: &[Value]) -> Answer {
     let entry = |pair: &[Value]| Ok((text("sprig_dict", pair, 0)?, pair.get(1).cloned().unwrap_or_else(|| Value::from(""))));
     built("sprig_dict", map(args.chunks(2).map(entry).collect::<Result<HashMap<_, _>, FuncError>>()?))
 }
 
-/// A list or a map that a template put together. In a loop it would grow without end, in size and in depth.
+/// Checks the size and depth of a list or map that the template built. In a loop, it could grow without bound.
 fn built(name: &str, value: Value) -> Answer {
     match weight(&value, DEEPEST) {
         Some(bytes) => bounded(name, bytes).map(|()| value),
@@ -156,7 +157,7 @@ fn built(name: &str, value: Value) -> Answer {
     }
 }
 
-/// About as many bytes as a value takes; `None` when it is deeper than that.
+/// The approximate size of a value in bytes; `None` if it is nested deeper than `depth`.
 fn weight(value: &Value, depth: usize) -> Option<usize> {
     let below = |items: &mut dyn Iterator<Item = &Value>| {
         let depth = depth.checked_sub(1)?;
@@ -171,7 +172,7 @@ fn weight(value: &Value, depth: usize) -> Option<usize> {
     Some(inside.saturating_add(size_of::<Value>()))
 }
 
-/// What a map has under a key: `get MAP KEY`.
+/// Looks up a key in a map: `get MAP KEY`.
 fn entry(name: &str, args: &[Value]) -> Result<Option<Value>, FuncError> {
     exactly(name, args, 2)?;
     let key = text(name, args, 1)?;
@@ -204,7 +205,7 @@ fn go_integer(text: &str) -> Option<i64> {
     i64::from_str_radix(&format!("{sign}0{digits}"), radix).ok()
 }
 
-/// From the first number on, with each that follows.
+/// Folds the arguments from left to right.
 fn folded(name: &str, args: &[Value], with: fn(i64, i64) -> Option<i64>) -> Answer {
     let mut numbers = args.iter().map(whole);
     let Some(first) = numbers.next() else { return failed(format!("{name}: it takes numbers")) };

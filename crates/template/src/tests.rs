@@ -1,4 +1,4 @@
-//! What templates come to, function by function, and what they never tell.
+//! Tests of each template function, and that errors never leak secrets.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 mod catalog;
 mod nomad;
@@ -182,11 +182,11 @@ fn what_is_missing_is_told_and_all_of_it_at_once() {
     let names: Vec<String> = rendered.missing.iter().map(Dependency::to_string).collect();
     assert_eq!(names, ["variable nomad/jobs", "variable nomad/jobs/web", "service db", "file x"]);
     assert_eq!(rendered.reads, rendered.missing);
-    // A service without instances is an answer; a variable that is known not to be there is none.
+    // A service without instances is a valid result, but an absent variable is still missing.
     let known = vec![(Dependency::Variable("nomad/jobs".to_owned()), Found::Absent), instances(&[])];
     let rendered = over("{{ nomadVar \"nomad/jobs\" }}{{ nomadService \"db\" }}", known).unwrap();
     assert_eq!((rendered.missing.len(), rendered.reads.len()), (1, 2));
-    // What fails because of an empty value in place of a missing one is no failure yet.
+    // An error caused by the placeholder for a missing value is ignored.
     assert_eq!(over("{{ divide (len (nomadService \"db\")) 1 }}", vec![]).unwrap().text, None);
 }
 
@@ -358,7 +358,7 @@ fn functions_of_sprig_do_what_they_do_there() {
         assert_eq!(run(&format!("{{{{ {call} }}}}")).as_deref(), Ok(want), "{call}");
     }
     assert!(run("{{ sprig_div 1 0 }}").unwrap_err().to_string().contains("there is no such number"));
-    // The vector of RFC 4231, 4.3.
+    // Test vector from RFC 4231, section 4.3.
     let mac = run("{{ hmacSHA256Hex \"what do ya want for nothing?\" \"Jefe\" }}").unwrap();
     assert_eq!(mac, "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843");
 }
@@ -420,7 +420,7 @@ fn maps_are_merged_and_exploded() {
     ] {
         assert_eq!(run(&format!("{maps}{{{{ {call} | toJSON }}}}")).as_deref(), Ok(want), "{call}");
     }
-    // Each part is a map in the one before: whoever reads them goes down into all of them.
+    // Each segment adds a nesting level, and reading the result is recursive.
     let deep = run(&format!("{{{{ explodeMap (parseJSON `{{\"{}\": 1}}`) }}}}", "a/".repeat(100_000))).unwrap_err().to_string();
     assert!(deep.contains("more than 64 parts"), "{deep}");
     let clash = run("{{ explodeMap (parseJSON `{\"a\": 1, \"a/b\": 2}`) }}").unwrap_err().to_string();
@@ -428,7 +428,7 @@ fn maps_are_merged_and_exploded() {
     assert!(run("{{ mergeMap 1 2 }}").unwrap_err().to_string().contains("argument 1 must be a map"));
 }
 
-/// The values of a node that reads both stores, and what is known of them.
+/// The values of a node that reads both stores, with these known dependencies.
 fn of_stores(found: Vec<(Dependency, Found)>) -> Values {
     let folders = |list: &[&str]| list.iter().map(|f| (*f).to_owned()).collect::<Vec<_>>();
     let stores = [(Store::Vault, folders(&["kv/data/web", "kv/data/shared"])), (Store::Consul, folders(&["app"]))].into();
@@ -529,7 +529,7 @@ fn only_the_folders_of_the_job_are_open_to_it() {
     assert_eq!(render("{{ key \"any/where\" }}", &Style::default(), &all).unwrap().missing.len(), 1, "the folder without a name holds all");
 }
 
-/// What stands for a missing value makes another path, which nobody asked for.
+/// The placeholder for a missing value yields a bogus path, which must not be requested.
 #[test]
 fn a_path_may_be_made_of_another_value() {
     let source = "{{ key (printf \"%s/size\" (key \"app/where\")) }}";

@@ -1,4 +1,4 @@
-//! Texts: parts, patterns and encodings. The last argument is the one that a pipe brings.
+//! String functions: splitting, regular expressions and encodings. The piped value is the last argument.
 
 use crate::{
     bytes::{from_text, to_text},
@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 
 type Answer = Result<Value, FuncError>;
 
-/// The most bytes that a compiled pattern may take.
+/// Maximum size of a compiled regular expression.
 const MAX_PATTERN_BYTES: usize = 1 << 20;
 
 pub(crate) fn of_one(name: &str, args: &[Value], f: impl FnOnce(String) -> String) -> Answer {
@@ -28,7 +28,7 @@ fn of_two(name: &str, args: &[Value], f: impl FnOnce(String, String) -> String) 
     Ok(Value::from(f(text(name, args, 0)?, text(name, args, 1)?)))
 }
 
-/// The product is judged before it is made: replacing one character by a megabyte is the oldest bomb.
+/// Checks a result's size before building it, because replacing each character with a long string can exhaust memory.
 pub(crate) fn bounded(name: &str, bytes: usize) -> Result<(), FuncError> {
     if bytes <= crate::MAX_OUTPUT_BYTES {
         return Ok(());
@@ -45,7 +45,7 @@ pub(crate) fn to_upper(args: &[Value]) -> Answer {
     of_one("toUpper", args, |s| s.chars().map(|c| c.to_uppercase().next().filter(|_| c.to_uppercase().len() == 1).unwrap_or(c)).collect())
 }
 
-/// The first letter of each word in upper case.
+/// Capitalizes the first letter of each word.
 pub(crate) fn to_title(args: &[Value]) -> Answer {
     of_one("toTitle", args, |s| {
         let mut out = String::with_capacity(s.len());
@@ -82,7 +82,7 @@ pub(crate) fn trim_suffix(args: &[Value]) -> Answer {
     of_two("trimSuffix", args, |suffix, s| s.strip_suffix(&suffix).unwrap_or(&s).to_owned())
 }
 
-/// `indent SPACES TEXT`: in front of each line that is not empty.
+/// `indent SPACES TEXT`: indents every non-empty line.
 pub(crate) fn indent(args: &[Value]) -> Answer {
     exactly("indent", args, 2)?;
     let (spaces, subject) = (crate::numbers::count("indent", args, 0)?, text("indent", args, 1)?);

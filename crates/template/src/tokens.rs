@@ -4,7 +4,7 @@
 const MAX_DEPTH: usize = 100;
 
 pub(crate) struct Token<'a> {
-    /// The source text; of a group, the opening parenthesis.
+    /// The token's source text. For a group, the opening parenthesis.
     pub(crate) text: &'a str,
     /// The length of the source from this token to its end.
     pub(crate) remaining: usize,
@@ -22,7 +22,8 @@ pub(crate) enum Kind<'a> {
     Group(Vec<Token<'a>>, &'a str),
 }
 
-/// Reads tokens up to the closing delimiter, or past the closing parenthesis when `depth` is not zero. On an error, `rest` starts at its place.
+/// Reads tokens up to the closing delimiter, or past the closing parenthesis when `depth` is not zero. After an error, `rest` starts at the
+/// error's position.
 pub(crate) fn read<'a>(rest: &mut &'a str, depth: usize) -> Result<Vec<Token<'a>>, &'static str> {
     let mut tokens = Vec::new();
     loop {

@@ -1,6 +1,6 @@
-//! What a rendering reads, and what it wanted to read.
+//! The inputs, dependencies and result of a rendering.
 //!
-//! Nothing here prints what variables and files hold: they are secrets until somebody says otherwise.
+//! The content of variables and files is treated as secret, and never printed.
 
 use floe_model::{Namespace, ServiceRegistration, StringMap};
 use std::{
@@ -9,17 +9,17 @@ use std::{
     sync::Arc,
 };
 
-/// A store of values outside of the cluster.
+/// A key-value store outside the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Store {
-    /// The secrets of Vault or OpenBao.
+    /// Vault or OpenBao.
     Vault,
-    /// The keys and values of Consul.
+    /// Consul's key-value store.
     Consul,
 }
 
 impl Store {
-    /// Its block in the configuration of agents.
+    /// The name of its block in the agent configuration.
     pub fn block(self) -> &'static str {
         match self {
             Store::Vault => "vault",
@@ -37,26 +37,26 @@ impl fmt::Display for Store {
     }
 }
 
-/// Something outside of the template that it reads.
+/// External data that a template reads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Dependency {
-    /// The variable of this path, in the namespace of the job unless it ends with `@NAMESPACE`.
+    /// The variable at this path, in the job's namespace unless the path ends with `@NAMESPACE`.
     Variable(String),
     /// The variables with this prefix that the task may list; the namespace is as for one variable.
     Variables(String),
     /// A request to Vault with the task's own token.
     Vault(crate::VaultRequest),
-    /// The instances of the service of this name, in the namespace of the job.
+    /// The instances of this service in the job's namespace.
     Service(String),
-    /// The names of all services of the job's namespace.
+    /// The names of all services in the job's namespace.
     Services,
-    /// A file among the task's own.
+    /// One of the task's files.
     File(String),
-    /// The secret of this path in Vault.
+    /// The Vault secret at this path.
     Secret(String),
-    /// The key of this path in Consul.
+    /// The Consul key at this path.
     Key(String),
-    /// All keys below this folder in Consul.
+    /// All Consul keys below this prefix.
     Tree(String),
     /// The instances of a service in the node's Consul, as `NAME` or `NAME@DATACENTER`.
     ConsulService(String),
@@ -65,7 +65,7 @@ pub enum Dependency {
 }
 
 impl Dependency {
-    /// The store outside of the cluster that has it; `None` for what the cluster or the node has.
+    /// The external store that provides it; `None` if the cluster or the node does.
     pub fn store(&self) -> Option<Store> {
         match self {
             Dependency::Secret(_) | Dependency::Vault(_) => Some(Store::Vault),
@@ -95,16 +95,16 @@ impl fmt::Display for Dependency {
     }
 }
 
-/// A variable with what it holds.
+/// A variable with its items.
 #[derive(Clone, PartialEq, Eq)]
 pub struct VariableItems {
     /// Its namespace.
     pub namespace: Namespace,
-    /// When it was made.
+    /// The Raft index of its creation.
     pub create_index: u64,
-    /// When it changed last.
+    /// The Raft index of its last change.
     pub modify_index: u64,
-    /// What it holds.
+    /// Its key-value pairs.
     pub items: StringMap,
 }
 
@@ -114,7 +114,7 @@ impl fmt::Debug for VariableItems {
     }
 }
 
-/// A service by its name.
+/// A service name with its tags.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceName {
     /// The name.
@@ -123,16 +123,16 @@ pub struct ServiceName {
     pub tags: Vec<String>,
 }
 
-/// What is known of a [`Dependency`].
+/// The fetched value of a [`Dependency`].
 #[derive(Clone, PartialEq)]
 pub enum Found {
-    /// There is no such variable, file, secret or key. What lists things is empty rather than absent.
+    /// The variable, file, secret or key does not exist. Listings are empty rather than absent.
     Absent,
     /// A variable.
     Variable(Arc<VariableItems>),
     /// Variables by path, without their items.
     Variables(Arc<BTreeMap<String, VariableItems>>),
-    /// In place of a list, which servers of an older version cannot make: the paths to read one by one.
+    /// The paths to read one by one, as a fallback for older servers that cannot list variables.
     VariablePaths(Vec<String>),
     /// Vault's whole response.
     Vault(Arc<serde_json::Value>),
@@ -146,7 +146,7 @@ pub enum Found {
     Secret(Arc<serde_json::Value>, u64),
     /// The value of a key.
     Key(Arc<[u8]>),
-    /// Values by their keys, which begin after the folder.
+    /// Values by key, relative to the prefix.
     Tree(Arc<BTreeMap<String, Vec<u8>>>),
 }
 
@@ -168,29 +168,29 @@ impl fmt::Debug for Found {
     }
 }
 
-/// All that a template may read.
+/// Everything that a template may read.
 #[derive(Clone, Debug, Default)]
 pub struct Values {
     /// The task's environment.
     pub env: StringMap,
     /// Whether the task has a Vault token, whose policies then replace the node's path rules.
     pub has_vault_token: bool,
-    /// The stores that the node reads, each with the folders of it that the task's job may read.
+    /// The node's external stores, each with the path prefixes that the task's job may read.
     pub stores: BTreeMap<Store, Vec<String>>,
-    /// What is known so far. What is not here was not looked for yet.
+    /// The dependencies fetched so far. Others have not been looked up yet.
     pub found: BTreeMap<Dependency, Found>,
 }
 
-/// What a rendering came to.
+/// The result of a rendering.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Rendered {
-    /// The text; `None` while something is missing.
+    /// The text; `None` while a dependency is missing.
     pub text: Option<String>,
     /// The exact output when it is not UTF-8, in which case `text` has replacement characters.
     pub binary: Option<Vec<u8>>,
-    /// All that was read, or would have been. Another rendering over the same values reads the same.
+    /// Every dependency that was read, whether or not it was available. Rendering again with the same values reads the same set.
     pub reads: BTreeSet<Dependency>,
-    /// What is not known, or absent and yet needed.
+    /// Dependencies that are not fetched yet, or are absent but required.
     pub missing: BTreeSet<Dependency>,
 }
 

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 type Answer = Result<Value, FuncError>;
 
-/// The most `KEY=VALUE` arguments of a write.
+/// Maximum number of `KEY=VALUE` arguments of a write.
 const MAX_ARGUMENTS: usize = 64;
 
 /// What a request does.
@@ -83,9 +83,9 @@ fn request(name: &str, args: &[Value]) -> Result<VaultRequest, FuncError> {
     Ok(request)
 }
 
-/// The response. The rendering waits while there is none.
+/// Looks up the response to `request`. Rendering waits until there is one.
 fn response(name: &str, request: VaultRequest) -> Result<Option<Arc<Json>>, FuncError> {
-    // An empty placeholder for a missing value must not be written, nor get a certificate issued.
+    // Do not write, or issue a certificate, with a placeholder for a missing value as an argument.
     let is_premature = request.operation == VaultOperation::Write && crate::lookup::misses_anything();
     let dependency = Dependency::Vault(request);
     if is_premature && !crate::lookup::knows(&dependency) {

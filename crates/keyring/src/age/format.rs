@@ -1,8 +1,8 @@
-//! The age file format, version 1 (C2SP, age-encryption.org/v1): what floe needs of it, for messages that fit in one chunk.
+//! The subset of the age file format, version 1 (C2SP, age-encryption.org/v1), that floe needs, for messages that fit in one chunk.
 //!
-//! One recipient of kind X25519 a file: the file key is sealed with what an ephemeral key and the recipient's agree on, the header is authenticated
-//! with the file key, and the payload is one chunk of ChaCha20-Poly1305 under a key of its own. Files of more recipients, other kinds or more chunks
-//! are refused: floe never makes them.
+//! Each file has one X25519 recipient. The file key is encrypted with the shared secret of an ephemeral key and the recipient's key, the
+//! header is authenticated with the file key, and the payload is one ChaCha20-Poly1305 chunk under a derived key. Files with more
+//! recipients, other recipient types or more chunks are rejected: floe never writes them.
 
 use super::keys::{Identity, Recipient};
 use crate::cipher;
@@ -16,12 +16,12 @@ const MAC: &str = "---";
 const X25519_INFO: &[u8] = b"age-encryption.org/v1/X25519";
 const FILE_KEY_BYTES: usize = 16;
 const PAYLOAD_NONCE_BYTES: usize = 16;
-/// The nonce of the first chunk (eleven bytes that count) when it is the last one, too (the last byte).
+/// Nonce of a sole chunk: an 11-byte counter of zero, followed by the last-chunk flag.
 const ONLY_CHUNK: [u8; aead::NONCE_LEN] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
-/// The most bytes that are encrypted, far below the 64 KiB of a chunk.
+/// Maximum plaintext size, far below the 64 KiB chunk size.
 const MAX_PLAIN_BYTES: usize = 4096;
 
-/// Why something was not encrypted or not opened.
+/// An encryption or decryption failure.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AgeError {
     #[error("generate random numbers")]
@@ -36,7 +36,7 @@ pub(super) enum AgeError {
     Refused,
 }
 
-/// Encrypts `plain` for `recipient`.
+/// Encrypts `plaintext` for `recipient`.
 pub(super) fn encrypt(recipient: &Recipient, plain: &[u8]) -> Result<Vec<u8>, AgeError> {
     if plain.len() > MAX_PLAIN_BYTES {
         return Err(AgeError::TooLarge);
@@ -54,7 +54,7 @@ pub(super) fn encrypt(recipient: &Recipient, plain: &[u8]) -> Result<Vec<u8>, Ag
     Ok([file.as_bytes(), nonce.as_slice(), &sealed].concat())
 }
 
-/// Opens what [`encrypt`], or age itself, made for the identity's recipient alone.
+/// Decrypts a file that [`encrypt`] or age itself wrote with the identity as its only recipient.
 pub(super) fn decrypt(identity: &Identity, file: &[u8]) -> Result<Zeroizing<Vec<u8>>, AgeError> {
     let parts = parse(file).ok_or(AgeError::Form)?;
     let wrap_key = wrap_key(&identity.secret, &parts.share, &parts.share, &identity.recipient().0)?;
@@ -64,13 +64,13 @@ pub(super) fn decrypt(identity: &Identity, file: &[u8]) -> Result<Zeroizing<Vec<
     cipher::open_once(&payload_key(&file_key, parts.nonce), ONLY_CHUNK, parts.sealed).ok_or(AgeError::Refused)
 }
 
-/// A file, taken apart.
+/// A parsed age file.
 struct Parts<'a> {
     /// The ephemeral public key.
     share: [u8; 32],
-    /// The file key, sealed.
+    /// The encrypted file key.
     body: [u8; FILE_KEY_BYTES + cipher::TAG_BYTES],
-    /// What the MAC is over.
+    /// The header bytes that the MAC covers.
     authenticated: &'a [u8],
     mac: [u8; 32],
     nonce: &'a [u8],
@@ -89,7 +89,7 @@ fn parse(file: &[u8]) -> Option<Parts<'_>> {
         .filter(|parts| parts.sealed.len() <= MAX_PLAIN_BYTES + cipher::TAG_BYTES)
 }
 
-/// What stands before the next line feed, and what comes behind it.
+/// Splits at the next line feed.
 fn line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = bytes.iter().position(|byte| *byte == b'\n')?;
     Some((bytes.get(..end)?, bytes.get(end + 1..)?))
@@ -99,10 +99,11 @@ fn base64<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     BASE64.decode(text).ok()?.try_into().ok()
 }
 
-/// The key that seals the file key: what `secret` and `public` agree on, bound to the ephemeral share and the recipient.
+/// Derives the key that encrypts the file key from the shared secret of `secret` and `public`, bound to the ephemeral share and the
+/// recipient.
 fn wrap_key(secret: &[u8; 32], public: &[u8; 32], share: &[u8; 32], recipient: &[u8; 32]) -> Result<cipher::Key, AgeError> {
     let agreed = Zeroizing::new(x25519_dalek::x25519(*secret, *public));
-    // A public key of small order agrees on zero with everybody.
+    // A low-order public key yields an all-zero shared secret with every private key.
     if agreed.iter().all(|byte| *byte == 0) {
         return Err(AgeError::WeakKey);
     }

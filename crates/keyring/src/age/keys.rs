@@ -1,4 +1,4 @@
-//! Recipients (`age1...`) and identities (`AGE-SECRET-KEY-1...`) of X25519, as age writes them: Bech32 of 32 bytes.
+//! X25519 recipients (`age1...`) and identities (`AGE-SECRET-KEY-1...`) in age's encoding: 32 bytes in Bech32.
 
 use super::MAX_KEYS;
 use bech32::{Bech32, Hrp, primitives::decode::CheckedHrpstring};
@@ -9,7 +9,7 @@ const RECIPIENT: &str = "age";
 const IDENTITY: &str = "age-secret-key-";
 const KEY_BYTES: usize = 32;
 
-/// Why something is no key. None of them repeats a secret.
+/// A key parse error. No message quotes a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeysError {
     #[error("is not a recipient: it must start with age1, as printed by age-keygen; check that it was copied completely")]
@@ -32,11 +32,11 @@ pub(crate) enum KeysError {
     TooMany,
 }
 
-/// Whom something is encrypted for. Public.
+/// A public key to encrypt to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recipient(pub(super) [u8; KEY_BYTES]);
 
-/// What opens what was encrypted for its recipient.
+/// The private key of a recipient.
 pub(crate) struct Identity {
     pub(super) secret: Zeroizing<[u8; KEY_BYTES]>,
     recipient: Recipient,
@@ -63,7 +63,7 @@ impl FromStr for Recipient {
         if text.starts_with("ssh-") || text.starts_with("age1pq1") || text.starts_with("age1tag1") || is_of_plugin(text) {
             return Err(KeysError::RecipientNotYet);
         }
-        // One spelling each, or the same recipient had two ids.
+        // Only the lowercase spelling is accepted; otherwise one recipient would have two IDs.
         let weak = |key: &[u8; KEY_BYTES]| x25519_dalek::x25519([1; KEY_BYTES], *key) == [0; KEY_BYTES];
         let lower = !text.chars().any(|c| c.is_ascii_uppercase());
         bytes(text, RECIPIENT).filter(|key| lower && !weak(key)).map(|bytes| Self(*bytes)).ok_or(KeysError::Recipient)
@@ -77,7 +77,7 @@ impl fmt::Display for Recipient {
     }
 }
 
-/// The identities of a file: a line each; empty lines and those that begin with `#` are passed over.
+/// Parses an identity file: one identity per line, skipping empty lines and lines that start with `#`.
 pub(super) fn identities(file: &[u8]) -> Result<Vec<Identity>, KeysError> {
     let mut found = Vec::new();
     for (number, line) in (1..).zip(file.split(|byte| *byte == b'\n')) {
@@ -102,7 +102,7 @@ fn identity(line: &[u8], number: usize) -> Result<Identity, KeysError> {
     text.and_then(|text| bytes(text, IDENTITY)).map(Identity::new).ok_or(KeysError::Identity(number))
 }
 
-/// A plugin's recipient has its name between `age1` and another `1`, which Bech32 has nowhere behind the separator.
+/// A plugin recipient has the plugin name between `age1` and a second `1`, a character that Bech32 data never contains.
 fn is_of_plugin(text: &str) -> bool {
     text.strip_prefix("age1").is_some_and(|rest| rest.contains('1'))
 }
@@ -125,7 +125,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// Made with age-keygen 1.1.1.
+    /// Generated with age-keygen 1.1.1.
     const FILE: &str = include_str!("../../tests/vectors/identity.txt");
     const PUBLIC: &str = "age1q4vxl269648qlxghwe30z4ehkh4xtz8wtccvdthh9nvudt7mrcds4rjae0";
 
@@ -142,7 +142,7 @@ mod tests {
         let changed = PUBLIC.replace(PUBLIC.get(10..11).unwrap(), if PUBLIC.get(10..11) == Some("q") { "p" } else { "q" });
         for (text, why) in [
             ("", KeysError::Recipient),
-            // Of small order: everybody could open what is wrapped for it.
+            // A low-order point: anyone could decrypt keys wrapped for it.
             (&Recipient([0; KEY_BYTES]).to_string(), KeysError::Recipient),
             ("age1", KeysError::Recipient),
             (changed.as_str(), KeysError::Recipient),

@@ -1,4 +1,4 @@
-//! Wraps for age recipients, in both directions with the real age (Debian's package `age`).
+//! Wrapping for age recipients, tested in both directions against the real `age` binary (Debian package `age`).
 
 use crate::{
     IDENTITY, RECIPIENT, VECTOR_CONTEXT, VECTOR_ID, VECTOR_PLAIN, age_config, failures, file, hex, inactive, refused, same, vector_kek,
@@ -43,7 +43,7 @@ async fn age_opens_what_floe_wraps() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let id = hex(&key.id().as_str().replace('-', ""));
     assert_eq!((output.stdout.len(), &output.stdout[..16], &output.stdout[16..32]), (64, &b"floe root key 1\0"[..], &id[..]));
-    // And back: what age makes of the same, floe opens.
+    // The other direction: floe unwraps what age encrypted.
     let plain = write(&dir, "plain", &output.stdout, 0o600);
     let output = run("age", &["-r".as_ref(), RECIPIENT.as_ref(), plain.as_ref()]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -51,7 +51,7 @@ async fn age_opens_what_floe_wraps() {
     assert!(same(&key, &keks.unwrap(key.id(), &[wrap]).await.unwrap()));
 }
 
-/// Made with age 1.1.1.
+/// The vector was generated with age 1.1.1.
 #[tokio::test]
 async fn what_age_wrapped_before_opens() {
     let dir = tempfile::tempdir().unwrap();
@@ -97,7 +97,7 @@ async fn each_recipient_has_a_wrap_and_only_its_identity_opens_it() {
     assert!(same(&key, &keks.unwrap(key.id(), &wraps).await.unwrap()));
     let why = failures(&keks, key.id(), &wraps[..1]).await;
     assert!(why[0].1.contains("contains no identity for it"), "{why:?}");
-    // The first one's wrap under the second one's name.
+    // The first recipient's wrapped key, labeled with the second recipient's ID.
     let renamed = Wrapped { kek: wraps[1].kek.clone(), ..wraps[0].clone() };
     let why = failures(&keks, key.id(), &[renamed]).await;
     assert!(why[0].1.contains("for another recipient"), "{why:?}");

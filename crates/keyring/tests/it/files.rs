@@ -1,4 +1,4 @@
-//! Keys in files and credentials: which are taken, which are refused, and what the errors say.
+//! Keys in files and systemd credentials: validation and error messages.
 
 use crate::{failures, file, inactive, refused, same, vector_kek, write};
 use floe_keyring::{KekConfig, KekError, Keks, KeyId, Provider, RootKey, Wrapped};
@@ -25,7 +25,7 @@ fn a_file_that_others_may_read_or_change_is_refused() {
 fn a_file_of_another_user_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = write(&dir, "kek", vector_kek(), 0o600);
-    // Only root can give a file away, and root runs these tests in CI; anybody else's own file is as good as root's.
+    // Only root can chown a file to another user, so other users skip this check. CI runs as root.
     if std::os::unix::fs::chown(&path, Some(12345), None).is_ok() {
         let why = refused(file(&path));
         assert!(why.contains("belongs to user 12345") && why.contains("chown"), "{why}");
@@ -85,7 +85,7 @@ async fn a_key_that_became_a_credential_opens_what_it_wrapped_as_a_file() {
     let path = write(&dir, "floe-kek", vector_kek(), 0o600);
     let key = RootKey::generate().unwrap();
     let wraps = Keks::open(vec![file(&path)], None).unwrap().wrap(&key).await.unwrap();
-    // systemd lets a service's user read a credential through the group's bits of an access list.
+    // systemd grants the service user access through an ACL, which shows up in the group mode bits.
     write(&dir, "floe-kek", vector_kek(), 0o440);
     let keks = Keks::open(vec![credential("floe-kek", Some(dir.path()))], None).unwrap();
     assert!(same(&key, &keks.unwrap(key.id(), &wraps).await.unwrap()));

@@ -1,4 +1,4 @@
-//! Tests of floe-keyring through its public face: what is sealed and wrapped, every provider with its failures, and vectors made by others.
+//! Tests of floe-keyring's public API: encryption, key wrapping, every provider and its failures, and vectors from other implementations.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, missing_docs)]
 
@@ -16,15 +16,15 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// The id of the root key in the vectors.
+/// ID of the root key in the test vectors.
 const VECTOR_ID: &str = "6f1c2a34-5b6d-4e7f-8a90-b1c2d3e4f506";
-/// What the vectors' root key is sealed into: this context, this text.
+/// The context and plaintext that the test vectors' root key encrypted.
 const VECTOR_CONTEXT: &[u8] = b"nomad/jobs/web@default";
 const VECTOR_PLAIN: &[u8] = b"correct horse";
 const IDENTITY: &str = include_str!("../vectors/identity.txt");
 const RECIPIENT: &str = "age1q4vxl269648qlxghwe30z4ehkh4xtz8wtccvdthh9nvudt7mrcds4rjae0";
 
-/// Writes a file of this mode.
+/// Writes a file with the given mode.
 fn write(dir: &TempDir, name: &str, bytes: impl AsRef<[u8]>, mode: u32) -> PathBuf {
     let path = dir.path().join(name);
     fs::write(&path, bytes).unwrap();
@@ -32,7 +32,7 @@ fn write(dir: &TempDir, name: &str, bytes: impl AsRef<[u8]>, mode: u32) -> PathB
     path
 }
 
-/// The bytes 0 to 31: the key-encryption key of the vectors.
+/// The key-encryption key of the test vectors: the bytes 0 to 31.
 fn vector_kek() -> Vec<u8> {
     (0..32).collect()
 }
@@ -55,17 +55,17 @@ fn inactive(config: KekConfig) -> KekConfig {
     KekConfig { active: false, ..config }
 }
 
-/// What `Keks::open` says of one block.
+/// The error message from loading one invalid block.
 fn refused(config: KekConfig) -> String {
     Keks::open(vec![config], None).unwrap_err().to_string()
 }
 
-/// True when both are the same key: what one seals, the other opens.
+/// Whether both are the same key: one decrypts what the other encrypted.
 fn same(one: &RootKey, other: &RootKey) -> bool {
     other.open(b"c", &one.seal(b"c", b"p").unwrap()).is_ok_and(|plain| plain.as_slice() == b"p")
 }
 
-/// Why nothing was unwrapped, per wrap.
+/// The KEK ID, reason and transient flag of each failed unwrap.
 async fn failures(keks: &Keks, id: &KeyId, wraps: &[Wrapped]) -> Vec<(String, String, bool)> {
     match keks.unwrap(id, wraps).await.unwrap_err() {
         KekError::Unwrap { tried, .. } => tried.into_iter().map(|f| (f.kek, f.why, f.transient)).collect(),

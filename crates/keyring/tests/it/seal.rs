@@ -1,4 +1,4 @@
-//! What root keys seal, and wraps as a whole: any bit that changes is noticed, and nothing opens for what it was not made for.
+//! Root key encryption and key wrapping: every bit flip is detected, and decryption fails with any other key or context.
 
 use crate::{VECTOR_CONTEXT, VECTOR_ID, VECTOR_PLAIN, failures, file, hex, same, vector_kek, write};
 use floe_keyring::{KekError, Keks, KeyId, OpenError, RootKey, SealError, Sealed, Wrapped};
@@ -105,7 +105,7 @@ async fn wraps_cannot_be_exchanged() {
     assert!(why[0].1.contains("belongs to another root key"), "{why:?}");
 }
 
-/// What was made before must open for ever. The vectors are by another implementation (Python's cryptography).
+/// Existing data must stay readable forever. The vectors come from another implementation (Python's `cryptography`).
 #[tokio::test]
 async fn what_was_sealed_and_wrapped_before_opens() {
     let dir = tempfile::tempdir().unwrap();

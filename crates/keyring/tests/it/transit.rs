@@ -1,4 +1,4 @@
-//! Keys of a transit engine: the way there and back, and each way in which a Vault fails.
+//! Transit keys: the round trip, and each Vault failure mode.
 
 use crate::{
     file, inactive, refused, same,
@@ -9,7 +9,7 @@ use floe_keyring::{KekConfig, KekError, Keks, Provider, RootKey, Transit};
 use std::{fs, path::PathBuf};
 use tempfile::TempDir;
 
-/// A Vault with what an agent has to know of it.
+/// A fake Vault and the configuration to reach it.
 struct Set {
     vault: Vault,
     dir: TempDir,
@@ -36,7 +36,7 @@ impl Set {
         Keks::open(vec![config(&self.transit)], None).unwrap()
     }
 
-    /// Wraps a key while the Vault is in these moods.
+    /// Wraps a key while Vault follows these behaviors. Returns the error message and whether it is transient.
     async fn fails(&self, moods: impl IntoIterator<Item = Mood>) -> (String, bool) {
         self.vault.calls();
         self.vault.next(moods);
@@ -124,11 +124,11 @@ async fn a_vault_that_stays_away_is_given_up() {
     let (text, transient) = set.fails(vec![Mood::Endless; 9]).await;
     assert!(text.contains("more than 64 KiB") && !transient, "{text}");
     assert_eq!(set.vault.calls().len(), 1);
-    // What the sockets hold is taken besides.
+    // The bound allows for socket buffers.
     assert!(set.vault.taken() < 32 << 20, "{} bytes were taken", set.vault.taken());
 }
 
-/// With a clock that jumps when nothing else is to be done.
+/// Uses the paused clock, which auto-advances when the runtime is idle.
 #[tokio::test(start_paused = true)]
 async fn a_vault_that_says_nothing_is_given_up() {
     let set = Set::new().await;
@@ -152,7 +152,7 @@ async fn a_refusal_says_what_to_do_and_is_not_repeated() {
     assert!(text.contains("403: permission denied for *** and a second line"), "{text}");
     assert!(text.contains("\"update\" on transit/encrypt/floe and transit/decrypt/floe"), "{text}");
     assert_eq!(set.vault.calls().len(), 1);
-    // It may encrypt and not decrypt: found out before anything depends on it.
+    // A token that can encrypt but not decrypt is detected before anything depends on it.
     let (text, _) = set.fails([Mood::Well, refuses(403, "permission denied")]).await;
     assert!(text.contains("403"), "{text}");
     let (text, transient) = set.fails([refuses(400, &"long ".repeat(200))]).await;
@@ -181,13 +181,13 @@ async fn another_mount_key_or_vault_is_told_apart() {
     assert!(text.contains("404: no handler for route (is a transit engine mounted at kv"), "{text}");
     let text = fails(Transit { key_name: "flow".to_owned(), ..set.transit.clone() }).await;
     assert!(text.contains("400: encryption key not found"), "{text}");
-    // The same names in another Vault: the key there is another one.
+    // Another Vault with the same names holds a different key.
     let other = Vault::start(false).await;
     let keks = Keks::open(vec![config(&Transit { address: format!("http://{}", other.address), ..set.transit.clone() })], None).unwrap();
     assert_ne!(keks.ids(), set.keks().ids());
     let error = keks.unwrap(key.id(), &wraps).await.unwrap_err();
     assert!(error.to_string().contains("400: invalid ciphertext") && !error.is_transient(), "{error}");
-    // The same Vault under another name: its wraps are still opened.
+    // The same Vault at another address still unwraps its keys.
     let address = format!("http://localhost:{}", set.vault.address.port());
     let keks = Keks::open(vec![config(&Transit { address, ..set.transit.clone() })], None).unwrap();
     assert_ne!(keks.ids(), set.keks().ids());
@@ -224,7 +224,7 @@ async fn a_vault_that_is_away_does_not_matter_while_another_key_opens() {
     set.vault.next(vec![refuses(503, "Vault is sealed"); 3]);
     let error = keks.unwrap(key.id(), &wraps[..1]).await.unwrap_err();
     assert!(error.is_transient(), "{error}");
-    // All must succeed: a root key with half of its wraps would be lost with the wrong one.
+    // Every active key must succeed: a partially wrapped root key could be lost with a single KEK.
     set.vault.next(vec![refuses(503, "Vault is sealed"); 3]);
     assert!(keks.wrap(&key).await.is_err());
     let passive = Keks::open(vec![inactive(config(&set.transit)), file(&kek)], None).unwrap();

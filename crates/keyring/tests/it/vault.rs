@@ -1,4 +1,4 @@
-//! A Vault for tests: a transit engine in this process that really encrypts, and fails as it is told to.
+//! A fake Vault: an in-process transit engine with real encryption and scripted failures.
 
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 use ring::aead;
@@ -25,28 +25,28 @@ use tokio_rustls::{
     },
 };
 
-/// The token that may use the engine.
+/// The token that the engine accepts.
 pub(crate) const TOKEN: &str = "hvs.the-token-of-these-tests";
 
-/// What becomes of one call.
+/// How the fake handles one call.
 #[derive(Clone, Debug)]
 pub(crate) enum Mood {
     Well,
-    /// This status, with this error in Vault's form.
+    /// Responds with this status and a Vault-style error body.
     Refuses(u16, String),
-    /// The connection ends in the middle of the answer.
+    /// Closes the connection in the middle of the response.
     Cuts,
-    /// The answer does not end.
+    /// Streams a response that never ends.
     Endless,
-    /// There is no answer.
+    /// Never responds.
     Silent,
-    /// It sends the caller elsewhere.
+    /// Redirects to this location.
     Redirects(String),
-    /// An answer of 200 with this body.
+    /// Responds with status 200 and this body.
     Says(String),
 }
 
-/// A call as it came.
+/// A recorded request.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub(crate) path: String,
@@ -57,11 +57,11 @@ struct Inner {
     moods: Mutex<VecDeque<Mood>>,
     calls: Mutex<Vec<Call>>,
     key: aead::LessSafeKey,
-    /// How much of endless answers was taken, in bytes.
+    /// Bytes written for endless responses.
     taken: AtomicUsize,
 }
 
-/// A running Vault.
+/// A running fake Vault.
 #[derive(Clone)]
 pub(crate) struct Vault {
     pub(crate) address: SocketAddr,
@@ -69,7 +69,7 @@ pub(crate) struct Vault {
 }
 
 impl Vault {
-    /// Starts one with an engine at `transit`, and a key `floe` in it.
+    /// Starts a Vault with an engine mounted at `transit` that has the key `floe`.
     pub(crate) async fn start(tls: bool) -> Vault {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut key = [0; 32];
@@ -92,17 +92,17 @@ impl Vault {
         vault
     }
 
-    /// What becomes of the next calls; those behind them go well.
+    /// Scripts the next calls. Later calls are handled normally.
     pub(crate) fn next(&self, moods: impl IntoIterator<Item = Mood>) {
         *self.inner.moods.lock().unwrap() = moods.into_iter().collect();
     }
 
-    /// The calls since this was last asked.
+    /// Returns and clears the recorded calls.
     pub(crate) fn calls(&self) -> Vec<Call> {
         std::mem::take(&mut self.inner.calls.lock().unwrap())
     }
 
-    /// How much of endless answers was taken, in bytes.
+    /// Bytes written for endless responses.
     pub(crate) fn taken(&self) -> usize {
         self.inner.taken.load(Ordering::Relaxed)
     }
@@ -135,7 +135,7 @@ impl Vault {
         stream.shutdown().await
     }
 
-    /// What a Vault in good health answers.
+    /// The response of a healthy Vault.
     fn answer(&self, call: &Call, body: &str) -> (u16, String) {
         let refuse = |status: u16, why: &str| (status, json!({ "errors": [why] }).to_string());
         if !call.head.contains(&format!("x-vault-token: {TOKEN}\r\n")) {
@@ -189,7 +189,7 @@ async fn read_call(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Call, S
     }
 }
 
-/// The certificate of `tests/vectors/tls`, for localhost and 127.0.0.1.
+/// A TLS acceptor with the certificate in `tests/vectors/tls`, valid for localhost and 127.0.0.1.
 fn acceptor() -> TlsAcceptor {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors/tls");
     let certificate = CertificateDer::from_pem_file(folder.join("server.pem")).unwrap();

@@ -1,4 +1,4 @@
-//! What rustls asks during a handshake: what to show, and whether to believe. Each question is answered from what is current.
+//! The rustls callbacks that select the agent's certificate and verify the peer's. Both use the current credentials.
 
 use super::Shared;
 use crate::{AgentId, CertificateDer, PeerError, Role, tls};
@@ -18,7 +18,7 @@ use rustls::{
 };
 use std::sync::Arc;
 
-/// Shows the current certificate.
+/// Presents the current certificate.
 #[derive(Debug)]
 pub(super) struct Presenter(pub(super) Arc<Shared>);
 
@@ -38,14 +38,14 @@ impl ResolvesClientCert for Presenter {
     }
 }
 
-/// Believes whom the current trust says.
+/// Verifies peers against the currently trusted CAs.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) shared: Arc<Shared>,
     pub(super) wanted: Wanted,
 }
 
-/// Who must be at the other end when we connect.
+/// The peer that an outgoing connection must reach.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Wanted {
     /// Any server.
@@ -106,7 +106,7 @@ impl ClientCertVerifier for Verifier {
         false
     }
 
-    /// None: an agent has one certificate, and shows it without being told whom we trust.
+    /// Empty: an agent has one certificate, and needs no CA hints to choose it.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

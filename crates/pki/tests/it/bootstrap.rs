@@ -1,4 +1,4 @@
-//! The secret of the first servers, and what is sealed with it.
+//! The bootstrap secret and the messages encrypted with it.
 
 use floe_pki::{
     AgentId, BootstrapSecret, Fingerprint, Keypair,
@@ -6,7 +6,7 @@ use floe_pki::{
 };
 use proptest::prelude::*;
 
-/// The secret 00 01 02 .. 1f, as it was written by the first version that wrote any.
+/// The secret 00 01 02 .. 1f in the original text format.
 const GOLDEN: &str = "floe-bootstrap-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh-17enU";
 
 fn id() -> AgentId {

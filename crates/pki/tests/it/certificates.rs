@@ -1,4 +1,4 @@
-//! What authorities issue, what they refuse, and whose certificates count.
+//! Certificate issuance, request validation and chain verification.
 
 use crate::support::{DAY, NOW, TestClock, YEAR, after, agent, authority, before, certify, forge, library_key, new_cluster, trust};
 use floe_model::{Nanos, Timestamp};
@@ -133,7 +133,7 @@ fn a_request_proves_that_the_asker_has_the_key() {
     let mut flipped = der.clone();
     *flipped.last_mut().unwrap() ^= 1;
     assert_eq!(Request::verify(&flipped), Err(RequestError::Signature));
-    // Another key under the same signature: what a thief of a request would send.
+    // A stolen signature on a request with another key.
     let other = Keypair::generate().request(&"one".parse().unwrap());
     let (stolen_signature, own_content) = (der.last_chunk::<64>().unwrap(), other.split_at(other.len() - 64).0);
     assert_eq!(Request::verify(&[own_content, stolen_signature].concat()), Err(RequestError::Signature));
@@ -146,7 +146,7 @@ fn a_damaged_request_is_refused_or_says_the_same() {
     for (at, bit) in (0..der.len()).flat_map(|at| (0..8).map(move |bit| (at, 1 << bit))) {
         let mut damaged = der.clone();
         *damaged.get_mut(at).unwrap() ^= bit;
-        // The frame around what is signed may be written in more than one way.
+        // The unsigned DER framing has more than one accepted encoding.
         assert!(Request::verify(&damaged).map_or(true, |read| read == whole), "byte {at}, bit {bit:#x}");
     }
     for end in 0..der.len() {
@@ -248,7 +248,7 @@ fn an_agent_of_another_cluster_is_told_from_a_stranger() {
     let error = trust(&[&ours]).verify(&own, NOW).unwrap_err();
     assert_eq!(error, PeerError::OtherCluster { theirs: theirs.cluster(), ours: ours.cluster() });
     assert!(error.to_string().contains(&ours.cluster().to_string()) && error.to_string().contains(&theirs.cluster().to_string()));
-    // Somebody who calls his own authority by our cluster's name.
+    // An impostor CA that claims our cluster ID.
     let impostor = authority(ours.cluster());
     let own = [certify(&impostor, &Keypair::generate(), "one", Role::Server)];
     assert_eq!(trust(&[&ours]).verify(&own, NOW), Err(PeerError::UnknownAuthority { name: "one".parse().unwrap() }));

@@ -1,4 +1,4 @@
-//! Real handshakes in memory: who gets in, who does not, and what each end hears of it.
+//! In-memory TLS handshakes: which peers are accepted, and which error each end sees.
 
 use crate::support::{DAY, TestClock, after, agent, agent_with_clock, authority, before, certify, new_cluster, trust};
 use floe_model::Nanos;
@@ -19,7 +19,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 type ClientEnd = io::Result<client::TlsStream<DuplexStream>>;
 type ServerEnd = io::Result<server::TlsStream<DuplexStream>>;
 
-/// A handshake, as each end sees it. The client's end has been read once when the server refused, for with TLS 1.3 it hears of that only then.
+/// Runs a handshake and returns the result of each end. If the server rejects it, the client reads once, because in TLS 1.3 it only sees
+/// the alert then.
 async fn meet(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> (ClientEnd, ServerEnd) {
     let (near, far) = tokio::io::duplex(64 << 10);
     let both = async { tokio::join!(TlsConnector::from(client).connect(server_name(), near), TlsAcceptor::from(server).accept(far)) };
@@ -39,19 +40,19 @@ async fn connect(
     (client.unwrap(), server.unwrap())
 }
 
-/// Why the end that refuses does so.
+/// The verification error of the end that rejected the handshake.
 fn reason<T>(end: io::Result<T>) -> PeerError {
     let error = end.err().unwrap();
     PeerError::beneath(&error).unwrap_or_else(|| unreachable!("{error}")).clone()
 }
 
-/// The end that is refused hears an alert, and not the reason.
+/// Whether the rejected end received only a TLS alert, without the reason.
 fn heard_an_alert<T>(end: io::Result<T>) -> bool {
     let error = end.err().unwrap();
     PeerError::beneath(&error).is_none() && error.to_string().contains("alert")
 }
 
-/// Whom a server sees at the other end.
+/// The peer as the server identifies it.
 fn seen_by(server: &Credentials, stream: &server::TlsStream<DuplexStream>) -> Option<floe_pki::Peer> {
     server.peer(stream.get_ref().1.peer_certificates()).unwrap()
 }
@@ -87,10 +88,10 @@ async fn without_a_certificate_nobody_is_there() {
     assert_eq!(server.peer(Some(&[])), Ok(None));
 }
 
-/// Two connections, one after the other: how many tickets the first brought, and how the second began.
+/// Connects twice. Returns the number of tickets from the first connection, and the handshake kind of the second.
 async fn twice(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> (u32, Option<HandshakeKind>) {
     let (mut near, mut far) = connect(client.clone(), server.clone()).await;
-    // Tickets come with the first data.
+    // Tickets arrive with the first data.
     far.write_u8(7).await.unwrap();
     far.flush().await.unwrap();
     assert_eq!(near.read_u8().await.unwrap(), 7);
@@ -117,7 +118,7 @@ async fn an_authority_that_is_not_trusted_is_refused_by_either_end() {
     let ca = new_cluster();
     let impostor = authority(ca.cluster());
     let (clock, key) = (TestClock::new(), Keypair::generate());
-    // Its own end believes both, so the other end is the one that refuses.
+    // The outsider trusts both CAs, so only our end rejects.
     let strange =
         Credentials::new(key.clone(), certify(&impostor, &key, "strange", Role::Server), trust(&[&ca, &impostor]), clock.clock()).unwrap();
     let ours = agent(&ca, "server-1", Role::Server);
@@ -357,13 +358,13 @@ impl rustls::client::ResolvesClientCert for Shows {
     }
 }
 
-/// Shows this chain and signs with this key, whether or not they belong together.
+/// Presents this chain and signs with this key, whether or not they match.
 fn shows(chain: Vec<CertificateDer<'static>>, key: &Keypair) -> Arc<Shows> {
     let key = rustls::crypto::ring::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(key.pkcs8())).unwrap();
     Arc::new(Shows(Arc::new(CertifiedKey::new(chain, key))))
 }
 
-/// A server by somebody who does not use floe's code.
+/// A server configuration built without floe's code.
 fn hand_made_server(chain: Vec<CertificateDer<'static>>, key: &Keypair) -> Arc<ServerConfig> {
     let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
@@ -401,7 +402,7 @@ async fn a_clock_that_is_behind_is_known_by_certificates_that_will_count() {
     connect(late.client_config(), other.server_config()).await;
     assert_eq!(late.lag(), None);
     clock.set(before(Nanos::from_mins(6)));
-    // Somebody who made an authority for himself says nothing about clocks.
+    // A certificate from an untrusted CA is no evidence about clocks.
     let stranger = agent(&authority(ca.cluster()), "stranger", Role::Server);
     let (refused, _) = meet(late.client_config(), stranger.server_config()).await;
     assert!(matches!(reason(refused), PeerError::NotYetValid { .. }));

@@ -1,4 +1,4 @@
-//! Join tokens as text: what is written is read, and what was copied badly is refused with a word about how.
+//! The text form of join tokens: round trips, and specific errors for miscopied tokens.
 
 use floe_pki::{Fingerprint, JoinToken, TokenError};
 use proptest::prelude::*;
@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 
 const PREFIX: &str = "floe-join-1-";
 
-/// The token with the fingerprint 00 01 02 .. 1f and the secret 20 21 .. 33, as it was written by the first version that wrote any.
+/// The token with fingerprint 00 01 02 .. 1f and secret 20 21 .. 33, in the original text format.
 const GOLDEN: &str = "floe-join-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8gISIjJCUmJygpKissLS4vMDEyM3Tx4ZM";
 
 fn token() -> JoinToken {

@@ -1,10 +1,10 @@
-//! Tests of what is remembered.
+//! Tests of the connection cache.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
 use tokio::net::TcpSocket;
 
-/// A port that is taken, and where nobody listens.
+/// A bound port that is not listening.
 fn deaf() -> (TcpSocket, String) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! The end of a pipe that answers.
+//! The serving end of a pipe.
 
 use super::{
     Verdict,
@@ -9,14 +9,14 @@ use hyper::body::Body;
 use std::{future::Future, pin::pin, sync::Arc};
 use tokio::sync::{Semaphore, mpsc};
 
-/// How many calls of a pipe are under way at once; at the bound the others wait. As many as a server lets others pass on to it.
+/// Maximum number of concurrent calls per pipe; further calls wait. Equal to a server's limit on forwarded requests.
 const UNDER_WAY: usize = 8192;
-/// How many answers may wait to be sent.
+/// Capacity of the queue of outgoing responses.
 const QUEUED: usize = 1024;
 
-/// Answers the calls of a pipe: `calls` is the body of the request that opened it, and this is the body of the answer. Each call is handled by a task
-/// of its own, which gets the call's name and body. Once `leaving` is done, the other end is asked to send no more; what comes all the same is
-/// answered.
+/// Serves a pipe: `calls` is the body of the request that opened it, and the return value is the response body. Each call runs in its own
+/// task, with the call's name and body passed to `handle`. Once `shutdown` completes, the peer is asked to stop sending; calls that still
+/// arrive are served.
 pub fn answer_calls<B, H, F>(calls: B, leaving: impl Future<Output = ()> + Send + 'static, handle: H) -> Outgoing
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + Unpin + 'static,
@@ -34,7 +34,7 @@ where
                 call = calls.next() => call,
                 () = &mut leaving, if !is_leaving => {
                     is_leaving = true;
-                    // Nobody may be there any more.
+                    // The peer may already be gone.
                     drop(answers.send(encode(GOODBYE, "", &[])).await);
                     continue;
                 }

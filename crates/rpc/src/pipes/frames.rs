@@ -1,11 +1,11 @@
-//! What goes by a pipe: frames of a number, a word and a body.
+//! The wire format of a pipe: frames with a call ID, a tag and a body.
 //!
-//! | bytes | what |
+//! | bytes | content |
 //! |---|---|
-//! | 4 | how many follow, big endian |
-//! | 8 | which call it is, big endian |
-//! | 1 | the length of the word |
-//! | | the word: a call's name, or what came of it |
+//! | 4 | length of the rest of the frame, big endian |
+//! | 8 | call ID, big endian |
+//! | 1 | length of the tag |
+//! | | the tag: the call's name, or the outcome in a response |
 //! | | the body |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -18,19 +18,19 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// The largest body of a call that goes by a pipe, in bytes: a larger one would hold up those behind it.
+/// Maximum body size of a piped call, in bytes. A larger one would delay the calls behind it.
 pub const MAX_PIPED_BYTES: usize = 64 << 10;
-/// The number of no call: the agent goes away, and wants no more of them.
+/// Reserved call ID: the agent is shutting down and wants no more calls.
 pub(super) const GOODBYE: u64 = 0;
-/// The largest frame that is taken. Answers may be larger than what was asked.
+/// Maximum accepted frame size. Responses may be larger than requests.
 const MAX_FRAME_BYTES: usize = 64 << 20;
-/// How much goes together.
+/// Size at which batching of queued frames stops.
 const TOGETHER: usize = 64 << 10;
-/// The bytes of a frame's length, and of the number and the length of the word behind it.
+/// Sizes of the length prefix, and of the header after it (call ID and tag length).
 const LENGTH: usize = 4;
 const HEAD: usize = 9;
 
-/// A frame that came.
+/// A received frame.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Frame {
     pub(super) number: u64,
@@ -38,7 +38,7 @@ pub(super) struct Frame {
     pub(super) body: Bytes,
 }
 
-/// The bytes of a frame. The word is one of ours, and short; the body is bounded by who sends it.
+/// Encodes a frame. Tags are short internal constants, and the sender limits the body size.
 pub(super) fn encode(number: u64, word: &str, body: &[u8]) -> Bytes {
     let length = HEAD + word.len() + body.len();
     let mut frame = BytesMut::with_capacity(LENGTH + length);
@@ -50,7 +50,7 @@ pub(super) fn encode(number: u64, word: &str, body: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Takes the first frame, if all of it is there.
+/// Removes and returns the first frame, if it is complete.
 fn decode(buffer: &mut BytesMut) -> io::Result<Option<Frame>> {
     let malformed = || io::Error::new(io::ErrorKind::InvalidData, "invalid RPC pipe frame");
     let Some((length, _)) = buffer.split_first_chunk::<LENGTH>() else { return Ok(None) };
@@ -71,7 +71,7 @@ fn decode(buffer: &mut BytesMut) -> io::Result<Option<Frame>> {
     Ok(Some(Frame { number, word, body: frame }))
 }
 
-/// The frames of a body, as they come.
+/// Decodes a streaming body into frames.
 pub(super) struct Frames<B> {
     body: B,
     buffer: BytesMut,
@@ -82,7 +82,7 @@ impl<B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>
         Self { body, buffer: BytesMut::new() }
     }
 
-    /// The next one, or nothing at the end. What has come is kept when this is given up.
+    /// Returns the next frame, or `None` at the end of the body. Cancel-safe: received bytes stay buffered.
     pub(super) async fn next(&mut self) -> io::Result<Option<Frame>> {
         loop {
             if let Some(frame) = decode(&mut self.buffer)? {
@@ -101,7 +101,7 @@ impl<B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>
     }
 }
 
-/// A body of the frames in a queue. It ends when nobody can add to it any more.
+/// A body that streams the frames in a queue. It ends when all senders are dropped.
 pub struct Outgoing(mpsc::Receiver<Bytes>);
 
 impl Outgoing {

@@ -1,4 +1,4 @@
-//! How long things may take, and how large they may be. The clock stands, and jumps when nothing else is to be done.
+//! Timeouts and size limits. The timeout tests use the paused clock, which auto-advances when the runtime is idle.
 
 use crate::support::{ENOUGH, Host, agent, call, ms, new_cluster};
 use floe_pki::Role;
@@ -11,7 +11,7 @@ use tokio::{
 
 const LONG: Duration = Duration::from_secs(3600);
 
-/// A port where the kernel accepts connections, and nobody ever speaks.
+/// A port where the kernel accepts connections, but nothing ever responds.
 fn silent() -> (std::net::TcpListener, String) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -1,4 +1,4 @@
-//! Who calls, and who is called: real sockets, real handshakes.
+//! Authentication of callers and servers, with real sockets and handshakes.
 
 use crate::support::{ENOUGH, Host, agent, agent_that_believes, authority_of, call, clock, late_agent, new_cluster, text, wait_for};
 use floe_model::Nanos;
@@ -58,7 +58,7 @@ async fn who_shows_a_certificate_that_does_not_count_is_refused_and_no_stranger(
     let cluster = new_cluster();
     let impostor = authority_of(cluster.cluster());
     let host = Host::start(Security::Tls(agent(&cluster, Role::Server)));
-    // Believing both authorities, it is refused by the host and not by itself.
+    // The intruder trusts both CAs, so only the host rejects the handshake.
     let intruder = agent_that_believes(&impostor, &[&cluster, &impostor], Role::Server);
     assert!(call(&Channels::new(Security::Tls(intruder)), &host.address, "/who", ENOUGH).await.is_err());
     wait_for("the refusal", || host.refused() > 0).await;

@@ -1,4 +1,4 @@
-//! Connections that are shared, die, and are made anew.
+//! Connection sharing, failure and reconnection.
 
 use crate::support::{ENOUGH, Host, agent, call, ms, new_cluster, text, wait_for};
 use floe_pki::Role;
@@ -37,14 +37,14 @@ async fn a_server_that_came_back_is_reached_by_a_new_connection() {
     let first = Host::start(server.clone());
     text(&channels, &first, "/who").await;
     let second = Host::start_at(server, &first.kill());
-    // The old connection's end is noticed meanwhile.
+    // Let the client notice that the old connection closed.
     tokio::time::sleep(ms(50)).await;
     text(&channels, &second, "/who").await;
     assert_eq!((second.connections(), second.requests()), (1, 1));
 }
 
-/// The host's end of a connection is closed, and this end is about to notice: the call is queued when it does. In this runtime, which has one
-/// thread, the order is always the same: the test goes on before the tasks of the connection do.
+/// Restarts the host so that the next call is already queued when the client notices the closed connection. The order is deterministic on
+/// this single-threaded runtime: the test resumes before the connection's tasks do.
 async fn die_and_come_back(host: Host) -> Host {
     let next = Host::start_at(PLAIN, &host.kill());
     yield_now().await;
@@ -90,7 +90,7 @@ async fn who_hangs_up_on_everybody_is_called_twice_and_no_more() {
 
 #[tokio::test]
 async fn nobody_listens() {
-    // It has the port, so that nobody else gets it, and does not listen.
+    // Bound but not listening, so that no other process can take the port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap().to_string();
@@ -132,7 +132,7 @@ async fn a_connection_that_is_cut_in_the_middle_of_an_answer() {
 #[tokio::test]
 async fn a_connection_is_made_though_the_first_call_could_not_wait_for_it() {
     let cluster = new_cluster();
-    // The kernel takes the connection, and nobody speaks yet.
+    // The kernel accepts the connection, but nothing responds yet.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let channels = Channels::new(Security::Tls(agent(&cluster, Role::Client)));

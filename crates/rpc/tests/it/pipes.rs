@@ -1,4 +1,4 @@
-//! Calls that share one exchange.
+//! Calls multiplexed over a pipe.
 
 use crate::support::{ENOUGH, ms, wait_for};
 use bytes::Bytes;
@@ -22,10 +22,10 @@ use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 
 type Body = http_body_util::combinators::UnsyncBoxBody<Bytes, std::io::Error>;
 
-/// An agent that answers calls by pipes.
+/// A fake agent that serves pipes.
 struct Host {
     address: String,
-    /// How many pipes are open.
+    /// Number of open pipes.
     open: Arc<AtomicUsize>,
     leaving: watch::Sender<bool>,
     task: JoinHandle<()>,
@@ -67,7 +67,7 @@ async fn answer(
     mut leaving: watch::Receiver<bool>,
 ) -> Result<Response<Body>, Infallible> {
     if !knows_pipes {
-        // As an older build, which takes the pipe for one long call.
+        // Like an older build, which reads the pipe as one long request body.
         drop(request.collect().await);
         return Ok(Response::builder().status(404).body(Body::default()).unwrap());
     }
@@ -78,7 +78,7 @@ async fn answer(
     Ok(Response::new(Body::new(Counted(answers, open))))
 }
 
-/// `echo` says what it was told, `wait` the same a moment later, `never` nothing; everything else is refused.
+/// `echo` echoes the body, `wait` does so after a delay, and `never` hangs. Other calls are refused.
 async fn said(target: String, name: Bytes, body: Bytes) -> (Verdict, Vec<u8>) {
     match &name[..] {
         b"echo" => {}
@@ -89,7 +89,7 @@ async fn said(target: String, name: Bytes, body: Bytes) -> (Verdict, Vec<u8>) {
     (Verdict::Done, [target.as_bytes(), b" ", &body].concat())
 }
 
-/// An answer that says when it is over.
+/// A response body that decrements the count of open pipes on drop.
 struct Counted(floe_rpc::pipes::Outgoing, Arc<AtomicUsize>);
 
 impl hyper::body::Body for Counted {
@@ -118,7 +118,7 @@ async fn ask(pipes: &Pipes, host: &Host, name: &str, body: &str, deadline: Durat
     Some(answer.map(|answer| (answer.verdict, String::from_utf8(answer.body.to_vec()).unwrap())))
 }
 
-/// Calls until there is a pipe.
+/// Calls until the pipe is open.
 async fn opened(pipes: &Pipes, host: &Host) {
     let open = async {
         while ask(pipes, host, "echo", "", ENOUGH).await.is_none() {

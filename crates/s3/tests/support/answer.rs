@@ -1,4 +1,4 @@
-//! What a store does when it is asked.
+//! The fake store's request handlers.
 
 use super::{BUCKET, Begun, PAGE, State, Stored};
 use bytes::Bytes;
@@ -6,7 +6,7 @@ use hyper::{Method, http::request::Parts};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use std::collections::BTreeMap;
 
-/// A request, understood.
+/// A parsed request.
 pub struct Asked<'a> {
     /// list, put, head, delete, begin, part, complete, abort, uploads; `unknown` for the rest.
     pub operation: &'static str,
@@ -53,7 +53,7 @@ fn operation(parts: &Parts, key: Option<&str>, query: &BTreeMap<String, String>)
     }
 }
 
-/// An answer.
+/// A response.
 pub struct Reply {
     pub status: u16,
     pub headers: Vec<(String, String)>,
@@ -79,7 +79,7 @@ impl Reply {
 
 const NAMESPACE: &str = "xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"";
 
-/// Does what is asked. `by_half`: keeps only a half of what it is given.
+/// Executes a request. With `truncate`, stores only half of the data.
 pub fn answer(state: &mut State, asked: &Asked<'_>, by_half: bool) -> Reply {
     let kept = |bytes: &Bytes| if by_half { bytes.slice(..bytes.len() / 2) } else { bytes.clone() };
     let no_upload = || Reply::error(404, "NoSuchUpload", "it is not there");

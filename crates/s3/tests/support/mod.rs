@@ -1,7 +1,7 @@
-//! A store that speaks S3, in this process, for tests: it checks every signature by its own computation, keeps objects in memory, sends lists in
-//! small pages, and fails when a test says so.
+//! An in-process fake S3 store. It verifies every signature with its own implementation, keeps objects in memory, returns small list pages,
+//! and injects faults on request.
 //!
-//! Shared by the tests of several crates (by `#[path]`); each takes what it needs.
+//! Shared by the tests of several crates through `#[path]`; each uses only a part.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 mod answer;
@@ -31,40 +31,40 @@ use tokio_rustls::{
 pub const BUCKET: &str = "backups";
 pub const REGION: &str = "fsn1";
 pub const KEY_ID: &str = "AKIDTEST";
-/// With characters that must not be taken for anything else on the way.
+/// Includes characters that need care in encoding and parsing.
 pub const SECRET: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfi=YEXAMPLEKEY";
-/// The authority that the store's certificate is of.
+/// The CA that signed the fake's certificate.
 pub const CA_CERT: &str = include_str!("tls/ca.pem");
 const CERTIFICATE: &str = include_str!("tls/server.pem");
 const PRIVATE_KEY: &str = include_str!("tls/server.key");
-/// The most keys on a page, whatever is asked for.
+/// Maximum number of keys per page, regardless of the request.
 const PAGE: usize = 2;
 
-/// What goes wrong with a call.
+/// A fault injected into one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It is refused with this status and code.
+    /// Rejects the call with this status and code.
     Refuse(u16, &'static str),
-    /// The connection breaks before anything is done.
+    /// Drops the connection before executing the call.
     CutBefore,
-    /// It is done, and the connection breaks before the answer.
+    /// Executes the call, then drops the connection without responding.
     CutAfter,
-    /// It is done, and half of the answer's body comes.
+    /// Executes the call, but sends only half of the response body.
     HalfAnswer,
-    /// What should be kept is kept by half, and the answer is as if all were well.
+    /// Stores only half of the data, and reports success.
     Truncate,
-    /// The answer begins well, and is an error all the same.
+    /// Responds with status 200 and an error body.
     LateError,
 }
 
-/// What the store has.
+/// A stored object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stored {
     pub bytes: Bytes,
     pub meta: BTreeMap<String, String>,
 }
 
-/// An upload that was not ended.
+/// An incomplete multipart upload.
 #[derive(Clone, Debug, Default)]
 pub struct Begun {
     pub key: String,
@@ -72,21 +72,21 @@ pub struct Begun {
     pub parts: BTreeMap<u32, Bytes>,
 }
 
-/// All of a store.
+/// The fake's state.
 #[derive(Default)]
 pub struct State {
     pub objects: BTreeMap<String, Stored>,
     pub uploads: BTreeMap<String, Begun>,
-    /// What goes wrong next, and with what: see [`Asked::operation`].
+    /// Pending faults, each with the operation that it applies to: see [`Asked::operation`].
     pub faults: VecDeque<(&'static str, Fault)>,
     /// How many seconds the store's clock is ahead.
     pub clock_ahead: i64,
-    /// The operations that were asked for, those that failed too.
+    /// The requested operations, including those that failed.
     pub log: Vec<&'static str>,
     uploads_begun: u32,
 }
 
-/// A running store. Ends with the process of the tests.
+/// A running fake store. It runs until the test process exits.
 pub struct Fake {
     pub address: SocketAddr,
     scheme: &'static str,
@@ -99,7 +99,7 @@ impl Fake {
         Self::run(IpAddr::from([127, 0, 0, 1]), None)
     }
 
-    /// With TLS, by a certificate of [`CA_CERT`].
+    /// With TLS, using a certificate signed by [`CA_CERT`].
     pub fn start_tls(ip: IpAddr) -> Fake {
         let chain = CertificateDer::pem_slice_iter(CERTIFICATE.as_bytes()).map(Result::unwrap).collect();
         let key = PrivateKeyDer::from_pem_slice(PRIVATE_KEY.as_bytes()).unwrap();
@@ -147,17 +147,17 @@ impl Fake {
         self.state.lock().unwrap()
     }
 
-    /// Lets the next call of this kind go wrong; `*` is any.
+    /// Injects a fault into the next call of this operation. `*` matches any.
     pub fn fail(&self, operation: &'static str, fault: Fault) {
         self.state().faults.push_back((operation, fault));
     }
 
-    /// The same so many times.
+    /// Injects the same fault `times` times.
     pub fn fail_times(&self, times: usize, operation: &'static str, fault: Fault) {
         (0..times).for_each(|_| self.fail(operation, fault));
     }
 
-    /// The keys that are there.
+    /// The keys of all stored objects.
     pub fn keys(&self) -> Vec<String> {
         self.state().objects.keys().cloned().collect()
     }
@@ -165,11 +165,11 @@ impl Fake {
 
 async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, state: Arc<Mutex<State>>) {
     let service = service_fn(move |request| handle(request, state.clone()));
-    // Connections break when a test wants it so.
+    // Connection errors are expected when faults are injected.
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
 
-/// Answers a request, or breaks the connection.
+/// Responds to a request, or drops the connection.
 async fn handle(
     request: Request<Incoming>,
     state: Arc<Mutex<State>>,
@@ -193,7 +193,7 @@ async fn handle(
     let date = signature::date(state.clock_ahead);
     match fault {
         Some(Fault::CutAfter) => Err(cut()),
-        // An answer without a body cannot say late that it failed.
+        // A HEAD response has no body to carry a late error.
         Some(Fault::LateError) if is_head => Ok(whole(Reply::error(500, "InternalError", "a test wants it so"), &date, true)),
         Some(Fault::LateError) => Ok(whole(Reply::late_error(), &date, is_head)),
         Some(Fault::HalfAnswer) if !is_head => Ok(half(reply, &date)),
@@ -215,7 +215,7 @@ fn whole(reply: Reply, date: &str, is_head: bool) -> Response<http_body_util::co
     head.body(Full::new(body).map_err(|never| match never {}).boxed()).unwrap()
 }
 
-/// Says how long the body is, sends half, and breaks off.
+/// Declares the full content length, but sends only half of the body.
 fn half(reply: Reply, date: &str) -> Response<http_body_util::combinators::BoxBody<Bytes, io::Error>> {
     let head = head(&reply, date).header("content-length", reply.body.len().max(2));
     let half = reply.body.slice(..reply.body.len() / 2);

@@ -1,4 +1,4 @@
-//! Signature Version 4 as the store sees it, computed from the request on the wire and nothing that floe uses.
+//! Server-side Signature Version 4 verification, computed from the request on the wire and independent of floe's signing code.
 
 use super::{KEY_ID, REGION, SECRET, answer::Reply};
 use bytes::Bytes;
@@ -6,7 +6,7 @@ use hyper::http::request::Parts;
 use ring::{digest, hmac};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// How far the clocks may be apart.
+/// Maximum clock skew, in seconds.
 const MAX_SKEW: i64 = 15 * 60;
 
 fn now(ahead: i64) -> jiff::Timestamp {
@@ -14,7 +14,7 @@ fn now(ahead: i64) -> jiff::Timestamp {
     jiff::Timestamp::from_second(i64::try_from(seconds).unwrap() + ahead).unwrap()
 }
 
-/// The header `Date` of a store whose clock is so many seconds ahead.
+/// The `Date` header of a store whose clock is `ahead` seconds ahead.
 pub fn date(ahead: i64) -> String {
     now(ahead).strftime("%a, %d %b %Y %H:%M:%S GMT").to_string()
 }
@@ -27,12 +27,12 @@ fn mac(key: &[u8], text: &str) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
 }
 
-/// A part of the header `Authorization`.
+/// A field of the `Authorization` header.
 fn field<'a>(authorization: &'a str, name: &str) -> &'a str {
     authorization.split([' ', ',']).find_map(|part| part.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
 }
 
-/// Refuses a request that is not signed as it should be.
+/// Rejects a request that is not correctly signed.
 pub fn verify(parts: &Parts, body: &Bytes, ahead: i64) -> Result<(), Reply> {
     let header = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let refuse = |code: &str, why: &str| Err(Reply::error(403, code, why));

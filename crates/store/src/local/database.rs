@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-/// The version of the form of the file. Raised when an older build could not read what we write.
+/// The file format version. Raise it when an older build could not read what this one writes.
 const FORMAT: u32 = 1;
 const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 const KEY_FORMAT: &str = "format";
@@ -25,7 +25,7 @@ fn table(name: &str) -> Definition<'_> {
     TableDefinition::new(name)
 }
 
-/// What the checksum of a row includes of its place.
+/// The table name and row key, as covered by the row's checksum.
 fn frame_key(table: &str, (first, second): Key<'_>) -> Vec<u8> {
     [table, first, second].join("\0").into_bytes()
 }
@@ -40,7 +40,7 @@ impl Store {
     pub(super) fn open(path: &Path, tables: &[&'static str], later: &[&'static str]) -> Result<Self, LocalError> {
         let io = |e: io::Error| LocalError::Open { path: path.to_owned(), cause: Arc::new(e) };
         if !path.try_exists().map_err(io)? {
-            // It gets its name when it is whole, so that a file without a header is always damage.
+            // Initialize under a temporary name, so that a file without a header always means corruption.
             let fresh = path.with_extension("redb.new");
             match std::fs::remove_file(&fresh) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io(e)),
@@ -71,7 +71,7 @@ impl Store {
         Self::guarded(path, tables, later, || builder().create_with_backend(disk))
     }
 
-    /// Opens and checks everything. Should redb panic over damaged pages, that is damage too and not the end of the process.
+    /// Opens the database and verifies every record. A redb panic on corrupt pages becomes an error instead of ending the process.
     fn guarded(
         path: &Path,
         tables: &[&'static str],
@@ -105,7 +105,7 @@ impl Store {
         Ok(())
     }
 
-    /// Makes the tables that an older build did not have. It ignores them when it comes back.
+    /// Creates the tables that an older build lacked. That build ignores them after a downgrade.
     fn add_tables(&self, later: &[&'static str]) -> Result<(), LocalError> {
         let txn = self.database.begin_read().map_err(|e| self.failed(e))?;
         let there: Vec<String> = txn.list_tables().map_err(|e| self.failed(e))?.map(|t| t.name().to_owned()).collect();
@@ -132,7 +132,7 @@ impl Store {
         txn.commit().map_err(|e| self.failed(e))
     }
 
-    /// Runs `change` in one durable transaction. When it fails, the transaction is dropped and nothing of it remains.
+    /// Runs `change` in one durable transaction. On failure the transaction is rolled back.
     pub(super) fn write<T, E: From<LocalError>>(&self, change: impl FnOnce(&mut Rows) -> Result<T, E>) -> Result<T, E> {
         let mut txn = self.database.begin_write().map_err(|e| self.failed(e))?;
         txn.set_durability(Durability::Immediate).map_err(|e| self.failed(e))?;
@@ -159,7 +159,7 @@ impl Store {
         Ok(rows)
     }
 
-    /// Every row whose key begins with `first`, with the second part of its key.
+    /// Every row whose first key part is `first`, with the second part of its key.
     pub(super) fn of<V: DeserializeOwned>(&self, name: &'static str, first: &str) -> Result<Vec<(String, V)>, LocalError> {
         let mut rows = Vec::new();
         self.scan(name, Some(first), |key, body| {
@@ -201,7 +201,7 @@ impl Store {
     }
 }
 
-/// The rows within a transaction.
+/// Row access within a write transaction.
 pub(super) struct Rows {
     txn: WriteTransaction,
     path: PathBuf,
@@ -222,10 +222,10 @@ impl Rows {
         Ok(())
     }
 
-    /// Removes every row whose key begins with `first`.
+    /// Removes every row whose first key part is `first`.
     pub(super) fn remove_all(&mut self, name: &'static str, first: &str) -> Result<(), LocalError> {
         let mut rows = self.txn.open_table(table(name)).map_err(|e| disk_error(&self.path, e.into()))?;
-        // The next string after `first` is the first one that does not belong to it.
+        // Appending a zero byte gives the smallest string greater than `first`.
         let end = format!("{first}\0");
         rows.retain_in((first, "")..(end.as_str(), ""), |_, _| false).map_err(|e| disk_error(&self.path, e.into()))
     }
@@ -233,7 +233,7 @@ impl Rows {
 
 fn builder() -> Builder {
     let mut builder = Builder::new();
-    // Our own checksums tell which record is damaged. That a record is missing, or a table, is told by those of the pages alone.
+    // Record checksums identify a corrupt record, but only redb's page checksums detect a missing record or table.
     builder.set_cache_size(PAGE_CACHE_BYTES).set_check_integrity_on_open(true);
     builder
 }
@@ -247,7 +247,7 @@ fn open_error(path: &Path, e: DatabaseError) -> LocalError {
         DatabaseError::DatabaseAlreadyOpen => LocalError::InUse { path: path.to_owned() },
         DatabaseError::UpgradeRequired(_) | DatabaseError::RepairAborted => damaged(path, e.to_string()),
         DatabaseError::Storage(redb::StorageError::Corrupted(what)) => damaged(path, what),
-        // Redb's word for a file that does not begin as its files do, or ends too early.
+        // redb reports a wrong file header or a truncated file as these I/O errors.
         DatabaseError::Storage(redb::StorageError::Io(e))
             if matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) =>
         {

@@ -1,8 +1,8 @@
-//! What a client remembers over a restart: who it is, its allocations, how to find their tasks again, their networks, what it reported last, and the host
-//! volumes that were made on it.
+//! Client state that persists across restarts: the node's identity, its allocations, task handles, networks, last reported statuses, and
+//! host volumes.
 //!
-//! Every transaction is atomic and durable when it returns. Everything here blocks on the disk: call it from a blocking thread.
-//! Values are MessagePack with field names, so that a later build can add fields.
+//! Every transaction is atomic, and durable when it returns. All methods block on disk I/O, so call them from a blocking thread. Values are
+//! MessagePack with field names, so that later builds can add fields.
 
 mod database;
 mod error;
@@ -25,17 +25,17 @@ const STATUSES: &str = "statuses";
 const RENDERED: &str = "rendered";
 const VOLUMES: &str = "volumes";
 const METADATA: &str = "metadata";
-/// Every table; [`Transaction::remove_allocation`] empties those of allocations.
+/// All tables. [`Transaction::remove_allocation`] removes rows from the per-allocation ones.
 const TABLES: [&str; 8] = [IDENTITY, ALLOCATIONS, TASK_HANDLES, NETWORKS, STATUSES, RENDERED, VOLUMES, METADATA];
-/// Those that a database of an older build lacks.
+/// Tables that a database from an older build lacks.
 const LATER_TABLES: [&str; 3] = [RENDERED, VOLUMES, METADATA];
 
-/// Who the node is. The secret is never printed.
+/// The node's identity. The secret is never printed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIdentity {
     /// The node's id.
     pub node_id: NodeId,
-    /// What the node proves itself with.
+    /// The secret that authenticates the node.
     pub secret: String,
 }
 
@@ -52,10 +52,10 @@ pub struct LocalState {
 }
 
 impl LocalState {
-    /// Opens the database in the data folder, or makes it, and checks every record.
+    /// Opens or creates the database in the data directory, and verifies every record.
     ///
     /// # Errors
-    /// When it cannot be opened, is in use, is damaged, or was written by a newer build.
+    /// If it cannot be opened, is in use, is corrupt, or was written by a newer build.
     pub fn open(folder: &DataFolder) -> Result<Self, LocalError> {
         let path = folder.client()?.join("state.redb");
         Ok(Self { store: Store::open(&path, &TABLES, &LATER_TABLES)? })
@@ -82,15 +82,15 @@ impl LocalState {
         Ok(Self { store: Store::open_on(disk, Path::new("state.redb"), &TABLES, &LATER_TABLES)? })
     }
 
-    /// Runs `change` and makes all of it durable, or, when it or the disk fails, none of it.
+    /// Runs `change` in one durable transaction. If `change` or the disk fails, nothing is written.
     ///
     /// # Errors
-    /// What `change` returned, or that the disk failed.
+    /// The error from `change`, or a disk failure.
     pub fn transaction<T, E: From<LocalError>>(&self, change: impl FnOnce(&mut Transaction<'_>) -> Result<T, E>) -> Result<T, E> {
         self.store.write(|rows| change(&mut Transaction { rows }))
     }
 
-    /// Who the node is; nothing before it was first written.
+    /// The node's identity, or `None` if it was never written.
     ///
     /// # Errors
     /// When the record cannot be read.
@@ -114,7 +114,7 @@ impl LocalState {
         self.store.get(ALLOCATIONS, (id.as_str(), ""))
     }
 
-    /// How to find the tasks of an allocation again, by task name.
+    /// The handles for reattaching to an allocation's tasks, by task name.
     ///
     /// # Errors
     /// When a record cannot be read, or is not an `H`.
@@ -138,7 +138,7 @@ impl LocalState {
         Ok(self.store.all(NETWORKS)?.into_iter().map(|(id, row)| (id.into(), row)).collect())
     }
 
-    /// What was rendered for the tasks of an allocation, by task name.
+    /// The rendered-template records of an allocation's tasks, by task name.
     ///
     /// # Errors
     /// When a record cannot be read, or is not an `R`.
@@ -146,7 +146,7 @@ impl LocalState {
         Ok(self.store.of(RENDERED, id.as_str())?.into_iter().collect())
     }
 
-    /// The host volumes that were made or registered on this node, by id.
+    /// The host volumes that were created or registered on this node, by ID.
     ///
     /// # Errors
     /// When a record cannot be read, or is not a `V`.
@@ -154,7 +154,7 @@ impl LocalState {
         Ok(self.store.all(VOLUMES)?.into_iter().map(|(id, row)| (id.into(), row)).collect())
     }
 
-    /// What was said of the node while it ran; nothing when nobody did.
+    /// The node metadata that was set at runtime, if any.
     ///
     /// # Errors
     /// When the record cannot be read, or is not an `M`.
@@ -162,7 +162,7 @@ impl LocalState {
         self.store.get(METADATA, ("", ""))
     }
 
-    /// What was last reported of each allocation.
+    /// The last reported status of each allocation.
     ///
     /// # Errors
     /// When a record cannot be read.
@@ -171,13 +171,13 @@ impl LocalState {
     }
 }
 
-/// A change that is made as a whole.
+/// An atomic set of changes.
 pub struct Transaction<'a> {
     rows: &'a mut Rows,
 }
 
 impl Transaction<'_> {
-    /// Says who the node is.
+    /// Stores the node's identity.
     ///
     /// # Errors
     /// When the disk fails.
@@ -185,7 +185,7 @@ impl Transaction<'_> {
         self.rows.put(IDENTITY, ("", ""), identity)
     }
 
-    /// Keeps an allocation, replacing what was known of it.
+    /// Stores an allocation, replacing any previous version.
     ///
     /// # Errors
     /// When the disk fails.
@@ -193,7 +193,7 @@ impl Transaction<'_> {
         self.rows.put(ALLOCATIONS, (allocation.id.as_str(), ""), allocation)
     }
 
-    /// Forgets an allocation with its task handles, network, status and what was rendered for it.
+    /// Removes an allocation with its task handles, network, status and rendered-template records.
     ///
     /// # Errors
     /// When the disk fails.
@@ -201,7 +201,7 @@ impl Transaction<'_> {
         [ALLOCATIONS, TASK_HANDLES, NETWORKS, STATUSES, RENDERED].into_iter().try_for_each(|table| self.rows.remove_all(table, id.as_str()))
     }
 
-    /// Keeps how to find a task again.
+    /// Stores the handle for reattaching to a task.
     ///
     /// # Errors
     /// When the handle cannot be encoded or the disk fails.
@@ -209,7 +209,7 @@ impl Transaction<'_> {
         self.rows.put(TASK_HANDLES, (id.as_str(), task), handle)
     }
 
-    /// Forgets how to find a task.
+    /// Removes a task's handle.
     ///
     /// # Errors
     /// When the disk fails.
@@ -217,7 +217,7 @@ impl Transaction<'_> {
         self.rows.remove(TASK_HANDLES, (id.as_str(), task))
     }
 
-    /// Keeps what was rendered for a task.
+    /// Stores a task's rendered-template record.
     ///
     /// # Errors
     /// When the record cannot be encoded or the disk fails.
@@ -225,7 +225,7 @@ impl Transaction<'_> {
         self.rows.put(RENDERED, (id.as_str(), task), record)
     }
 
-    /// Keeps an allocation's network.
+    /// Stores an allocation's network.
     ///
     /// # Errors
     /// When the network cannot be encoded or the disk fails.
@@ -233,7 +233,7 @@ impl Transaction<'_> {
         self.rows.put(NETWORKS, (id.as_str(), ""), network)
     }
 
-    /// Forgets an allocation's network.
+    /// Removes an allocation's network.
     ///
     /// # Errors
     /// When the disk fails.
@@ -241,7 +241,7 @@ impl Transaction<'_> {
         self.rows.remove(NETWORKS, (id.as_str(), ""))
     }
 
-    /// Keeps a host volume.
+    /// Stores a host volume.
     ///
     /// # Errors
     /// When the volume cannot be encoded or the disk fails.
@@ -249,7 +249,7 @@ impl Transaction<'_> {
         self.rows.put(VOLUMES, (id.as_str(), ""), volume)
     }
 
-    /// Forgets a host volume.
+    /// Removes a host volume.
     ///
     /// # Errors
     /// When the disk fails.
@@ -257,7 +257,7 @@ impl Transaction<'_> {
         self.rows.remove(VOLUMES, (id.as_str(), ""))
     }
 
-    /// Keeps what is said of the node.
+    /// Stores the node metadata that was set at runtime.
     ///
     /// # Errors
     /// When it cannot be encoded or the disk fails.
@@ -265,7 +265,7 @@ impl Transaction<'_> {
         self.rows.put(METADATA, ("", ""), metadata)
     }
 
-    /// Keeps what is reported of an allocation.
+    /// Stores an allocation's reported status.
     ///
     /// # Errors
     /// When the disk fails.

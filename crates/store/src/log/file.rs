@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 
-/// The version of the form of the records below. Raised when an older build could not read what we write.
+/// The record format version. Raise it when an older build could not read what this one writes.
 const FORMAT: u32 = 1;
 
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
@@ -37,19 +37,19 @@ pub(crate) enum Write {
     Vote(Vec<u8>),
     ServerId(String),
     ClusterId(String),
-    /// The log goes on in another cluster, with these entries: all of it, or nothing.
+    /// Moves the log to another cluster and appends its entries, atomically.
     GoOn(Succession),
-    /// Forgets the entries from this index on.
+    /// Removes the entries from this index on.
     Truncate {
         from: u64,
     },
-    /// Forgets the entries up to and with this one.
+    /// Removes the entries up to and including this one.
     Purge(Position),
-    /// Changes nothing, in a commit.
+    /// A commit that changes nothing.
     Settle,
 }
 
-/// What the file holds, without the entries.
+/// The log's metadata: everything in the file except the entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Contents {
     pub(crate) last: Option<Position>,
@@ -71,7 +71,7 @@ pub(crate) struct LogFile {
 type Failure = Box<redb::Error>;
 
 impl LogFile {
-    /// Opens the file, or makes it. A new one gets its name only when it is whole, so that a file without a header is always damage.
+    /// Opens or creates the file. A new one is initialized under a temporary name, so that a file without a header always means corruption.
     pub(crate) fn open(path: &Path) -> Result<(Self, Contents), LogError> {
         let io = |e: std::io::Error| LogError::Open { path: path.to_owned(), cause: Arc::new(e) };
         if !path.try_exists().map_err(io)? {
@@ -91,13 +91,13 @@ impl LogFile {
         path.parent().map_or(Ok(()), sync_directory).map_err(io)
     }
 
-    /// Opens or makes the log on any disk. `path` is only for messages.
+    /// Opens or creates the log on any storage backend. `path` is only for messages.
     pub(crate) fn open_on(disk: impl StorageBackend, path: &Path) -> Result<(Self, Contents), LogError> {
         Self::guarded(path, || builder().create_with_backend(disk))
     }
 
-    /// Opens and checks all that is in the file. redb promises errors, not panics, for damaged pages; should it panic all the same, that is
-    /// damage too and not the end of the process.
+    /// Opens the file and verifies every record. redb promises errors for corrupt pages; if it panics anyway, that also becomes an error
+    /// instead of ending the process.
     fn guarded(path: &Path, open: impl FnOnce() -> Result<Database, DatabaseError>) -> Result<(Self, Contents), LogError> {
         let run = || {
             let database = open().map_err(|e| open_error(path, e))?;
@@ -154,8 +154,7 @@ impl LogFile {
         })
     }
 
-    /// Reads every entry once: a damaged one must show at the start, not in the middle of an election. The log is short, because
-    /// snapshots replace it.
+    /// Verifies every entry, so that corruption shows at startup and not during an election. Snapshots keep the log short.
     fn check_entries(&self, purged: Option<Position>) -> Result<Option<Position>, LogError> {
         let mut last: Option<Position> = None;
         let mut expected = purged.map(|p| p.index.saturating_add(1));
@@ -174,7 +173,7 @@ impl LogFile {
         Ok(last)
     }
 
-    /// Writes the batch in one transaction and syncs it. A panic of redb is a failure like any other: nobody may wait for ever.
+    /// Writes the batch in one transaction and syncs it. A redb panic becomes an error, so that no caller waits forever.
     pub(crate) fn commit<'a>(&self, writes: impl Iterator<Item = &'a Write>, committed: Option<Position>) -> Result<(), Cause> {
         let run = AssertUnwindSafe(|| self.transact(writes, committed));
         catch_unwind(run).unwrap_or_else(|_| Err(boxed(std::io::Error::other("redb panicked")))).map_err(cause)
@@ -196,7 +195,7 @@ impl LogFile {
         txn.commit().map_err(boxed)
     }
 
-    /// The entries in the range that are there.
+    /// The stored entries in the range.
     pub(crate) fn read(&self, range: Range<u64>) -> Result<Vec<LogRecord>, LogError> {
         let mut records = Vec::new();
         self.scan(range, |index, bytes| {
@@ -239,7 +238,7 @@ impl LogFile {
 
 fn builder() -> Builder {
     let mut builder = Builder::new();
-    // Our own checksums tell which record is damaged. That a record is missing, or a table, is told by those of the pages alone.
+    // Record checksums identify a corrupt record, but only redb's page checksums detect a missing record or table.
     builder.set_cache_size(PAGE_CACHE_BYTES).set_check_integrity_on_open(true);
     builder
 }
@@ -302,7 +301,7 @@ fn open_error(path: &Path, e: DatabaseError) -> LogError {
         DatabaseError::DatabaseAlreadyOpen => LogError::InUse { path: path.to_owned() },
         DatabaseError::UpgradeRequired(_) | DatabaseError::RepairAborted => damaged(path, e.to_string()),
         DatabaseError::Storage(redb::StorageError::Corrupted(what)) => damaged(path, what),
-        // Redb's word for a file that does not begin as its files do, or ends too early.
+        // redb reports a wrong file header or a truncated file as these I/O errors.
         DatabaseError::Storage(redb::StorageError::Io(e))
             if matches!(e.kind(), std::io::ErrorKind::InvalidData | std::io::ErrorKind::UnexpectedEof) =>
         {

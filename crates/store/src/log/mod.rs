@@ -1,11 +1,11 @@
-//! The Raft log, the vote, and how far is committed and purged, in one redb file.
+//! The Raft log, the vote, and the committed and purged positions, in one redb file.
 //!
-//! Writes go through a queue to one thread, which puts all that waits into one transaction: many concurrent proposals share one
-//! fdatasync. An entry can be read as soon as [`LogStore::append`] returns; its callback runs when it is durable.
+//! Writes are queued to one thread, which commits everything pending in one transaction, so concurrent proposals share one fdatasync. An
+//! entry is readable as soon as [`LogStore::append`] returns; its callback runs once it is durable.
 //!
-//! The order of writes is the order of calls. A batch is atomic: after a crash the file holds what some prefix of the batches left,
-//! and every batch whose callback ran is in it. When a write or a sync fails, that batch and everything after it fails with the same error,
-//! until the file is opened again: after a failed fsync the kernel may have thrown the pages away and call the next sync a success.
+//! Writes are applied in call order, and each batch is atomic. After a crash, the file reflects a prefix of the batches that includes every
+//! batch whose callback ran. When a write or sync fails, that batch and all later ones fail with the same error until the file is reopened:
+//! after a failed fsync, the kernel may have dropped the dirty pages and report success for the next one.
 
 mod error;
 mod file;
@@ -37,23 +37,23 @@ use tail::Tail;
 use tokio::sync::{Semaphore, mpsc};
 use writer::Job;
 
-/// How many writes may wait; the next [`LogStore::append`] waits for room.
+/// Maximum number of queued writes. [`LogStore::append`] waits when the queue is full.
 pub const QUEUE_WRITES: usize = 4096;
-/// How many bytes may wait; the next [`LogStore::append`] waits for room. One write that is larger waits until it is alone.
+/// Maximum number of queued bytes. [`LogStore::append`] waits for capacity; a larger write waits until the queue is empty.
 pub const QUEUE_BYTES: usize = 64 << 20;
 
-/// The file's name in the server's folder.
+/// The file name in the server directory.
 const FILE: &str = "raft.redb";
-/// How often a read that met a truncation starts again. Each one needs a change of leader in between.
+/// Maximum attempts for a read that races with a truncation or purge. Each truncation takes a leader change.
 const READ_RETRIES: u32 = 8;
 
-/// The open log. Clones share it; the last one to go ends the thread after what was handed over is written.
+/// A handle to the open log. Clones share it; after the last one is dropped, the writer thread finishes the queued writes and exits.
 #[derive(Clone)]
 pub struct LogStore {
     shared: Arc<Shared>,
 }
 
-/// The ends of the log.
+/// The first and last positions of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     /// The last entry that was purged.
@@ -62,25 +62,25 @@ pub struct Bounds {
     pub last: Option<Position>,
 }
 
-/// How a log goes on in another cluster.
+/// The writes that move a log to another cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Succession {
     /// Entries that follow the last one.
     pub records: Vec<LogRecord>,
-    /// The vote from then on.
+    /// The new vote.
     pub vote: Vec<u8>,
-    /// The cluster from then on.
+    /// The new cluster ID.
     pub cluster_id: String,
 }
 
-/// What the log did since it was opened.
+/// Counters since the log was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogStats {
-    /// Transactions, which is fdatasyncs. Those that settle the log are among them.
+    /// Number of transactions, each with one fdatasync. Includes those that settle the log.
     pub commits: u64,
     /// Entries written.
     pub entries: u64,
-    /// Their bytes.
+    /// Bytes of entries written.
     pub bytes: u64,
 }
 
@@ -90,10 +90,10 @@ struct Shared {
     queue: mpsc::Sender<Job>,
     room: Arc<Semaphore>,
     failed: OnceLock<LogError>,
-    /// The file, for reads; gone once closed.
+    /// The file, for reads. `None` once closed.
     file: Mutex<Option<Arc<LogFile>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
-    /// Whether both of redb's last commits hold what was acknowledged.
+    /// Whether both of the commits that redb retains include every acknowledged write.
     is_settled: AtomicBool,
     commits: AtomicU64,
     entries: AtomicU64,
@@ -101,10 +101,10 @@ struct Shared {
 }
 
 impl LogStore {
-    /// Opens the log in the data folder, or makes it, and checks every record. Blocks.
+    /// Opens or creates the log in the data directory, and verifies every record. Blocks.
     ///
     /// # Errors
-    /// When the file cannot be opened, is in use, is damaged, or was written by a newer build.
+    /// If the file cannot be opened, is in use, is corrupt, or was written by a newer build.
     pub fn open(folder: &DataFolder) -> Result<Self, LogError> {
         let path = folder.server().map_err(|e| LogError::Folder(Arc::new(e)))?.join(FILE);
         Self::start(LogFile::open(&path)?, path, TAIL_BYTES)
@@ -119,8 +119,8 @@ impl LogStore {
         Self::start(LogFile::open_on(disk, &path)?, path, tail_bytes)
     }
 
-    /// As [`LogStore::open_on`], without a thread: nothing is written but what the caller has the writer do. For simulations. To end such a log
-    /// is to drop the writer; [`LogStore::close`] does nothing.
+    /// As [`LogStore::open_on`], but without a writer thread, for simulations: the caller drives the returned writer. Drop the writer to
+    /// close such a log; [`LogStore::close`] does nothing.
     ///
     /// # Errors
     /// As [`LogStore::open`].
@@ -156,11 +156,11 @@ impl LogStore {
         (Self { shared }, writer)
     }
 
-    /// Takes entries that follow the last one. They can be read when this returns; `done` runs when they are durable. Waits while the
-    /// queue is full. The caller gives one write at a time: two at once come in any order.
+    /// Appends entries directly after the last one. They are readable when this returns, and `done` runs once they are durable. Waits while
+    /// the queue is full. The caller must submit one write at a time, because concurrent calls are unordered.
     ///
     /// # Errors
-    /// When the entries do not follow, or the log has failed or is closed. Then nothing was taken and `done` is not called.
+    /// If the entries are not contiguous, or the log has failed or is closed. Then nothing was appended and `done` is not called.
     pub async fn append(&self, records: Vec<LogRecord>, done: Done) -> Result<(), LogError> {
         let bytes = records.iter().map(LogRecord::bytes).sum();
         self.submit(bytes, done, |tail| {
@@ -171,7 +171,7 @@ impl LogStore {
         .await
     }
 
-    /// Keeps the vote. It counts when `done` runs.
+    /// Persists the vote. It is durable once `done` runs.
     ///
     /// # Errors
     /// When the log has failed or is closed.
@@ -183,7 +183,7 @@ impl LogStore {
         .await
     }
 
-    /// Keeps the id that this server goes by. It lives in this file, so that a server that lost its log comes back as another one.
+    /// Persists this server's Raft ID. It is stored in the log file, so a server that loses its log comes back with a new ID.
     ///
     /// # Errors
     /// When the log has failed or is closed.
@@ -195,7 +195,7 @@ impl LogStore {
         .await
     }
 
-    /// Keeps the id of the cluster that the entries are of.
+    /// Persists the ID of the cluster that the entries belong to.
     ///
     /// # Errors
     /// When the log has failed or is closed.
@@ -207,10 +207,10 @@ impl LogStore {
         .await
     }
 
-    /// Goes on in another cluster, in one transaction: after a crash the file has all of it or nothing.
+    /// Moves the log to another cluster, atomically: after a crash, the file has all of these writes or none.
     ///
     /// # Errors
-    /// When the entries do not follow, or the log has failed or is closed.
+    /// If the entries are not contiguous, or the log has failed or is closed.
     pub async fn go_on(&self, succession: Succession, done: Done) -> Result<(), LogError> {
         let bytes = succession.records.iter().map(LogRecord::bytes).sum();
         self.submit(bytes, done, |tail| {
@@ -224,15 +224,15 @@ impl LogStore {
         .await
     }
 
-    /// Notes how far is committed. It is written with the next batch and when the log is closed, never by a sync of its own: after a
-    /// crash it may be older, which is safe, because commitment is found anew by the next leader.
+    /// Records the committed position. It is written with the next batch or on close, never with its own sync. After a crash it may be
+    /// stale, which is safe because the next leader re-establishes the commit index.
     pub fn save_committed(&self, committed: Option<Position>) {
         let mut tail = self.shared.tail();
         tail.contents.committed = committed;
         tail.committed_unsaved = true;
     }
 
-    /// Forgets the entries after `last` (all, when there is none).
+    /// Removes the entries after `last`, or all entries for `None`.
     ///
     /// # Errors
     /// When the log has failed or is closed.
@@ -244,7 +244,7 @@ impl LogStore {
         .await
     }
 
-    /// Forgets the entries up to and with `upto`.
+    /// Removes the entries up to and including `upto`.
     ///
     /// # Errors
     /// When the log has failed or is closed.
@@ -262,10 +262,10 @@ impl LogStore {
         on_disk.is_empty().then_some(records)
     }
 
-    /// The entries in the range that the log holds: purged ones and ones that are not there yet are left out. May block on the disk.
+    /// The entries in the range, omitting those that are purged or not yet appended. May block on disk I/O.
     ///
     /// # Errors
-    /// When an entry is damaged or missing, or the disk cannot be read.
+    /// If an entry is corrupt or missing, or the disk cannot be read.
     pub fn read(&self, range: Range<u64>) -> Result<Vec<LogRecord>, LogError> {
         for _ in 0..READ_RETRIES {
             let (wanted, held, seen) = {
@@ -291,7 +291,7 @@ impl LogStore {
         Err(LogError::Damaged { path: self.shared.path.clone(), what })
     }
 
-    /// Where the log begins and ends.
+    /// The last purged position and the last position.
     pub fn bounds(&self) -> Bounds {
         let tail = self.shared.tail();
         Bounds { purged: tail.contents.purged, last: tail.contents.last }
@@ -302,50 +302,49 @@ impl LogStore {
         self.shared.tail().contents.vote.clone()
     }
 
-    /// How far was said to be committed.
+    /// The last recorded committed position.
     pub fn committed(&self) -> Option<Position> {
         self.shared.tail().contents.committed
     }
 
-    /// The id that this server goes by.
+    /// This server's Raft ID.
     pub fn server_id(&self) -> Option<String> {
         self.shared.tail().contents.server_id.clone()
     }
 
-    /// The id of the cluster that the entries are of.
+    /// The ID of the cluster that the entries belong to.
     pub fn cluster_id(&self) -> Option<String> {
         self.shared.tail().contents.cluster_id.clone()
     }
 
-    /// The last of the entries with which the log went on in another cluster. Nobody else may be given the ones up to it.
+    /// The last entry that a cluster switch appended. Entries up to it must not be replicated to other servers.
     pub fn sealed(&self) -> Option<Position> {
         self.shared.tail().contents.sealed
     }
 
-    /// Why nothing is written any more.
+    /// The error that stopped the log from accepting writes, if any.
     pub fn failure(&self) -> Option<LogError> {
         self.shared.failed.get().cloned()
     }
 
-    /// Whether damage to anything that was acknowledged would show at the next start. That is so but for the last batch, until there was nothing to
-    /// write for [`SETTLES_AFTER`].
+    /// Whether corruption of any acknowledged write would be detected at the next start. This holds for all but the last batch, and for
+    /// that one too once the log has been idle for [`SETTLES_AFTER`].
     pub fn is_settled(&self) -> bool {
         self.shared.is_settled.load(Ordering::Relaxed)
     }
 
-    /// What the log did since it was opened.
+    /// Counters since the log was opened.
     pub fn stats(&self) -> LogStats {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         LogStats { commits: read(&self.shared.commits), entries: read(&self.shared.entries), bytes: read(&self.shared.bytes) }
     }
 
-    /// Writes what was handed over, lets go of the file and waits for that. Blocks. Later calls of other clones fail with
-    /// [`LogError::Closed`].
+    /// Finishes the queued writes and releases the file. Blocks. Later calls on other clones fail with [`LogError::Closed`].
     pub fn close(&self) {
         let thread = self.shared.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(thread) = thread else { return };
         let mut end = Job { write: None, bytes: 0, truncations: 0, done: Box::new(|_| {}), _room: None };
-        // The queue may be full; the writer makes room. (`blocking_send` would panic on a thread of an async runtime.)
+        // Spin while the queue is full, until the writer drains it. `blocking_send` would panic on an async runtime thread.
         while let Err(mpsc::error::TrySendError::Full(back)) = self.shared.queue.try_send(end) {
             end = back;
             std::thread::yield_now();
@@ -364,7 +363,7 @@ impl LogStore {
         if let Some(failed) = self.failure() {
             return Err(failed);
         }
-        // Memory and queue change under one lock, so that their order is the same.
+        // Update the tail and enqueue under one lock, so that both see the same order.
         let mut tail = self.shared.tail();
         let write = change(&mut tail)?;
         let done = if is_told_early(&write) { tell_early(done) } else { done };
@@ -384,8 +383,8 @@ impl LogStore {
         Ok(())
     }
 
-    /// Keys are distinct and in order, so a count that fits means that no entry is missing. Only a log that was never purged may begin
-    /// later than asked: it never held what is missing.
+    /// Keys are unique and ordered, so a matching count means that no entry is missing. Only a log that was never purged may start later
+    /// than requested, because it never held the earlier entries.
     fn check_whole(&self, wanted: &Range<u64>, records: &[LogRecord]) -> Result<(), LogError> {
         let first = records.first().map_or(wanted.end, LogRecord::index);
         let begins = first == wanted.start || self.bounds().purged.is_none();

@@ -1,9 +1,9 @@
-//! A log entry as the disk sees it.
+//! The on-disk encoding of a log entry.
 
 use crate::frame;
 use bytes::Bytes;
 
-/// Where an entry stands: its index and the term of the leader that made it.
+/// An entry's position: its index, and the term of the leader that created it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Position {
     /// The term.
@@ -23,16 +23,16 @@ impl Position {
     }
 }
 
-/// One entry of the log. What the payload means is the caller's business.
+/// A log entry with an opaque payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRecord {
-    /// Where it stands.
+    /// The entry's term and index.
     pub position: Position,
-    /// What it says.
+    /// The entry's content.
     pub payload: Bytes,
 }
 
-/// The checksum and the term.
+/// Size of the checksum and the term.
 const HEADER_BYTES: usize = frame::HEADER_BYTES + 8;
 
 impl LogRecord {
@@ -40,7 +40,7 @@ impl LogRecord {
     pub fn index(&self) -> u64 {
         self.position.index
     }
-    /// How many bytes it takes, in memory and on disk.
+    /// The encoded size, also used for memory accounting.
     pub(crate) fn bytes(&self) -> usize {
         HEADER_BYTES + self.payload.len()
     }
@@ -53,12 +53,12 @@ impl LogRecord {
         (*to_sum, *to_term) = (sum, term);
         to_payload.copy_from_slice(&self.payload);
     }
-    /// Reads what [`LogRecord::write`] wrote for the entry at `index`; nothing when it is damaged.
+    /// Decodes the output of [`LogRecord::write`] for the entry at `index`. Returns `None` if it is corrupt.
     pub(crate) fn read(index: u64, bytes: &[u8]) -> Option<Self> {
         let (position, payload) = opened(index, bytes)?;
         Some(Self { position, payload: Bytes::copy_from_slice(payload) })
     }
-    /// Where the entry stands that [`LogRecord::read`] would read.
+    /// As [`LogRecord::read`], but returns only the position.
     pub(crate) fn check(index: u64, bytes: &[u8]) -> Option<Position> {
         opened(index, bytes).map(|(position, _)| position)
     }

@@ -1,25 +1,25 @@
-//! What of the log is in memory: its bounds, the vote, and the newest entries. Pure.
+//! The in-memory part of the log: its bounds, the vote, and the newest entries. Pure.
 
 use super::{LogRecord, Position, file::Contents};
 use std::{collections::VecDeque, ops::Range};
 
-/// How many bytes of entries that are on disk already stay in memory, so that apply and replication need not read them. As much as one
-/// transaction: what it made durable is then still there when it is applied.
+/// How many bytes of durable entries stay cached, so that apply and replication need not read the disk. It equals the batch size, so a
+/// batch is still cached when it is applied.
 pub const TAIL_BYTES: usize = super::BATCH_BYTES;
 
-/// The log as its readers see it: always ahead of the disk.
+/// The readers' view of the log, which is never behind the disk.
 #[derive(Debug)]
 pub(crate) struct Tail {
     pub(crate) contents: Contents,
-    /// The newest entries, without gaps up to `contents.last`.
+    /// The newest entries, contiguous up to `meta.last`.
     records: VecDeque<LogRecord>,
     bytes: usize,
     limit_bytes: usize,
     /// Every entry up to this index is on disk.
     durable: Option<u64>,
-    /// Counts truncations, so that a reader of the disk notices one.
+    /// Number of truncations, so that a concurrent disk read can detect one.
     pub(crate) truncations: u64,
-    /// Whether `contents.committed` is ahead of the disk.
+    /// Whether `meta.committed` has not been written yet.
     pub(crate) committed_unsaved: bool,
 }
 
@@ -29,17 +29,17 @@ impl Tail {
         Self { contents, records: VecDeque::new(), bytes: 0, limit_bytes, durable, truncations: 0, committed_unsaved: false }
     }
 
-    /// The index that comes next; any, when the log is empty and nothing was purged.
+    /// The next index. `None` means any, because the log is empty and was never purged.
     pub(crate) fn next(&self) -> Option<u64> {
         self.contents.last.map(|p| p.index.saturating_add(1))
     }
 
-    /// The first index that is in memory: from here on the disk need not be asked.
+    /// The first cached index. Reads from here on need no disk I/O.
     fn first(&self) -> u64 {
         self.records.front().map(LogRecord::index).or(self.next()).unwrap_or(0)
     }
 
-    /// Takes entries that follow the last one.
+    /// Appends entries that follow the last one.
     pub(crate) fn append(&mut self, records: &[LogRecord]) {
         for record in records {
             self.bytes += record.bytes();
@@ -48,7 +48,7 @@ impl Tail {
         }
     }
 
-    /// Forgets the entries after `last`; nothing, when the log ends before that.
+    /// Removes the entries after `last`, if there are any.
     pub(crate) fn truncate(&mut self, last: Option<Position>) {
         if self.contents.last.map(|p| p.index) <= last.map(|p| p.index) {
             return;
@@ -58,12 +58,12 @@ impl Tail {
             self.bytes -= self.records.pop_back().map_or(0, |r| r.bytes());
         }
         self.contents.last = last.max(self.contents.purged);
-        // Entries that come back under these indexes are not on disk yet.
+        // Entries appended later at these indexes are not durable yet.
         self.durable = self.durable.min(last.map(|p| p.index));
         self.truncations += 1;
     }
 
-    /// Forgets the entries up to and with `upto`.
+    /// Removes the entries up to and including `upto`.
     pub(crate) fn purge(&mut self, upto: Position) {
         while self.records.front().is_some_and(|r| r.index() <= upto.index) {
             self.bytes -= self.records.pop_front().map_or(0, |r| r.bytes());
@@ -75,8 +75,8 @@ impl Tail {
         }
     }
 
-    /// Notes that entries up to and with `index` are on disk, unless the log was truncated since they were handed over, and lets go of
-    /// what is too much.
+    /// Marks entries up to and including `index` as durable, unless the log was truncated since they were queued. Then evicts durable
+    /// entries beyond the size limit.
     pub(crate) fn flushed(&mut self, index: u64, truncations: u64) {
         if truncations == self.truncations {
             self.durable = self.durable.max(Some(index));
@@ -86,7 +86,7 @@ impl Tail {
         }
     }
 
-    /// What of the range is in memory, and what must come from the disk before it.
+    /// Splits a range into the leading part that must be read from disk and the cached entries after it.
     pub(crate) fn read(&self, range: Range<u64>) -> (Range<u64>, Vec<LogRecord>) {
         let end = range.end.min(self.next().unwrap_or(0));
         let start = range.start.max(self.contents.purged.map_or(0, |p| p.index.saturating_add(1)));

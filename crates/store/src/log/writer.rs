@@ -1,8 +1,9 @@
-//! What writes: it drains the queue into one transaction, syncs once, then tells everybody.
+//! The log writer: drains the queue into one transaction, syncs once, then runs the callbacks.
 //!
-//! redb keeps the last two commits, and goes back to the one before when the last one does not add up: after a power cut it may be half there. A page of
-//! it that rots later looks the same, and what was acknowledged with it would be gone without a word. So the writer settles when there is nothing to
-//! write for a moment: it commits once more, and from then on both have all that was acknowledged. Damage to that shows, for neither adds up.
+//! redb retains the last two commits, and falls back to the older one if the newer fails verification, because a power loss may have torn
+//! it. Later bit rot in the newer commit looks the same, and would silently lose acknowledged writes. So when the log is briefly idle, the
+//! writer *settles* it with one extra commit. Both commits then include every acknowledged write, and corruption of such a write is
+//! detected because neither verifies.
 
 use super::{
     Position, Shared,
@@ -21,56 +22,56 @@ use tokio::{
     time::timeout,
 };
 
-/// The most writes in one transaction.
+/// Maximum number of writes per transaction.
 pub const BATCH_WRITES: usize = 1024;
-/// A transaction that has reached this many bytes takes no further write.
+/// A batch accepts no more writes once it reaches this size.
 pub const BATCH_BYTES: usize = 8 << 20;
 
-/// After so long without a write the log is settled.
+/// Idle time after which the log is settled.
 pub const SETTLES_AFTER: Duration = Duration::from_millis(200);
 
 /// Called once, when a write is durable or has failed. Runs on the writer's thread, so it must be short and must not block.
 pub type Done = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
-/// A write on its way to the disk.
+/// A queued write.
 pub(crate) struct Job {
     pub(crate) write: Option<Write>,
     pub(crate) bytes: usize,
-    /// The truncations that readers saw when the write was handed over.
+    /// The tail's truncation count when the write was queued.
     pub(crate) truncations: u64,
     pub(crate) done: Done,
-    /// Room in the queue, given back when the write is done.
+    /// The write's share of the queue capacity, released when it completes.
     pub(crate) _room: Option<OwnedSemaphorePermit>,
 }
 
-/// Writes what a log is given. A thread runs it, unless the log was opened by [`super::LogStore::open_driven`]: then whoever opened it does,
-/// step by step, and may stop between any two as a crash would.
+/// Executes a log's queued writes. It runs on its own thread, unless the log was opened with [`super::LogStore::open_driven`]: then the
+/// caller runs it step by step, and may stop between any two steps to simulate a crash.
 pub struct LogWriter {
     file: Arc<LogFile>,
-    /// The readers' side; gone when every handle is, and then what was handed over before is written all the same.
+    /// The readers' state. It is dropped with the last handle; queued writes are still completed.
     shared: Weak<Shared>,
     queue: mpsc::Receiver<Job>,
     failed: Option<LogError>,
 }
 
-/// What is to be written next, and is not yet.
+/// Work that the writer has picked up but not yet written.
 pub struct Waiting(Next);
 
 enum Next {
     /// The first write of a batch.
     Write(Job),
-    /// There was none for a while.
+    /// The log has been idle.
     Settle,
 }
 
-/// A batch that is written and synced, or has failed, and that nobody was told of yet.
+/// A batch that was written and synced, or failed, and whose callbacks have not run yet.
 pub struct Written {
     batch: Vec<Job>,
     result: Result<(), LogError>,
 }
 
 impl Written {
-    /// Runs the callbacks. False when the log is to be closed.
+    /// Runs the callbacks. Returns false if the log is to be closed.
     pub fn tell(self) -> bool {
         let ends = self.batch.iter().any(|job| job.write.is_none());
         for job in self.batch {
@@ -85,7 +86,7 @@ impl LogWriter {
         Self { file, shared, queue, failed: None }
     }
 
-    /// A thread that writes until every handle of the log is gone, or a job without a write asks it to end.
+    /// Spawns a thread that writes until every log handle is dropped, or a job without a write stops it.
     pub(crate) fn spawn(mut self) -> io::Result<JoinHandle<()>> {
         let waits = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let run = move || {
@@ -99,7 +100,7 @@ impl LogWriter {
         std::thread::Builder::new().name("raft-log-writer".to_owned()).spawn(run)
     }
 
-    /// Waits for something to write. Nothing when every handle of the log is gone. Cancel safe.
+    /// Waits for work. Returns `None` when every log handle is dropped. Cancel-safe.
     pub async fn next(&mut self) -> Option<Waiting> {
         let job = if self.is_settled() {
             self.queue.recv().await
@@ -110,7 +111,7 @@ impl LogWriter {
         job.map(|job| Waiting(Next::Write(job)))
     }
 
-    /// Writes it, and all that waits behind it, in one transaction, and syncs. Blocks on the disk.
+    /// Writes `next` and the writes queued behind it in one transaction, and syncs. Blocks on disk I/O.
     pub fn write(&mut self, next: Waiting) -> Written {
         let batch = match next.0 {
             Next::Write(first) => gather(first, &mut self.queue),
@@ -127,7 +128,7 @@ impl LogWriter {
         self.failed.is_some() || self.shared.upgrade().is_none_or(|shared| shared.is_settled.load(Ordering::Relaxed))
     }
 
-    /// See the module. A failure shows at the next write.
+    /// Commits once more, as the module documentation explains. A failure surfaces at the next write.
     fn settle(&mut self) {
         let Some(shared) = self.shared.upgrade() else { return };
         if self.transact(std::iter::once(&Write::Settle), shared.take_committed()).is_ok() {
@@ -136,11 +137,11 @@ impl LogWriter {
         }
     }
 
-    /// Writes how far is committed, and takes nothing more. Blocks on the disk.
+    /// Persists the committed position and rejects all further writes. Blocks on disk I/O.
     pub fn finish(mut self) {
         let committed = self.shared.upgrade().and_then(|s| s.take_committed());
         if self.failed.is_none() && committed.is_some() {
-            // Said to nobody: an older value is as safe, and a failure shows at the next start.
+            // Ignore a failure: a stale value is safe, and a disk problem surfaces at the next start.
             let _ = self.transact(std::iter::empty(), committed);
         }
         self.queue.close();

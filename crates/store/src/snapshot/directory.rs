@@ -1,4 +1,4 @@
-//! The few things that snapshots ask of a directory, so that a twin can stand in for it.
+//! The directory operations that snapshots need, as a trait so that tests can substitute a fake.
 
 use crate::folder::sync_directory;
 use std::{
@@ -9,9 +9,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A directory of whole files. Everything blocks.
+/// A directory whose files are read and written whole. All methods block.
 pub trait Directory: Debug + Send + Sync {
-    /// The names in it.
+    /// The file names.
     ///
     /// # Errors
     /// When it cannot be read.
@@ -21,7 +21,7 @@ pub trait Directory: Debug + Send + Sync {
     /// # Errors
     /// When it cannot be read.
     fn read(&self, name: &str) -> io::Result<Vec<u8>>;
-    /// Makes or replaces a file. Not durable before [`Directory::sync_file`] and [`Directory::sync`].
+    /// Creates or replaces a file. It is not durable until [`Directory::sync_file`] and [`Directory::sync`].
     ///
     /// # Errors
     /// When it cannot be written.
@@ -29,9 +29,9 @@ pub trait Directory: Debug + Send + Sync {
     /// Makes a file's content durable.
     ///
     /// # Errors
-    /// When that fails; the file is worth nothing then.
+    /// If the sync fails, after which the file's content cannot be trusted.
     fn sync_file(&self, name: &str) -> io::Result<()>;
-    /// Gives a file another name, replacing what had it.
+    /// Renames a file, replacing any file with the new name.
     ///
     /// # Errors
     /// When that fails.
@@ -41,18 +41,18 @@ pub trait Directory: Debug + Send + Sync {
     /// # Errors
     /// When that fails.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes the names durable.
+    /// Makes the directory entries durable.
     ///
     /// # Errors
     /// When that fails.
     fn sync(&self) -> io::Result<()>;
-    /// What to call a file in messages.
+    /// A file's name for messages.
     fn display(&self, name: &str) -> String {
         name.to_owned()
     }
 }
 
-/// A directory of the file system.
+/// A directory on the real file system.
 #[derive(Clone, Debug)]
 pub struct FsDirectory {
     path: PathBuf,

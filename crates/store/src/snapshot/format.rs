@@ -1,22 +1,22 @@
-//! A snapshot file: a header with a checksum over everything, then what the caller says about it, then its body. Pure.
+//! The snapshot file format: a header with a checksum over everything, the caller's metadata, and the body. Pure.
 //!
 //! ```text
 //! magic 8 | format 4 | term 8 | index 8 | length of meta 8 | length of body 8 | SHA-256 of all the rest 32 | meta | body
 //! ```
 //!
-//! SHA-256 rather than a short sum: a snapshot travels between servers and through backups, and is compared by people.
+//! It uses SHA-256 rather than a short checksum, because snapshots travel between servers and through backups, and operators compare them.
 
 use super::SnapshotId;
 use sha2::{Digest, Sha256};
 
 const MAGIC: &[u8; 8] = b"floe-snp";
-/// The version of the form above.
+/// The format version.
 pub(crate) const FORMAT: u32 = 1;
-/// The header without the digest.
+/// Size of the header without the digest.
 const HEAD_BYTES: usize = 8 + 4 + 4 * 8;
 const DIGEST_BYTES: usize = 32;
 
-/// Why a file is not a snapshot that can be used.
+/// Why a file is not a usable snapshot.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
     NotASnapshot,
@@ -56,7 +56,7 @@ pub(crate) struct Parsed<'a> {
     pub(crate) body: &'a [u8],
 }
 
-/// Reads and checks a whole file.
+/// Parses and verifies a whole file.
 pub(crate) fn parse(file: &[u8]) -> Result<Parsed<'_>, Flaw> {
     let rest = file.strip_prefix(MAGIC.as_slice()).ok_or(Flaw::NotASnapshot)?;
     let (format, rest) = rest.split_first_chunk::<4>().ok_or(Flaw::Truncated)?;

@@ -1,7 +1,8 @@
-//! Snapshots as files, the newest two.
+//! Snapshot files, of which the newest two are kept.
 //!
-//! A snapshot is written under a temporary name, synced, renamed, and its directory synced: under its own name it is whole or not there. Should
-//! it rot later, its digest shows that, and the one before it serves, with more of the log. Everything here blocks on the disk.
+//! A snapshot is written under a temporary name, synced and renamed, and then its directory is synced, so a file with a final name is
+//! always complete. If it is corrupted later, its digest detects that, and the previous snapshot is used with more of the log. All methods
+//! block on disk I/O.
 
 mod directory;
 mod format;
@@ -19,12 +20,12 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// How many snapshots are kept: the newest, and the one before it in case the newest is damaged.
+/// Number of snapshots kept: the newest, and the previous one in case the newest is corrupt.
 pub const KEEP: usize = 2;
 
 const EXTENSION: &str = ".snap";
 const TEMPORARY: &str = ".tmp";
-/// The ending of a snapshot that another server sent and that is not this server's yet. It ends as [`TEMPORARY`] does, so a start removes it.
+/// Suffix of a snapshot that was received from another server but not yet adopted. It ends with [`TEMPORARY`], so it is removed at startup.
 const STAGED: &str = ".staged.tmp";
 const DAMAGED: &str = ".damaged";
 const DIRECTORY: &str = "snapshots";
@@ -34,7 +35,7 @@ const DIRECTORY: &str = "snapshots";
 pub struct SnapshotId {
     /// Its index.
     pub index: u64,
-    /// The term of the leader that made it.
+    /// The term of the leader that created the entry.
     pub term: u64,
 }
 
@@ -45,54 +46,54 @@ impl SnapshotId {
     fn of_file(name: &str) -> Option<Self> {
         let (index, term) = name.strip_suffix(EXTENSION)?.split_once('-')?;
         let id = Self { index: index.parse().ok()?, term: term.parse().ok()? };
-        // "+1-01.snap" would parse too, and then not be found under its own name.
+        // "+1-01.snap" parses too, but its ID would map to a different file name.
         (id.file_name() == name).then_some(id)
     }
 }
 
-/// A snapshot cannot be kept or read.
+/// A snapshot cannot be saved or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The folder cannot be made.
+    /// The directory cannot be created.
     #[error("open snapshots: the data directory cannot be used")]
     Folder(#[from] FolderError),
-    /// The disk refused.
+    /// A disk operation failed.
     #[error("{action} snapshot {file}; free or repair the disk")]
     Io {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// The file.
+        /// The snapshot file.
         file: String,
-        /// Why not.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// What is on disk is not what was written.
+    /// The file is corrupt.
     #[error("snapshot {file} is damaged ({flaw}); {SERVER_ADVICE}")]
     Damaged {
-        /// The file.
+        /// The snapshot file.
         file: String,
-        /// How it shows.
+        /// How the corruption was detected.
         flaw: String,
     },
     /// Written by a newer build.
     #[error("snapshot {file} has format {found}, but this build reads up to {known}; upgrade floe on this server")]
     FutureFormat {
-        /// The file.
+        /// The snapshot file.
         file: String,
-        /// Its format.
+        /// The file's format version.
         found: u32,
-        /// The newest format that is known here.
+        /// The newest version that this build reads.
         known: u32,
     },
 }
 
-/// A snapshot with its content, checked.
+/// A snapshot with its verified content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
     /// The last entry that it includes.
     pub id: SnapshotId,
-    /// What the caller said about it.
+    /// The caller's opaque metadata.
     pub meta: Vec<u8>,
     /// The state.
     pub body: Vec<u8>,
@@ -103,7 +104,7 @@ pub struct Snapshot {
 pub struct SnapshotFile {
     directory: Arc<dyn Directory>,
     id: SnapshotId,
-    /// It has not got its name yet: see [`SnapshotStore::stage`].
+    /// Whether the file still has its staging name: see [`SnapshotStore::stage`].
     is_staged: bool,
 }
 
@@ -113,10 +114,10 @@ impl SnapshotFile {
         self.id
     }
 
-    /// Reads and checks it.
+    /// Reads and verifies the snapshot.
     ///
     /// # Errors
-    /// When it cannot be read, is damaged, or was written by a newer build.
+    /// If it cannot be read, is corrupt, or was written by a newer build.
     pub fn read(&self) -> Result<Snapshot, SnapshotError> {
         let mut bytes = self.bytes()?;
         let parsed = checked(&bytes, &self.display())?;
@@ -124,12 +125,12 @@ impl SnapshotFile {
             return Err(SnapshotError::Damaged { file: self.display(), flaw: "its content does not match its file name".to_owned() });
         }
         let (meta, body_bytes) = (parsed.meta.to_vec(), parsed.body.len());
-        // The body ends the file. Moved to its beginning, a large one needs no second place in memory.
+        // The body is the end of the file. Shift it to the front to avoid a second large allocation.
         bytes.drain(..bytes.len() - body_bytes);
         Ok(Snapshot { id: self.id, meta, body: bytes })
     }
 
-    /// The file as it is, for another server's [`SnapshotStore::stage`]. It is not checked: that server does.
+    /// The raw file, for another server's [`SnapshotStore::stage`], which verifies it.
     ///
     /// # Errors
     /// When it cannot be read.
@@ -147,7 +148,7 @@ impl SnapshotFile {
     }
 }
 
-/// A file's content, when it is what was written. `file` is its name for messages.
+/// Parses and verifies a snapshot file. `file` is its name for messages.
 fn checked<'a>(bytes: &'a [u8], file: &str) -> Result<Parsed<'a>, SnapshotError> {
     format::parse(bytes).map_err(|flaw| match flaw {
         Flaw::Future(found) => SnapshotError::FutureFormat { file: file.to_owned(), found, known: format::FORMAT },
@@ -155,7 +156,7 @@ fn checked<'a>(bytes: &'a [u8], file: &str) -> Result<Parsed<'a>, SnapshotError>
     })
 }
 
-/// The folder of snapshots. Clones share it; those who write wait for each other.
+/// The snapshot directory. Clones share it, and writers are serialized.
 #[derive(Clone, Debug)]
 pub struct SnapshotStore {
     directory: Arc<dyn Directory>,
@@ -163,10 +164,10 @@ pub struct SnapshotStore {
 }
 
 impl SnapshotStore {
-    /// Opens the snapshots in the data folder and removes what an interrupted write left.
+    /// Opens the snapshots in the data directory, and removes the leftovers of interrupted writes.
     ///
     /// # Errors
-    /// When the folder cannot be made or read.
+    /// If the directory cannot be created or read.
     pub fn open(folder: &DataFolder) -> Result<Self, SnapshotError> {
         let path = folder.server()?.join(DIRECTORY);
         make_private(&path)?;
@@ -188,10 +189,10 @@ impl SnapshotStore {
         Ok(store)
     }
 
-    /// Keeps a snapshot durably, and forgets all but the newest [`KEEP`].
+    /// Saves a snapshot durably, and removes all but the newest [`KEEP`].
     ///
     /// # Errors
-    /// When the disk refuses. Then the snapshots that were there still are, and nothing of this one is.
+    /// If a disk operation fails. A failed write leaves the existing snapshots intact, and nothing of this one.
     pub fn save(&self, id: SnapshotId, meta: &[u8], body: &[u8]) -> Result<SnapshotFile, SnapshotError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let name = id.file_name();
@@ -200,11 +201,11 @@ impl SnapshotStore {
         self.name_it(&temporary, id)
     }
 
-    /// Keeps the bytes of another server's snapshot ([`SnapshotFile::bytes`]) durably, but not as one of this server's: that takes
-    /// [`SnapshotStore::adopt`]. Until then the next start forgets it.
+    /// Durably stages another server's snapshot ([`SnapshotFile::bytes`]). It becomes one of this server's only through
+    /// [`SnapshotStore::adopt`]; until then, a restart removes it.
     ///
     /// # Errors
-    /// When the bytes are no whole snapshot, or the disk refuses. Then nothing of them is left.
+    /// If the bytes are not a valid snapshot, or a disk operation fails. Nothing is left behind.
     pub fn stage(&self, bytes: &[u8]) -> Result<SnapshotFile, SnapshotError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let id = checked(bytes, "from another server")?.id;
@@ -213,10 +214,11 @@ impl SnapshotStore {
         Ok(staged)
     }
 
-    /// Makes a staged snapshot one of this server's, and forgets all but the newest [`KEEP`]. One that is already stays what it is.
+    /// Makes a staged snapshot one of this server's, and removes all but the newest [`KEEP`]. A snapshot that is not staged is returned
+    /// unchanged.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If a disk operation fails.
     pub fn adopt(&self, file: &SnapshotFile) -> Result<SnapshotFile, SnapshotError> {
         if !file.is_staged {
             return Ok(file.clone());
@@ -225,17 +227,17 @@ impl SnapshotStore {
         self.name_it(&file.name(), file.id)
     }
 
-    /// Removes a staged snapshot that nobody adopted.
+    /// Removes a staged snapshot that was not adopted.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If a disk operation fails.
     pub fn discard(&self, staged: &SnapshotFile) -> Result<(), SnapshotError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let name = staged.name();
         if staged.is_staged && self.names()?.contains(&name) { self.remove(&name) } else { Ok(()) }
     }
 
-    /// Writes and syncs a file, or leaves none.
+    /// Writes and syncs a file, and removes it on failure.
     fn write(&self, name: &str, parts: &[&[u8]]) -> Result<(), SnapshotError> {
         let written = self.directory.write(name, parts).and_then(|()| self.synced(|| self.directory.sync_file(name)));
         written.map_err(|source| {
@@ -250,7 +252,7 @@ impl SnapshotStore {
         if planted::is_on(Bug::SnapshotNotSynced) { Ok(()) } else { sync() }
     }
 
-    /// Gives a whole file the name of a snapshot, and forgets old ones.
+    /// Renames a complete file to its final snapshot name, and removes old snapshots.
     fn name_it(&self, from: &str, id: SnapshotId) -> Result<SnapshotFile, SnapshotError> {
         let name = id.file_name();
         let named = self.directory.rename(from, &name).and_then(|()| self.synced(|| self.directory.sync()));
@@ -261,7 +263,7 @@ impl SnapshotStore {
         Ok(self.file(id))
     }
 
-    /// The snapshots, newest first. They are not checked.
+    /// The snapshots, newest first, without verifying them.
     ///
     /// # Errors
     /// When the directory cannot be read.
@@ -271,11 +273,10 @@ impl SnapshotStore {
         Ok(ids.into_iter().map(|id| self.file(id)).collect())
     }
 
-    /// The newest snapshot that is whole. Damaged ones are named in the log and passed over; their files get another ending, so that they do
-    /// not count as one of the [`KEEP`].
+    /// The newest intact snapshot. Corrupt ones are logged, skipped and renamed, so that they do not count toward [`KEEP`].
     ///
     /// # Errors
-    /// When the disk refuses, or a newer build wrote one: an older one would bring back an old state.
+    /// If a disk operation fails, or a newer build wrote a snapshot: falling back to an older one would restore stale state.
     pub fn newest(&self) -> Result<Option<Snapshot>, SnapshotError> {
         for file in self.list()? {
             match file.read() {

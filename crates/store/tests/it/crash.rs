@@ -1,4 +1,4 @@
-//! The power goes at any operation of the disk: what was acknowledged is there afterwards, and what is there is one moment of the log.
+//! Crashes at any disk operation: acknowledged writes survive, and the recovered log equals one of its earlier states.
 
 use crate::support::*;
 use floe_store::{
@@ -15,7 +15,7 @@ enum Step {
         bytes: usize,
     },
     Vote(u8),
-    /// Entries, vote and cluster at once.
+    /// Writes entries, vote and cluster ID atomically.
     GoOn(u8),
     Truncate {
         back: u64,
@@ -23,7 +23,7 @@ enum Step {
     Purge {
         forward: u64,
     },
-    /// Wait for everything so far.
+    /// Waits for all earlier writes.
     Wait,
 }
 
@@ -38,7 +38,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the log should say.
+/// The expected state of the log.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Model {
     entries: Vec<LogRecord>,
@@ -57,7 +57,7 @@ impl Model {
         let Bounds { purged, .. } = log.bounds();
         Self { entries: log.read(0..u64::MAX).unwrap(), purged, vote: log.vote(), cluster: log.cluster_id(), sealed: log.sealed(), term }
     }
-    /// Takes the step here, and hands it to the log.
+    /// Applies the step to the model and submits it to the log.
     fn run(&mut self, step: &Step, log: &LogStore) -> Option<Answer> {
         let (tell, told) = done();
         match step {
@@ -98,7 +98,7 @@ impl Model {
     }
 }
 
-/// Every moment of the log, how many of them were acknowledged, and the disk.
+/// Runs the steps. Returns every state of the model, the index of the last acknowledged one, and the disk.
 fn run(steps: &[Step], fault: Fault) -> Option<(Vec<Model>, usize, Disk)> {
     let disk = Disk::new(fault);
     let Ok(log) = LogStore::open_on(disk.clone(), 4000) else { return None };
@@ -111,7 +111,7 @@ fn run(steps: &[Step], fault: Fault) -> Option<(Vec<Model>, usize, Disk)> {
             moments.push(model.clone());
             waiting.push((moments.len() - 1, told));
         } else if log.failure().is_some() {
-            // The refused step changed the model, but not the log.
+            // The rejected step changed the model, but not the log.
             break;
         } else if matches!(step, Step::Wait) {
             acknowledged = collect(&mut waiting, acknowledged);
@@ -149,7 +149,7 @@ proptest! {
         seed in any::<u64>(),
     ) {
         let (_, _, whole) = run(&steps, Fault::None).unwrap();
-        // What the writer takes together differs from run to run, so the last moments may not come.
+        // Batching varies between runs, so the last operations may never happen.
         let at = moment.index(whole.operations().try_into().unwrap()).try_into().unwrap();
         for fault in [Fault::PowerCut { at }, if is_full { Fault::Full { at } } else { Fault::SyncFails { at } }] {
             let Some((moments, acknowledged, disk)) = run(&steps, fault) else { continue };
@@ -158,7 +158,7 @@ proptest! {
     }
 }
 
-/// Whether a disk with this content holds one of these moments of the log.
+/// Checks that a disk with this content recovers to one of the allowed states.
 fn is_one_of(allowed: &[Model], content: Vec<u8>) -> Result<(), String> {
     let log = LogStore::open_on(Disk::with(content, Fault::None), 0).map_err(|e| format!("{e}: {e:?}"))?;
     let found = (log.read(0..u64::MAX).unwrap(), log.bounds().purged, log.vote());
@@ -166,8 +166,8 @@ fn is_one_of(allowed: &[Model], content: Vec<u8>) -> Result<(), String> {
     if allowed.iter().any(same) { Ok(()) } else { Err(format!("found {found:?}, which is none of {} moments", allowed.len())) }
 }
 
-/// The power goes at each operation in turn, and each time the disk had written every choice of what was not synced; of many changes, each beginning, each
-/// end, and all but one.
+/// Cuts the power at each operation in turn, and tries every subset of the unsynced changes. With many changes, it tries each prefix, each
+/// suffix, and each set of all but one.
 #[test]
 fn whatever_the_disk_had_written_when_the_power_went_nothing_acknowledged_is_lost() {
     let append = |bytes| Step::Append { count: 3, bytes };
@@ -189,18 +189,18 @@ fn whatever_the_disk_had_written_when_the_power_went_nothing_acknowledged_is_los
         cuts += 1;
         contents += choices.len();
         for happened in choices {
-            // The log may be writing its last.
+            // The writer may still be doing its last write, so there may be more changes than choices.
             let content = disk.after_crash_with(|n| happened.get(n) == Some(&true));
             is_one_of(&moments[acknowledged..], content)
                 .unwrap_or_else(|why| panic!("cut at {at}, of the unsynced happened {happened:?}: {why}"));
         }
     }
     eprintln!("{cuts} cuts, {contents} contents of the disk");
-    // How many depends on what the writer took together.
+    // The counts depend on batching.
     assert!(cuts > 25 && contents > 300, "too few to say anything");
 }
 
-/// The property above can fail: a disk that acknowledges syncs without making them is caught.
+/// Shows that the property above can fail: a disk that loses synced writes is detected.
 #[test]
 fn a_disk_that_lies_about_syncs_is_caught() {
     let lost = (0..50_u64).filter(|seed| {
@@ -208,7 +208,7 @@ fn a_disk_that_lies_about_syncs_is_caught() {
         let log = open(&disk, 0);
         append(&log, records(1, 0..=20)).unwrap();
         drop(log);
-        // As if no sync had happened since the disk was new: everything written is in limbo.
+        // As if no sync had succeeded since the disk was new: every write is uncertain.
         let writes = Disk::new(Fault::SyncFails { at: 0 });
         let _ = LogStore::open_on(writes.clone(), 0);
         let content = writes.after_crash(&mut Chance::new(*seed));

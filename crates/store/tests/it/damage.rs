@@ -1,4 +1,4 @@
-//! Blocks of the file rot: that is said, and what is damaged is never served.
+//! Bit rot in the log file is reported, and corrupt data is never served.
 
 use crate::support::*;
 use floe_store::{
@@ -6,12 +6,12 @@ use floe_store::{
     twin::{Chance, Disk, Fault},
 };
 
-/// How many damaged files are tried. FLOE_DAMAGES has more tried.
+/// Number of corrupted files to try. `FLOE_DAMAGES` overrides it.
 fn rounds() -> u64 {
     std::env::var("FLOE_DAMAGES").map_or(600, |count| count.parse().expect("FLOE_DAMAGES is a number"))
 }
 
-/// A log of 200 entries and a vote, which was written last.
+/// Writes a log of 200 entries, followed by a vote.
 fn written(disk: &Disk) -> LogStore {
     let log = open(disk, 0);
     for index in 0..200 {
@@ -28,7 +28,7 @@ fn a_damaged_block_is_found_or_is_not_in_use() {
     damage(&disk.content());
 }
 
-/// What a page that rots at rest does, where the last commit may have been cut off by the power as well.
+/// Covers bit rot in a log that was not closed cleanly, where a corrupt last commit could be mistaken for a torn one.
 #[test]
 fn a_damaged_block_is_found_after_a_power_cut_too() {
     let disk = Disk::new(Fault::None);
@@ -39,7 +39,7 @@ fn a_damaged_block_is_found_after_a_power_cut_too() {
     damage(&disk.content());
 }
 
-/// Damages the file again and again, and looks that what is served is right and whole.
+/// Corrupts copies of the file at random, and checks that each is either rejected or served intact.
 fn damage(content: &[u8]) {
     let (rounds, mut found, mut unused, mut wrong) = (rounds(), 0, 0, vec![]);
     for seed in 0..rounds {
@@ -65,7 +65,7 @@ fn damage(content: &[u8]) {
     assert!(found > rounds / 20, "only {found} of {rounds} were found; {unused} hit unused pages");
 }
 
-/// What a damaged file was taken for.
+/// The result of reading a corrupted file that opened successfully.
 enum Served {
     Right,
     Wrong(String),
@@ -78,7 +78,7 @@ fn look(content: Vec<u8>) -> Result<Served, LogError> {
     Ok(if is_right { Served::Right } else { Served::Wrong(format!("{} entries, vote {:?}", all.len(), log.vote())) })
 }
 
-/// No checksum of a record tells that there is none: the vote was gone, and the server could have voted once more.
+/// Record checksums cannot detect a missing record. If the vote disappeared unnoticed, the server could vote twice.
 #[test]
 fn a_vote_whose_name_rots_is_missed() {
     let disk = Disk::new(Fault::None);

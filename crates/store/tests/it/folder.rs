@@ -1,4 +1,4 @@
-//! One agent on a data folder.
+//! Locking and permissions of the data directory.
 
 use floe_store::{DataFolder, FolderError};
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,4 @@
-//! What a client remembers.
+//! The client's local database.
 
 use floe_model::alloc::AllocUpdate;
 use floe_model::{AllocClientStatus, AllocId, Allocation, Job};
@@ -75,7 +75,7 @@ fn a_database_of_an_older_build_gets_the_tables_that_it_lacks() {
     local.transaction(|t| t.remove_allocation(&"a".into())).unwrap();
     assert!(local.rendered::<String>(&"a".into()).unwrap().is_empty());
     drop(local);
-    // One that every build has is missing for another reason.
+    // A missing table that every build creates means corruption.
     remove("statuses");
     assert!(matches!(LocalState::open(&folder), Err(LocalError::Damaged { .. })));
 }
@@ -207,7 +207,7 @@ fn what_a_transaction_acknowledged_survives_a_power_cut_at_every_operation() {
     }
 }
 
-/// How many transactions were acknowledged before the first that failed. All after it must fail too.
+/// Returns how many transactions were acknowledged before the first failure. All later ones must fail too.
 fn fill(disk: &Disk) -> usize {
     let Ok(local) = LocalState::open_on(disk.clone()) else { return 0 };
     let results: Vec<bool> = (0..8).map(|n| put(&local, &format!("a{n}"), n).is_ok()).collect();

@@ -1,4 +1,4 @@
-//! The log as its callers see it.
+//! The Raft log's public API.
 
 use crate::support::*;
 use floe_store::{
@@ -132,7 +132,7 @@ fn a_file_in_use_is_refused_by_name() {
     LogStore::open(&folder).unwrap();
 }
 
-/// All the callers of a batch get the error, and so does everybody after it, although the disk would work again.
+/// Every write of the failed batch gets the error, and so do all later writes, even if the disk would work again.
 #[test]
 fn a_failed_disk_fails_every_caller_until_the_log_is_opened_again() {
     for fault in [|at| Fault::Full { at }, |at| Fault::SyncFails { at }] {
@@ -180,7 +180,7 @@ fn the_queue_takes_its_bound_and_the_next_one_waits() {
         task::{Context, Poll, Waker},
     };
     let log = open(&Disk::new(Fault::None), 0);
-    // The callback of the first write holds the writer.
+    // The first write's callback blocks the writer thread.
     let (hold, held) = std::sync::mpsc::channel::<()>();
     let (entered, inside) = std::sync::mpsc::channel();
     let block = Box::new(move |_| {

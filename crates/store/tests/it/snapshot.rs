@@ -1,4 +1,4 @@
-//! Snapshots: whole or not there, and the older one serves when the newer one rots.
+//! Snapshots are written atomically, and the older one is used when the newer one is corrupt.
 
 use floe_store::{
     DataFolder, SnapshotError, SnapshotId, SnapshotStore,
@@ -39,7 +39,7 @@ fn the_newest_two_are_kept_and_come_back() {
     assert_eq!((newest.id, newest.meta.as_slice(), newest.body), (id(700), b"meta".as_slice(), body(700)));
 }
 
-/// Drops the first, as the folder's lock goes with it.
+/// Drops the store and opens it again.
 fn store_again(dir: &tempfile::TempDir, before: SnapshotStore) -> SnapshotStore {
     drop(before);
     store(dir)
@@ -104,7 +104,7 @@ fn what_an_interrupted_write_left_is_removed_and_strangers_are_left_alone() {
     assert_eq!(snapshots.list().unwrap().len(), 1);
 }
 
-/// Whatever the operation at which the power goes: the newest acknowledged snapshot, or a newer one, is there and whole.
+/// After a fault at any operation, the newest acknowledged snapshot or a newer one is intact.
 #[test]
 fn what_was_kept_survives_a_power_cut_at_every_operation() {
     let mut cuts = 0;
@@ -131,7 +131,7 @@ fn save_until_it_fails(folder: &Folder) -> u64 {
     (1..=5).take_while(|index| snapshots.save(id(*index), b"meta", &body(*index)).is_ok()).last().unwrap_or(0)
 }
 
-/// A directory whose disk is full: half of what is written arrives.
+/// A directory on a full disk: only half of each write succeeds.
 #[derive(Debug)]
 struct FullDisk(FsDirectory);
 

@@ -1,4 +1,4 @@
-//! Clusters with their authorities and agents, at a time that the test says.
+//! Test CAs and agents, with a controllable clock.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, reason = "each test file uses its part")]
 
 use floe_model::{Nanos, Timestamp};
@@ -8,7 +8,7 @@ use std::sync::{
     atomic::{AtomicI64, Ordering},
 };
 
-/// When the tests happen: 2026-01-01, 00:00:00.
+/// The current time in tests: 2026-01-01 00:00:00.
 pub const NOW: Timestamp = Timestamp(1_767_225_600_000_000_000);
 pub const DAY: Nanos = Nanos::from_hours(24);
 pub const YEAR: Nanos = Nanos::from_hours(24 * 365);
@@ -33,13 +33,13 @@ pub fn trust(authorities: &[&Authority]) -> Trust {
     Trust::new(authorities.iter().map(|authority| authority.certificate().clone()).collect()).unwrap()
 }
 
-/// A certificate for a day.
+/// Issues a certificate valid for one day.
 pub fn certify(authority: &Authority, key: &Keypair, name: &str, role: Role) -> CertificateDer<'static> {
     let request = Request::verify(&key.request(&name.parse().unwrap())).unwrap();
     authority.issue(&request, role, NOW, DAY).unwrap()
 }
 
-/// What a forger can do who has the authority's key but not floe's code: any certificate at all, for `key`.
+/// Signs an arbitrary certificate for `key` with the CA's key, bypassing floe's issuing code.
 pub fn forge(authority: &Authority, key: &Keypair, change: impl FnOnce(&mut rcgen::CertificateParams)) -> CertificateDer<'static> {
     let uri = format!("floe://{}/server/{}", authority.cluster(), key.id());
     let mut asked = rcgen::CertificateParams::default();
@@ -54,12 +54,12 @@ pub fn forge(authority: &Authority, key: &Keypair, change: impl FnOnce(&mut rcge
     asked.signed_by(&library_key(key.pkcs8()), &issuer).unwrap().into()
 }
 
-/// A key as rcgen has it.
+/// Converts a PKCS#8 key to an rcgen key pair.
 pub fn library_key(pkcs8: &[u8]) -> rcgen::KeyPair {
     rcgen::KeyPair::try_from(pkcs8).unwrap()
 }
 
-/// A clock that stands at `NOW` until it is set.
+/// A clock that stays at `NOW` until it is set.
 #[derive(Clone)]
 pub struct TestClock(Arc<AtomicI64>);
 
@@ -78,7 +78,7 @@ impl TestClock {
     }
 }
 
-/// An agent of `authority`'s cluster that trusts only it, with a clock that stands at `NOW`.
+/// An agent that is certified by `ca` and trusts only it, with its clock at `NOW`.
 pub fn agent(authority: &Authority, name: &str, role: Role) -> Credentials {
     agent_with_clock(authority, name, role, &TestClock::new())
 }

@@ -1,5 +1,5 @@
-//! Clusters with their agents, and hosts that answer calls on loopback: each with a thread and a runtime of its own, so that a test can wait for a
-//! host to die without its own connections noticing.
+//! Test CAs, agents, and hosts that serve calls on loopback. Each host has its own thread and runtime, so a test can wait for it to stop
+//! without the test's own connections noticing.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, reason = "each test file uses its part")]
 
 use bytes::Bytes;
@@ -31,22 +31,22 @@ use tokio::{
     task::JoinSet,
 };
 
-/// When the tests happen: 2026-01-01, 00:00:00.
+/// The current time in tests: 2026-01-01 00:00:00.
 const NOW: Timestamp = Timestamp(1_767_225_600_000_000_000);
 
-/// Longer than anything takes that is to succeed.
+/// A timeout that no successful operation reaches.
 pub const ENOUGH: Duration = Duration::from_secs(20);
 
 pub fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
-/// An authority of this cluster.
+/// A new CA for this cluster.
 pub fn authority_of(cluster: ClusterId) -> Authority {
     Authority::create(cluster, NOW, Nanos::from_hours(1)).unwrap()
 }
 
-/// The authority of a new cluster.
+/// The CA of a new cluster.
 pub fn new_cluster() -> Authority {
     authority_of(ClusterId::draw())
 }
@@ -55,12 +55,12 @@ pub fn clock() -> Clock {
     Clock::new(|| NOW)
 }
 
-/// An agent that `member_of` certified and that believes `believes`.
+/// An agent that is certified by `issuer` and trusts the CAs in `trusted`.
 pub fn agent_that_believes(member_of: &Authority, believes: &[&Authority], role: Role) -> Credentials {
     agent_by(clock(), member_of, believes, role)
 }
 
-/// An agent of the cluster whose clock is behind by this much.
+/// An agent whose clock is behind by `lag`.
 pub fn late_agent(cluster: &Authority, by: Nanos, role: Role) -> Credentials {
     agent_by(Clock::new(move || NOW.plus(Nanos(-by.0))), cluster, &[cluster], role)
 }
@@ -77,7 +77,7 @@ pub fn agent(cluster: &Authority, role: Role) -> Credentials {
     agent_that_believes(cluster, &[cluster], role)
 }
 
-/// What a host counts.
+/// A host's counters.
 #[derive(Default)]
 pub struct Counts {
     connections: AtomicUsize,
@@ -85,7 +85,7 @@ pub struct Counts {
     refused: AtomicUsize,
 }
 
-/// A host that answers calls, see [`answer`].
+/// A test server. [`answer`] lists its endpoints.
 pub struct Host {
     pub address: String,
     counts: Arc<Counts>,
@@ -94,17 +94,17 @@ pub struct Host {
 }
 
 impl Host {
-    /// A host at an address that the kernel chooses.
+    /// Starts a host on an ephemeral port.
     pub fn start(security: Security) -> Self {
         Self::start_on(security, std::net::TcpListener::bind("127.0.0.1:0").unwrap())
     }
 
-    /// A host at `address`, where another one has died.
+    /// Starts a host at `address`, which a killed host has freed.
     pub fn start_at(security: Security, address: &str) -> Self {
         Self::start_on(security, std::net::TcpListener::bind(address).unwrap())
     }
 
-    /// A host that answers on `listener` from now on.
+    /// Starts a host on an existing listener.
     pub fn start_on(security: Security, listener: std::net::TcpListener) -> Self {
         let address = listener.local_addr().unwrap().to_string();
         let counts = Arc::<Counts>::default();
@@ -117,22 +117,22 @@ impl Host {
         Self { address, counts, stop: Some(stop), thread: Some(thread) }
     }
 
-    /// How many connections were accepted, handshakes that failed among them.
+    /// Number of accepted connections, including failed handshakes.
     pub fn connections(&self) -> usize {
         self.counts.connections.load(Ordering::SeqCst)
     }
 
-    /// How many requests came.
+    /// Number of requests received.
     pub fn requests(&self) -> usize {
         self.counts.requests.load(Ordering::SeqCst)
     }
 
-    /// How many handshakes failed.
+    /// Number of failed handshakes.
     pub fn refused(&self) -> usize {
         self.counts.refused.load(Ordering::SeqCst)
     }
 
-    /// Dies; all its connections are closed when this returns. The address is free.
+    /// Stops the host and returns its address, which is now free. All its connections are closed when this returns.
     pub fn kill(mut self) -> String {
         self.end();
         self.address.clone()
@@ -179,11 +179,11 @@ async fn connection(stream: TcpStream, acceptor: Acceptor, counts: Arc<Counts>) 
         counts.requests.fetch_add(1, Ordering::SeqCst);
         answer(request, caller.clone())
     });
-    // A test asks the caller how it went.
+    // Tests check the outcome on the caller's side.
     let _ = http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await;
 }
 
-/// `/who` says who calls, `/bytes/N` sends N bytes, `/begin` the beginning of an answer and no more, `/never` nothing.
+/// `/who` returns the caller's identity, `/bytes/N` returns N bytes, `/begin` starts a response that never ends, and `/never` hangs.
 async fn answer(request: Request<Incoming>, caller: Caller) -> Result<Response<Answer>, Infallible> {
     let path = request.uri().path();
     let answer = match path.strip_prefix("/bytes/") {
@@ -194,7 +194,7 @@ async fn answer(request: Request<Incoming>, caller: Caller) -> Result<Response<A
     Ok(Response::new(answer))
 }
 
-/// A caller in words.
+/// The caller's identity as text.
 pub fn name(caller: &Caller) -> String {
     match caller {
         Caller::Trusted => "trusted".to_owned(),
@@ -203,7 +203,7 @@ pub fn name(caller: &Caller) -> String {
     }
 }
 
-/// One piece of data, and then the end or nothing.
+/// A body with one data frame, which then ends or hangs.
 struct Answer {
     first: Bytes,
     ends: bool,
@@ -222,20 +222,20 @@ impl Body for Answer {
     }
 }
 
-/// Calls `path` of `address`.
+/// Sends a GET request for `path` to `address`.
 pub async fn call(channels: &Channels, address: &str, path: &str, deadline: Duration) -> Result<Response<Incoming>, CallError> {
     let request = Request::get(channels.uri(address, path)).body(Full::default()).unwrap();
     channels.call(address, request, deadline).await
 }
 
-/// What `path` of `host` says, which must say something.
+/// The response body for `path`. Panics if the call fails.
 pub async fn text(channels: &Channels, host: &Host, path: &str) -> String {
     let response = call(channels, &host.address, path, ENOUGH).await.unwrap();
     let body = read_body(response.into_body(), 1000, ENOUGH).await.unwrap();
     String::from_utf8(body.to_vec()).unwrap()
 }
 
-/// Waits until `happened`.
+/// Polls until `condition` holds.
 pub async fn wait_for(what: &str, happened: impl Fn() -> bool) {
     let look = async {
         while !happened() {

@@ -1,4 +1,4 @@
-//! A log that is called and waited for.
+//! Blocking wrappers around the log's asynchronous writes.
 #![allow(dead_code, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, unreachable_pub)]
 
 use floe_store::{LogError, LogRecord, LogStore, Position, log::Done, twin::Disk};
@@ -21,7 +21,7 @@ pub fn records(term: u64, indexes: std::ops::RangeInclusive<u64>) -> Vec<LogReco
     indexes.map(|i| record(term, i, 100)).collect()
 }
 
-/// Runs a future that waits for nothing but a queue with room.
+/// Busy-polls a future that waits only for queue capacity.
 pub fn now<T>(future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     loop {
@@ -39,7 +39,7 @@ pub fn done() -> (Done, Answer) {
     (Box::new(move |result| send.send(result).unwrap()), receive)
 }
 
-/// Calls and waits until it is durable.
+/// Appends entries and waits until they are durable.
 pub fn append(log: &LogStore, records: Vec<LogRecord>) -> Result<(), LogError> {
     let (done, answer) = done();
     now(log.append(records, done))?;
