@@ -1,9 +1,9 @@
-//! Measures the time from the death of a node to its work running elsewhere (P8), with the default timings.
+//! Measures the time from a node failure until its workload runs on another node, with the default timings.
 //!
 //! usage: node_loss [ROUNDS]
 //!
-//! It runs a server and two clients in a network namespace of its own. Each round kills the client that has the job's task, with the
-//! task itself, and stops when the servers say that a new allocation runs on the other one; then the dead one comes back.
+//! Runs a server and two clients in a private network namespace. Each round kills the client that runs the job's task, along with the task.
+//! The clock stops when the server reports a new allocation running on the other client; the killed client is then restarted.
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, reason = "a program for people")]
 
 #[path = "support/connection.rs"]
@@ -71,7 +71,7 @@ async fn bench(rounds: usize) {
         .await;
 }
 
-/// The agent with this number; the first is the server, at the default ports.
+/// Starts agent `number`. Agent 0 is the server and uses the default ports.
 fn start(dir: &Path, number: usize, settings: &Value) -> Process {
     let port = 4646 + 10 * number;
     let mut config =
@@ -104,7 +104,7 @@ fn all_ready(nodes: &Value) -> Option<()> {
     (nodes.len() == 2 && nodes.iter().all(|n| n["Status"] == "ready")).then_some(())
 }
 
-/// The agent on which the job's task runs, once that is not `but`.
+/// Waits until the job's task runs on an agent other than `except`, and returns that agent's number.
 async fn place(but: Option<usize>) -> usize {
     let look = |all: &Value| {
         let running = all.as_array()?.iter().find(|a| a["ClientStatus"] == "running" && a["DesiredStatus"] == "run")?;
@@ -114,7 +114,7 @@ async fn place(but: Option<usize>) -> usize {
     wait(|| ask("GET", "/v1/job/moving/allocations", Value::Null), look).await
 }
 
-/// Kills what runs in the agent's cgroups: a machine that dies takes its tasks along.
+/// Kills every process in the agent's cgroups, as a machine failure would.
 fn end_tasks(number: usize) {
     let slice = format!("floe-bench-{number}.slice");
     for process in fs::read_dir("/proc").unwrap().flatten() {

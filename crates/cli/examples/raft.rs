@@ -1,12 +1,13 @@
-//! Measures three servers beside three of etcd: durable writes, reads, and the time without writes when a leader dies (P9 to P12).
+//! Measures a three-server cluster against three etcd members: durable writes, reads, and write downtime after a leader failure.
 //!
 //! usage: raft [--folder DIR] [--seconds N] [--rounds N] [--kills N] [--only floe|etcd] [--write variables|jobs]
 //!
-//! It runs both, in turn (floe etcd etcd floe), in a network namespace of its own, each client with a connection of its own. A write of
-//! floe puts a variable, which the servers seal, or with `--write jobs` registers a job that places nothing, which is two entries of the log; of etcd it
-//! puts a value of the same size. Both have TLS between the servers and none to the clients, who speak what most of their users do: HTTP/1.1 with
-//! floe, gRPC with etcd.
-//! Kills come while eight clients write; what is measured ends with the first write that began after the kill and was acknowledged.
+//! Runs both in alternating order (floe etcd etcd floe) in a private network namespace, with one connection per client. A floe write puts a
+//! variable, which the servers encrypt; with `--write jobs` it registers a job without allocations, which takes two log entries. An etcd
+//! write puts a value of the same size. Both use TLS between servers and plaintext for clients, over the protocol that most of their users
+//! use: HTTP/1.1 for floe, gRPC for etcd.
+//!
+//! Leaders are killed while eight clients write. The downtime ends when the first write that started after the kill is acknowledged.
 #![allow(
     clippy::print_stdout,
     clippy::unwrap_used,
@@ -38,26 +39,26 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How many servers a cluster has.
+/// Servers per cluster.
 const SERVERS: usize = 3;
-/// How many clients write while leaders are killed.
+/// Number of clients that write while leaders are killed.
 const LOAD: usize = 8;
-/// How long one request may take while leaders are killed, before it is sent again.
+/// Timeout before a request is retried while leaders are killed.
 const PATIENCE: Duration = Duration::from_millis(250);
 
-/// Three servers of one kind.
+/// A three-server cluster of floe or etcd.
 trait Cluster: Send + Sync {
     fn name(&self) -> &'static str;
-    /// A client of a server.
+    /// Creates a client connection to `server`.
     fn client(&self, server: usize) -> Connection;
-    /// A durable write of a key; false when it was refused.
+    /// Writes a key durably. Returns false if the write fails.
     fn write<'a>(&'a self, connection: &'a mut Connection, key: u64) -> BoxFuture<'a, bool>;
-    /// A linearizable read of a key that is there; false when it was refused.
+    /// Reads an existing key linearizably. Returns false if the read fails.
     fn read<'a>(&'a self, connection: &'a mut Connection, key: u64) -> BoxFuture<'a, bool>;
     fn leader(&self) -> BoxFuture<'_, Option<usize>>;
-    /// Hands the leadership to this server; returns when the command does.
+    /// Transfers leadership to server `to`. Returns when the command completes.
     fn transfer(&self, to: usize) -> BoxFuture<'_, ()>;
-    /// SIGKILL.
+    /// Kills the server with SIGKILL.
     fn kill(&self, server: usize);
     fn start(&self, server: usize);
 }
@@ -97,7 +98,7 @@ async fn run(options: &Options) {
     println!("| round | cluster | what | a second | p50 ms | p99 ms |");
     println!("|---|---|---|---|---|---|");
     for round in 1..=options.rounds {
-        // Each comes first as often as second, so that a machine that slows down hurts both.
+        // Alternate the order, so that a machine that slows down affects both equally.
         let order = if round % 2 == 1 { ["floe", "etcd"] } else { ["etcd", "floe"] };
         for name in order.into_iter().filter(|name| options.only.as_deref().is_none_or(|only| only == *name)) {
             let dir = tempfile::tempdir_in(&options.folder).unwrap();
@@ -142,7 +143,7 @@ impl Table {
     }
 }
 
-/// What the disk does by itself.
+/// Measures the disk's raw `fdatasync` latency as a baseline.
 fn sync(table: &Table, dir: &Path) {
     use std::os::unix::fs::FileExt;
     let file = std::fs::File::create(dir.join("raw")).unwrap();
@@ -167,7 +168,7 @@ async fn wait_leader(cluster: &Arc<dyn Cluster>) -> usize {
     }
 }
 
-/// Clients that ask as fast as they are answered.
+/// Runs clients that send requests back to back, and returns the latencies.
 async fn hammer(cluster: &Arc<dyn Cluster>, clients: usize, servers: &[usize], time: Duration, reads: bool) -> Vec<Duration> {
     let mut tasks = Vec::new();
     for client in 0..clients {
@@ -193,7 +194,7 @@ async fn hammer(cluster: &Arc<dyn Cluster>, clients: usize, servers: &[usize], t
     all
 }
 
-/// Clients that write all the while, whatever happens, until this is dropped.
+/// Background clients that keep writing through failures until this value is dropped.
 struct Load {
     stop: Arc<AtomicBool>,
     written: Arc<AtomicU64>,
@@ -213,7 +214,7 @@ impl Load {
                     let write = cluster.write(&mut connections[turn % SERVERS], 100 + client as u64);
                     match tokio::time::timeout(PATIENCE, write).await {
                         Ok(true) => drop(written.fetch_add(1, Ordering::Relaxed)),
-                        // Nobody listens there just now.
+                        // The server is currently unavailable.
                         _ => tokio::time::sleep(Duration::from_millis(10)).await,
                     }
                 }
@@ -229,7 +230,7 @@ impl Drop for Load {
     }
 }
 
-/// How long it takes until any of these servers acknowledges a write that begins now.
+/// Measures how long it takes until one of `servers` acknowledges a write that starts now.
 async fn until_written(cluster: &Arc<dyn Cluster>, servers: Vec<usize>) -> Duration {
     let began = Instant::now();
     let probes = servers.into_iter().map(|server| {
@@ -257,7 +258,7 @@ async fn kills(cluster: &Arc<dyn Cluster>, count: usize, table: &Table) {
         while !matches!(tokio::time::timeout(PATIENCE, cluster.read(&mut connection, 99)).await, Ok(true)) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        // It is back; the next leader is not killed while this one has still to catch up.
+        // The server is back. Let it catch up before the next leader is killed.
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     let took = gaps.iter().sum();
@@ -265,7 +266,7 @@ async fn kills(cluster: &Arc<dyn Cluster>, count: usize, table: &Table) {
     println!("<!-- {}: {} writes were acknowledged meanwhile -->", cluster.name(), load.written.load(Ordering::Relaxed));
 }
 
-/// The longest pause between two acknowledged writes of one client while the leadership is handed over.
+/// Measures the longest gap between two acknowledged writes of one client during a leadership transfer.
 async fn transfers(cluster: &Arc<dyn Cluster>, count: usize, table: &Table) {
     let mut pauses = Vec::new();
     for _ in 0..count {

@@ -1,9 +1,9 @@
-//! Measures how soon an agent that was killed has all its tasks again, and what they notice of it (P21).
+//! Measures how quickly a killed agent reattaches to all its tasks, and whether the tasks are disturbed.
 //!
 //! usage: reattach [TASKS] [ROUNDS]
 //!
-//! It runs an agent in a network namespace of its own, with TASKS containers on its bridge, kills it and starts it again. All the while one of the
-//! containers is asked for a page, one request after the other.
+//! Runs an agent in a private network namespace with TASKS containers on its bridge, then kills and restarts it. Throughout, one of the
+//! containers serves back-to-back HTTP requests.
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a program for people")]
 
 #[path = "support/agent.rs"]
@@ -25,9 +25,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Where the page is in its container.
+/// HTTP port inside the container.
 const PORT: u16 = 8080;
-/// How long a request may take.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 fn main() {
@@ -38,7 +37,7 @@ fn main() {
     tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap().block_on(bench(tasks, rounds));
 }
 
-/// When each allocation's task started, and how often it was started again; `None` while one does not run.
+/// Returns the start time and restart count of each allocation's task, or `None` if any task has not started.
 async fn running(client: &ApiClient, jobs: &[(&str, usize)]) -> Option<BTreeMap<String, (Timestamp, u64)>> {
     let mut all = BTreeMap::new();
     for (id, count) in jobs {
@@ -53,7 +52,7 @@ async fn running(client: &ApiClient, jobs: &[(&str, usize)]) -> Option<BTreeMap<
     Some(all)
 }
 
-/// Asks for a page again and again.
+/// Requests a page in a loop and counts successes and failures.
 struct Visitor {
     stop: Arc<AtomicBool>,
     served: Arc<AtomicU64>,

@@ -1,9 +1,9 @@
-//! Measures the time from submitting a job to its process running (P1), and the memory of idle agents and per running task (P18).
+//! Measures the time from job submission to a running process, and the memory use of idle agents and per running task.
 //!
 //! usage: submit [RUNS] [bridge|host]
 //!
-//! It runs a server, a client of it, and then an agent that is both, in a network namespace of its own, and submits RUNS jobs to that one, one after the other. Each is one HTTP request;
-//! the clock stops at the moment that the task's supervisor wrote down as the process' start.
+//! In a private network namespace, runs a server with a separate client, then a combined agent, and submits RUNS jobs to the latter in
+//! sequence. Each submission is one HTTP request; the clock stops at the process start time that the task's supervisor recorded.
 #![allow(
     clippy::print_stdout,
     clippy::unwrap_used,
@@ -35,7 +35,7 @@ fn main() {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(bench(runs, &mode));
 }
 
-/// Submits a job; returns the milliseconds until its process ran.
+/// Submits a job and returns the milliseconds until its process started.
 async fn submit(client: &ApiClient, id: &str, mode: &str) -> f64 {
     let job = job(id, mode, 1, &["/usr/bin/sleep", "1000"]);
     let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as i64;
@@ -100,7 +100,7 @@ fn percentile(sorted: &[f64], p: usize) -> f64 {
     sorted[(sorted.len() - 1) * p / 100]
 }
 
-/// Gives an agent a moment to come to rest, and says what it takes then; returns its proportional memory in MiB.
+/// Lets an agent settle, prints its memory use, and returns its PSS in MiB.
 async fn rest(what: &str, agent: &Agent) -> f64 {
     tokio::time::sleep(Duration::from_secs(2)).await;
     let (pss, private) = memory(agent.child.id());
@@ -108,13 +108,13 @@ async fn rest(what: &str, agent: &Agent) -> f64 {
     pss
 }
 
-/// A server and a client, each an agent of its own. The server runs from a copy of the program: of one file they would share the pages, and each would seem
-/// smaller than it is alone.
+/// Measures a server and a client as separate agents. The server runs from a copy of the binary: otherwise the two would share pages, and
+/// each would look smaller than it is alone.
 async fn parts() {
     let dir = tempfile::tempdir().unwrap();
     let (copy, token_file) = (dir.path().join("floe"), dir.path().join("token"));
     fs::copy(namespace::floe(), &copy).unwrap();
-    // Pages of a program that was just built cannot be given back before they are on disk.
+    // The pages of a freshly built binary cannot be released until they are on disk.
     fs::File::open(namespace::floe()).unwrap().sync_all().unwrap();
     let server = Agent::with(copy, json!({ "server": { "enabled": true } }));
     let api = ApiClient::new(ADDRESS, None, None).unwrap();
@@ -127,7 +127,7 @@ async fn parts() {
     let client = Agent::with(namespace::floe(), settings);
     client.ready(&ApiClient::new("http://127.0.0.1:4656", None, None).unwrap()).await;
     rest("client, just started", &client).await;
-    // Long enough for it to give back what its start needed, and for all that it does again and again to have come round since.
+    // Long enough for the client to release its startup memory, and for every periodic task to run after that.
     tokio::time::sleep(Duration::from_secs(75)).await;
     rest("client", &client).await;
     println!("its first task runs after {:.1} ms", submit(&api, "first", "bridge").await);

@@ -1,9 +1,9 @@
-//! Measures what `submit` does with floe, with a Docker Swarm: the time from creating a service to its process running (P1).
+//! Measures the time from creating a Docker Swarm service to a running process, for comparison with `submit`.
 //!
 //! usage: swarm [RUNS] [bridge|host]
 //!
-//! It runs a Docker daemon of its own, in namespaces and folders of its own, with a swarm of one node and an image that is there already. The clock stops at the
-//! moment that Docker calls the container's start.
+//! Runs a private Docker daemon, with its own namespaces and directories, as a single-node swarm with a preloaded image. The clock stops at
+//! the container start time that Docker reports.
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_precision_loss)]
 
 #[path = "support/namespace.rs"]
@@ -21,7 +21,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-/// What the daemon may take to start, and a service.
+/// Timeout for the daemon or a service to start.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn main() {
@@ -61,7 +61,7 @@ impl Docker {
         docker
     }
 
-    /// An image that holds one program.
+    /// Imports an image that contains a single executable.
     fn image(&self) {
         let bin = self.dir.path().join("image/bin");
         fs::create_dir_all(&bin).unwrap();
@@ -70,7 +70,7 @@ impl Docker {
         self.ask("POST", "/images/create?fromSrc=-&repo=bench&tag=1", &archive);
     }
 
-    /// Creates a service, and removes it when it runs; returns the milliseconds that it took to run.
+    /// Creates a service, removes it once it runs, and returns its start latency in milliseconds.
     fn run(&self, name: &str, mode: &str) -> f64 {
         let networks = if mode == "host" { json!([{ "Target": "host" }]) } else { Value::Null };
         let task = json!({ "ContainerSpec": { "Image": "bench:1", "Command": ["/bin/sleep", "1000"] }, "Networks": networks });
@@ -97,7 +97,7 @@ impl Docker {
         serde_json::from_slice(&self.ask(method, path, &body)).unwrap_or(Value::Null)
     }
 
-    /// One request, one connection.
+    /// Sends one request on a new connection and returns the response body.
     fn ask(&self, method: &str, path: &str, body: &[u8]) -> Vec<u8> {
         let mut stream = UnixStream::connect(socket(self.dir.path())).unwrap();
         let head = format!("{method} {path} HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n", body.len());

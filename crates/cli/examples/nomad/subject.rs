@@ -15,7 +15,7 @@ use tokio::{io::AsyncWriteExt, net::TcpStream, task::JoinSet};
 
 const HTTP: &str = "127.0.0.1:4646";
 const TOKEN_FILE: &str = "/run/floe/tokens/4646";
-/// How long anything may take.
+/// Timeout for every request and wait.
 const DEADLINE: Duration = Duration::from_secs(90);
 
 pub(crate) struct Subject {

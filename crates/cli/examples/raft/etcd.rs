@@ -1,10 +1,10 @@
-//! etcd, with its own defaults, by gRPC; only its servers speak TLS with each other, as floe's do.
+//! The etcd cluster, with default settings, accessed over gRPC. As with floe, only peer connections use TLS.
 
 use super::{Cluster, Connection, Protocol, SERVERS, process::Process};
 use futures::{FutureExt, future::BoxFuture};
 use std::{path::Path, process::Command, time::Duration};
 
-/// As many bytes as floe's job has.
+/// Same value size as in the floe benchmark.
 const VALUE_BYTES: usize = super::floe::VALUE_BYTES;
 
 pub(crate) struct Etcd {
@@ -19,7 +19,7 @@ fn peer(server: usize) -> String {
     format!("https://127.0.0.1:{}", 2380 + 10 * server)
 }
 
-/// A field of protobuf that holds bytes.
+/// Encodes a length-delimited protobuf field.
 fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
     let mut out = vec![number << 3 | 2];
     let mut left = bytes.len();
@@ -35,11 +35,11 @@ fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
 fn ctl(args: &[&str]) -> Option<Vec<u8>> {
     let all: Vec<String> = (0..SERVERS).map(client).collect();
     let out = Command::new("etcdctl").env("ETCDCTL_API", "3").arg(format!("--endpoints={}", all.join(","))).args(args).output().unwrap();
-    // Asked of all servers it fails when one is down, and says what the others answered.
+    // With one endpoint down, etcdctl fails but still prints the other endpoints' responses.
     (!out.stdout.is_empty()).then_some(out.stdout)
 }
 
-/// The servers that answer: where each is, its id, and who leads in its eyes.
+/// Returns the index, member ID and current leader ID of each reachable server.
 fn status() -> Vec<(usize, u64, u64)> {
     let Some(out) = ctl(&["endpoint", "status", "-w", "json"]) else { return Vec::new() };
     let all: Vec<serde_json::Value> = serde_json::from_slice(&out).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! floe, with its own defaults, by its API.
+//! The floe cluster, with default settings, accessed over its HTTP API.
 
 use super::{Cluster, Connection, Protocol, SERVERS, namespace, process::Process};
 use futures::{FutureExt, future::BoxFuture};
@@ -11,10 +11,10 @@ use std::{
     time::Duration,
 };
 
-/// How large a value is; about what the job below has as JSON.
+/// Size of a value, roughly that of the job below as JSON.
 pub(crate) const VALUE_BYTES: usize = 256;
 
-/// What is written and read.
+/// The kind of object that is written and read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Things {
     Variables,
@@ -24,7 +24,7 @@ pub(crate) enum Things {
 pub(crate) struct Floe {
     things: Things,
     servers: Vec<Process>,
-    /// What is written is always something new.
+    /// Counter that makes every write differ from the previous one.
     edition: AtomicU64,
 }
 
@@ -126,7 +126,7 @@ impl Cluster for Floe {
         async {
             for n in 0..SERVERS {
                 let all = members(n).await.unwrap_or_default();
-                // Only a leader is sure that it is one.
+                // Trust only a server's claim about itself: a follower's view may be stale.
                 if all.iter().any(|m| m["Leader"] == true && m["Node"] == format!("s{n}")) {
                     return Some(n);
                 }

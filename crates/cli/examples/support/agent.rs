@@ -1,4 +1,4 @@
-//! An agent; its client has room for more tasks than the machine has processors for.
+//! An agent for benchmarks. Its client advertises more CPU than the machine has, so that many tasks fit.
 
 use super::namespace;
 use floe_api::{ApiClient, types::JobRegisterRequest};
@@ -20,12 +20,12 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    /// Server and client in one.
+    /// Starts a combined server and client.
     pub(crate) fn start() -> Self {
         Self::with(namespace::floe(), json!({ "server": { "enabled": true }, "client": client() }))
     }
 
-    /// What the settings say, run by this program.
+    /// Starts the binary `program` with the given configuration.
     pub(crate) fn with(program: PathBuf, mut settings: Value) -> Self {
         let dir = tempfile::tempdir().unwrap();
         settings["data_dir"] = json!(dir.path().join("data"));
@@ -38,7 +38,7 @@ impl Agent {
         Command::new(program).args(["agent", "-log-level", "error", "-config"]).arg(config).spawn().unwrap()
     }
 
-    /// SIGKILL, and another one on the same folder.
+    /// Kills the agent with SIGKILL and starts a new one on the same data directory.
     #[allow(dead_code, reason = "not every bench kills it")]
     pub(crate) fn replace(&mut self) {
         self.child.kill().unwrap();
@@ -46,7 +46,7 @@ impl Agent {
         self.child = Self::spawn(&self.program, &self.dir);
     }
 
-    /// Waits until all is well with the parts that it has.
+    /// Waits until the agent's server and client, whichever are enabled, are healthy.
     pub(crate) async fn ready(&self, client: &ApiClient) {
         let began = Instant::now();
         while !client.agent_health().await.is_ok_and(|h| [h.server, h.client].iter().flatten().all(|part| part.ok)) {
@@ -55,14 +55,14 @@ impl Agent {
         }
     }
 
-    /// SIGTERM.
+    /// Stops the agent with SIGTERM and waits for it to exit.
     pub(crate) fn end(mut self) {
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(self.child.id().cast_signed()), nix::sys::signal::Signal::SIGTERM).unwrap();
         self.child.wait().unwrap();
     }
 }
 
-/// The settings of a client.
+/// Returns the `client` configuration block.
 pub(crate) fn client() -> Value {
     json!({
         "enabled": true,
@@ -73,7 +73,7 @@ pub(crate) fn client() -> Value {
     })
 }
 
-/// A service with as many allocations of one task.
+/// Builds a service job with `count` allocations of one task.
 pub(crate) fn job(id: &str, mode: &str, count: usize, command: &[&str]) -> Job {
     let [program, args @ ..] = command else { panic!("no command") };
     let value = json!({

@@ -1,4 +1,4 @@
-//! A client's connection, made when it is needed.
+//! An HTTP client connection that is established on demand.
 
 use http_body_util::{BodyExt, Full};
 use hyper::{
@@ -9,7 +9,7 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
-/// What a server's own clients speak.
+/// The protocol that a server's usual clients use.
 #[derive(Clone, Copy)]
 pub(crate) enum Protocol {
     /// Nomad's clients and curl, without TLS.
@@ -27,13 +27,13 @@ pub(crate) struct Connection {
     address: String,
     protocol: Protocol,
     sender: Option<Sender>,
-    /// The one by which floe's agent knows root.
+    /// The local token that authenticates root to a floe agent.
     token: Option<String>,
 }
 
-/// What came back.
+/// A fully read response.
 pub(crate) struct Answer {
-    /// Whether it was done: by the status, and by `grpc-status` of the head or the end where there is one.
+    /// Whether the request succeeded, by HTTP status and, if present, the `grpc-status` header or trailer.
     pub(crate) is_ok: bool,
     pub(crate) body: Bytes,
 }
@@ -80,9 +80,9 @@ impl Connection {
         Self { address, protocol, sender: None, token: None }
     }
 
-    /// Sends a request; `None` when the connection broke or could not be made.
+    /// Sends a request. Returns `None` if the connection broke or could not be established.
     pub(crate) async fn send(&mut self, method: &str, path: &str, content: &str, body: Vec<u8>) -> Option<Answer> {
-        // One that is given up in the middle of an answer is of no more use.
+        // Take the sender out, so that a request cancelled mid-response does not leave an unusable connection behind.
         let mut sender = match self.sender.take().filter(|sender| !sender.is_closed()) {
             Some(sender) => sender,
             None => {

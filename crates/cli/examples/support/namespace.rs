@@ -1,11 +1,12 @@
-//! A network namespace of its own for a bench, and the program that it measures.
+//! Runs a benchmark in a private network namespace, and locates the binary under test.
 
 use std::{path::PathBuf, process::Command};
 
-/// Set within the namespace.
+/// Environment variable that is set inside the namespace.
 const INNER: &str = "FLOE_BENCH_INNER";
 
-/// Runs this program again with `args` in new namespaces. Returns there, and only there. `./dev bench` has built floe beside it.
+/// Re-executes this program with `args` in new namespaces. Returns only in the re-executed process. Requires the floe binary that `./dev
+/// bench` builds.
 pub(crate) fn enter(args: &[String]) {
     if std::env::var_os(INNER).is_some() {
         return;
@@ -17,7 +18,7 @@ pub(crate) fn enter(args: &[String]) {
     std::process::exit(status.expect("unshare is installed").code().unwrap_or(1));
 }
 
-/// The floe that was built: it lies two folders above this program, which is an example.
+/// Path of the built floe binary, in the parent of this example's directory.
 pub(crate) fn floe() -> PathBuf {
     let exe = std::env::current_exe().expect("this program has a path");
     exe.ancestors().nth(2).expect("an example lies in target/PROFILE/examples").join("floe")

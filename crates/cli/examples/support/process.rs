@@ -1,11 +1,11 @@
-//! Servers as processes.
+//! Restartable server processes.
 
 use std::{
     process::{Child, Command, Stdio},
     sync::Mutex,
 };
 
-/// A server's command and, while it runs, its process. It ends with this.
+/// A server's command line and, while it runs, its process. The process is killed on drop.
 pub(crate) struct Process {
     program: String,
     args: Vec<String>,
@@ -24,7 +24,7 @@ impl Process {
         *self.child.lock().unwrap() = Some(child.expect("the program is installed"));
     }
 
-    /// SIGKILL.
+    /// Kills the process with SIGKILL.
     pub(crate) fn kill(&self) {
         if let Some(mut child) = self.child.lock().unwrap().take() {
             child.kill().unwrap();

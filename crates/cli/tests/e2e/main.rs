@@ -1,20 +1,21 @@
-//! End-to-end tests: real agents, containers and networks, seen from outside.
+//! Black-box end-to-end tests with real agents, containers and networks.
 //!
-//! Every test gets a [`world`] of its own: a network namespace and a mount namespace that play a machine, a folder, and names that
-//! nobody else uses. So tests run side by side, and the machine stays as it was; after each test that is checked, inside and outside.
+//! Each test runs in its own [`world`]: a network namespace and a mount namespace that simulate a machine, plus a directory and unique
+//! names. Tests therefore run in parallel and leave the machine unchanged, which is verified both inside the world and on the machine
+//! itself.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | [`world`] | the machine that a test plays on, and the search for what was left behind |
-//! | [`agent`], [`command`] | agents and commands as processes |
-//! | [`http`], [`api`] | requests down to the byte, and what tests ask of an agent |
-//! | [`job`] | jobs in few words |
-//! | [`load`] | writers that know what was acknowledged |
-//! | [`outsider`] | what answers in place of services outside of the cluster |
-//! | [`traffic`] | requests to what jobs serve |
-//! | the others | scenarios, one module a subject |
+//! | [`world`] | the simulated machine, and leak detection |
+//! | [`agent`], [`command`] | agent and CLI processes |
+//! | [`http`], [`api`] | raw HTTP requests, and the tests' API client |
+//! | [`job`] | job builders |
+//! | [`load`] | background writers that track acknowledged writes |
+//! | [`stub_server`] | stubs for external services |
+//! | [`traffic`] | requests to the services that jobs run |
+//! | the others | test scenarios, one module per topic |
 //!
-//! Nothing sleeps to let something happen: tests wait for it, by blocking queries or by looking again, until a deadline.
+//! Tests do not sleep to let something happen: they wait with blocking queries or by polling, up to a deadline.
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::print_stderr)]
 

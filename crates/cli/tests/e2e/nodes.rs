@@ -1,4 +1,4 @@
-//! Nodes that die and come back, and agents that are only one of server and client.
+//! Node failure and recovery, with server-only and client-only agents.
 
 use crate::{
     agent::Agent,
@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A server that notices a silent node within a few seconds, and two clients.
+/// Starts two clients and a server that detects missed heartbeats within a few seconds.
 fn cluster(world: &World) -> (Arc<Agent>, [Arc<Agent>; 2]) {
     let quick = |c: &mut Value| {
         c["server"]["min_heartbeat_ttl"] = json!("1s");
@@ -45,7 +45,7 @@ fn wait_node(server: &Agent, name: &str, status: &str) -> Value {
 fn work_of_a_dead_node_moves_and_its_stale_tasks_end_when_it_is_back() {
     world(|world| {
         let (server, clients) = cluster(world);
-        // A node that was thought dead finds tasks that nobody wants any more; nothing of that is an error.
+        // A node that was marked down returns to find tasks that are no longer wanted. That must not be logged as an error.
         let job = web("web").copies(3).announced("web", &["a"]);
         let before = server.api().run(&job);
         let victim = node_of(&clients, &before[0]).clone();
@@ -88,7 +88,7 @@ fn work_of_a_dead_node_moves_and_its_stale_tasks_end_when_it_is_back() {
 #[test]
 fn a_node_that_dies_together_with_the_leader_is_missed_as_soon() {
     world(|world| {
-        // With default timings: they are what is promised.
+        // Use the default timings, because the guarantee applies to them.
         let servers = three(world);
         let clients = ["c1", "c2"].map(|name| world.agent(name).client_of(&servers[0]).start());
         let job = web("web").copies(2);
@@ -97,7 +97,7 @@ fn a_node_that_dies_together_with_the_leader_is_missed_as_soon() {
         let (victim, survivor) = (node_of(&clients, &before[0]), node_of(&clients, &before[1]));
         let (lost, kept) = (id(&before[0]), id(&before[1]));
         let pid = survivor.task_pid(&kept, "t");
-        // Asked last: on a busy machine another one may lead by now.
+        // Query the leader last: on a busy machine leadership may have changed by now.
         let leads = leader(&servers, &servers[0]);
         let died = Instant::now();
         for agent in [leads, victim] {
@@ -115,11 +115,11 @@ fn a_node_that_dies_together_with_the_leader_is_missed_as_soon() {
         });
         let moved = died.elapsed();
         eprintln!("missed after {missed:?}, and its work ran elsewhere after {moved:?}");
-        // An election and the start of a task come on top, on a machine that is busy.
+        // Leave time for an election and a task start on a busy machine.
         let bound = 3 * Duration::from_nanos(FAILOVER_TTL.0.try_into().unwrap());
         assert!(moved < bound, "its work ran elsewhere only after {moved:?}");
         assert_eq!(server.api().alloc(&lost)["ClientStatus"], "lost");
-        // The new leader had not heard of the other one either, and did not take it for dead.
+        // The new leader had no heartbeat from the surviving node either, and did not mark it down.
         wait_node(server, survivor.name(), "ready");
         assert_eq!(server.api().alloc(&kept)["ClientStatus"], "running");
         assert_eq!(survivor.task_pid(&kept, "t"), pid);
@@ -193,7 +193,7 @@ fn an_agent_without_a_server_passes_requests_on() {
             let full = server.api().alloc(&id);
             assert_eq!(page(HOST, port(&full, "http")).as_deref().map(str::trim), Some(id.as_str()));
         }
-        // Output is read through any agent, wherever the task runs.
+        // Logs can be read through any agent, wherever the task runs.
         let talker = service("talk", "echo hello; exec sleep 10000").kind("system").group(|g| g["Name"] = json!("g"));
         server.api().submit(&talker);
         let all = server.api().wait("both talk", &talker.path("/allocations"), |all| {
@@ -205,7 +205,7 @@ fn an_agent_without_a_server_passes_requests_on() {
                 assert_eq!(asked.wait_output(alloc, "t", "hello"), "hello\n");
             }
         }
-        // Root on the machine of a client has to do with its own node, and with nothing else.
+        // Root on a client machine has access to that node only.
         let own = all.iter().filter(|id| !clients[0].api().logs(id, "t", "stdout").is_empty()).count();
         assert_eq!(
             (own, clients[0].api().get("/v1/allocations").as_array().unwrap().iter().filter(|a| a["JobID"] == "talk").count()),
@@ -257,7 +257,7 @@ fn a_client_goes_on_when_its_server_is_removed_and_stays_up() {
         let id = text(&peers.iter().find(|m| m["Node"] == "s2").unwrap()["ID"]).to_owned();
         world.floe(&["operator", "raft", "remove-peer", "-peer-id", &id, "-address", &format!("http://{}", servers[0].http())]).ok();
         eventually("the removed one knows", || servers[1].log().contains("this server was removed from the cluster").then_some(()));
-        // What it should run now it hears from another one.
+        // The client gets new allocations from another server.
         servers[0].api().run(&service("new", "exec sleep 10000"));
         assert_eq!(servers[0].api().get(&format!("/v1/allocation/{alloc}"))["ClientStatus"], "running");
         assert_eq!(client.task_pid(&alloc, "t"), pid, "the task never noticed");

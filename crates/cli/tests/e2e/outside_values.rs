@@ -24,7 +24,7 @@ use std::{
 
 const TOKEN: &str = "hvs.the-token-of-this-node";
 
-/// A Vault with an engine for keys and values at `secret` and one for databases at `database`, and a Consul: both at one address.
+/// A stub of Vault (a KV engine at `secret`, a database engine at `database`) and Consul, on one address.
 struct Stores {
     service: Outsider,
     shared: Arc<Shared>,
@@ -32,7 +32,7 @@ struct Stores {
 
 #[derive(Default)]
 struct Shared {
-    /// By the paths of the API.
+    /// Stored values by API path.
     values: Mutex<BTreeMap<String, Value>>,
     asked: Mutex<Vec<String>>,
     is_away: AtomicBool,
@@ -64,7 +64,7 @@ impl Stores {
         self.shared.is_away.store(is_away, Ordering::Relaxed);
     }
 
-    /// An agent that reads them, each second.
+    /// Builds an agent that polls both stores every second.
     fn agent<'w>(&self, world: &'w World, name: &str) -> AgentBuilder<'w> {
         let address = self.service.url();
         world.agent(name).set(|c| {

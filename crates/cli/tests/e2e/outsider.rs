@@ -1,4 +1,4 @@
-//! Services outside of the cluster that agents ask: what answers in their place.
+//! A stub HTTP server for the external services that agents call.
 
 use std::{
     io::{Read, Write},
@@ -10,14 +10,14 @@ use std::{
     thread,
 };
 
-/// Answers requests without a body, one after the other, until it is dropped.
+/// Serves bodyless requests one at a time until dropped.
 pub(crate) struct Outsider {
     address: SocketAddr,
     is_over: Arc<AtomicBool>,
 }
 
 impl Outsider {
-    /// `say` makes a status and a body of a request's path and its whole head.
+    /// Starts the server. `handler` maps a request's path and full head to a status and a body.
     pub(crate) fn start(say: impl Fn(&str, &str) -> (u16, String) + Send + 'static) -> Self {
         let (listener, is_over) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<AtomicBool>::default());
         let (address, ends) = (listener.local_addr().unwrap(), is_over.clone());
@@ -26,7 +26,7 @@ impl Outsider {
                 if ends.load(Ordering::Relaxed) {
                     return;
                 }
-                // One that is given up has nothing to say.
+                // Ignore errors: the client may have cancelled the request.
                 let _ = answer(stream.unwrap(), &say);
             }
         });

@@ -1,4 +1,4 @@
-//! Tasks on packages of Nix: from a cache, by a real nix with a store of the test's own; what goes wrong on the way, and what stays behind.
+//! Tasks that run from Nix packages, fetched from a binary cache by a real Nix into a per-test store: fetch failures and cleanup.
 
 use crate::{
     agent::Agent,
@@ -19,9 +19,9 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-/// Where the world's store is mounted. It cannot be in the world's folder: tasks have folders of their own in /tmp.
+/// Mount point of the world's Nix store. It cannot be in the world's directory, because tasks have a private /tmp.
 const NIX: &str = "/srv";
-/// Two packages, of which one needs the other: a shell and a few tools, and a text.
+/// Two packages: `greet`, with a shell and a few tools, and its dependency, a text file.
 const PACKAGES: &str = r#"
   system: let
     build = name: script: derivation {
@@ -43,16 +43,16 @@ const PACKAGES: &str = r#"
   ''
 "#;
 
-/// Debian's nix, and a cache with the packages, which are nowhere else.
+/// Debian's Nix, and a binary cache that holds the only copy of the test packages.
 pub(crate) struct Nix<'w> {
     pub(crate) world: &'w World,
     programs: PathBuf,
-    /// The package that needs the other one; its tools are found by name.
+    /// Store path of the `greet` package, whose tools are looked up by name.
     pub(crate) greet: String,
     key: String,
 }
 
-/// Runs a test in a world with these. Nix is fetched before: no world reaches Debian's mirrors.
+/// Runs a test in a world with Nix and the cache. Nix is fetched first, because worlds cannot reach Debian's mirrors.
 pub(crate) fn with_nix(test: impl FnOnce(&Nix<'_>) + Send) {
     let got = Command::new("../../nix/get-nix").output().expect("run nix/get-nix");
     assert!(got.status.success(), "{}", String::from_utf8_lossy(&got.stderr));
@@ -62,7 +62,7 @@ pub(crate) fn with_nix(test: impl FnOnce(&Nix<'_>) + Send) {
 
 impl<'w> Nix<'w> {
     fn new(world: &'w World, folder: &Path) -> Self {
-        // Where it is only root may go.
+        // Bind-mount Nix, because only root can access its original location.
         let (programs, store) = (world.dir().join("programs"), world.dir().join("nix"));
         open_folder(&programs);
         open_folder(&store);
@@ -76,7 +76,7 @@ impl<'w> Nix<'w> {
         nix.greet = nix.run("nix-store", &["--realise", &derivation]);
         let cache = format!("file://{}/cache?compression=none&secret-key={}", world.dir().display(), secret.display());
         nix.run("nix", &["copy", "--to", &cache, &nix.greet]);
-        // The nodes of the test begin with nothing.
+        // The test's nodes start with an empty store.
         for folder in ["store", "state"] {
             fs::remove_dir_all(Path::new(NIX).join(folder)).unwrap();
         }
@@ -98,7 +98,7 @@ impl<'w> Nix<'w> {
         ]
     }
 
-    /// Whose signatures the node trusts.
+    /// Environment for a node that trusts the cache's signing key.
     pub(crate) fn trusting(&self) -> Vec<(&'static str, String)> {
         self.env(&format!("trusted-public-keys = {}", self.key))
     }
@@ -116,7 +116,7 @@ impl<'w> Nix<'w> {
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 
-    /// Whether nobody has the package: nix removes what has no root.
+    /// Runs the Nix garbage collector and returns whether the package was removed, which means that it had no GC root.
     pub(crate) fn is_given_back(&self) -> bool {
         self.run("nix-store", &["--gc"]);
         !Path::new(&self.greet).exists()
@@ -142,7 +142,7 @@ fn failure(agent: &Agent, job: &Job) -> String {
     text(&event(&alloc, "t", "Driver Failure")["DisplayMessage"]).to_owned()
 }
 
-/// Nix' daemon, which does for others what only root may do.
+/// The Nix daemon, which performs privileged store operations for unprivileged users.
 struct Daemon(Child);
 
 impl Daemon {
@@ -176,7 +176,7 @@ fn a_package_comes_from_a_cache_and_stays_as_long_as_its_task() {
         let told = agent.api().alloc(&alloc)["TaskStates"]["t"]["Events"].to_string();
         assert!(told.contains("Fetching packages"), "{told}");
 
-        // Not while no agent runs, either.
+        // The GC root also holds while no agent is running.
         agent.kill();
         assert!(!nix.is_given_back());
         agent.start();
@@ -185,11 +185,11 @@ fn a_package_comes_from_a_cache_and_stays_as_long_as_its_task() {
         agent.api().stop(&job);
         eventually("its packages are given back", || nix.is_given_back().then_some(()));
 
-        // A path that a command names needs no further words.
+        // A store path in the command is fetched without being listed in `packages`.
         let named = self::job("named", &[], &format!("{}/bin/sh", nix.greet), &["-c", "echo $0; exec sleep 10000"]);
         let alloc = agent.api().run_one(&named);
         agent.api().wait_output(&alloc, "t", &nix.greet);
-        // What no cache has replaces nothing.
+        // An update to a package that no cache has leaves the running allocation in place.
         let missing = self::job("named", &[&nix.greet.replace("greet", "other")], "greet", &[]);
         agent.api().submit(&missing);
         agent.api().wait("it is told", &missing.path("/allocations"), |all| {
@@ -218,7 +218,7 @@ fn what_cannot_be_fetched_is_told() {
         assert!(inside.contains("is not a store path on this node: use a top-level path such as /srv/store/"), "{inside}");
         let nothing = failure(&agent, &job("nothing", &[], "greet", &[]));
         assert!(nothing.contains("no package is specified"), "{nothing}");
-        // Without nix the node does not offer the driver, and says what to do.
+        // Without Nix, the node does not offer the driver and reports why.
         let other = world.start_agent("n2");
         let eval = other.api().evaluate(&job("nowhere", &[&nix.greet], "greet", &[]));
         assert!(eval["FailedTGAllocs"].to_string().contains("missing drivers"), "{eval:#}");
@@ -244,7 +244,7 @@ fn a_flake_is_read_without_rights_and_once_for_each_allocation() {
         let job = job("flake", &[&source], "greet", &["sleep", "10000"]).restarts(3, 0);
         let alloc = agent.api().run_one(&job);
         agent.api().wait_output(&alloc, "t", "hello from a flake\n");
-        // Whoever starts again does not become something else by it.
+        // A restarted task keeps its resolved package, even if the flake has changed.
         flake("another flake");
         agent.api().put(&format!("/v1/client/allocation/{alloc}/restart"), &json!({}));
         agent.api().wait_output(&alloc, "t", "hello from a flake\nhello from a flake\n");
@@ -291,7 +291,7 @@ fn allocations_of_a_job_share_one_download_of_its_flake() {
 fn an_exec_task_keeps_the_system_generation_it_started_with() {
     with_nix(|nix| {
         nix.run("nix-store", &["--realise", &nix.greet]);
-        // The world has a /run of its own.
+        // The world has its own /run.
         std::os::unix::fs::symlink(&nix.greet, "/run/current-system").unwrap();
         let agent = nix.world.agent("n1").env(&nix.trusting()).start();
         let job = service("plain", "exec sleep 10000");
@@ -307,7 +307,7 @@ fn an_exec_task_keeps_the_system_generation_it_started_with() {
 fn a_package_comes_from_another_node() {
     with_nix(|nix| {
         let world = nix.world;
-        // Another machine's store is in the same place, and another one.
+        // Simulate another machine: a different store mounted at the same path.
         let store = world.dir().join("other");
         open_folder(&store);
         let script = format!(
@@ -328,7 +328,7 @@ fn a_package_comes_from_another_node() {
         let alloc = first.api().run_one(&on_second("signed", &nix.greet));
         first.api().wait_output(&alloc, "t", "hello from nix");
 
-        // What was built on a node has no signature.
+        // Locally built paths are unsigned.
         let expression = format!("({}) builtins.currentSystem", PACKAGES.replace("hello from nix", "built here"));
         let built = nix.run("nix-store", &["--realise", &nix.run("nix-instantiate", &["-E", &expression])]);
         let refused = failure(&first, &on_second("built", &built));

@@ -1,4 +1,4 @@
-//! `floe job plan`: what it says is what a run then does.
+//! `floe job plan` predicts what `floe job run` then does.
 
 use crate::{
     job::{Job, service},
@@ -11,7 +11,7 @@ fn file_of(world: &World, job: &Job) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-/// What the plan says in JSON, and its exit code.
+/// Returns the plan as JSON, and the exit code.
 fn planned(world: &World, file: &str) -> (Value, i32) {
     let outcome = world.floe(&["job", "plan", "-json-output", file]);
     (serde_json::from_str(&outcome.stdout).unwrap_or_else(|e| panic!("{e}: {outcome:#?}")), outcome.code.unwrap())
@@ -24,7 +24,7 @@ fn a_plan_shows_the_change_that_a_run_makes() {
         let job = service("s", "exec sleep 10000").set(|j| j["Update"]["MaxParallel"] = json!(2));
         let file = file_of(world, &job);
 
-        // A job that is not there yet: all of it is new, and still is after the plan.
+        // A new job: the plan shows everything as added, and registers nothing.
         let outcome = world.floe(&["plan", &file]);
         assert_eq!(outcome.code, Some(1), "{outcome:#?}");
         for words in ["+ Job: \"s\"", "+ Task Group: \"g\" (1 create)", "+ Task: \"t\" (forces create)", "All allocations can be placed"] {
@@ -34,14 +34,14 @@ fn a_plan_shows_the_change_that_a_run_makes() {
         assert_eq!(agent.api().get("/v1/jobs"), json!([]));
         world.floe(&["job", "run", "-check-index", "0", &file]).ok();
 
-        // The same again: nothing, in words and by the exit code.
+        // An unchanged job: both the output and the exit code report no changes.
         let (same, code) = planned(world, &file);
         assert_eq!((code, &same["Diff"]["Type"]), (0, &json!("None")));
         let index = same["JobModifyIndex"].as_u64().unwrap().to_string();
         let said = world.floe(&["job", "plan", &file]).ok();
         assert!(said.contains("Task Group \"g\": 1 ignore") && said.contains(&format!("-check-index {index} ")), "{said}");
 
-        // A change of the task and of the count.
+        // Change the task and the count.
         let changed = job.clone().copies(2).script("exec sleep 20000");
         let file = file_of(world, &changed);
         let outcome = world.floe(&["job", "plan", &file]);
@@ -60,14 +60,14 @@ fn a_plan_shows_the_change_that_a_run_makes() {
         let without = world.floe(&["job", "plan", "-diff=false", &file]);
         assert_eq!((without.code, without.stdout.contains("Task: ")), (Some(1), false), "{without:#?}");
 
-        // Somebody else is faster.
+        // A concurrent update makes the plan's index stale.
         let other = file_of(world, &job.clone().script("exec sleep 30000"));
         world.floe(&["job", "run", "-check-index", &index, &other]).ok();
         let file = file_of(world, &changed);
         let late = world.floe(&["job", "run", "-check-index", &index, &file]);
         late.fails(1, &["Enforcing job modify index", "conflicting job modify index", "floe job plan"]);
 
-        // By the index of a new plan it goes, and what was planned is done.
+        // With the index of a fresh plan, the run succeeds and does what was planned.
         let (said, code) = planned(world, &file);
         assert_eq!(code, 1);
         let wanted = &said["Annotations"]["DesiredTGUpdates"]["g"];
@@ -93,7 +93,7 @@ fn what_cannot_be_planned_is_no_change() {
         world.floe(&["plan", "-nonsense", "x.hcl"]).fails(255, &["nonsense"]);
         let refused = file_of(world, &service("refused", "true").task(|t| t["Kind"] = json!("x")));
         plan(&refused).fails(255, &["not supported yet", "kind"]);
-        // What finds no node is planned all the same, with what is missing.
+        // A job that fits on no node is still planned, and the output names the exhausted resource.
         let big = file_of(world, &service("big", "true").task(|t| t["Resources"] = json!({ "CPU": 20, "MemoryMB": 100_000_000 })));
         let outcome = plan(&big);
         assert_eq!(outcome.code, Some(1), "{outcome:#?}");

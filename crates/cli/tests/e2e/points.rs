@@ -1,5 +1,6 @@
-//! The agent dies at each named point of an allocation's life, from its arrival to the removal of its folders, and the next agent brings about
-//! the same end, with nothing left of either. The points stand in floe-client (`crash::point`), and are found there.
+//! Kills the agent at each named crash point of an allocation's lifecycle, from its arrival to the removal of its directories. The
+//! restarted agent must reach the same final state and leak nothing. The points are found by scanning floe-client's source for
+//! `crash::point`.
 
 use crate::{
     agent::{Agent, AgentBuilder},
@@ -18,10 +19,10 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, fs, os::unix::process::ExitStatusExt, path::Path, process::ExitStatus, sync::Arc};
 
-/// How many points there are at least: the net must not get wider unnoticed.
+/// Minimum number of crash points, so that coverage cannot shrink unnoticed.
 const AT_LEAST: usize = 56;
 
-/// The names of all points.
+/// Returns the names of all crash points.
 fn points() -> BTreeSet<String> {
     fn look(folder: &Path, found: &mut BTreeSet<String>) {
         for entry in fs::read_dir(folder).unwrap() {
@@ -40,7 +41,7 @@ fn points() -> BTreeSet<String> {
     found
 }
 
-/// Where a job's image and artifact come from.
+/// Sources of a job's packages, image and artifact.
 struct Sources<'w> {
     nix: &'w Nix<'w>,
     registry: Registry,
@@ -54,7 +55,7 @@ impl<'w> Sources<'w> {
         Self { nix, registry, base: image(nix.world, "base") }
     }
 
-    /// The name of an image that no node has, for its highest layer is new.
+    /// Pushes an image with a new top layer, so that no node has it cached, and returns its name.
     fn new_image(&self, number: usize) -> String {
         let top = self.nix.world.file(&format!("top-{number}/number"), number.to_string());
         let image = Image::new(vec![self.base.layers[0].clone(), layer(top.parent().unwrap())]);
@@ -62,8 +63,8 @@ impl<'w> Sources<'w> {
         self.registry.name(&format!("app:v{number}"))
     }
 
-    /// A service that has one of everything that a task can hold. First comes a task on packages, then one on an image, which does not listen to its
-    /// signal, and a third runs after them. All say that they ran.
+    /// Builds a service that uses every kind of resource a task can hold. A Nix task starts first, then an image task that ignores its kill
+    /// signal, and a third task runs after both stop. Each records that it ran.
     fn job(&self, number: usize) -> Job {
         let script = |task: &str, more: &str| json!(["-c", format!("umask 0; echo {task} >>/alloc/data/lives; {more}")]);
         let waits = "trap '' TERM; cat /local/page /local/greeting /data/words || exit 1; while :; do sleep 0.1; done";
@@ -89,11 +90,11 @@ impl<'w> Sources<'w> {
     }
 }
 
-/// An agent that dies again and again: as soon as it comes to the next of these points.
+/// An agent that crashes at each of the given points in turn.
 struct Mortal<'w> {
     world: &'w World,
     agent: Arc<Agent>,
-    /// Where it is still to die; the next point is the last one.
+    /// Remaining crash points, consumed from the end.
     points: Vec<String>,
 }
 
@@ -107,13 +108,13 @@ impl<'w> Mortal<'w> {
         self.agent.launch();
     }
 
-    /// Plays something from its begin to its end, in which the agent dies at least once. Then the last agent ends, and nothing is left of all of them.
+    /// Runs a scenario to completion, during which the agent crashes at least once. Then stops the agent and checks for leaks.
     fn live(&mut self, play: impl FnOnce(&mut Self)) {
         let (before, points) = (self.world.footprint(), self.points.len());
         eprintln!("another life");
         self.launch();
         play(self);
-        // What comes last may still be under way.
+        // The scenario's last step may still be in progress.
         self.until("it dies once", |mortal| (mortal.points.len() < points).then_some(()));
         self.until("it is ready", |mortal| mortal.agent.api().try_get("/v1/agent/health").filter(|h| h["client"]["ok"] == true));
         let end = self.agent.terminate();
@@ -131,7 +132,7 @@ impl<'w> Mortal<'w> {
         eprintln!("  the agent died at {:?}", self.points.pop().unwrap());
     }
 
-    /// Tries until it works, with whichever agent runs.
+    /// Retries `attempt` until it succeeds, restarting the agent whenever it has crashed.
     fn until<T>(&mut self, what: &str, mut attempt: impl FnMut(&Self) -> Option<T>) -> T {
         eventually(&format!("{what}; the next point is {:?}", self.points.last()), || {
             if let Some(end) = self.agent.ended() {
@@ -151,7 +152,7 @@ impl<'w> Mortal<'w> {
     }
 }
 
-/// A whole life of a job.
+/// Runs a job's full lifecycle, from submission to garbage collection.
 fn run(mortal: &mut Mortal<'_>, job: &Job) {
     mortal.send("the job is taken", || Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string()));
     let alloc = mortal.until("it runs", |mortal| {
@@ -171,10 +172,10 @@ fn run(mortal: &mut Mortal<'_>, job: &Job) {
     mortal.until("nobody knows it", |mortal| mortal.get("/v1/allocations").filter(|all| *all == json!([])));
 }
 
-/// A volume is made and removed.
+/// Creates and deletes a host volume.
 fn keep_a_volume(mortal: &mut Mortal<'_>) {
     let volume = mortal.until("the volume is made", |mortal| {
-        // Of one that was begun nobody knows whether it is there: it is asked for again, by its id.
+        // An interrupted create may or may not have taken effect, so retry it with the same ID.
         let begun = mortal.get("/v1/volumes?type=host")?.get(0).map(id).unwrap_or_default();
         let wish = json!({ "Volume": { "ID": begun, "Name": "made", "PluginID": "mkdir" } });
         let request = Request::new("PUT", "/v1/volume/host/create").body(wish.to_string());
@@ -196,7 +197,7 @@ fn die_at(wanted: impl Fn(&str) -> bool + Send) {
         let (world, sources) = (nix.world, Sources::new(nix));
         let words = world.file("volume/words", "words");
         let agent = world.agent("n1").env(&nix.trusting()).set(|c| {
-            // As few addresses as can be: one that is not given back is soon missed.
+            // Use a minimal subnet, so that a leaked address is noticed quickly.
             c["client"]["bridge_network_subnet"] = json!("172.26.64.0/29");
             c["client"]["host_volume"] = json!({ "data": { "path": words.parent() } });
         });
@@ -205,7 +206,7 @@ fn die_at(wanted: impl Fn(&str) -> bool + Send) {
             let job = sources.job(mortal.points.len());
             mortal.live(|mortal| run(mortal, &job));
         }
-        // Nix keeps what processes name, too, and those of other tests name the same.
+        // Nix also keeps paths that running processes reference, and other tests use the same paths.
         eventually("its packages are given back", || nix.is_given_back().then_some(()));
     });
 }

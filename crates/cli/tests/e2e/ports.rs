@@ -1,4 +1,4 @@
-//! Ports: given, refused, and reached from everywhere.
+//! Port assignment, port conflicts and reachability.
 
 use crate::{
     agent::Agent,
@@ -16,9 +16,9 @@ use std::{
     time::Duration,
 };
 
-/// How long an answer that comes may take.
+/// Timeout for an echo response.
 const ANSWER: Duration = Duration::from_secs(2);
-/// Answers each byte string with itself, over TCP and UDP alike.
+/// A Perl echo server for both TCP and UDP.
 const ECHO: &str = r#"
 use IO::Socket::INET; use IO::Select; $| = 1;
 my $port = $ENV{NOMAD_PORT_echo};
@@ -56,7 +56,7 @@ fn udp_echo(to: SocketAddr) -> Option<String> {
     Some(String::from_utf8_lossy(&answer[..length]).into_owned())
 }
 
-/// Both protocols answer.
+/// Whether the echo server responds over both TCP and UDP.
 fn echoes(ip: impl Into<IpAddr>, port: u16) -> bool {
     let to = SocketAddr::new(ip.into(), port);
     tcp_echo(to).as_deref() == Some("tcp") && udp_echo(to).as_deref() == Some("udp")
@@ -66,7 +66,7 @@ fn address(alloc: &Value) -> Ipv4Addr {
     text(&alloc["NetworkStatus"]["Address"]).parse().unwrap_or_else(|_| panic!("no address in {alloc:#}"))
 }
 
-/// Runs something in the network of an allocation.
+/// Runs a closure in an allocation's network namespace.
 fn in_alloc<T: Send>(agent: &Agent, alloc: &str, run: impl FnOnce() -> T + Send) -> T {
     World::inside_of(&PathBuf::from(format!("/run/{}/netns/{alloc}", agent.name())), run)
 }
@@ -126,7 +126,7 @@ fn host_mode_is_the_hosts_network_and_none_is_no_network() {
         agent.api().wait_status(&alloc, "complete");
         let output = agent.api().wait_output(&alloc, "t", "unreachable");
         assert!(!output.contains("eth0") && !output.contains("up0"), "{output}");
-        // Without a network block it is the host's network.
+        // Without a network block, the task uses the host network.
         let default = agent.api().run_one(&batch("default", "cat /proc/net/dev"));
         agent.api().wait_status(&default, "complete");
         assert!(agent.api().wait_output(&default, "t", "lo:").contains("up0:"));
@@ -146,7 +146,7 @@ fn a_port_that_another_job_holds_is_named_as_the_reason() {
         assert!(reason.contains("8080") && count == 1, "{exhausted}");
         assert_ne!(eval["BlockedEval"], "");
         assert!(world.floe(&["job", "status", "second"]).ok().contains("8080"));
-        // When the port is free again the job gets it by itself.
+        // Once the port is free, the blocked job is placed automatically.
         agent.api().stop(&fixed("first"));
         agent.api().wait("the second has the port", &second.path("/allocations"), |all| {
             all.as_array()?.iter().find(|a| a["ClientStatus"] == "running").map(id)

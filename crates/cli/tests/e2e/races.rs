@@ -1,4 +1,4 @@
-//! Much at once, and the next thing before the last is done.
+//! Concurrent operations, and operations that start before the previous one has finished.
 
 use crate::{
     api::{events, id, text},
@@ -110,7 +110,7 @@ fn many_clients_submit_at_once() {
 fn a_follower_loses_nothing_when_files_are_rotated() {
     world(|world| {
         let agent = world.start_agent("n1");
-        // Some four files of output, at a pace that a reader keeps up with.
+        // About four log files of output, at a rate that a reader can keep up with.
         let script =
             "i=0; while [ $i -lt 400 ]; do i=$((i+1)); head -c 10000 /dev/zero | tr '\\0' x; echo \" $i\"; sleep 0.005; done; echo end";
         let job = batch("b", script).task(|t| t["LogConfig"] = json!({ "MaxFiles": 3, "MaxFileSizeMB": 1 }));

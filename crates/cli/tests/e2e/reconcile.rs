@@ -1,4 +1,4 @@
-//! `floe job reconcile`: a folder of job files against a running cluster.
+//! `floe job reconcile`: syncing a running cluster with a directory of job files.
 
 use crate::{
     cluster::three,
@@ -21,7 +21,7 @@ fn reconcile(world: &World, more: &[&str]) -> crate::command::Outcome {
     world.floe(&[fixed.as_slice(), more, &[folder.to_str().unwrap()]].concat())
 }
 
-/// The words at the beginning of each line, and the last line.
+/// Splits the output into the first two words of each job line, and the final summary line.
 fn said(text: &str) -> (Vec<String>, String) {
     let mut lines: Vec<String> = text.lines().map(|l| l.split_whitespace().take(2).collect::<Vec<_>>().join(" ")).collect();
     lines.pop();
@@ -39,7 +39,7 @@ fn the_cluster_follows_the_folder() {
         let hcl = "job \"c\" {\n group \"g\" {\n count = 0\n task \"t\" {\n driver = \"exec\"\n config {\n command = \"/bin/true\"\n }\n }\n }\n}\n";
         world.file("jobs/c.hcl", hcl);
 
-        // What would be done, and nothing is.
+        // A dry run shows the changes without applying them.
         let dry = reconcile(world, &["-dry-run", "-prune"]);
         assert_eq!(dry.code, Some(1), "{dry:#?}");
         assert!(dry.stdout.contains("+ Job: \"a\"") && dry.stdout.ends_with("dry run: 3 created\n"), "{}", dry.stdout);
@@ -56,7 +56,7 @@ fn the_cluster_follows_the_folder() {
         assert_eq!(agent.api().get("/v1/job/a")["JobModifyIndex"], job["JobModifyIndex"], "nothing was registered again");
         assert_eq!(reconcile(world, &["-prune", "-dry-run"]).code, Some(0));
 
-        // One changes, one goes; first it is kept, then it is stopped.
+        // One job changes and one file is removed. Its job is kept without `-prune` and stopped with it.
         declare(world, "a.json", &a.clone().script("exec sleep 20000"));
         fs::remove_file(world.dir().join("jobs/b.json")).unwrap();
         let text = reconcile(world, &[]).ok();
@@ -75,7 +75,7 @@ fn the_cluster_follows_the_folder() {
         });
         assert_eq!(said(&reconcile(world, &["-prune"]).ok()).1, "2 unchanged");
 
-        // It comes back; and what somebody stopped by hand does, too.
+        // A job that is declared again is restarted, and so is one that was stopped manually.
         declare(world, "b.json", &b);
         world.floe(&["job", "stop", "-detach", "a"]).ok();
         assert_eq!(said(&reconcile(world, &["-prune"]).ok()).1, "2 changed, 1 unchanged");
@@ -118,7 +118,7 @@ fn what_others_have_is_left_alone_and_one_failure_stops_nobody_else() {
             "not supported yet",
             "refused    twice (6-twice.json, 7-twice.json): several files declare it",
             "created    good (8-good.json)",
-            // Its file may be the broken one.
+            // The unparsable file might be the one that declares this job.
             "kept       mine: it is no longer declared, unless by a file that could not be read",
             "1 created, 1 kept, 4 refused, 3 failed",
         ] {
@@ -127,7 +127,7 @@ fn what_others_have_is_left_alone_and_one_failure_stops_nobody_else() {
         assert_eq!(["by-hand", "yours", "also-yours", "mine"].map(index).to_vec(), before, "nobody else's was touched");
         assert_eq!(reconcile(world, &["-dry-run"]).code, Some(255));
 
-        // An empty folder prunes what is the owner's, and nothing else.
+        // An empty directory prunes this owner's jobs and no others.
         fs::remove_dir_all(world.dir().join("jobs")).unwrap();
         reconcile(world, &["-prune"]).fails(1, &["read the directory"]);
         fs::create_dir(world.dir().join("jobs")).unwrap();
@@ -152,7 +152,7 @@ fn it_waits_for_the_cluster_and_says_when_none_comes() {
         world.floe(&["job", "reconcile", "-owner", "a b", &folder]).fails(1, &["owner \"a b\""]);
         world.floe(&["job", "reconcile", &folder]).fails(1, &["--owner"]);
         world.floe(&["job", "reconcile", "-owner", "me", "-wait", "5", &folder]).fails(1, &["unit"]);
-        // One that was there before the agent.
+        // A command that starts before the agent waits for it.
         let early = world.command(&["job", "reconcile", "-owner", "me", "-wait", "1m", &folder]);
         let early = Running::start(early);
         let agent = world.start_agent("n1");
@@ -170,11 +170,11 @@ fn several_machines_that_declare_the_same_do_it_once() {
         let ids: Vec<String> = (0..6).map(|i| format!("j{i}")).collect();
         ids.iter().for_each(|id| declare(world, &format!("{id}.json"), &service(id, "exec sleep 10000").copies(0)));
         let folder = world.dir().join("jobs").to_str().unwrap().to_owned();
-        // Who asks by way of a client needs a token.
+        // Requests through a client agent need a token.
         let token = world.floe(&["acl", "token", "create", "-type", "management", "-json"]).json()["SecretID"].as_str().unwrap().to_owned();
         let agents: Vec<String> = servers.iter().chain([&client]).map(|agent| format!("http://{}", agent.http())).collect();
 
-        // Each of them plans, also an agent that is no server, and all say the same.
+        // Every agent can plan, including the client-only one, and all return the same diff.
         let plans = agents
             .iter()
             .map(|at| world.floe(&["job", "plan", "-json-output", "-token", &token, "-address", at, &format!("{folder}/j0.json")]));
@@ -182,7 +182,7 @@ fn several_machines_that_declare_the_same_do_it_once() {
         let diffs: Vec<Value> = plans.iter().map(|p| serde_json::from_str::<Value>(p).unwrap()["Diff"].clone()).collect();
         assert!(diffs.iter().all(|d| *d == diffs[0] && d["Type"] == "Added"), "{diffs:#?}");
 
-        // All at once: each job is made by one of them, whoever is faster, and none of them fails.
+        // Run concurrently: each job is created by exactly one command, and none of them fails.
         let command = |at: &String| {
             world.command(&["job", "reconcile", "-owner", "me", "-prune", "-wait", "20s", "-token", &token, "-address", at, &folder])
         };

@@ -1,4 +1,4 @@
-//! A majority of the servers is gone for good: what is left goes on, and the tasks never notice.
+//! Recovery from permanent quorum loss: the surviving servers continue, and tasks keep running.
 
 use crate::{
     agent::Agent,
@@ -10,14 +10,14 @@ use crate::{
 use serde_json::json;
 use std::{fs, sync::Arc};
 
-/// Runs the command on the data folder of a server.
+/// Runs `floe operator recover` on a server's data directory.
 fn recover(world: &World, server: &Agent, more: &[&str]) -> String {
     let data = server.data().to_str().unwrap();
     let line = [&["operator", "recover", "-data-dir", data], more].concat();
     world.floe(&line).ok()
 }
 
-/// The last entry, as the command writes it.
+/// Parses the term and index of the last log entry from the command's output.
 fn last_entry(said: &str) -> (u64, u64) {
     let written = said.lines().find_map(|l| l.strip_prefix("Last entry")).unwrap().split_whitespace().next().unwrap();
     let (term, index) = written.split_once('-').unwrap();
@@ -50,7 +50,7 @@ fn one_of_three_goes_on_with_its_tasks_and_grows_again() {
         eventually("the node is back", || (servers[0].api().try_get("/v1/nodes")?[0]["Status"] == "ready").then_some(()));
         servers[0].api().run(&web("web").copies(2));
         assert_eq!(client.task_pid(&alloc, "t"), pid, "the task never noticed");
-        // The old server with its old disk is told that it is over.
+        // An old server that restarts with its old data learns that it was removed.
         servers[2].launch();
         eventually("it knows", || servers[2].log().contains("was removed from the cluster").then_some(()));
         assert_eq!(members(&servers[0]).unwrap().len(), 1);
@@ -80,7 +80,7 @@ fn two_of_five_go_on_and_the_old_three_are_no_second_cluster() {
         let (of_a, of_b) = (last_entry(&recover(world, a, &[])), last_entry(&recover(world, b, &[])));
         let (first, second): (&Arc<Agent>, &Arc<Agent>) = if of_a > of_b { (a, b) } else { (b, a) };
         let at = of_a.max(of_b);
-        // The other one would lose what the wrong choice lacks.
+        // Rejoining is refused if it would discard entries that the recovered server lacks.
         let wrong = ["operator", "recover", "-data-dir", first.data().to_str().unwrap(), "-rejoin", "0-1", "-confirm"];
         world.floe(&wrong).fails(1, &["has entries that were lost there"]);
         recover(world, first, &["-survivor", second.name(), "-confirm"]);
@@ -94,7 +94,7 @@ fn two_of_five_go_on_and_the_old_three_are_no_second_cluster() {
         names.sort_unstable();
         wait_voters(first, &names);
         written(second, "after");
-        // Three of the old five are a majority of what they know, and hear that it is over.
+        // The other three servers are a quorum of the old configuration, but learn that they were removed.
         servers[2..].iter().for_each(|s| s.launch());
         for old in &servers[2..] {
             eventually("it knows", || old.log().contains("was removed from the cluster").then_some(()));

@@ -1,4 +1,4 @@
-//! A configuration that is read again while the agent runs: what changes, what has to wait for a restart, and what is refused.
+//! Configuration reload: settings that apply live, settings that need a restart, and invalid configurations.
 
 use crate::{
     agent::Agent,
@@ -50,7 +50,7 @@ fn what_can_change_does_and_what_cannot_is_named() {
         let job = service("sees", "echo rack=$RACK; sleep 1000").task(|t| t["Env"] = json!({ "RACK": "${meta.rack}" }));
         let alloc = agent.api().run_one(&job);
         agent.api().wait_output(&alloc, "t", "rack=r7");
-        // What waits for a restart is said again each time.
+        // Settings that need a restart are reported on every reload.
         let again = reload(world, &agent).json();
         assert_eq!((&again["Changed"], &again["NeedRestart"]), (&json!([]), &said["NeedRestart"]));
         assert_eq!(agent.pid(), pid);

@@ -1,4 +1,4 @@
-//! Agents that stop, crash and come back while tasks run.
+//! Agents that stop, crash and restart while tasks are running.
 
 use crate::{
     agent::Agent,
@@ -11,7 +11,7 @@ use serde_json::Value;
 use serde_json::json;
 use std::{net::SocketAddr, path::Path};
 
-/// A page that must stay, and what is known of it.
+/// A running web allocation that must not be disturbed.
 pub(crate) struct Served {
     alloc: String,
     pid: i32,
@@ -32,7 +32,7 @@ pub(crate) fn serve(agent: &Agent, job: &Job) -> Served {
     served
 }
 
-/// The number of a port on the host.
+/// Returns the host port with the given label.
 pub(crate) fn port(alloc: &Value, label: &str) -> u16 {
     let ports = alloc["AllocatedResources"]["Shared"]["Ports"].as_array().unwrap();
     let found = ports.iter().find(|p| p["Label"] == label).unwrap_or_else(|| panic!("no port {label:?} in {ports:?}"));
@@ -43,7 +43,7 @@ fn runs(pid: i32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }
 
-/// Still the same process at the same place, never started again, and it answers.
+/// Asserts that the task has the same PID and address, was never restarted, and still responds.
 pub(crate) fn assert_untouched(agent: &Agent, served: &Served) {
     let alloc = agent.api().wait_status(&served.alloc, "running");
     assert_eq!(agent.task_pid(&served.alloc, "t"), served.pid);
@@ -92,7 +92,7 @@ fn run_then_kill_agent(world: &World, job: &Job) -> (std::sync::Arc<Agent>, Stri
     (agent, alloc)
 }
 
-/// A script that waits for a file in its folder, and then goes on.
+/// Builds a script that waits for `/local/go` to exist, then runs `rest`.
 fn waits_then(rest: &str) -> String {
     format!("echo up; while [ ! -e /local/go ]; do sleep 0.05; done; {rest}")
 }

@@ -1,7 +1,7 @@
-//! Every server is restarted in turn, as for an upgrade and as by a crash, while clients write on all of them and a task runs.
+//! Rolling restarts of all servers, both graceful (as in an upgrade) and by crash, while clients write to every server and a task runs.
 //!
-//! That servers of several versions are one cluster on the way is tried where a server can be told to know less (consensus/tests/versions.rs), and
-//! here with another build: `./dev upgrade COMMIT`.
+//! Mixed-version clusters are tested in consensus/tests/versions.rs, where a server can pretend to be older, and here against an older
+//! build with `./dev upgrade COMMIT`.
 
 use crate::{
     cluster::{leader, members, three_of, wait_voters},
@@ -15,7 +15,7 @@ use serde_json::json;
 #[test]
 fn servers_are_restarted_in_turn_under_load() {
     world(|world| {
-        // An election takes longer on a busy machine, and so comes only when somebody is gone.
+        // Lengthen the election timeout, so that even on a busy machine elections happen only when a server is down.
         let key = kek(world, "a.kek");
         let servers = three_of(world, |builder| {
             builder.of_older_build().set(|c| {
@@ -36,7 +36,7 @@ fn servers_are_restarted_in_turn_under_load() {
         load.during(|| {
             load.wait_taken("before");
             for is_clean in [true, false] {
-                // The one that leads comes last, as one does for an upgrade; after a crash it comes first.
+                // Graceful restarts take the leader last, as in an upgrade. Crashes take it first.
                 let leads = leader(&servers, &servers[0]).name().to_owned();
                 let mut order = servers.clone();
                 order.sort_by_key(|server| (server.name() == leads) == is_clean);
@@ -70,7 +70,7 @@ fn servers_are_restarted_in_turn_under_load() {
         client.upgrade();
         client.start();
         assert_eq!(client.task_pid(&alloc, "t"), pid);
-        // What only the present build knows, once all are of it.
+        // Once all servers are upgraded, use a feature that only the current build supports.
         for server in &servers {
             let variable = json!({ "Path": server.name(), "Items": { "a": "b" } });
             assert_eq!(server.api().put(&format!("/v1/var/{}", server.name()), &variable)["Path"], server.name());

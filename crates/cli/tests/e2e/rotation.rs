@@ -1,4 +1,4 @@
-//! The cluster's authority is replaced while everything runs on.
+//! CA rotation in a running cluster.
 
 use crate::{
     agent::Agent,
@@ -25,14 +25,14 @@ fn rotate(world: &World, server: &Agent, flags: &[&str]) -> crate::command::Outc
     world.floe(&[&["operator", "ca", "rotate", "-address", &api], flags].concat())
 }
 
-/// The authorities' fingerprints and the step, as a server says.
+/// Returns the CA fingerprints and the rotation step that `server` reports.
 fn authorities(server: &Agent) -> Option<(Vec<String>, String)> {
     let answer = server.api().try_get("/v1/operator/ca")?;
     let fingerprints = answer["Authorities"].as_array()?.iter().map(|a| text(&a["Fingerprint"]).to_owned());
     Some((fingerprints.collect(), text(&answer["Step"]).to_owned()))
 }
 
-/// Waits until there is one authority, and not this one.
+/// Waits until the rotation has finished and the only CA differs from `old`.
 fn wait_replaced(server: &Agent, old: &str) {
     eventually("the authority is replaced", || {
         let (fingerprints, step) = authorities(server)?;
@@ -44,7 +44,7 @@ fn present(server: &Agent) -> String {
     authorities(server).unwrap().0.remove(0)
 }
 
-/// Writes jobs that place nothing to one server after the other until it is told to stop; returns what was refused.
+/// Registers zero-count jobs on each server in turn until `stop` is set. Returns the number of attempts and the errors.
 fn write_until(stop: &AtomicBool, servers: &[SocketAddr]) -> (usize, Vec<String>) {
     let mut failed = Vec::new();
     let mut written = 0;
@@ -84,7 +84,7 @@ fn the_authority_is_replaced_while_everything_runs_on() {
             rotate(world, &servers[1], &[]).ok();
             rotate(world, &servers[2], &[]).fails(1, &["rotation is already in progress"]);
             wait_replaced(&servers[0], &old);
-            // Each is asked to go on with the new one alone.
+            // Every agent is told to trust only the new CA.
             for agent in servers.iter().chain(&clients) {
                 eventually(&format!("{} trusts the new one alone", agent.name()), || agent.log().contains("trusted=1").then_some(()));
             }
@@ -96,7 +96,7 @@ fn the_authority_is_replaced_while_everything_runs_on() {
         for agent in servers.iter().chain(&clients) {
             assert!(agent.terminate().success());
             agent.start();
-            // What root may ask by way of a client, too.
+            // Use a request that root is also allowed to make through a client.
             eventually(&format!("{} works", agent.name()), || agent.api().try_get("/v1/allocations").map(drop));
         }
         assert_eq!(host.task_pid(&alloc, "t"), pid);
@@ -113,7 +113,7 @@ fn the_authority_is_replaced_while_everything_runs_on() {
                 .log()
                 .contains("joining the cluster")
         );
-        // Who was away trusts nobody that is there, and says so; so does a token of before.
+        // A client that missed the rotation trusts no server and logs why. A join token from before the rotation fails too.
         away.launch();
         eventually("the one that was away says why", || away.log().contains("no CA that this agent trusts signed").then_some(()));
         away.terminate();
@@ -134,7 +134,7 @@ fn a_replacement_goes_on_by_itself_whoever_is_killed() {
         let servers = three(world);
         let old = present(&servers[0]);
         rotate(world, &servers[1], &[]).ok();
-        // First the one that has the only copy of the new key, then the others.
+        // Kill the server that has the only copy of the new key first, then the others.
         for server in [&servers[1], &servers[0], &servers[2]] {
             server.kill();
             server.launch();
@@ -150,7 +150,7 @@ fn a_replacement_goes_on_by_itself_whoever_is_killed() {
 #[test]
 fn who_is_waited_for_is_named_and_can_be_left_behind() {
     world(|world| {
-        // A client that is silent for long counts as down, and then nobody waits for it.
+        // A long-silent client is marked down and then no longer waited for, so use long heartbeat timeouts.
         let patient = |c: &mut Value| ["min_heartbeat_ttl", "heartbeat_grace"].iter().for_each(|what| c["server"][*what] = json!("1h"));
         let servers = three_with(world, patient);
         let client = world.agent("c1").client_of(&servers[0]).start();
@@ -176,7 +176,7 @@ fn who_is_waited_for_is_named_and_can_be_left_behind() {
         });
         rotate(world, &servers[0], &["-force"]).ok();
         wait_replaced(&servers[0], &old);
-        // A connection that is there goes on; its next start needs a new one.
+        // An existing connection keeps working, so restart the client to force a new one.
         client.kill();
         client.launch();
         eventually("the client that was left behind says why", || {

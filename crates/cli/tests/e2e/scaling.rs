@@ -1,4 +1,4 @@
-//! Counts of groups: changed by people, and by policies.
+//! Task group scaling, both manual and by policy.
 
 use crate::{
     api::{id, text},
@@ -33,7 +33,7 @@ fn a_count_is_changed_by_hand_and_stays_when_the_job_is_run_again() {
         assert!(running().len() == 3 && running().contains(&first), "{:?}", running());
         assert_eq!(api.get("/v1/job/web")["Version"], 0, "a count that is scaled makes no new version");
 
-        // The file still says 1.
+        // The job file still has a count of 1.
         let file = world.file("web.json", job.json().to_string());
         let file = file.to_str().unwrap();
         floe(world, &agent, &["job", "plan", file]).ok();
@@ -66,7 +66,7 @@ fn a_count_is_changed_by_hand_and_stays_when_the_job_is_run_again() {
     });
 }
 
-/// A Prometheus that answers every query with one value, or an error.
+/// A Prometheus stub that responds to every query with one value, or with an error.
 #[derive(Clone, Default)]
 struct Prometheus {
     value: Arc<Mutex<Option<f64>>>,
@@ -134,7 +134,7 @@ fn policies_change_counts_by_what_allocations_use_on_any_node() {
         let status = api.wait("it is scaled", "/v1/job/worker/scale", |s| (s["TaskGroups"]["workers"]["Running"] == 4).then(|| s.clone()));
         let event = &status["TaskGroups"]["workers"]["Events"][0];
         assert!(text(&event["Message"]).starts_with("check \"cpu\" measured ") && event["Count"] == 4, "{event:#}");
-        // What nobody reads is refused before it could be believed.
+        // An unsupported metric source is rejected at submission.
         let strange = scaled(
             service("strange", SLEEPS),
             (1, 2),

@@ -1,4 +1,4 @@
-//! Secrets of tasks: in memory, with a bound, gone with their allocation or the machine, and made anew.
+//! Task secrets directories: in memory, size-limited, removed with their allocation, and recreated after a reboot.
 
 use crate::{
     agent::Agent,
@@ -17,7 +17,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The mounts at and below a folder: where, and of which type.
+/// Returns the mount point and file system type of each mount at or below `dir`.
 fn mounts(folder: &Path) -> Vec<(PathBuf, String)> {
     let all = fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
     let parse = |line: &str| Some((PathBuf::from(line.split(' ').nth(4)?), line.split(" - ").nth(1)?.split(' ').next()?.to_owned()));
@@ -41,7 +41,7 @@ fn secrets_are_in_memory_with_a_bound_and_go_with_their_allocation() {
         let found = mounts(agent.data());
         assert!(found.contains(&(own.clone(), "tmpfs".to_owned())), "{found:?}");
         assert_eq!(fs::read_to_string(own.join("key")).unwrap(), "the key\n");
-        // Other tasks' shims and containers know nothing of it.
+        // The mount is invisible to other tasks' shims and containers.
         let other = agent.api().run_one(&service("other", "grep floe-secrets /proc/self/mountinfo; echo looked; exec sleep 10000"));
         let seen = agent.api().wait_output(&other, "t", "looked");
         assert_eq!(seen.matches("floe-secrets").count(), 1, "its own: {seen}");
@@ -50,7 +50,7 @@ fn secrets_are_in_memory_with_a_bound_and_go_with_their_allocation() {
         let of_shim = fs::read_to_string(format!("/proc/{parent}/mountinfo")).unwrap();
         assert!(!of_shim.contains(own.to_str().unwrap()), "{of_shim}");
 
-        // A restart of the task finds them, and so does the next agent.
+        // The secrets survive a task restart and an agent restart.
         world.floe(&["alloc", "restart", &alloc]).ok();
         eventually("it runs again", || agent.api().logs(&alloc, "t", "stdout").matches("run\n").nth(1).map(drop));
         agent.kill();
@@ -73,7 +73,7 @@ fn what_the_machine_forgot_is_written_again() {
         let job = job.task(|t| t["User"] = "root".into());
         let alloc = agent.api().run_one(&job);
         agent.api().wait_output(&alloc, "t", "up");
-        // What a restart of the machine comes to: nothing runs, and nothing is mounted.
+        // Simulate a reboot: no processes and no mounts.
         let pid = agent.task_pid(&alloc, "t");
         agent.kill();
         kill(Pid::from_raw(pid), Signal::SIGKILL).unwrap();
@@ -103,7 +103,7 @@ fn a_plain_process_finds_its_secrets_in_memory_too() {
         assert_eq!(text(&done["ClientStatus"]), "complete");
         agent.api().stop(&job);
         assert!(agent.terminate().success());
-        // With nothing that runs the agent leaves no mount behind.
+        // With no running tasks, the agent leaves no mounts behind.
         assert_eq!(mounts(agent.data()), []);
         agent.start();
     });

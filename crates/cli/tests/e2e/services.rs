@@ -23,7 +23,7 @@ fn check(name: &str, mut fields: Value) -> Value {
     fields
 }
 
-/// A web server whose service has the job's name, and passes while [`page`] exists.
+/// A web server whose service has the job's name, and passes while [`page_path`] exists.
 pub(crate) fn checked(name: &str) -> Job {
     web(name).announced(name, &["blue"]).group(|g| {
         g["Services"][0]["Checks"] = json!([check("page", json!({ "Type": "http", "Path": "/index.html" }))]);

@@ -15,7 +15,7 @@ use nix::{
 use serde_json::Value;
 use std::{fs, path::Path};
 
-/// Ends the agent and the given tasks at once, as a power cut does.
+/// Kills the agent and the given tasks, simulating a power failure.
 fn power_off(agent: &Agent, tasks: &[(&str, &str)]) {
     agent.kill();
     for (alloc, task) in tasks {

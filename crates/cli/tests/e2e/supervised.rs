@@ -1,4 +1,4 @@
-//! Agents as systemd starts them: what they tell it, by a socket that plays systemd's. And configurations that it would not start.
+//! Agents under systemd: `sd_notify` messages, received on a fake notify socket, and configuration validation.
 
 use crate::{
     agent::Agent,
@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-/// An agent that was started with a socket to tell its state.
+/// An agent started with `NOTIFY_SOCKET`, and the socket that receives its notifications.
 struct Supervised {
     agent: Child,
     socket: UnixDatagram,
@@ -27,7 +27,7 @@ struct Supervised {
 
 impl Supervised {
     fn start(world: &World, agent: &Agent) -> Self {
-        // The address of a socket has room for little, so it is not in the world's folder.
+        // Unix socket paths are limited in length, so the socket is not in the world's directory.
         let dir = tempfile::tempdir_in("/tmp").unwrap();
         let path = dir.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
@@ -36,15 +36,15 @@ impl Supervised {
         let mut command = agent.command_for_reading();
         command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "400000").stdout(Stdio::null()).stderr(log);
         let started = Self { agent: command.spawn().unwrap(), socket };
-        // What it has in its environment leads there for as long as it lives.
+        // The agent uses this path for as long as it runs. The directory is removed on drop.
         let _ = dir.keep();
         started
     }
 
-    /// The next message that `wanted` is true of.
+    /// Returns the next notification that matches `predicate`.
     fn hears(&mut self, what: &str, wanted: impl Fn(&str) -> bool) -> String {
         let mut bytes = [0; 1024];
-        // Beats come all the time, so many may pass; an agent that has ended sends none, and the socket's time ends.
+        // Watchdog pings arrive constantly, so many messages may be skipped. If the agent has exited, the read times out.
         for _ in 0..10_000 {
             let length = match self.socket.recv(&mut bytes) {
                 Ok(length) => length,
@@ -88,7 +88,7 @@ fn it_says_when_it_serves_that_it_is_alive_and_that_it_stops() {
         let mut supervised = Supervised::start(world, &agent);
         let ready = supervised.hears("ready", is_ready);
         assert!(ready.contains("STATUS=server at http://127.0.0.1:"), "{ready}");
-        // No waiting: who is ready answers.
+        // No polling: an agent that has reported ready must already respond.
         assert!(agent.api().try_get("/v1/agent/health").is_some());
         supervised.hears("a beat", |m| m == "WATCHDOG=1");
         supervised.ends();

@@ -1,4 +1,4 @@
-//! Tasks: how they end, are ended, and are started again; what they see, and what they must not.
+//! Task lifecycle (exits, kills and restarts) and what a task can and cannot see.
 
 use crate::{
     api::{event, events, id, text},
@@ -55,7 +55,7 @@ fn a_failed_allocation_is_replaced_after_its_delay() {
         assert_eq!(tracked["PrevAllocID"], first["ID"]);
         let waited = second["CreateTime"].as_i64().unwrap() - ended(&first)["Time"].as_i64().unwrap();
         assert!((5_000..9_000).contains(&(waited / 1_000_000)), "it was replaced after {waited} ns");
-        // One attempt was allowed, and it is used up.
+        // The single reschedule attempt is used up.
         agent.api().wait("all evaluations are over", &job.path("/evaluations"), |evals| {
             evals.as_array()?.iter().all(|e| e["Status"] == "complete").then_some(())
         });
@@ -128,7 +128,7 @@ fn a_stop_may_skip_the_shutdown_delay_also_when_it_has_begun() {
         agent.api().wait_alloc(&second, "waits", |a| events(a, "t").contains(&"Waiting for shutdown delay".to_owned()));
         world.floe(&["job", "stop", "-no-shutdown-delay", "second"]).ok();
         assert!(events(&agent.api().wait_status(&second, "complete"), "t").contains(&"Skipping shutdown delay".to_owned()));
-        // The one that took the place of the first has its delay, too, and the world ends without waiting for it.
+        // The first job's replacement allocation has the delay too. Skip it, so that teardown does not wait.
         world.floe(&["job", "stop", "-no-shutdown-delay", "first"]).ok();
     });
 }
@@ -136,7 +136,7 @@ fn a_stop_may_skip_the_shutdown_delay_also_when_it_has_begun() {
 #[test]
 fn a_task_that_does_not_listen_is_killed_after_its_time() {
     world(|world| {
-        // The node allows a second, whatever the job says.
+        // The node caps the kill timeout at one second, whatever the job sets.
         let agent = world.agent("n1").set(|c| c["client"]["max_kill_timeout"] = json!("1s")).start();
         let neighbour = serve(&agent, &web("neighbour"));
         let job =
@@ -199,7 +199,7 @@ fn what_a_task_left_running_ends_with_it() {
     world(|world| {
         let agent = world.start_agent("n1");
         for driver in ["exec", "raw_exec"] {
-            // The search for leftovers after the test is the check.
+            // The world's leak check after the test is the assertion.
             let job = batch(&format!("b-{driver}"), "setsid sleep 10000 >/dev/null 2>&1 & sleep 10000 & exit 0").driver(driver);
             let alloc = agent.api().run_one(&job);
             agent.api().wait_status(&alloc, "complete");
@@ -310,7 +310,8 @@ fn several_tasks_of_a_group_share_a_folder_and_a_network() {
     });
 }
 
-/// The NixOS module runs the agent so. No container could be made before the agent set a umask of its own, for /run/floe was closed to the task.
+/// The NixOS module runs the agent with this umask. Unless the agent sets its own, tasks cannot access /run/floe and no container can be
+/// created.
 #[test]
 fn an_agent_that_closes_its_files_decides_nothing_for_its_tasks() {
     world(|world| {

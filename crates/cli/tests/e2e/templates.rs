@@ -1,4 +1,4 @@
-//! Files rendered for tasks.
+//! Template rendering for tasks.
 
 use crate::{
     api::{event, id, text},
@@ -47,7 +47,8 @@ fn a_template_that_cannot_be_rendered_fails_the_task_in_words() {
     });
 }
 
-/// The task puts links in the way of its own template's next life. Whatever becomes of the task, nothing is written where they lead.
+/// Runs a task whose `trap` script plants symlinks in its template's destination path, then restarts. The second render must not write to
+/// the symlinks' target.
 fn hostile(driver: &str, trap: &str) {
     world(|world| {
         let agent = world.start_agent("n1");

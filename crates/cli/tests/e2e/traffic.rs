@@ -1,4 +1,4 @@
-//! Requests to what jobs serve: one, or without a pause for as long as a test likes.
+//! HTTP requests to the services that jobs run: single requests or continuous load.
 
 use crate::{
     http::Request,
@@ -14,26 +14,26 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-/// Fetches a page; `None` when it is not served.
+/// Fetches `/`. Returns `None` unless the response has status 200.
 pub(crate) fn page(ip: impl Into<IpAddr>, port: u16) -> Option<String> {
     let response = Request::get("/").send(SocketAddr::new(ip.into(), port)).ok()?;
     (response.status() == 200).then(|| response.text())
 }
 
-/// Waits until a page is served.
+/// Waits until `/` is served, and returns its body.
 pub(crate) fn wait_page(ip: impl Into<IpAddr>, port: u16) -> String {
     let ip = ip.into();
     eventually(&format!("a page at {ip}:{port}"), || page(ip, port))
 }
 
-/// A client that asks for a page again and again, from the outside.
+/// A client in the `outside` namespace that sends back-to-back requests.
 pub(crate) struct Hammer {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<(usize, Vec<String>)>,
 }
 
 impl Hammer {
-    /// Begins to ask for the page at `to`, which must be served.
+    /// Starts sending requests to `to`, which must already be serving.
     pub(crate) fn start(to: SocketAddr) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let ended = stop.clone();
@@ -51,7 +51,7 @@ impl Hammer {
         Hammer { stop, thread: thread::spawn(move || World::inside_of(&PathBuf::from("/run/netns/outside"), client)) }
     }
 
-    /// Stops; every request must have been answered. Returns how many there were.
+    /// Stops the client, asserts that every request succeeded, and returns the request count.
     pub(crate) fn stop(self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
         let (served, failed) = self.thread.join().expect("the client runs");

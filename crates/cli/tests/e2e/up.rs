@@ -1,4 +1,4 @@
-//! `floe up`: from a file to a page, and nothing left behind however it ends.
+//! `floe up`: from a job file to a served page, with full cleanup however the command exits.
 
 use crate::{
     command::Running,
@@ -76,11 +76,11 @@ fn ctrl_c_at_any_moment_leaves_nothing() {
     world_with_defaults(|world| {
         for delay_ms in [5, 60, 120, 200, 300, 450, 700, 1000] {
             let running = up(world, &[]);
-            // This sleep chooses the moment; nothing waits for anything with it.
+            // The sleep only varies the timing of the signal; it does not wait for anything.
             thread::sleep(Duration::from_millis(delay_ms));
             running.signal(Signal::SIGINT);
             let status = running.wait();
-            // Before anything was started there is nothing to take away, and the signal may simply end the process.
+            // Before anything has started there is nothing to clean up, so the signal may simply kill the process.
             let ended_well = status.success() || (status.signal() == Some(Signal::SIGINT as i32) && running.stdout().is_empty());
             assert!(ended_well, "after {delay_ms} ms: {status}\n{}", running.stdout());
             world.check_nothing_left();
@@ -95,7 +95,7 @@ fn what_a_killed_one_left_goes_with_the_next() {
         first.wait_for("Press Ctrl-C");
         first.signal(Signal::SIGKILL);
         first.wait();
-        // Its task runs on: nobody was there to end it.
+        // The task keeps running, because the killed process could not stop it.
         assert!(page(HOST, PORT).is_some());
         let second = up(world, &["--once"]);
         assert!(second.wait().success(), "{}", second.stdout());
@@ -109,7 +109,7 @@ fn a_reader_that_goes_away_is_no_reason_to_leave_things_behind() {
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         drop(child.stdout.take());
         wait_page(HOST, PORT);
-        // A terminal that is closed says so with this signal.
+        // Closing a terminal sends SIGHUP.
         kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGHUP).unwrap();
         assert!(child.wait().unwrap().success());
     });

@@ -1,4 +1,4 @@
-//! New versions and other counts of a job.
+//! Job updates: new versions and count changes.
 
 use crate::{
     agent::Agent,
@@ -82,7 +82,7 @@ fn a_change_of_tags_touches_no_process() {
             let full = agent.api().alloc(&id(alloc));
             assert_eq!((&full["ClientStatus"], events(&full, "t").iter().filter(|e| *e == "Started").count()), (&json!("running"), 1));
         }
-        // The node was told, too: after a restart it still knows.
+        // The client received the update too, and keeps it across a restart.
         agent.kill();
         agent.start();
         assert_eq!(pids(&agent, &agent.api().allocs(&job)), before);
@@ -91,7 +91,7 @@ fn a_change_of_tags_touches_no_process() {
     });
 }
 
-/// When each allocation's task ran: from and to, in nanoseconds.
+/// Returns each allocation's task start and kill time, in nanoseconds.
 fn spans(agent: &Agent, job: &Job) -> Vec<(i64, i64)> {
     let time = |alloc: &Value, kind: &str, missing: i64| {
         let events = alloc["TaskStates"]["t"]["Events"].as_array().unwrap().clone();
@@ -122,7 +122,7 @@ fn a_new_version_comes_one_at_a_time() {
         assert_eq!(all.len(), 6);
         let deployed = deployment(&agent, &job, "successful");
         assert_eq!(deployed["TaskGroups"]["g"]["HealthyAllocs"], 3);
-        // At every moment at which one was told to end, the two others had not been told yet, and ran.
+        // Whenever one task was being killed, at least two others were running.
         let spans = spans(&agent, &job);
         let mut ends: Vec<i64> = spans.iter().map(|s| s.1).filter(|e| *e != i64::MAX).collect();
         ends.sort_unstable();
@@ -158,7 +158,7 @@ fn a_version_that_never_gets_well_leaves_the_rest_of_the_old_one_running() {
         assert!(left.iter().all(|(alloc, pid)| before.get(alloc) == Some(pid)));
         let status = world.floe(&["job", "status", "s"]).ok();
         assert!(status.contains("failed"), "{status}");
-        // The way out is another version.
+        // Submitting a working version recovers the job.
         agent.api().submit(&job.task(|t| t["Env"] = json!({ "edition": "3" })));
         let mended = agent.api().wait("the next version is whole", &bad.path("/deployment"), |d| {
             (d["JobVersion"] == 2 && d["Status"] == "successful").then(|| d.clone())

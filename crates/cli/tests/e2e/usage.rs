@@ -1,4 +1,4 @@
-//! What tasks and machines use, asked of any server.
+//! Task and node resource usage, queried through any server.
 
 use crate::{
     api::id,
@@ -36,7 +36,7 @@ fn usage_is_measured_where_the_task_runs() {
         floe(world, &server, &["node", "status", "-stats"]).fails(1, &["name a node"]);
         let none = server.api().send(Request::get("/v1/client/stats"));
         assert_eq!((none.status(), none.text().contains("name a node")), (404, true), "{}", none.text());
-        // What does not run uses nothing.
+        // A stopped allocation reports no task usage.
         server.api().put(&format!("/v1/allocation/{alloc}/stop"), &serde_json::json!({}));
         eventually("nothing is used any more", || {
             let used = server.api().get(&path);

@@ -1,4 +1,4 @@
-//! Variables by the command line, on a cluster that seals.
+//! `floe var` on a cluster with a keyring.
 
 use crate::{
     cluster::three_with,
@@ -7,7 +7,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 
-/// `floe var` at this agent.
+/// Runs `floe var` against the agent at `address`.
 fn var(world: &World, address: &str, words: &[&str]) -> crate::command::Outcome {
     world.floe(&[&["var"], words, &["-address", address]].concat())
 }
@@ -38,7 +38,7 @@ fn a_variable_is_put_shown_changed_and_purged() {
 
         let index = shown["ModifyIndex"].to_string();
         at(&["put", "-check-index", "0", "app/db", "x=y"]).fails(1, &["a different modify index", &index]);
-        // What was read and changed is written back only if nobody else was faster.
+        // Writing back a variable that was read is a check-and-set, which fails after a concurrent change.
         let spec = world.file("spec.json", shown.to_string());
         let spec = format!("@{}", spec.display());
         at(&["put", "-out", "none", &spec, "password=hunter3"]).ok();
@@ -50,7 +50,7 @@ fn a_variable_is_put_shown_changed_and_purged() {
         at(&["get", "app/db"]).fails(1, &["variable not found"]);
         at(&["put", "-check-index", "7", "app/db", "x=y"]).fails(1, &["does not exist"]);
         at(&["put", "nomad/else", "x=y"]).fails(1, &["is reserved"]);
-        // Neither the log nor a snapshot has it in the clear.
+        // Neither the Raft log nor a snapshot contains the plaintext.
         let name = world.dir().join("backup.snap");
         world.floe(&["operator", "snapshot", "save", name.to_str().unwrap(), "-address", &address]).ok();
         assert!(world.floe(&["operator", "snapshot", "inspect", name.to_str().unwrap()]).ok().contains("variables"));

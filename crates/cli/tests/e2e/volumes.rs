@@ -1,4 +1,4 @@
-//! Volumes of nodes: asked for by name, kept over tasks and agents, written by those who may, and by nobody else.
+//! Static host volumes: lookup by name, persistence across tasks, and write permissions.
 
 use crate::{
     agent::Agent,
@@ -15,7 +15,7 @@ use std::{
     sync::Arc,
 };
 
-/// A folder of the test that everybody may write.
+/// Creates a world-writable directory in the test's directory.
 fn folder(world: &World, name: &str) -> PathBuf {
     let path = world.dir().join(name);
     open_folder(&path);
@@ -27,7 +27,7 @@ fn agent_with(world: &World, volumes: &Value) -> Arc<Agent> {
     world.agent("n1").set(|c| c["client"]["host_volume"] = volumes.clone()).start()
 }
 
-/// With the volume `name` at /data.
+/// Adds the volume `request` as `v` to the group, and `mount` to the task.
 fn with(job: Job, request: &Value, mount: &Value) -> Job {
     let (request, mount) = (request.clone(), mount.clone());
     job.group(|g| g["Volumes"] = json!({ "v": request })).task(|t| t["VolumeMounts"] = json!([mount]))
@@ -61,7 +61,7 @@ fn a_task_finds_what_another_one_left_and_read_only_is_read_only() {
             (fs::read_to_string(data.join("file")).unwrap().as_str(), fs::metadata(data.join("file")).unwrap().uid()),
             ("kept\n", 65_534)
         );
-        // Ids on disk are those that tasks see, also for a task of root.
+        // User IDs on disk match those inside the task, even for a task that runs as root.
         let root = asking(batch("root", "cat /data/file; echo more > /data/of-root; stat -c %u /data/of-root"), "data")
             .task(|t| t["User"] = json!("root"));
         let reads = agent.api().run_one(&root);
@@ -74,7 +74,7 @@ fn a_task_finds_what_another_one_left_and_read_only_is_read_only() {
         let below = below.task(|t| t["Meta"] = json!({ "at": "/seen" }));
         let seen = agent.api().run_one(&below);
         assert_eq!(agent.api().wait_output(&seen, "t", "refused"), "hello\nrefused\n");
-        // Writing it is nothing that this node offers.
+        // The node does not offer this volume with write access.
         let eval = agent.api().evaluate(&asking(batch("wants", "true"), "shown"));
         let filtered = &eval["FailedTGAllocs"]["g"]["ConstraintFiltered"];
         assert_eq!(filtered["missing host volume \"shown\" with write access"], 1, "{eval:#}");
@@ -101,7 +101,7 @@ fn a_volume_that_comes_late_is_offered_and_one_that_goes_is_said_to_be_gone() {
             .wait("it runs", &job.path("/allocations"), |all| all.as_array()?.iter().find(|a| a["ClientStatus"] == "running").map(id));
         agent.api().wait_output(&alloc, "t", "began");
 
-        // The folder goes while the task runs: it keeps what it has. Its next start fails until the folder is back.
+        // The directory disappears while the task runs. The running task keeps its mount, but a restart fails until the directory is back.
         fs::rename(&late, world.dir().join("away")).unwrap();
         world.floe(&["alloc", "restart", &alloc]).ok();
         let failed = agent.api().wait_alloc(&alloc, "the start failed", |a| {
@@ -145,7 +145,7 @@ fn what_would_lead_elsewhere_is_refused() {
             let said = refused(&odd);
             assert!(said.contains(words), "{words}: {said}");
         }
-        // What only the start can know.
+        // An interpolated destination can only be checked when the task starts.
         let odd = mount(json!({ "Volume": "v", "Destination": "${NOMAD_META_to}" })).task(|t| t["Meta"] = json!({ "to": "/proc/sys" }));
         agent.api().evaluate(&odd);
         let failed = agent.api().wait_status(&id(&agent.api().allocs(&odd)[0]), "failed");

@@ -1,4 +1,4 @@
-//! The rules of the HTTP API that real clients rely on, against a real agent.
+//! HTTP API behavior that real clients rely on, tested against a real agent.
 
 use crate::{
     api::{id, text},
@@ -105,7 +105,7 @@ fn bodies_and_heads_have_bounds() {
         assert_plain(&put("/v1/jobs", (4 << 20) + 1), 413, "4194304");
         assert_plain(&put("/v1/jobs", 4 << 20), 400, "");
         assert_plain(&put("/v1/allocation/x/stop", (1 << 20) + 1), 413, "1048576");
-        // A length that is a lie: the server does not reserve what it was told.
+        // The server rejects a huge Content-Length without allocating that much.
         let mut stream = TcpStream::connect(agent.http()).unwrap();
         let token = std::fs::read_to_string("/run/floe/tokens/4646").unwrap();
         write!(stream, "PUT /v1/jobs HTTP/1.1\r\nHost: x\r\nX-Nomad-Token: {token}\r\nContent-Length: 99999999999\r\n\r\n").unwrap();
@@ -117,7 +117,7 @@ fn bodies_and_heads_have_bounds() {
         assert_eq!(long.status(), 431);
         let query = api.send(Request::get(&format!("/v1/jobs?prefix={}", "x".repeat(9_000))));
         assert_eq!(query.status(), 400);
-        // After all that it still works.
+        // The agent still works afterwards.
         assert_eq!(api.get("/v1/jobs"), json!([]));
     });
 }
@@ -156,7 +156,7 @@ fn reads_carry_headers_and_empty_lists_are_lists() {
             assert_eq!(answer.header("content-type"), Some("application/json"));
             assert!(answer.index() >= 1, "{path}");
             assert_eq!(answer.header("x-nomad-knownleader"), Some("true"));
-            // The leader itself has heard of the leader just now.
+            // On the leader itself, the last contact is always zero.
             assert_eq!(answer.header("x-nomad-lastcontact"), Some("0"), "{path}");
         }
         api.submit(&empty("a"));
@@ -200,9 +200,9 @@ fn a_read_with_an_index_waits_for_something_newer() {
         let (newer, jobs, waited) = later.join().unwrap();
         assert!(newer > index && waited < Duration::from_secs(20), "{newer} after {waited:?}");
         assert_eq!(ids(&jobs), ["a", "b"]);
-        // An index that this cluster never came to is answered all the same.
+        // A query with an index that the cluster never reached still gets a response.
         assert_eq!(api.send(Request::get("/v1/jobs?index=1000000&wait=100ms")).status(), 200);
-        // A reader that waits does not keep the agent from stopping.
+        // A pending blocking query does not delay agent shutdown.
         let waiting = std::thread::spawn(move || Request::get("/v1/jobs?index=1000000&wait=60s").send("127.0.0.1:4646".parse().unwrap()));
         crate::world::eventually("the reader waits", || (!waiting.is_finished()).then_some(()));
         let began = Instant::now();
@@ -347,7 +347,7 @@ fn output_comes_in_frames_or_plain_and_can_be_followed() {
         assert_eq!(&first, b"one\ntwo\n");
         std::fs::write(agent.data().join(format!("alloc/{alloc}/t/local/go")), "").unwrap();
         let mut rest = String::new();
-        // It ends when the task has ended.
+        // The stream ends when the task exits.
         body.read_to_string(&mut rest).unwrap();
         assert_eq!(rest, "three\n");
     });

@@ -1,4 +1,4 @@
-//! Ports answer only on the address of their host network.
+//! Ports respond only on the address of their host network.
 
 use super::{job_run, responds, shell};
 use crate::{

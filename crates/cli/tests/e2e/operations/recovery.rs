@@ -20,7 +20,7 @@ struct Operator<'a> {
 }
 
 impl Operator<'_> {
-    /// Runs the first quoted command of a message that contains `naming`, with its placeholders filled in.
+    /// Runs the first quoted command in `message` that contains `needle`, with its placeholders filled in.
     fn run(&self, message: &str, naming: &str, more: &[&str]) -> Outcome {
         let quoted = message.split('`').skip(1).step_by(2).find(|command| command.contains(naming));
         let backup = self.world.dir().join("backup.snap");

@@ -1,4 +1,4 @@
-//! These build three images, and wait through outages.
+//! Slow tests that build three images and wait through outages.
 
 use crate::{
     api::id,
@@ -89,7 +89,7 @@ fn the_stack_survives_an_update_a_firewall_flush_a_server_stall_and_an_agent_sto
         let mut visits = 0;
         visit(world, "Hello from floe", &mut visits);
         let mut check = |event: &str| {
-            // A job that runs to its end shows that the node has acted on everything the server decided before.
+            // A batch job that completes proves that the node has processed all earlier server decisions.
             let probe = api.run_one(&crate::job::batch(event, "true"));
             api.wait_status(&probe, "complete");
             visit(world, "Updated", &mut visits);

@@ -67,7 +67,7 @@ fn rows_survive_an_update_a_drain_a_reboot_and_garbage_collection() {
         api.run(&only_on("a"));
         expect("a", 1);
 
-        // Every score now speaks against the node.
+        // A negative affinity now scores against the node that has the data.
         let updated = base.clone().set(|j| (j["Affinities"], j["Meta"]) = (on("a"), json!({ "v": "2" })));
         api.run(&updated);
         expect("a", 2);

@@ -52,7 +52,7 @@ fn sessions_and_streams_end_with_their_permission() {
         api.put("/v1/acl/policy/dev", &json!({ "Rules": RULES.replace(r#", "read-fs", "alloc-exec""#, "") }));
         assert!(!shell.wait().success() && !files.wait().success());
         eventually("the command is ended", || (!shell_runs()).then_some(()));
-        // What is still allowed goes on.
+        // Streams that are still permitted continue.
         for stream in logs.iter().chain([&of_task]) {
             let length = stream.stdout().len();
             eventually("the log goes on", || (stream.stdout().len() > length).then_some(()));

@@ -1,4 +1,4 @@
-//! Text from jobs stays text.
+//! Untrusted text from jobs is escaped in CLI output.
 
 use super::job_file;
 use crate::{

@@ -1,4 +1,4 @@
-//! What a world holds at one moment, for a comparison of before and after.
+//! Snapshots of a world's resources, compared before and after a test to detect leaks.
 
 use std::{
     collections::BTreeSet,
@@ -8,27 +8,27 @@ use std::{
     process::Command,
 };
 
-/// Cgroups of agents that are not told another one, as parts of paths.
+/// Path fragments of the cgroups that agents use by default.
 const DEFAULT_CGROUPS: [&str; 2] = ["/floe.slice", "/floe-up.slice"];
-/// How deep below the mount of a hierarchy a task's cgroup may lie.
+/// Maximum depth of a task's cgroup below the hierarchy's mount point.
 const CGROUP_DEPTH: usize = 4;
-/// What an agent keeps for tasks that are not over, in its data folder: the records of their shims and of what fetches for them, the roots of their
-/// packages, their uses of images, and artifacts that came before it was their turn.
+/// Paths in an agent's data directory that hold state for non-terminal tasks: shim and fetcher records, Nix GC roots, image references and
+/// prefetched artifacts.
 const KEPT_FOR_TASKS: [&str; 4] = ["client/shims", "client/nix", "client/images/users", "alloc/.fetched"];
 
-/// How what belongs to a world is known.
+/// Identifies the resources that belong to a world.
 #[derive(Clone, Debug)]
 pub(super) struct Marks {
-    /// Part of the names of its cgroups, and of its processes' environment.
+    /// Appears in the world's cgroup names and in its processes' environment.
     pub(super) tag: String,
-    /// Its folder.
+    /// The world's directory.
     pub(super) dir: PathBuf,
-    /// Whether it has the cgroup of agents that name none; only one world at a time can have that.
+    /// Whether the world owns the default cgroup. Only one world at a time can.
     pub(super) default_cgroup: bool,
 }
 
 impl Marks {
-    /// Whether a text names the world. What follows the tag counts: "-1" does not stand for "-10".
+    /// Whether `text` contains the tag. No digit may follow it, so that "-1" does not match "-10".
     fn in_text(&self, text: &str) -> bool {
         text.split(&self.tag).skip(1).any(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))
     }
@@ -39,7 +39,7 @@ impl Marks {
         ["cmdline", "cgroup", "environ"].map(|file| of_process(pid, file)).iter().any(|text| self.in_text(text) || default(text))
     }
 
-    /// The processes that are marked so, wherever they are.
+    /// Returns the PIDs of all matching processes, in any namespace.
     pub(super) fn processes(&self) -> Vec<i32> {
         all_processes().filter(|pid| self.has(*pid)).collect()
     }
@@ -49,7 +49,7 @@ impl Marks {
 #[derive(Debug)]
 pub(crate) struct Footprint {
     links: BTreeSet<String>,
-    /// nftables, without the chains: each table, and each element of its maps.
+    /// nftables tables and their map elements, without chains.
     tables: BTreeSet<String>,
     mounts: BTreeSet<String>,
     files: BTreeSet<String>,
@@ -59,22 +59,22 @@ pub(crate) struct Footprint {
 }
 
 impl Footprint {
-    /// What there is now, seen from the present thread.
+    /// Takes a snapshot from the current thread's namespaces.
     pub(super) fn take(marks: &Marks) -> Self {
         let (pids, processes) = processes(marks);
         let (files, cgroups) = (files(&marks.dir), Self::cgroups_of(marks));
         Footprint { links: links(), tables: tables(), mounts: mounts(), files, cgroups, processes, pids }
     }
 
-    /// Cgroups of the world.
+    /// Returns the world's cgroups.
     pub(super) fn cgroups_of(marks: &Marks) -> BTreeSet<PathBuf> {
         let mut found = BTreeSet::new();
         cgroups_below(Path::new("/sys/fs/cgroup"), marks, CGROUP_DEPTH, &mut found);
         found
     }
 
-    /// What there is that was not there before. An agent that stopped leaves its bridge, its table without elements and its cgroup
-    /// without tasks, because its next start wants them; whoever lists `bridges` allows that.
+    /// Lists the resources that are not in `before`. A stopped agent keeps its bridge, its empty nftables table and its empty cgroup for
+    /// its next start; these are allowed for the agents whose bridges are in `bridges`.
     pub(super) fn beyond(&self, before: &Footprint, bridges: &[String], marks: &Marks) -> Vec<String> {
         let mut left = Vec::new();
         let mut add = |kind: &str, now: &BTreeSet<String>, then: &BTreeSet<String>, allowed: &dyn Fn(&str) -> bool| {
@@ -141,7 +141,8 @@ fn mounts() -> BTreeSet<String> {
     text.lines().filter_map(point).collect()
 }
 
-/// Files in the world's /run, what agents keep for tasks, and whatever is in temporary folders; locks, tokens and empty folders are nobody's worry.
+/// Lists the files in the world's /run, the agents' per-task state and the contents of temporary directories. Ignores locks, tokens and
+/// empty directories in /run.
 fn files(dir: &Path) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     files_below(Path::new("/run"), &mut found);
@@ -184,7 +185,7 @@ fn cgroups_below(dir: &Path, marks: &Marks, depth: usize, found: &mut BTreeSet<P
     }
 }
 
-/// Processes that live in the world's networks, or are marked as its own.
+/// Returns the processes that are in the world's network namespaces or match its markers.
 fn processes(marks: &Marks) -> (Vec<i32>, BTreeSet<String>) {
     let inode = |path: &str| fs::metadata(path).map(|m| m.ino()).ok();
     let networks: Vec<u64> = ["/proc/thread-self/ns/net", "/run/netns/outside"].iter().filter_map(|p| inode(p)).collect();
@@ -194,13 +195,13 @@ fn processes(marks: &Marks) -> (Vec<i32>, BTreeSet<String>) {
     (pids, words)
 }
 
-/// All but this one.
+/// Returns all PIDs except this process's own.
 fn all_processes() -> impl Iterator<Item = i32> {
     let own = i32::try_from(std::process::id()).unwrap();
     fs::read_dir("/proc").unwrap().flatten().filter_map(|e| e.file_name().to_str()?.parse().ok()).filter(move |pid| *pid != own)
 }
 
-/// What /proc says of a process; nothing when it is gone.
+/// Reads a file in `/proc/<pid>`. Returns an empty string if the process is gone.
 fn of_process(pid: i32, file: &str) -> String {
     fs::read(format!("/proc/{pid}/{file}")).map(|b| String::from_utf8_lossy(&b).replace('\0', " ")).unwrap_or_default()
 }

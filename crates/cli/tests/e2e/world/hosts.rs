@@ -1,4 +1,4 @@
-//! Hosts of their own for agents: each a network namespace with one address, all on one wire, which can be cut between any two of them.
+//! Separate hosts for agents. Each is a network namespace with one address on a shared bridge, and any two can be partitioned.
 //!
 //! ```text
 //! h1 10.77.0.1 --+-- bridge "wire" in the world's namespace --+-- h2 10.77.0.2
@@ -12,16 +12,16 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// A host of a world. It is gone with the world.
+/// A simulated host, removed together with its world.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Host {
     number: u8,
-    /// How often it was renumbered.
+    /// How many times the host's address has changed.
     moves: u8,
 }
 
 impl World {
-    /// A new host. It is there as long as the world.
+    /// Creates a host that lasts as long as the world.
     pub(crate) fn host(&self) -> Host {
         let mut hosts = self.hosts.lock().unwrap();
         if hosts.is_empty() {
@@ -36,7 +36,7 @@ impl World {
         host
     }
 
-    /// Takes the hosts away, when nothing runs on them any more.
+    /// Removes all hosts. Nothing may still be running on them.
     pub(super) fn remove_hosts(&self) {
         let hosts = std::mem::take(&mut *self.hosts.lock().unwrap());
         for Host { number, .. } in &hosts {
@@ -49,12 +49,12 @@ impl World {
 }
 
 impl Host {
-    /// Its address on the wire.
+    /// The host's address on the bridge.
     pub(crate) fn ip(self) -> IpAddr {
         Ipv4Addr::new(10, 77, self.moves, self.number).into()
     }
 
-    /// Gives it another address instead of the one that it has. Copies of this value go on to say the old one.
+    /// Replaces the host's address with a new one. Existing copies of this value keep returning the old address.
     pub(crate) fn renumber(&mut self) {
         self.moves += 1;
         self.configure(&format!("addr flush dev up0\naddr add {}/16 dev up0\n", self.ip()));
@@ -64,17 +64,17 @@ impl Host {
         ip_batch(&["-n", &format!("h{}", self.number)], lines);
     }
 
-    /// Its network namespace.
+    /// Path of the host's network namespace.
     pub(crate) fn netns(self) -> PathBuf {
         format!("/run/netns/h{}", self.number).into()
     }
 
-    /// Runs something on it.
+    /// Runs a closure in the host's network namespace.
     pub(crate) fn run<T: Send>(self, run: impl FnOnce() -> T + Send) -> T {
         World::inside_of(&self.netns(), run)
     }
 
-    /// From now on it hears nothing from these hosts, and nothing else is cut on its side. They go on hearing what it says.
+    /// Drops incoming packets from `sources`, replacing any earlier rules on this host. Packets in the other direction still arrive.
     pub(crate) fn deafen(self, to: &[Host]) {
         let drops: String = to.iter().map(|host| format!("ip saddr {} drop\n", host.ip())).collect();
         let chain = format!("chain input {{\ntype filter hook input priority 0;\n{drops}}}");
@@ -87,7 +87,7 @@ impl Host {
     }
 }
 
-/// Nothing goes between the two groups any more; what was cut before goes again.
+/// Blocks traffic in both directions between each pair in `pairs`, replacing any earlier partition.
 pub(crate) fn cut(all: &[Host], apart: &[(Host, Host)]) {
     for host in all {
         let other = |(a, b): &(Host, Host)| if a == host { Some(*b) } else { (b == host).then_some(*a) };
@@ -95,7 +95,7 @@ pub(crate) fn cut(all: &[Host], apart: &[(Host, Host)]) {
     }
 }
 
-/// Everything goes again.
+/// Removes all partitions.
 pub(crate) fn heal(all: &[Host]) {
     cut(all, &[]);
 }

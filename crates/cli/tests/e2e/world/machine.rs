@@ -1,4 +1,4 @@
-//! The machine under all worlds: what tests need of it, and whether they leave it as it was.
+//! The real machine that hosts all worlds: prerequisite checks and leak detection.
 
 use std::{
     collections::BTreeSet,
@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Programs that tests call, with the Debian packages that have them.
+/// Executables that the tests run, with the Debian packages that provide them.
 const TOOLS: &[(&str, &str)] = &[
     ("ip", "iproute2"),
     ("nft", "nftables"),
@@ -24,13 +24,13 @@ const TOOLS: &[(&str, &str)] = &[
     ("setpriv", "util-linux"),
     ("umoci", "umoci"),
 ];
-/// How long what others do on the machine may look like something of ours.
+/// Grace period for unrelated activity on the machine that looks like a leak.
 const SETTLED_WITHIN: Duration = Duration::from_secs(5);
 
-/// How many worlds there are, and what the machine held before the first.
+/// Number of live worlds, and the machine's resources before the first one was created.
 static WORLDS: Mutex<(usize, BTreeSet<String>)> = Mutex::new((0, BTreeSet::new()));
 
-/// Watches the machine while a world exists.
+/// Guard that checks the machine for leaks, held while a world exists.
 pub(super) struct Watch;
 
 impl Watch {
@@ -45,7 +45,7 @@ impl Watch {
     }
 }
 
-/// The end of the watch. The last one compares: then there is no world that could still be at work.
+/// Only the last guard checks for leaks, because by then no world is still running.
 impl Drop for Watch {
     fn drop(&mut self) {
         let mut worlds = WORLDS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -78,7 +78,8 @@ fn require() {
     }
 }
 
-/// What of the machine could be ours: links, nftables, named namespaces, mounts, cgroups and folders with names that floe or its tests give.
+/// Lists the machine's links, nftables tables, named namespaces, mounts, cgroups and directories whose names suggest that floe or its tests
+/// created them.
 fn holdings() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut add = |kind: &str, names: Vec<String>| found.extend(names.into_iter().map(|n| format!("{kind} {n}")));

@@ -1,10 +1,11 @@
-//! A machine for one test: namespaces of its own, entered by the test's thread and by everything that it starts.
+//! A simulated machine for one test: private namespaces, entered by the test's thread and inherited by everything it starts.
 //!
 //! ```text
-//! outside (a namespace of its own) ext0 192.0.2.9 --- up0 192.0.2.1 the world's host, where agents run
+//! outside (separate namespace) ext0 192.0.2.9 --- up0 192.0.2.1 the world's host, where agents run
 //! ```
 //!
-//! The world's /run and /var/lib are empty and its own. It ends with the thread: there is nothing to undo but processes, cgroups and one folder.
+//! The world has its own empty /run and /var/lib. The namespaces disappear with the thread, so only processes, cgroups and one directory
+//! need cleanup.
 
 mod footprint;
 pub(crate) mod hosts;
@@ -37,17 +38,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The host's address on its uplink; that of the default route's interface.
+/// The host's address on its uplink, which is the default route's interface.
 pub(crate) const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
-/// The outside's address.
+/// Address of the peer in the `outside` namespace.
 pub(crate) const OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 9);
-/// How long anything that should happen may take. Generous: these machines are slow and busy, and only a failure waits so long.
+/// Timeout for anything that is expected to happen. Generous, because test machines are slow and busy and only a failing test waits this
+/// long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
-/// How long a test may take. One that takes longer waits for something that does not come.
+/// Timeout for a whole test. A test that exceeds it is considered hung.
 const LONGEST: Duration = Duration::from_secs(15 * 60);
-/// How long processes, links and cgroups may take to be gone after the agent said so.
+/// How long processes, links and cgroups may linger after the agent has reported them gone.
 const GONE_WITHIN: Duration = Duration::from_secs(10);
-/// The pause between two looks at something that cannot be waited for.
+/// Interval for polling conditions that have no blocking wait.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 const CABLES: &str = "\
@@ -66,7 +68,7 @@ link set ext0 up
 
 static NUMBER: AtomicU32 = AtomicU32::new(0);
 
-/// One test's machine.
+/// One test's simulated machine.
 pub(crate) struct World {
     marks: Marks,
     before: Footprint,
@@ -75,15 +77,16 @@ pub(crate) struct World {
     errors: Mutex<Vec<String>>,
 }
 
-/// Held by the one world whose agents take the default cgroup.
+/// Held by the single world whose agents use the default cgroup.
 static DEFAULT_CGROUP: Mutex<()> = Mutex::new(());
 
-/// Runs a test in a world of its own, and fails it when something stays behind.
+/// Runs a test in a new world, and fails it if it leaks anything.
 pub(crate) fn world(test: impl FnOnce(&World) + Send) {
     run(false, test);
 }
 
-/// As [`world`], for tests of `floe up` and `-dev`, which take no configuration and so the default cgroup: one at a time.
+/// Like [`world`], for tests of `floe up` and `-dev`, which take no configuration and therefore use the default cgroup. These tests run one
+/// at a time.
 pub(crate) fn world_with_defaults(test: impl FnOnce(&World) + Send) {
     let _turn = DEFAULT_CGROUP.lock().unwrap_or_else(PoisonError::into_inner);
     run(true, test);
@@ -104,7 +107,7 @@ fn run(default_cgroup: bool, test: impl FnOnce(&World) + Send) {
         let thread = thread.spawn_scoped(scope, play).expect("start the world's thread");
         let hangs = end.recv_timeout(LONGEST) == Err(RecvTimeoutError::Timeout);
         if hangs {
-            // Whatever the test waits for is one of these.
+            // Kill the world's processes to unblock the hung test.
             for pid in marks.processes() {
                 let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             }
@@ -118,7 +121,7 @@ fn run(default_cgroup: bool, test: impl FnOnce(&World) + Send) {
     }
 }
 
-/// Looks again and again until `look` has something, or fails with what was waited for.
+/// Polls until `poll` returns a value. On timeout, panics with the description `what`.
 pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -130,7 +133,7 @@ pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> 
     }
 }
 
-/// A file that is shown in place of another one, in this world alone, as long as this lives.
+/// A file bind-mounted over another one, in this world only. Unmounted on drop.
 pub(crate) struct Shown(&'static str);
 
 impl Shown {
@@ -148,7 +151,7 @@ impl Drop for Shown {
 }
 
 impl World {
-    /// Moves the present thread into new namespaces and lays the cables.
+    /// Moves the current thread into new namespaces and sets up the network.
     fn enter(marks: Marks) -> Self {
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET).expect("make namespaces");
         let none: Option<&str> = None;
@@ -164,7 +167,7 @@ impl World {
         Self { before: Footprint::take(&marks), marks, agents: Mutex::default(), hosts: Mutex::default(), errors: Mutex::default() }
     }
 
-    /// Plays the test, ends what still runs, and looks for what was left behind.
+    /// Runs the test, stops whatever is still running, and checks for leaks.
     fn play(self, test: impl FnOnce(&World)) {
         let mut result = catch_unwind(AssertUnwindSafe(|| test(&self)));
         if result.is_ok() {
@@ -179,22 +182,22 @@ impl World {
         }
     }
 
-    /// Names what the test makes, and nothing else on the machine: folder, cgroups, processes.
+    /// Unique tag that identifies this test's directory, cgroups and processes on the machine.
     pub(crate) fn tag(&self) -> &str {
         &self.marks.tag
     }
 
-    /// A folder of the test's own.
+    /// The test's private directory.
     pub(crate) fn dir(&self) -> &Path {
         &self.marks.dir
     }
 
-    /// Where temporary folders of commands and agents go.
+    /// Temporary directory for commands and agents.
     pub(crate) fn tmp(&self) -> PathBuf {
         self.dir().join("tmp")
     }
 
-    /// Writes a file into the world's folder; returns its path.
+    /// Writes a file in the world's directory and returns its path.
     pub(crate) fn file(&self, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
         let path = self.dir().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -202,17 +205,17 @@ impl World {
         path
     }
 
-    /// Lets the agents' logs hold errors with these words: the test is about them.
+    /// Allows errors that contain one of `patterns` in the agents' logs, for tests that provoke them.
     pub(crate) fn expect_errors(&self, words: &[&str]) {
         self.errors.lock().unwrap().extend(words.iter().map(|&w| w.to_owned()));
     }
 
-    /// Runs something in the network outside of the host.
+    /// Runs a closure in the `outside` network namespace.
     pub(crate) fn outside<T: Send>(&self, run: impl FnOnce() -> T + Send) -> T {
         Self::inside_of(Path::new("/run/netns/outside"), run)
     }
 
-    /// Runs something in a network namespace.
+    /// Runs a closure in the given network namespace.
     pub(crate) fn inside_of<T: Send>(netns: &Path, run: impl FnOnce() -> T + Send) -> T {
         let netns = File::open(netns).unwrap_or_else(|e| panic!("open {}: {e}", netns.display()));
         let result = thread::scope(|scope| {
@@ -235,7 +238,7 @@ impl World {
         self.agents.lock().unwrap().len()
     }
 
-    /// Ends everything the way a user does, and checks that nothing is left.
+    /// Stops all jobs and agents gracefully, then checks the logs and checks for leaks.
     fn finish(&self) {
         let agents = self.agents.lock().unwrap().clone();
         for server in agents.iter().filter(|a| a.is_server() && a.is_running()) {
@@ -250,17 +253,17 @@ impl World {
         self.check_nothing_left();
     }
 
-    /// What there is now.
+    /// Takes a snapshot of the world's current resources.
     pub(crate) fn footprint(&self) -> Footprint {
         Footprint::take(&self.marks)
     }
 
-    /// Waits until there is nothing that was not there before the test, but for what stopped agents keep for their next start.
+    /// Waits until all resources created since the test started are gone, except those that stopped agents keep for their next start.
     pub(crate) fn check_nothing_left(&self) {
         self.check_nothing_left_since(&self.before);
     }
 
-    /// As [`World::check_nothing_left`], since a later moment.
+    /// Like [`World::check_nothing_left`], but compares with the snapshot `before`.
     pub(crate) fn check_nothing_left_since(&self, before: &Footprint) {
         let bridges: Vec<String> = self.agents.lock().unwrap().iter().map(|a| a.bridge().to_owned()).collect();
         let deadline = Instant::now() + GONE_WITHIN;
@@ -274,7 +277,7 @@ impl World {
         }
     }
 
-    /// No panic anywhere, and no error that the test did not expect.
+    /// Asserts that no agent logged a panic or an unexpected error.
     fn check_logs(&self, agents: &[Arc<Agent>]) {
         let expected = self.errors.lock().unwrap().clone();
         for agent in agents {
@@ -292,7 +295,7 @@ impl World {
         }
     }
 
-    /// Unmounts what the test, and its agents, mounted in its folder.
+    /// Unmounts everything that the test and its agents mounted in the world's directory.
     pub(crate) fn unmount_all(&self) {
         let mounts = fs::read_to_string("/proc/thread-self/mountinfo").unwrap_or_default();
         for point in mounts.lines().filter_map(|l| l.split(' ').nth(4)).filter(|p| Path::new(p).starts_with(self.dir())) {
@@ -300,7 +303,7 @@ impl World {
         }
     }
 
-    /// Removes by force whatever is left, so that a failed test leaves the machine as it was.
+    /// Forcibly removes all leftovers, so that a failed test also leaves the machine unchanged.
     fn sweep(&self) {
         let deadline = Instant::now() + GONE_WITHIN;
         loop {
@@ -336,7 +339,7 @@ fn ip_batch(options: &[&str], lines: &str) {
     assert!(ip.wait().unwrap().success(), "ip could not do:\n{lines}");
 }
 
-/// Makes a folder that everybody may enter.
+/// Creates a directory that all users can read and enter.
 pub(crate) fn open_folder(path: &Path) {
     fs::create_dir_all(path).unwrap();
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
