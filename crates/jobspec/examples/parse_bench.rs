@@ -1,4 +1,4 @@
-//! Measures how long reading a job file takes.
+//! Measures job file parsing time.
 #![allow(clippy::print_stdout, clippy::unwrap_used, missing_docs)]
 
 use floe_jobspec::{Format, MemoryFiles, ParseInput, parse};

@@ -1,4 +1,4 @@
-//! Jobs as the API writes them: `{"Job": {...}}` or the job object itself, in JSON or from Nix. Unknown keys are errors.
+//! Jobs in API format, from JSON or Nix: `{"Job": {...}}` or the bare job object. Unknown keys are errors.
 
 use floe_model::{Job, wire};
 
@@ -7,7 +7,7 @@ use crate::{
     diagnostic::{At, Fallible, Fault, Faults},
 };
 
-/// The job object, when the file has the API's form rather than the language's.
+/// Returns the job object if the file is in API format rather than the job language.
 pub(crate) fn detect(data: &Data) -> Option<&Data> {
     let Node::Map(entries) = &data.node else { return None };
     let find = |name: &str| entries.iter().find(|e| &*e.key == name);
@@ -22,7 +22,7 @@ pub(crate) fn detect(data: &Data) -> Option<&Data> {
     (find("job").is_none() && entries.iter().any(bare)).then_some(data)
 }
 
-/// Decodes it.
+/// Decodes `job`, which is either `root` or its `Job` entry.
 pub(crate) fn decode(whole: &Data, job: &Data, faults: &mut Faults) -> Option<Job> {
     if !std::ptr::eq(whole, job)
         && let Node::Map(entries) = &whole.node
@@ -50,7 +50,7 @@ fn decode_job(job: &Data) -> Fallible<wire::Decoded<Job>> {
     })
 }
 
-/// The decoder's words for types, as people say them.
+/// Rewrites serde's type errors in user-facing terms.
 fn plain(message: &str) -> String {
     const WORDS: &[(&str, &str)] = &[
         ("invalid type: string", "found"),
@@ -65,7 +65,7 @@ fn plain(message: &str) -> String {
     WORDS.iter().fold(message.to_owned(), |text, (from, to)| text.replace(from, to))
 }
 
-/// The place of `TaskGroups[0].Tasks[1].Name` in the data: as far as the path can be followed.
+/// Locates a path such as `TaskGroups[0].Tasks[1].Name`, or its longest prefix that exists in `data`.
 fn place(data: &Data, path: &str, of_key: bool) -> At {
     let mut here = data;
     let mut at = data.at.clone();

@@ -1,4 +1,4 @@
-//! What is left of the limits while a job file is evaluated.
+//! Tracks the remaining resource budget while a job file is evaluated.
 
 use std::cell::Cell;
 
@@ -7,16 +7,16 @@ use crate::{
     limits::Limits,
 };
 
-/// A bound was reached; the text says which and what to do.
+/// A limit was exceeded. The message names the limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Exhausted(pub(crate) String);
 
-/// Why a conversion or a function failed, before its place is known.
+/// A conversion or function error that has no source location yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// The input is wrong.
+    /// The input is invalid.
     Message(String),
-    /// A bound was reached.
+    /// A limit was exceeded.
     Bound(String),
 }
 
@@ -27,7 +27,7 @@ impl Failure {
             Self::Bound(message) => Fault::fatal(at, message),
         }
     }
-    /// The same, said of a part.
+    /// Prefixes the message with `part`. Limit errors are left unchanged.
     pub(crate) fn within(self, part: &str) -> Self {
         match self {
             Self::Message(message) => Self::Message(format!("{part}: {message}")),
@@ -56,7 +56,7 @@ impl From<&str> for Failure {
 
 pub(crate) type Spent<T> = Result<T, Exhausted>;
 
-/// How many names a suggestion looks at.
+/// The maximum number of candidates compared for a spelling suggestion.
 const MAX_COMPARED: usize = 1_000;
 
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl Budget {
         &self.limits
     }
 
-    /// Takes `steps` of work.
+    /// Charges `steps` evaluation steps.
     pub(crate) fn work(&self, steps: usize) -> Spent<()> {
         match self.steps.get().checked_sub(steps as u64) {
             Some(left) => {
@@ -94,7 +94,7 @@ impl Budget {
         }
     }
 
-    /// Takes the memory of a new value of `bytes`, and the work to fill it.
+    /// Charges the memory for a new value of `bytes` bytes, and the steps to fill it.
     pub(crate) fn allocate(&self, bytes: usize) -> Spent<()> {
         if bytes > self.limits.value_bytes {
             return Err(Exhausted(format!("a value has more than {} bytes, the limit", self.limits.value_bytes)));
@@ -109,14 +109,14 @@ impl Budget {
         }
     }
 
-    /// What `name` is probably a misspelling of, or nothing. Comparing costs, so it is paid for.
+    /// Suggests the name that `name` is probably a misspelling of. The comparisons are charged to the budget.
     pub(crate) fn nearest<'n>(&self, name: &str, names: impl Iterator<Item = &'n str>) -> Option<&'n str> {
         let names: Vec<&str> = names.take(MAX_COMPARED).collect();
         self.work(names.len() * 64).ok()?;
         floe_model::wire::nearest(name, &names)
     }
 
-    /// Takes the room of a value that stands in the job itself.
+    /// Charges `bytes` against the job's output size limit.
     pub(crate) fn output(&self, bytes: usize) -> Spent<()> {
         match self.output.get().checked_sub(bytes) {
             Some(left) => {
@@ -127,7 +127,7 @@ impl Budget {
         }
     }
 
-    /// Takes the room of one block.
+    /// Charges one block against the block limit.
     pub(crate) fn block(&self) -> Spent<()> {
         match self.blocks.get().checked_sub(1) {
             Some(left) => {

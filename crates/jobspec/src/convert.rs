@@ -1,4 +1,4 @@
-//! The tree to the wire's JSON, by the tables of [`crate::schema`]. Every mistake is reported, not only the first.
+//! Converts the tree to API JSON using the tables in [`crate::schema`]. Reports all errors, not only the first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,17 +12,17 @@ use crate::{
     value::{Number, Value},
 };
 
-/// An object of the wire.
+/// An API JSON object.
 pub(crate) type Output = Map<String, Json>;
 
-/// What the last step of a block may look at and complain to.
+/// The context passed to a schema's `finish` hook.
 pub(crate) struct Finish<'f> {
     faults: &'f mut Faults,
     body: &'f Body,
 }
 
 impl Finish<'_> {
-    /// Reports a mistake of the block as a whole.
+    /// Reports an error at the block itself.
     pub(crate) fn fault(&mut self, message: &str) {
         self.faults.add(&self.body.at, message);
     }
@@ -32,7 +32,7 @@ impl Finish<'_> {
     }
 }
 
-/// Which syntax the tree came from: it decides how errors say things are written.
+/// The syntax that the tree came from, which determines the wording of errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Syntax {
     /// Attributes and blocks are written differently.
@@ -47,7 +47,7 @@ pub(crate) struct Converter<'f> {
 }
 
 impl Converter<'_> {
-    /// One body as an object of the wire.
+    /// Converts a body to an API JSON object.
     pub(crate) fn body(&mut self, schema: &Schema, body: &Body) -> Output {
         self.labelled_body(schema, body, Label::None, "")
     }
@@ -123,7 +123,7 @@ impl Converter<'_> {
         }
     }
 
-    /// Maps that are written as blocks: `env { A = "b" }`.
+    /// Converts maps that are written as blocks: `env { A = "b" }`.
     fn maps(&mut self, schema: &Schema, body: &Body, out: &mut Output) {
         for attr in schema.attrs.iter().filter(|a| a.kind.is_map()) {
             let mut set = body.attribute(attr.name).is_some();
@@ -197,7 +197,7 @@ impl Converter<'_> {
         out.insert(child.wire.to_owned(), json);
     }
 
-    /// The label that the block must have, or the empty text where it must have none.
+    /// Checks the block's labels. Returns its label, or an empty string for a block type that takes none.
     fn label<'b>(&mut self, child: &Child, block: &'b Block) -> Option<&'b str> {
         match (child.label, block.labels.as_slice()) {
             (Label::None, []) => Some(""),
@@ -242,7 +242,7 @@ fn suggestion(schema: &Schema, name: &str) -> String {
     }
 }
 
-/// A body without a schema: blocks become lists of objects, labels objects around them, as Nomad's clients expect.
+/// Converts a body without a schema. Blocks become lists of objects and labels become enclosing objects, as Nomad clients expect.
 fn free(body: &Body) -> Output {
     let mut out: Output = body.attributes.iter().map(|a| (a.name.to_string(), a.value.to_json())).collect();
     for block in &body.blocks {
@@ -261,7 +261,7 @@ fn wrong(expected: &str, value: &Value) -> String {
     format!("expected {expected}, found {}", value.describe())
 }
 
-/// The value as the attribute's kind, as the wire writes it.
+/// Coerces a value to the attribute's kind and returns it as API JSON.
 fn coerce(kind: Kind, value: &Value) -> Result<Json, String> {
     match kind {
         Kind::Text => text(value),

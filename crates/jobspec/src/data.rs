@@ -1,4 +1,4 @@
-//! Data with places: what JSON text and evaluated Nix have in common.
+//! JSON-like data with source locations, the common form of parsed JSON and evaluated Nix.
 
 use std::rc::Rc;
 
@@ -31,12 +31,12 @@ pub(crate) struct Entry {
     pub(crate) value: Data,
 }
 
-/// How text in data is read.
+/// How strings in the data are interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Strings {
-    /// As templates: HCL's JSON form.
+    /// As templates, in HCL's JSON syntax.
     Templates,
-    /// As they are: Nix has its own interpolation.
+    /// Literally, because Nix has its own interpolation.
     Verbatim,
 }
 
@@ -48,7 +48,7 @@ impl Data {
         }
     }
 
-    /// How an error calls it.
+    /// Describes the value for an error message.
     pub(crate) fn describe(&self) -> String {
         match &self.node {
             Node::Null => "null".to_owned(),
@@ -60,7 +60,7 @@ impl Data {
         }
     }
 
-    /// The value, with templates filled in where `strings` says so.
+    /// Evaluates the data, rendering templates if `strings` is `Templates`.
     pub(crate) fn eval(&self, cx: &Context<'_>, strings: Strings, env: &Env<'_>) -> Fallible<Value> {
         spend(&self.at, cx.budget.work(1))?;
         match &self.node {
@@ -103,7 +103,7 @@ impl Data {
         }
     }
 
-    /// As JSON, without templates.
+    /// Converts to JSON without rendering templates.
     pub(crate) fn to_json(&self) -> serde_json::Value {
         use serde_json::Value as Json;
         match &self.node {

@@ -1,4 +1,4 @@
-//! Data (JSON, Nix) to the tree: the schema says which keys are blocks and which are attributes.
+//! Lowers JSON or Nix data to the tree. The schema determines which keys are blocks and which are attributes.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -22,11 +22,11 @@ pub(crate) struct Reader<'r, 'a> {
     pub(crate) faults: &'r mut Faults,
 }
 
-/// HCL's JSON form has comments under this key.
+/// The key for comments in HCL's JSON syntax.
 const COMMENT: &str = "//";
 
 impl Reader<'_, '_> {
-    /// An object as the inside of a block.
+    /// Reads an object as a block body.
     pub(crate) fn body(&mut self, schema: &Schema, entries: &[Entry], at: &At, env: &Env<'_>) -> Body {
         let mut out = Body::new(at.clone());
         for entry in entries {
@@ -48,7 +48,7 @@ impl Reader<'_, '_> {
 
     fn attribute(&mut self, schema: &Schema, entry: &Entry, env: &Env<'_>, out: &mut Body) -> Fallible<()> {
         let is_map = schema.attr(&entry.key).is_some_and(|a| a.kind.is_map());
-        // A map that HCL writes as a block may come as a list of one.
+        // A map that HCL writes as a block may be given as a single-element list.
         let data = match &entry.value.node {
             Node::List(items) if is_map => match items.as_slice() {
                 [one] => one,
@@ -176,7 +176,7 @@ impl Reader<'_, '_> {
     }
 }
 
-/// Splits a JSON job file into variables and locals, and the rest.
+/// Splits a JSON job file into its variables and locals, and the remaining entries.
 pub(crate) fn preamble<'a>(cx: &Context<'_>, file: &'a [Entry], faults: &mut Faults) -> (Preamble<'a>, Vec<&'a Entry>) {
     let mut out = Preamble { declarations: Vec::new(), locals: BTreeMap::new() };
     let mut rest = Vec::new();
@@ -266,7 +266,7 @@ fn rule(data: &Data) -> Fallible<Rule<'_>> {
     }
 }
 
-/// In JSON a type stands in a string, as an expression or (older) in `${...}`.
+/// Parses a type constraint. In JSON it is a string that holds an expression, optionally wrapped in the older `${...}`.
 fn parse_type(text: &str, at: &At) -> Fallible<Type> {
     let At::Text(span) = at else { return Err(Fault::new(at, "a type must be text")) };
     let inner = text.strip_prefix("${").and_then(|t| t.strip_suffix('}')).unwrap_or(text);

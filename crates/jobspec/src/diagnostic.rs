@@ -1,4 +1,4 @@
-//! What is wrong with a job file and where: the file's name, line, column, the line itself and a caret.
+//! Errors and warnings for job files, with file name, line, column, source line and caret.
 
 use std::{fmt, rc::Rc};
 
@@ -9,31 +9,31 @@ const MAX_LINE_CHARS: usize = 120;
 /// How much of a longer line is shown before the failing column.
 const CONTEXT_CHARS: usize = 40;
 
-/// A place in the text of a job file.
+/// A position in a job file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// Counted from 1.
+    /// 1-based line number.
     pub line: usize,
-    /// Counted from 1, in characters.
+    /// 1-based column, in characters.
     pub column: usize,
-    /// The line; a very long one is cut around the column.
+    /// The source line, truncated around the column if it is very long.
     pub line_text: String,
-    /// Where the caret begins below `line_text`, in characters from 0.
+    /// The 0-based offset of the caret below `line_text`, in characters.
     pub caret: usize,
-    /// How many carets there are.
+    /// The number of carets.
     pub caret_len: usize,
 }
 
-/// One thing that is wrong, or worth a warning.
+/// An error or warning.
 ///
-/// `Display` prints `file:line:column: message`, the line and a caret.
+/// `Display` prints `file:line:column: message`, the source line and a caret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// The file's name as the caller gave it.
+    /// The file name as given by the caller.
     pub file: String,
-    /// Where in the text; `None` for the whole file, and for values that were computed (Nix).
+    /// `None` if the diagnostic applies to the whole file or to a computed Nix value.
     pub place: Option<Place>,
-    /// What is wrong and what to do, without a full stop.
+    /// The problem and how to fix it, without a trailing period.
     pub message: String,
 }
 
@@ -41,18 +41,18 @@ impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(place) = &self.place else { return write!(f, "{}: {}", self.file, self.message) };
         write!(f, "{}:{}:{}: {}", self.file, place.line, place.column, self.message)?;
-        // Tabs stay tabs, so that the caret stands below its character.
+        // Preserve tabs so that the caret lines up with its character.
         let indent: String = place.line_text.chars().take(place.caret).map(|c| if c == '\t' { '\t' } else { ' ' }).collect();
         write!(f, "\n    {}\n    {indent}{}", place.line_text, "^".repeat(place.caret_len.max(1)))
     }
 }
 
-/// Why a job file was refused: at least one error, in the order of the file.
+/// The errors of a failed parse: at least one, in source order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseErrors {
-    /// What is wrong, at most [`MAX_ERRORS`].
+    /// At most [`MAX_ERRORS`] errors.
     pub errors: Vec<Diagnostic>,
-    /// True when parsing stopped because there were that many.
+    /// Whether parsing stopped at the error limit.
     pub truncated: bool,
 }
 
@@ -73,7 +73,7 @@ impl fmt::Display for ParseErrors {
 
 impl std::error::Error for ParseErrors {}
 
-/// A range of bytes in one of the [`Sources`].
+/// A byte range in one of the [`Sources`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Span {
     pub(crate) source: u32,
@@ -88,21 +88,21 @@ impl Span {
     }
 }
 
-/// Where something stands: in a text, or at a path inside computed data.
+/// A source location: a span of text, or a path into computed data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum At {
     Text(Span),
     Path(Rc<str>),
-    /// Nowhere in particular of the file with this number.
+    /// The whole source file with this index.
     File(u32),
 }
 
-/// An error before its place is looked up.
+/// An error whose location has not been resolved to a line and column yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Fault {
     pub(crate) at: At,
     pub(crate) message: String,
-    /// A limit was reached: nothing may catch it, and going on makes no sense.
+    /// A limit was exceeded: the error cannot be caught and parsing stops.
     pub(crate) fatal: bool,
 }
 
@@ -112,7 +112,7 @@ impl Fault {
     pub(crate) fn new(at: &At, message: impl Into<String>) -> Box<Self> {
         Box::new(Self { at: at.clone(), message: message.into(), fatal: false })
     }
-    /// The consequence of another fault that is reported already: not shown.
+    /// A follow-on error from one that was already reported. It is not shown.
     pub(crate) fn echo(at: &At) -> Box<Self> {
         Self::new(at, "")
     }
@@ -121,22 +121,22 @@ impl Fault {
     }
 }
 
-/// The texts that were read, by number: the job file is 0.
+/// The source texts by index. The job file is 0.
 #[derive(Debug, Default)]
 pub(crate) struct Sources<'a> {
     texts: Vec<(String, std::borrow::Cow<'a, str>)>,
-    /// Where paths of the first text are written, as far as that is known.
+    /// The known spans of attribute paths in source 0.
     places: Places,
 }
 
 impl<'a> Sources<'a> {
-    /// Adds a text and gives its number.
+    /// Adds a source text and returns its index.
     pub(crate) fn add(&mut self, name: &str, text: impl Into<std::borrow::Cow<'a, str>>) -> u32 {
         self.texts.push((printable(name), text.into()));
         u32::try_from(self.texts.len() - 1).unwrap_or(u32::MAX)
     }
 
-    /// Says where paths of the first text are written.
+    /// Sets the spans of attribute paths in source 0.
     pub(crate) fn place_paths(&mut self, places: Places) {
         self.places = places;
     }
@@ -150,7 +150,7 @@ impl<'a> Sources<'a> {
         };
         let (file, text) = self.texts.get(source as usize).map(|(n, t)| (n.clone(), &**t)).unwrap_or_default();
         let message = match path {
-            // The path ends with the name that the message begins with.
+            // Do not repeat the attribute name if it both ends the path and starts the message.
             Some(path) if !path.is_empty() => {
                 let own = path.rsplit('.').next().map(|name| format!("{name}: "));
                 format!("{path}: {}", own.and_then(|own| message.strip_prefix(&*own)).unwrap_or(&message))
@@ -161,7 +161,7 @@ impl<'a> Sources<'a> {
     }
 }
 
-/// The faults of one parse, in the order in which they were found.
+/// The errors of one parse, in the order they were found.
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
     found: Vec<Fault>,
@@ -179,7 +179,7 @@ impl Faults {
         if self.found.len() < MAX_ERRORS {
             self.found.push(*fault);
         } else {
-            // Going on would let a file make us compose errors without end.
+            // Stop, or a file could make the parser format errors indefinitely.
             self.truncated = true;
             self.fatal = true;
         }
@@ -187,18 +187,18 @@ impl Faults {
     pub(crate) fn add(&mut self, at: &At, message: impl Into<String>) {
         self.push(Fault::new(at, message));
     }
-    /// Keeps the value, or the fault.
+    /// Returns the value, or records the error.
     pub(crate) fn take<T>(&mut self, result: Fallible<T>) -> Option<T> {
         result.map_err(|fault| self.push(fault)).ok()
     }
-    /// True when going on makes no sense.
+    /// Whether parsing should stop.
     pub(crate) fn is_fatal(&self) -> bool {
         self.fatal
     }
     pub(crate) fn is_empty(&self) -> bool {
         self.found.is_empty()
     }
-    /// The errors with their places; in the order of the text, those without a place last.
+    /// Resolves the errors' positions and sorts them in source order. Errors without a position come last in their file.
     pub(crate) fn report(self, sources: &Sources<'_>) -> ParseErrors {
         let source_of = |fault: &Fault| match &fault.at {
             At::Text(span) => (span.source, 0, *span),
@@ -214,12 +214,12 @@ impl Faults {
     }
 }
 
-/// Control characters would let a file write to the reader's terminal.
+/// Replaces control characters, which would let a file send escape sequences to the user's terminal.
 pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() && c != '\n' && c != '\t' { '\u{fffd}' } else { c }).collect()
 }
 
-/// Text as an error quotes it: escaped and cut.
+/// Quotes text for an error message, escaped and truncated.
 pub(crate) fn quoted(text: &str) -> String {
     let mut chars = text.chars();
     let head: String = chars.by_ref().take(40).collect();
@@ -253,7 +253,7 @@ fn place(text: &str, span: Span) -> Place {
     }
 }
 
-/// The report of a single fault in a single file.
+/// Builds the report for a single error in a single file.
 pub(crate) fn report_file(fault: Box<Fault>, name: &str, text: &str) -> ParseErrors {
     let (mut sources, mut faults) = (Sources::default(), Faults::default());
     sources.add(name, text);

@@ -1,46 +1,46 @@
-//! Files as functions see them: relative paths inside the job's folder. Nothing here touches a disk.
+//! The file access interface for functions, with paths relative to the job's directory. This module performs no I/O.
 
 use std::collections::BTreeMap;
 
 /// Why a file could not be read. The parser adds path and position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilesError {
-    /// Nothing is there.
+    /// The path does not exist.
     #[error("no such file")]
     NotFound,
-    /// A folder is there.
+    /// The path is a directory.
     #[error("it is a directory")]
     IsFolder,
-    /// The file has more bytes than were asked for.
+    /// The file exceeds the requested size limit.
     #[error("it has more than {0} bytes")]
     TooLarge(usize),
-    /// This way of parsing has no files.
+    /// File access is disabled for this parse.
     #[error("file functions are not allowed here: put the file's text into the job, or parse the job with the command line")]
     Refused,
-    /// Anything else: permissions, a link out of the folder, a broken disk.
+    /// Any other failure, such as denied permission, a symlink that escapes the directory, or an I/O error.
     #[error("{0}")]
     Other(String),
 }
 
-/// Read access to the job's folder. Paths are relative, with `/`, without `.` and `..`; an implementation on a real file
-/// system must itself refuse symbolic links that lead out.
+/// Read access to the job's directory. Paths are relative, `/`-separated and free of `.` and `..`. An implementation backed by a real file
+/// system must itself reject symlinks that escape the directory.
 pub trait Files: Sync {
-    /// The bytes of the file at `path`.
+    /// Reads the file at `path`.
     ///
     /// # Errors
-    /// Says why not. A file longer than `max_bytes` is [`FilesError::TooLarge`].
+    /// If the file cannot be read. A file longer than `max_bytes` gives [`FilesError::TooLarge`].
     fn read(&self, path: &str, max_bytes: usize) -> Result<Vec<u8>, FilesError>;
 
-    /// Whether a file or folder is at `path`.
+    /// Whether a file or directory exists at `path`.
     ///
     /// # Errors
-    /// When that may not be asked.
+    /// If access is not allowed.
     fn exists(&self, path: &str) -> Result<bool, FilesError>;
 
-    /// The paths of all files in the folder, at most `max`.
+    /// Lists the paths of all files in the directory.
     ///
     /// # Errors
-    /// Says why not, also when there are more.
+    /// If listing fails or there are more than `max` files.
     fn list(&self, max: usize) -> Result<Vec<String>, FilesError>;
 
     /// The files below `directory`, relative to it.
@@ -52,7 +52,7 @@ pub trait Files: Sync {
         Ok(self.list(max)?.iter().filter_map(|file| file.strip_prefix(&prefix).map(str::to_owned)).collect())
     }
 
-    /// Converts a path in an HCL function to what the other methods take, or refuses it.
+    /// Resolves a path from an HCL function to the form that the other methods take. Returns `None` if the path is not allowed.
     fn locate(&self, path: &str) -> Option<String> {
         normalise(path)
     }
@@ -92,7 +92,7 @@ impl Files for RandomOnly {
     }
 }
 
-/// No files: for job files that come over the network.
+/// Denies all file access. Used for job files received over the network.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoFiles;
 
@@ -108,7 +108,7 @@ impl Files for NoFiles {
     }
 }
 
-/// A folder held in memory: for tests, and for files that came with a request.
+/// An in-memory directory, for tests and for files included in a request.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryFiles(pub BTreeMap<String, Vec<u8>>);
 
@@ -138,7 +138,7 @@ impl Files for MemoryFiles {
     }
 }
 
-/// The path, normalised; `None` when it is absolute or leaves the folder.
+/// Normalises a relative path. Returns `None` if it is absolute or escapes the directory.
 pub(crate) fn normalise(path: &str) -> Option<String> {
     if path.starts_with(['/', '~']) || path.contains('\0') || path.len() > 4_096 {
         return None;

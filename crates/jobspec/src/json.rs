@@ -1,4 +1,4 @@
-//! JSON with places: duplicate keys are errors, nesting is bounded.
+//! A JSON parser that records source locations, rejects duplicate keys and limits nesting.
 
 use std::{collections::BTreeSet, rc::Rc};
 
@@ -9,7 +9,7 @@ use crate::{
     value::Number,
 };
 
-/// Parses a whole text.
+/// Parses a complete JSON document.
 pub(crate) fn parse(text: &str, source: u32) -> Fallible<Data> {
     let mut parser = Parser { text, source, at: 0, depth: 0, tokens: 0 };
     parser.space();
@@ -79,7 +79,7 @@ impl Parser<'_> {
         Ok(node)
     }
 
-    /// After an element: true when another follows, false at the end.
+    /// Consumes the separator after an element. Returns true if another element follows, false at the closing bracket.
     fn more(&mut self, close: u8) -> Fallible<bool> {
         self.space();
         match self.byte() {
@@ -166,7 +166,7 @@ impl Parser<'_> {
         let start = self.at;
         let len = self.rest().bytes().take_while(|b| matches!(b, b'0'..=b'9' | b'.' | b'-' | b'+' | b'e' | b'E')).count();
         let text = self.rest().get(..len).unwrap_or("");
-        // The standard's grammar (no leading zeros, digits around the point) is serde_json's business.
+        // serde_json checks the number grammar (no leading zeros, digits on both sides of the point).
         let number = serde_json::from_str::<serde_json::Number>(text).ok().and_then(|_| Number::parse(text));
         match number {
             Some(number) => {
@@ -240,7 +240,7 @@ mod tests {
         assert!(fault(&list(MAX_TOKENS + 1)).contains("more than 200000 values"));
     }
 
-    /// Equality where 1.0 is 1.
+    /// Equality that treats 1.0 and 1 as equal.
     fn same(a: &serde_json::Value, b: &serde_json::Value) -> bool {
         use serde_json::Value as Json;
         match (a, b) {

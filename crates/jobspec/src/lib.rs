@@ -1,21 +1,21 @@
-//! Job files in HCL2, JSON and Nix to the model, with positions in errors.
+//! Parses HCL2, JSON and Nix job files into the job model, with source positions in errors.
 //!
-//! The three syntaxes are one language. Each becomes a tree of blocks and attributes with their places; tables of the
-//! language turn the tree into the wire's JSON, and [`floe_model::wire`] that into a [`Job`]:
+//! The three syntaxes express the same language. Each is lowered to a tree of blocks and attributes with source locations. Schema tables
+//! convert the tree to API JSON, which [`floe_model::wire`] decodes into a [`Job`]:
 //!
 //! | step | modules |
 //! |---|---|
-//! | text to syntax | `hcl` (on the library's parser, behind `hcl::scan`), `json`, `nix` (on floe's evaluator) |
+//! | text to syntax | `hcl` (the hcl-edit parser, guarded by `hcl::scan`), `json`, `nix` (floe's evaluator) |
 //! | expressions, variables, functions | `hcl::eval`, `hcl::variables`, `functions` |
 //! | syntax to tree | `hcl::body`, `data_body` |
-//! | tree to job | `schema`, `convert`; `api_form` for jobs as the API writes them |
+//! | tree to job | `schema`, `convert`; `api_form` for jobs in API JSON format |
 //! | the same for host volumes and policies | `specification` |
 //!
-//! The job comes back as it was written: defaults are filled in by `floe_model::canonical`, rules checked by
-//! `floe_model::validate`. Files, directories and random bytes come only through [`Files`].
+//! The job is returned as written: `floe_model::canonical` fills in defaults and `floe_model::validate` validates it. All access to files,
+//! directories and random bytes goes through [`Files`].
 //!
-//! Job files are hostile input: size, nesting, counts, steps, memory and output are bounded by [`Limits`] and the constants of
-//! [`limits`], and at a bound there is an error that names it.
+//! Job files are untrusted input. Size, nesting, counts, steps, memory and output are bounded by [`Limits`] and the constants in
+//! [`limits`]. Exceeding a limit produces an error that names it.
 #![forbid(unsafe_code)]
 
 mod api_form;
@@ -53,16 +53,16 @@ use std::collections::BTreeMap;
 /// The syntax of a job file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Format {
-    /// HCL, version 2: what Nomad's users write.
+    /// HCL version 2, Nomad's usual job syntax.
     Hcl2,
-    /// JSON: HCL's JSON form, or a job as the API writes it.
+    /// JSON: either HCL's JSON syntax or a job in API format.
     Json,
-    /// Nix: the same blocks as attribute sets, or a job as the API writes it.
+    /// Nix: either the same blocks as attribute sets or a job in API format.
     Nix,
 }
 
 impl Format {
-    /// By the file's name: `.nix`, `.json`, and everything else is HCL (`.hcl`, `.nomad`).
+    /// Chooses the format by file extension: `.nix`, `.json`, and HCL for anything else (`.hcl`, `.nomad`).
     pub fn from_path(path: &str) -> Format {
         match path.rsplit_once('.').map(|(_, end)| end.to_ascii_lowercase()).as_deref() {
             Some("nix") => Format::Nix,
@@ -71,8 +71,8 @@ impl Format {
         }
     }
 
-    /// By what a text without a name looks like: a `{` with a quote or `}` behind it begins JSON, another `{`, or `let`, `rec`
-    /// or `with`, begins Nix, and the rest is HCL.
+    /// Guesses the format of unnamed input. A `{` followed by a quote or `}` starts JSON. Any other `{`, or `let`, `rec`, `with` or
+    /// `import`, starts Nix. Everything else is HCL.
     pub fn sniff(text: &str) -> Format {
         let mut rest = text.trim_start_matches('\u{feff}').trim_start();
         while let Some(comment) = rest.strip_prefix('#') {
@@ -90,7 +90,7 @@ impl Format {
         if matches!(word, "let" | "rec" | "with" | "import") { Format::Nix } else { Format::Hcl2 }
     }
 
-    /// The word that a job's submission has for it: `hcl2`, `json` or `nix`.
+    /// The format's name in a job submission: `hcl2`, `json` or `nix`.
     pub fn as_str(self) -> &'static str {
         match self {
             Format::Hcl2 => "hcl2",
@@ -100,25 +100,25 @@ impl Format {
     }
 }
 
-/// A job file and all that parsing it may look at.
+/// A job file and everything that the parser may access.
 #[derive(Clone)]
 pub struct ParseInput<'a> {
-    /// The text.
+    /// The source text.
     pub source: &'a str,
-    /// The file's name, for messages. Functions name files relative to the folder that it stands in.
+    /// The file name, for messages. Functions resolve paths relative to the file's directory.
     pub name: &'a str,
-    /// Its syntax.
+    /// The file's syntax.
     pub format: Format,
-    /// The folder that the file stands in; [`NoFiles`] for a text that came over the network.
+    /// The file's directory; [`NoFiles`] for input received over the network.
     pub files: &'a dyn Files,
     /// Values for the file's variables.
     pub variables: Variables,
-    /// What parsing may use.
+    /// Resource limits for the parse.
     pub limits: Limits,
 }
 
 impl<'a> ParseInput<'a> {
-    /// A text without files and variables, as the HTTP API gets it.
+    /// Input without files or variables, as the HTTP API receives it.
     pub fn text(source: &'a str, name: &'a str, format: Format) -> Self {
         Self {
             source,
@@ -131,20 +131,21 @@ impl<'a> ParseInput<'a> {
     }
 }
 
-/// What a job file says.
+/// A parsed job file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Parsed {
     /// The job as written: without defaults, not validated.
     pub job: Job,
-    /// The syntax that it was written in.
+    /// The file's syntax.
     pub format: Format,
-    /// The values of all declared variables, for the job's submission.
+    /// The values of all declared variables, for the job submission.
     pub variables: BTreeMap<String, serde_json::Value>,
-    /// What is allowed but probably not meant, at most [`limits::MAX_WARNINGS`].
+    /// Warnings about valid but suspicious input, at most [`limits::MAX_WARNINGS`].
     pub warnings: Vec<Diagnostic>,
 }
 
-/// Parses HCL for the HTTP route: no files, no variables but the file's own defaults and `variables`, a text of `name = value`.
+/// Parses HCL for the HTTP API, without file access. Variables come only from the file's defaults and from `variables`, which holds `name =
+/// value` lines.
 ///
 /// # Errors
 /// As [`parse`].
@@ -152,7 +153,7 @@ pub fn parse_hcl_text(source: &str, variables: &str) -> Result<Parsed, ParseErro
     parse_hcl_text_with(source, variables, &NoFiles)
 }
 
-/// Like [`parse_hcl_text`], with what `files` provides to functions.
+/// Like [`parse_hcl_text`], but functions can access `files`.
 ///
 /// # Errors
 /// As [`parse`].

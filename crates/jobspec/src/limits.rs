@@ -1,12 +1,12 @@
-//! The bounds of one parse. Each has a name, a default and an error that names it: no job file may use more of the machine.
+//! Resource limits for one parse. Each has a name, a default and an error that names it.
 
 /// Default for [`Limits::source_bytes`].
 pub const MAX_SOURCE_BYTES: usize = 4 << 20;
-/// How deep brackets, braces, parentheses and `${` may nest in a job file (or objects and lists in JSON and Nix).
+/// Maximum nesting of brackets, braces, parentheses and `${` in HCL, or of objects and lists in JSON and Nix.
 pub const MAX_DEPTH: usize = 32;
-/// How many words and signs a job file may have; text, white space and comments are not counted.
+/// Maximum number of tokens in a job file. String contents, whitespace and comments do not count.
 pub const MAX_TOKENS: usize = 200_000;
-/// How many entries one `{ ... }` of HCL may have: the parser compares each key with all others.
+/// Maximum number of entries in one HCL `{ ... }`, because the parser compares each key with all the others.
 pub const MAX_ENTRIES: usize = 1_024;
 /// Default for [`Limits::steps`].
 pub const MAX_STEPS: u64 = 5_000_000;
@@ -18,33 +18,33 @@ pub const MAX_VALUE_BYTES: usize = 8 << 20;
 pub const MAX_OUTPUT_BYTES: usize = 16 << 20;
 /// Default for [`Limits::blocks`].
 pub const MAX_BLOCKS: usize = 50_000;
-/// How many evaluations may be under way at once, for example in a chain of locals.
+/// Maximum depth of nested evaluations, for example in a chain of locals.
 pub const MAX_EVAL_DEPTH: usize = 200;
-/// How many errors are reported; the rest is only counted.
+/// Maximum number of errors reported. Parsing stops at the next one.
 pub const MAX_ERRORS: usize = 20;
-/// How many warnings are kept.
+/// Maximum number of warnings kept.
 pub const MAX_WARNINGS: usize = 20;
-/// The longest regular expression, in bytes.
+/// Maximum length of a regular expression, in bytes.
 pub const MAX_REGEX_BYTES: usize = 4_096;
-/// How many elements `range` and `setproduct` may make.
+/// Maximum number of elements that `range` and `setproduct` may produce.
 pub const MAX_ELEMENTS: usize = 65_536;
-/// How many variables may be set from outside.
+/// Maximum number of externally supplied variables.
 pub const MAX_VARIABLES: usize = 4_096;
 
-/// What one parse may use.
+/// Resource limits for one parse.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of the job file, and of each variable file and each file that a function reads.
+    /// Size in bytes of the job file, each variable file and each file that a function reads.
     pub source_bytes: usize,
-    /// Steps of evaluation: one for each expression, and more where much text or many elements are touched at once.
+    /// Evaluation steps: one per expression, plus more for operations on long strings or many elements.
     pub steps: u64,
-    /// Bytes of all values that are made on the way, none given back.
+    /// Total bytes allocated for values during evaluation. Freed memory is not credited back.
     pub allocated_bytes: u64,
-    /// Bytes of any one value, written out in full.
+    /// Serialized size in bytes of any single value.
     pub value_bytes: usize,
-    /// Bytes of all values of the job together.
+    /// Total size in bytes of all values in the job.
     pub output_bytes: usize,
-    /// Blocks of the job, after `dynamic` blocks are expanded.
+    /// Number of blocks in the job after `dynamic` blocks are expanded.
     pub blocks: usize,
 }
 

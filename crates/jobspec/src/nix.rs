@@ -1,4 +1,4 @@
-//! Nix: the file is evaluated by floe's own evaluator; what comes out is data whose places are paths like `job.web.group`.
+//! Evaluates Nix job files with floe's own evaluator. Locations in the result are attribute paths such as `job.web.group`.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::{
     value::Number,
 };
 
-/// The job's folder as the evaluator wants it, with the job file itself in it.
+/// Adapts the job's directory, including the job file itself, to the evaluator's file interface.
 struct Folder<'a> {
     files: &'a dyn Files,
     name: &'a str,
@@ -50,9 +50,9 @@ fn limits(ours: &Limits) -> floe_nixlang::Limits {
     }
 }
 
-/// The value of the file, and warnings, including those of `builtins.trace` and `builtins.warn`.
+/// Evaluates the file. Returns its value and the warnings, including messages from `builtins.trace` and `builtins.warn`.
 pub(crate) fn evaluate(input: &ParseInput<'_>) -> Result<(Json, Vec<String>), ParseErrors> {
-    // The job's folder is where the job file is: within it the file has only its own name.
+    // Paths are relative to the job file's directory, so only the base name is needed.
     let name = input.name.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("job.nix");
     let folder = Folder { files: input.files, name, source: input.source };
     let mut warnings = Vec::new();
@@ -69,7 +69,7 @@ fn refuse(input: &ParseInput<'_>, message: String) -> ParseErrors {
     ParseErrors { errors: vec![Diagnostic { file: input.name.to_owned(), place: None, message }], truncated: false }
 }
 
-/// The job's variables, as the arguments of a file that is a function.
+/// Converts the job's variables to arguments, for a file that evaluates to a function.
 fn arguments(input: &ParseInput<'_>, folder: &Folder<'_>, warnings: &mut Vec<String>) -> Result<Map<String, Json>, ParseErrors> {
     let (mut args, variables) = (Map::new(), &input.variables);
     if variables.flags.len() + variables.environment.len() > MAX_VARIABLES {
@@ -126,14 +126,14 @@ fn report(error: &EvalError, name: &str, given: &str) -> ParseErrors {
         message.push_str(&format!("; {} ({}:{}:{})", step.message, step.file, step.line, step.column));
     }
     let caret = error.column.saturating_sub(1);
-    // A line that the evaluator has cut says nothing of where its column went.
+    // If the evaluator truncated the line, the column no longer indexes into it.
     let shown = error.line_text.chars().count() >= error.column && !error.line_text.starts_with("...");
     let place = shown.then(|| Place { line: error.line, column: error.column, line_text: error.line_text.clone(), caret, caret_len: 1 });
     let message = if shown { message } else { format!("line {}: {message}", error.line) };
     ParseErrors { errors: vec![Diagnostic { file, place, message }], truncated: false }
 }
 
-/// Evaluated Nix as data.
+/// Converts an evaluated Nix value to `Data`.
 pub(crate) fn data(json: &Json) -> Fallible<Data> {
     convert(json, "", 0)
 }

@@ -1,16 +1,16 @@
-//! Where in a Nix file an attribute is written. Evaluated data has no places; this finds those of attributes that stand in the
-//! text as they are, and the nearest outer one for what is computed.
+//! Maps attribute paths to spans in a Nix file, because evaluated data has no source positions. An attribute that is written literally gets
+//! its own span; a computed one gets that of the nearest enclosing attribute.
 //!
-//! It reads tokens, not the grammar: where it loses track it knows nothing, and errors show the path alone.
+//! This is a token-level scan, not a parser. Where it loses track it records nothing, and errors show only the path.
 
 use std::{collections::BTreeMap, ops::Range};
 
-/// The longest path that is remembered, in bytes.
+/// Maximum length of a recorded path, in bytes.
 const MAX_PATH_BYTES: usize = 512;
-/// How many places are remembered.
+/// Maximum number of recorded spans.
 const MAX_PLACES: usize = 50_000;
 
-/// Places of attributes' names by path, as `job.web.group.g.network[0].mode`.
+/// The spans of attribute names by path, such as `job.web.group.g.network[0].mode`.
 #[derive(Debug, Default)]
 pub(crate) struct Places {
     places: BTreeMap<String, Range<usize>>,
@@ -26,7 +26,7 @@ impl Places {
         scan.out
     }
 
-    /// The place of `path`, or of the nearest path around it.
+    /// The span of `path`, or of its nearest recorded ancestor.
     pub(crate) fn find(&self, path: &str) -> Option<Range<usize>> {
         let mut path = path;
         loop {
@@ -38,21 +38,21 @@ impl Places {
     }
 }
 
-/// What is open around the current token. A path is `None` where it is not known.
+/// An open construct that encloses the current token. A path is `None` if it is unknown.
 enum Frame {
-    /// A set (or the pattern of a function), with its own path.
+    /// An attribute set or function pattern, with its path.
     Set(Option<String>),
     /// The bindings between `let` and `in`, with the path of the value that follows.
     Let(Option<String>),
-    /// A list: its path and how many elements came before.
+    /// A list, with its path and the number of elements seen so far.
     List(Option<String>, usize),
     /// Parentheses or an interpolation.
     Other,
-    /// Text, with the quotes that end it.
+    /// A string, with its closing quotes.
     Quote(&'static str),
 }
 
-/// What the next token begins.
+/// What the scanner expects next.
 enum Expect {
     /// `name = ...;` of a set or `let`.
     Binding,
@@ -86,7 +86,7 @@ impl<'a> Scan<'a> {
     fn first(&self) -> u8 {
         self.rest().bytes().next().unwrap_or(0)
     }
-    /// Goes on by one character.
+    /// Advances by one character.
     fn skip(&mut self) {
         self.at += self.rest().chars().next().map_or(1, char::len_utf8);
     }
@@ -135,7 +135,7 @@ impl<'a> Scan<'a> {
             }
             b':' => {
                 self.at += 1;
-                // The body of a function is the file's value where the function is.
+                // The body of a top-level function is the file's value.
                 self.expect = if self.stack.is_empty() { Expect::Value(Some(String::new())) } else { Expect::Rest };
             }
             byte if is_name(byte) => self.word(),
@@ -146,7 +146,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Something that is no set has begun or goes on: elements of a list are not counted any more.
+    /// Handles a token that does not start a set or list. Element indexes of an enclosing list are unknown from here on.
     fn other(&mut self) {
         self.expect = Expect::Rest;
         if let Some(Frame::List(path, _)) = self.stack.last_mut() {
@@ -166,7 +166,7 @@ impl<'a> Scan<'a> {
         self.expect = Expect::Rest;
     }
 
-    /// `{` or `[`: the value of an attribute, an element of a list, or something unknown.
+    /// Handles `{` or `[`, which starts an attribute value, a list element or a value with an unknown path.
     fn open(&mut self) {
         let path = match (&mut self.expect, self.stack.last_mut()) {
             (Expect::Value(path), _) => path.take(),
@@ -221,7 +221,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// The path of the set that the binding stands in.
+    /// The path of the enclosing set.
     fn outer(&self) -> Option<String> {
         match self.stack.last() {
             Some(Frame::Set(path)) => path.clone(),
@@ -237,7 +237,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Names after `inherit`; what it takes them from is passed over.
+    /// Records the names after `inherit`. The `inherit (source) ...` form is skipped.
     fn inherit(&mut self) {
         let outer = self.outer();
         self.blank();
@@ -255,7 +255,7 @@ impl<'a> Scan<'a> {
         self.expect = Expect::Rest;
     }
 
-    /// `a.b."c" =`: records each part. Anything else is not a binding (the pattern of a function, the end of the set).
+    /// Records each component of `a.b."c" =`. Anything else, such as a function pattern or the end of the set, is not a binding.
     fn attribute(&mut self) {
         let mut path = self.outer();
         let mut parts = Vec::new();
@@ -291,7 +291,7 @@ impl<'a> Scan<'a> {
         self.expect = Expect::Value(path);
     }
 
-    /// Inside text: to its end, or to an interpolation.
+    /// Advances inside a string, handling escapes, interpolations and the closing quotes.
     fn quote(&mut self, end: &'static str) {
         let rest = self.rest();
         if rest.starts_with("${") {
@@ -337,7 +337,7 @@ mod tests {
             ("job.web.group.g.count", 14),
             ("job.web.group.g.a b.c", 15),
             ("job.web.group.g.a b.c.d", 16),
-            // Computed: the nearest outer attribute.
+            // A computed attribute maps to the nearest enclosing one.
             ("job.web.group.g.a b.c.d[1].e", 16),
             ("job.web.group.g.task.x.driver", 8),
         ] {

@@ -1,4 +1,4 @@
-//! The way of a file, from its text to the job.
+//! The parsing pipeline from source text to job.
 
 use std::{
     cell::{Cell, RefCell},
@@ -34,9 +34,9 @@ use crate::{
 /// Parses a job file.
 ///
 /// # Errors
-/// All mistakes that can be found at once, each with its place.
+/// All errors that can be found in one pass, each with its position.
 pub fn parse(input: &ParseInput<'_>) -> Result<Parsed, ParseErrors> {
-    // A byte order mark is no part of the text.
+    // Ignore a byte order mark.
     let input = &ParseInput { source: input.source.strip_prefix('\u{feff}').unwrap_or(input.source), ..input.clone() };
     let budget = Budget::new(input.limits.clone());
     let mut run = Run { input, budget: &budget, faults: Faults::default(), warnings: Faults::default() };
@@ -118,7 +118,7 @@ impl<'i> Run<'i, '_> {
         Ok(self.job(&cx, &body, Syntax::Data))
     }
 
-    /// The names that the job's expressions see.
+    /// Resolves variables and locals, and returns the context for evaluating the job's expressions.
     fn scope<'s>(&mut self, constants: &Context<'_>, preamble: &Preamble<'s>, sources: &mut Sources<'i>) -> Context<'s>
     where
         'i: 's,
@@ -128,7 +128,7 @@ impl<'i> Run<'i, '_> {
             variables::resolve(constants, &preamble.declarations, &self.input.variables, sources, faults, warnings);
         let cx = self.context(Scope::new(values, preamble.locals.clone()));
         variables::validate(&cx, &preamble.declarations, &mut self.faults);
-        // A local with a mistake is one even where nothing uses it.
+        // Report errors in locals even if they are unused.
         for name in cx.scope.local_names() {
             let value = cx.scope.member(&cx, "local", &name, &At::File(0));
             self.faults.take(value);
@@ -181,7 +181,7 @@ impl<'i> Run<'i, '_> {
         }
     }
 
-    /// The tables say what the model takes, so this succeeds; where they are wrong, the error says so.
+    /// Decodes the job's API JSON. This fails only if the schema tables disagree with the model.
     fn decode(&mut self, json: Json, body: &Body) -> Option<Job> {
         let at = body.blocks.first().map_or(At::File(0), |job| job.kind_at.clone());
         let decoded = wire::from_value::<Job>(json).map_err(|error| Fault::new(&at, error.to_string()));

@@ -1,4 +1,5 @@
-//! Specifications of other things than jobs, host volumes and policies: the syntaxes of job files, with other words and without variables.
+//! Parses volume, ACL policy, namespace and node pool specifications. They use the job file syntaxes with their own schemas, and have no
+//! variables.
 
 use std::cell::{Cell, RefCell};
 
@@ -24,10 +25,10 @@ use crate::{
     tree::Body,
 };
 
-/// Parses the specification of a host volume.
+/// Parses a host volume specification.
 ///
 /// # Errors
-/// All mistakes that can be found at once, each with its place.
+/// All errors that can be found in one pass, each with its position.
 pub fn parse_volume(input: &ParseInput<'_>) -> Result<HostVolume, ParseErrors> {
     parse(input, &HOST_VOLUME_FILE)
 }
@@ -76,7 +77,7 @@ fn maps_as_attributes(source: &str) -> String {
     out
 }
 
-/// Parses what a policy says. Whether that makes sense is for [`Rules::check`] to say.
+/// Parses an ACL policy. [`Rules::check`] validates it.
 ///
 /// # Errors
 /// As [`parse_volume`].

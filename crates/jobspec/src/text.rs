@@ -1,4 +1,4 @@
-//! Text as editors save it: byte order marks, UTF-16 and CRLF line endings.
+//! Handling of byte order marks, UTF-16 and CRLF line endings.
 
 use serde_json::Value as Json;
 
@@ -24,9 +24,9 @@ pub fn decode_text(bytes: Vec<u8>) -> Result<String, FilesError> {
     Ok(text)
 }
 
-/// A warning if a string in `job`, which is in the API's form, has CRLF line endings that the job file did not ask for with an escape.
+/// Returns a warning if a string in `job`, which is API JSON, has CRLF line endings and the source has no explicit `\r\n` escape.
 pub(crate) fn crlf_warning(job: &Json, source: &str, format: Format) -> Option<String> {
-    // JSON has only escapes, so there they show no intent.
+    // JSON can only write CRLF as an escape, so an escape there does not show intent.
     if format != Format::Json && source.contains("\\r\\n") {
         return None;
     }

@@ -1,4 +1,4 @@
-//! The one shape of every syntax: bodies of attributes and blocks, each with its place.
+//! The syntax-independent tree: bodies of attributes and blocks, with source locations.
 
 use std::rc::Rc;
 
@@ -29,7 +29,7 @@ pub(crate) struct Label {
     pub(crate) at: At,
 }
 
-/// What a file, or the braces of a block, hold. Blocks and attributes keep their order.
+/// The content of a file or block. Blocks and attributes keep their source order.
 #[derive(Clone, Debug)]
 pub(crate) struct Body {
     pub(crate) attributes: Vec<Attribute>,

@@ -1,14 +1,14 @@
-//! Values of the job language. Collections know how large and how deep they are when written out, so that shared parts cannot
-//! be multiplied into something that does not fit: `[x, x]` a hundred times over is refused when it is built.
+//! Values of the job language. Collections track their serialized size and depth, so that sharing cannot produce an exponentially large
+//! value: nesting `[x, x]` a hundred times is rejected at construction.
 
 use std::{collections::BTreeMap, fmt, rc::Rc};
 
 use crate::budget::{Budget, Exhausted, Spent};
 
-/// How deep values may nest.
+/// Maximum nesting depth of a value.
 pub(crate) const MAX_VALUE_DEPTH: usize = 48;
 
-/// A number: exact while it is whole and fits.
+/// A number. Integers that fit in an `i64` are exact.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Number {
     Int(i64),
@@ -16,7 +16,7 @@ pub(crate) enum Number {
 }
 
 impl Number {
-    /// A finite float; a whole one that an `i64` holds exactly becomes an integer.
+    /// Converts a finite float, to an integer if it is whole and exactly representable.
     #[allow(clippy::cast_possible_truncation, reason = "the range was checked")]
     pub(crate) fn from_f64(value: f64) -> Option<Self> {
         const EXACT: f64 = 9_007_199_254_740_992.0;
@@ -40,7 +40,7 @@ impl Number {
         let digits = text.strip_prefix('-').unwrap_or(text);
         !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()) && text.parse::<i64>().is_err()
     }
-    /// Reads what HCL and JSON write.
+    /// Parses an HCL or JSON number literal.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         if let Ok(int) = text.parse::<i64>() {
             return Some(Self::Int(int));
@@ -132,7 +132,7 @@ impl Value {
         Ok(Self::Map(Rc::new(Map { entries, bytes, depth })))
     }
 
-    /// Bytes when written out, about as JSON counts them.
+    /// The approximate size in bytes when serialized as JSON.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Null | Self::Bool(_) => 5,
@@ -151,7 +151,7 @@ impl Value {
         }
     }
 
-    /// How an error calls it: `the text "three"`.
+    /// Describes the value for an error message, such as `the number 3`.
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Null => "null".to_owned(),
@@ -163,7 +163,7 @@ impl Value {
         }
     }
 
-    /// The text of a scalar, as HCL converts it.
+    /// Converts a scalar to a string by HCL's rules.
     pub(crate) fn to_text(&self) -> Option<Rc<str>> {
         match self {
             Self::Text(text) => Some(text.clone()),
@@ -173,7 +173,7 @@ impl Value {
         }
     }
 
-    /// The number of a scalar, as HCL converts it.
+    /// Converts a scalar to a number by HCL's rules.
     pub(crate) fn to_number(&self) -> Option<Number> {
         match self {
             Self::Number(n) => Some(*n),
@@ -182,7 +182,7 @@ impl Value {
         }
     }
 
-    /// The truth value of a scalar, as HCL converts it.
+    /// Converts a scalar to a boolean by HCL's rules.
     pub(crate) fn to_bool(&self) -> Option<bool> {
         match self {
             Self::Bool(b) => Some(*b),
@@ -195,7 +195,7 @@ impl Value {
         }
     }
 
-    /// As JSON. The caller has checked the size.
+    /// Converts to JSON. The caller must have checked the size.
     pub(crate) fn to_json(&self) -> serde_json::Value {
         use serde_json::Value as Json;
         match self {
@@ -209,7 +209,7 @@ impl Value {
         }
     }
 
-    /// From JSON, for `jsondecode` and for Nix.
+    /// Converts from JSON, for `jsondecode` and `yamldecode`.
     pub(crate) fn from_json(json: &serde_json::Value, budget: &Budget) -> Spent<Self> {
         use serde_json::Value as Json;
         Ok(match json {
@@ -235,7 +235,7 @@ impl Value {
         })
     }
 
-    /// Equality as `==` has it: no conversion between kinds. The work is counted.
+    /// Implements `==`, without type conversion. The comparison is charged to the budget.
     pub(crate) fn equals(&self, other: &Value, budget: &Budget) -> Spent<bool> {
         budget.work(1 + self.bytes().min(other.bytes()) / 16)?;
         Ok(self.same(other))

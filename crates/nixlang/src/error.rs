@@ -1,5 +1,5 @@
-//! What a user sees when an evaluation fails: message, place, the line itself
-//! and a caret. Inside the crate an error is a small [`Failure`] with spans.
+//! User-facing evaluation errors, with message, position, source line and caret. Internally an error is a lightweight [`Failure`] with
+//! spans.
 
 use std::fmt;
 use std::ops::Deref;
@@ -14,13 +14,13 @@ const MAX_MESSAGE_CHARS: usize = 2_000;
 /// How much of a longer line is shown before the failing column.
 const CONTEXT_CHARS: usize = 40;
 
-/// The kinds of failure that a caller may want to tell apart.
+/// The kinds of error that a caller may want to distinguish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The text is not Nix.
+    /// The source is not valid Nix.
     Syntax,
-    /// The program is wrong: a type, a missing attribute, a division by zero.
+    /// A run-time error, such as a type mismatch, a missing attribute or a division by zero.
     Evaluation,
     /// The program called `throw`.
     Thrown,
@@ -28,31 +28,31 @@ pub enum ErrorKind {
     Assertion,
     /// The program called `abort`.
     Aborted,
-    /// A bound of [`Limits`](crate::Limits) was reached.
+    /// One of the [`Limits`](crate::Limits) was exceeded.
     Limit,
-    /// Real Nix can do it, this evaluator does not: render with `nix eval --json`.
+    /// Valid Nix that this evaluator does not support. Render the file with `nix eval --json` instead.
     Unsupported,
-    /// A file could not be read, or a path is refused.
+    /// A file could not be read, or a path is not allowed.
     File,
-    /// A defect of the evaluator itself.
+    /// A bug in the evaluator.
     Internal,
 }
 
-/// One step of how the evaluation came to the failing place, innermost first.
+/// One frame of an error's stack trace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TraceEntry {
-    /// What was being done, such as `while calling the function 'mkGroup'`.
+    /// The operation in progress, such as `while calling the function 'mkGroup'`.
     pub message: String,
-    /// The file's name.
+    /// The file name.
     pub file: String,
-    /// Counted from 1.
+    /// 1-based line number.
     pub line: usize,
-    /// Counted from 1, in characters.
+    /// 1-based column, in characters.
     pub column: usize,
 }
 
-/// A failed evaluation: a [`Report`], boxed, so that results stay small. `Display`
-/// prints `file:line:column: message`, the line, a caret line, and the trace.
+/// An evaluation error: a [`Report`], boxed to keep results small. `Display` prints `file:line:column: message`, the source line, a caret
+/// and the trace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EvalError {
     report: Box<Report>,
@@ -66,25 +66,25 @@ impl Deref for EvalError {
     }
 }
 
-/// What is known of a failed evaluation; read it through [`EvalError`].
+/// The details of an evaluation error, accessed through [`EvalError`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
-    /// What kind of failure it is.
+    /// The kind of error.
     pub kind: ErrorKind,
-    /// What went wrong and, where it helps, what to do.
+    /// The problem and, where helpful, how to fix it.
     pub message: String,
-    /// The file's name, relative to the job's folder.
+    /// The file name, relative to the job's directory.
     pub file: String,
-    /// Counted from 1.
+    /// 1-based line number.
     pub line: usize,
-    /// Counted from 1, in characters.
+    /// 1-based column, in characters.
     pub column: usize,
-    /// The failing line; a very long one is cut around the column.
+    /// The source line, truncated around the column if it is very long.
     pub line_text: String,
-    /// How the evaluation came here, innermost first.
+    /// The stack trace, innermost frame first.
     pub trace: Vec<TraceEntry>,
-    /// Outer steps that `trace` leaves out.
+    /// The number of outer frames omitted from `trace`.
     pub trace_omitted: usize,
     caret_start: usize,
     caret_len: usize,
@@ -111,7 +111,7 @@ impl EvalError {
         Self { report: Box::new(report) }
     }
 
-    /// An error that has no place inside the file's text.
+    /// An error that applies to the whole file rather than a position in it.
     pub(crate) fn whole_file(kind: ErrorKind, file: &str, message: String) -> Self {
         let report = Report {
             kind,
@@ -133,7 +133,7 @@ impl fmt::Display for EvalError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}: {}", self.file, self.line, self.column, self.message)?;
         if self.caret_len > 0 {
-            // Tabs stay tabs, so that the caret stands below its character.
+            // Preserve tabs so that the caret lines up with its character.
             let indent: String = self.line_text.chars().take(self.caret_start).map(|c| if c == '\t' { '\t' } else { ' ' }).collect();
             write!(f, "\n    {}\n    {indent}{}", self.line_text, "^".repeat(self.caret_len))?;
         }
@@ -149,9 +149,8 @@ impl fmt::Display for EvalError {
 
 impl std::error::Error for EvalError {}
 
-/// What a message may show: bounded, for it can repeat a name or a text of the
-/// program, and without control characters, for they would let a file write to
-/// its reader's terminal.
+/// Sanitises a message. It is truncated because it can quote names and strings from the program, and control characters are replaced
+/// because they would let a file send escape sequences to the user's terminal.
 fn printable(text: &str) -> String {
     let mut shown: String = text.chars().take(MAX_MESSAGE_CHARS).map(visible).collect();
     if text.chars().nth(MAX_MESSAGE_CHARS).is_some() {
@@ -164,7 +163,7 @@ fn visible(c: char) -> char {
     if c.is_control() && c != '\n' && c != '\t' { '\u{fffd}' } else { c }
 }
 
-/// A source text and the name that errors give it.
+/// A source text and its name in error messages.
 #[derive(Debug, Clone)]
 pub(crate) struct Source {
     pub(crate) name: String,
@@ -224,7 +223,7 @@ impl Shown {
     }
 }
 
-/// A step of the trace before its place is looked up.
+/// A trace frame whose span has not been resolved to a position yet.
 #[derive(Debug, Clone)]
 pub(crate) struct Step {
     message: String,
@@ -244,7 +243,7 @@ impl Step {
     }
 }
 
-/// An error on its way out of the evaluator.
+/// An error propagating through the evaluator, with unresolved spans.
 #[derive(Debug, Clone)]
 pub(crate) struct Failure {
     pub(crate) kind: ErrorKind,
@@ -254,7 +253,7 @@ pub(crate) struct Failure {
     trace_omitted: usize,
 }
 
-/// Boxed: results travel through every frame of the recursion.
+/// The error is boxed because results pass through every frame of the recursion.
 pub(crate) type Fallible<T> = Result<T, Box<Failure>>;
 
 impl Failure {
@@ -262,13 +261,12 @@ impl Failure {
         Box::new(Self { kind, message: message.into(), span, trace: Vec::new(), trace_omitted: 0 })
     }
 
-    /// `tryEval` may catch what the program raised itself, nothing else: not a
-    /// wrong type, and above all not a limit.
+    /// `tryEval` catches only `throw` and failed assertions: not type errors, and never limit errors.
     pub(crate) fn is_catchable(&self) -> bool {
         matches!(self.kind, ErrorKind::Thrown | ErrorKind::Assertion)
     }
 
-    /// Adds an outer step.
+    /// Adds an outer frame to the trace.
     pub(crate) fn within(mut self: Box<Self>, span: Span, message: impl FnOnce() -> String) -> Box<Self> {
         if self.trace.len() < MAX_TRACE {
             self.trace.push(Step { message: message(), span });

@@ -1,10 +1,8 @@
-//! The way in: one file, on a thread of its own.
+//! The entry points, which evaluate one file on a dedicated thread.
 //!
-//! Parsing and evaluating are recursive, and the depth that real files need does
-//! not fit on the stack of an ordinary thread. Growing the stack in place would
-//! need a dependency with assembly; bounding the depth to two megabytes would
-//! refuse honest files. So each evaluation runs on a thread whose stack is
-//! reserved for the limits. Only what is used of it is ever touched.
+//! Parsing and evaluation are recursive, and real files need more depth than a default thread stack allows. Growing the stack in place
+//! would need a dependency with assembly, and limiting the depth to two megabytes would reject legitimate files. So each evaluation runs on
+//! a thread whose stack is sized for the limits. Only the part that is used is ever touched.
 
 use std::{mem::take, thread};
 
@@ -17,62 +15,57 @@ use crate::limits::Limits;
 use crate::syntax::{ExprId, Lambda, Param};
 use crate::value::Value;
 
-/// The most stack that one counted level of [`Limits::depth`] takes. Measured over
-/// the endless programs of the tests: below 1 KiB in optimised and below 3 KiB in
-/// unoptimised builds.
+/// The maximum stack usage per level of [`Limits::depth`]. Measured on the tests' non-terminating programs: under 1 KiB in optimised builds
+/// and under 3 KiB in unoptimised builds.
 const STACK_BYTES_PER_LEVEL: usize = 8 << 10;
 
-/// Stack for what is not counted in [`Limits::depth`]: parsing, lowering, rendering
-/// and the regular expressions, each bounded by its own limit.
+/// Stack for work that [`Limits::depth`] does not count: parsing, lowering, rendering and regular expressions. Each has its own limit.
 const BASE_STACK_BYTES: usize = 32 << 20;
 
-/// The library's place among the arguments of a job file.
+/// The name of the argument through which a job file receives the library.
 const LIBRARY_ARGUMENT: &str = "lib";
 
-/// What to evaluate.
+/// The input of an evaluation.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
-    /// The file's path in the job's folder: relative imports start there, and
-    /// errors show it.
+    /// The file's path within the job's directory. It is the base for relative imports and appears in errors.
     pub source_name: &'a str,
-    /// The file's text.
+    /// The source text.
     pub source: &'a str,
-    /// The job's folder.
+    /// The job's directory.
     pub files: &'a dyn Files,
-    /// What the evaluation may use.
+    /// Resource limits for the evaluation.
     pub limits: &'a Limits,
-    /// If the file is a function of a set: the arguments it is called with. One
-    /// that names `lib` gets floe's part of nixpkgs' lib unless it is given here.
+    /// The arguments, if the file is a function that takes a set. If the function has a `lib` parameter that is not supplied here, it
+    /// receives floe's subset of nixpkgs' lib.
     pub args: Option<&'a Map<String, Json>>,
 }
 
-/// What came out.
+/// The result of an evaluation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Evaluation {
-    /// The value, completely evaluated.
+    /// The fully evaluated value.
     pub value: Json,
-    /// What `builtins.trace` and `builtins.warn` said, in order; at most
-    /// [`MAX_MESSAGES`](crate::limits::MAX_MESSAGES).
+    /// Messages from `builtins.trace` and `builtins.warn`, in order; at most [`MAX_MESSAGES`](crate::limits::MAX_MESSAGES).
     pub messages: Vec<String>,
     /// The files that were imported or read, in order.
     pub read: Vec<NixPath>,
 }
 
-/// Evaluates a file to JSON. A function whose arguments all have defaults is
-/// called with none.
+/// Evaluates a file to JSON. A function whose parameters all have defaults is called without arguments.
 ///
 /// # Errors
-/// Whatever goes wrong, with its place; see [`EvalError`].
+/// Any parse or evaluation error, with its position; see [`EvalError`].
 pub fn eval_file(source_name: &str, source: &str, files: &dyn Files, limits: &Limits) -> Result<Json, EvalError> {
     let request = Request { source_name, source, files, limits, args: None };
     evaluate(&request).map(|evaluation| evaluation.value)
 }
 
-/// Evaluates a file that is a function of a set, called with `args`.
+/// Evaluates a file that is a function taking a set, and calls it with `args`.
 ///
 /// # Errors
-/// As [`eval_file`]; also where an argument is missing or unexpected, by name,
-/// and where there are arguments but the file is no function.
+/// As [`eval_file`]. Also if an argument is missing or unexpected (the error names it), or if arguments are given but the file is not a
+/// function.
 pub fn eval_with_args(
     source_name: &str,
     source: &str,
@@ -84,8 +77,8 @@ pub fn eval_with_args(
     evaluate(&request).map(|evaluation| evaluation.value)
 }
 
-/// Evaluates on a thread of its own and waits for it, so it may be called on any
-/// stack. It blocks for as long as the limits allow: up to seconds.
+/// Evaluates on a dedicated thread and waits for it, so the caller's stack size does not matter. Blocks for as long as the limits allow,
+/// which can be seconds.
 ///
 /// # Errors
 /// As [`eval_with_args`].
@@ -131,7 +124,7 @@ fn run<T>(
     }
 }
 
-/// Calls the file's value if it is a function, with what it can be given.
+/// If the file's value is a function, calls it with `args` and, if it takes one, `lib`.
 fn call_file(evaluator: &mut Evaluator<'_>, value: Value, root: ExprId, args: Option<&Map<String, Json>>) -> Fallible<Value> {
     let Value::Lambda(lambda, _) = &value else {
         let first = args.and_then(|args| args.keys().next());

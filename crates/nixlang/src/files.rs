@@ -1,55 +1,55 @@
-//! Files as the evaluator sees them: relative, normalised paths inside the
-//! job's folder, and a trait that reads them. Nothing here touches a disk.
+//! The evaluator's file access interface: normalised paths relative to the job's directory, and a trait that reads them. This module
+//! performs no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The longest path, in bytes.
+/// Maximum path length, in bytes.
 pub const MAX_PATH_BYTES: usize = 4_096;
 
-/// A path inside the job's folder: no leading `/`, no `.`, no `..`, no empty
-/// part. The folder itself is the empty path and prints as `.`.
+/// A normalised path inside the job's directory, with no leading `/` and no `.`, `..` or empty components. The directory itself is the
+/// empty path and displays as `.`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NixPath {
     text: String,
 }
 
-/// Why a path is refused before any file is touched.
+/// The reason that a path is rejected before any file is accessed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
-    /// It begins with `/`.
+    /// The path starts with `/`.
     #[error("the absolute path '{0}' is refused: only files in the job file's directory can be used")]
     Absolute(String),
-    /// It begins with `~`.
+    /// The path starts with `~`.
     #[error("the path '{0}' in a home directory is refused: only files in the job file's directory can be used")]
     Home(String),
-    /// Its `..` parts lead out of the folder.
+    /// The path's `..` components escape the job's directory.
     #[error("the path '{0}' leaves the job file's directory: move the file into it")]
     LeavesFolder(String),
-    /// It is longer than [`MAX_PATH_BYTES`].
+    /// The path is longer than [`MAX_PATH_BYTES`].
     #[error("the path has {0} bytes, the most is {MAX_PATH_BYTES}")]
     TooLong(usize),
-    /// It contains a zero byte, which no file name may.
+    /// The path contains a NUL byte.
     #[error("the path contains a zero byte")]
     ZeroByte,
 }
 
 impl NixPath {
-    /// The job's folder itself.
+    /// The job's directory itself.
     #[must_use]
     pub fn folder() -> Self {
         Self { text: String::new() }
     }
 
-    /// Normalises `text`, taken as relative to the job's folder.
+    /// Normalises `text` as a path relative to the job's directory.
     ///
     /// # Errors
-    /// Where it is absolute, leaves the folder, or no path at all.
+    /// If the path is absolute, escapes the directory or is otherwise invalid.
     pub fn new(text: &str) -> Result<Self, PathError> {
         Self::folder().join(text)
     }
 
-    /// Normalises `text`, taken as relative to the folder `self`.
+    /// Normalises `text` as a path relative to the directory `self`.
     ///
     /// # Errors
     /// As [`NixPath::new`].
@@ -63,8 +63,8 @@ impl NixPath {
         self.append(text)
     }
 
-    /// `path + text`: as [`NixPath::join`], but `text` may begin with `/`, which
-    /// then only separates, and without it `text` continues the last part.
+    /// Implements `path + text`. Unlike in [`NixPath::join`], a leading `/` in `text` is just a separator, and without one `text` extends
+    /// the last component.
     pub(crate) fn concat(&self, text: &str) -> Result<Self, PathError> {
         if self.text.is_empty() {
             return self.append(text);
@@ -99,20 +99,20 @@ impl NixPath {
         self.text.split('/').filter(|part| !part.is_empty())
     }
 
-    /// The normalised text; empty for the folder itself.
+    /// The normalised path; empty for the job's directory.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// The folder that holds this path; the job's folder holds itself.
+    /// The parent directory. The job's directory is its own parent.
     #[must_use]
     pub fn parent(&self) -> Self {
         let text = self.text.rsplit_once('/').map_or("", |(folder, _)| folder);
         Self { text: text.to_owned() }
     }
 
-    /// The last part; empty for the job's folder.
+    /// The last component; empty for the job's directory.
     #[must_use]
     pub fn file_name(&self) -> &str {
         self.text.rsplit_once('/').map_or(self.text.as_str(), |(_, name)| name)
@@ -128,48 +128,47 @@ impl fmt::Display for NixPath {
 /// Why a file could not be read. The evaluator adds path and position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilesError {
-    /// Nothing is there.
+    /// The path does not exist.
     #[error("no such file")]
     NotFound,
-    /// A folder is there; `import` then tries its `default.nix`.
+    /// The path is a directory. `import` then tries its `default.nix`.
     #[error("it is a directory")]
     IsFolder,
-    /// The file has more bytes than were asked for.
+    /// The file exceeds the requested size limit.
     #[error("it has more than {0} bytes")]
     TooLarge(usize),
     /// The file is not UTF-8.
     #[error("it is not UTF-8 text")]
     NotText,
-    /// Anything else: permissions, a link out of the folder, a broken disk.
+    /// Any other failure, such as denied permission, a symlink that escapes the directory, or an I/O error.
     #[error("{0}")]
     Other(String),
 }
 
-/// Read access to the job's folder. Paths are normalised and stay inside it by
-/// construction; an implementation on a real file system must itself refuse
-/// symbolic links that lead out.
+/// Read access to the job's directory. Paths are normalised and stay inside it by construction. An implementation backed by a real file
+/// system must itself reject symlinks that escape the directory.
 pub trait Files: Sync {
-    /// The text of the file at `path`, at most `max_bytes` long.
+    /// Reads the text file at `path`.
     ///
     /// # Errors
-    /// Says why not, see [`FilesError`]. A longer file is [`FilesError::TooLarge`].
+    /// See [`FilesError`]. A file longer than `max_bytes` gives [`FilesError::TooLarge`].
     fn read(&self, path: &NixPath, max_bytes: usize) -> Result<String, FilesError>;
 
-    /// Whether a file or folder is at `path`.
+    /// Whether a file or directory exists at `path`.
     fn exists(&self, path: &NixPath) -> bool;
 }
 
-/// A folder held in memory: for tests, and for files that came with a request.
+/// An in-memory directory, for tests and for files included in a request.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryFiles {
     files: BTreeMap<NixPath, String>,
 }
 
 impl MemoryFiles {
-    /// A folder with these files, `(path, text)`.
+    /// Creates a directory from `(path, text)` pairs.
     ///
     /// # Errors
-    /// The first path that is not inside the folder.
+    /// If a path is invalid or outside the directory.
     pub fn new<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, PathError> {
         let mut folder = Self::default();
         for (path, text) in files {

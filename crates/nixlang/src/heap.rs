@@ -1,18 +1,17 @@
-//! Thunks and environments, addressed by number and freed together at the end.
-//! So cycles need no collector, and no chain is ever dropped recursively.
+//! An arena of thunks and environments, addressed by index and freed together at the end. Cycles therefore need no garbage collector, and
+//! nothing is dropped recursively.
 
 use crate::syntax::{ExprId, Symbol};
 use crate::value::{EnvId, ThunkId, Value};
 
-/// What a thunk costs of [`Limits::memory_bytes`](crate::Limits::memory_bytes):
-/// its slot, its origin, and the room that a growing vector keeps in reserve.
+/// The cost of a thunk against [`Limits::memory_bytes`](crate::Limits::memory_bytes): its slot, its origin and the vectors' spare capacity.
 pub(crate) const THUNK_BYTES: u64 = 64;
-/// What an environment costs, without its slots.
+/// The memory cost of an environment, excluding its slots.
 pub(crate) const ENV_BYTES: u64 = 16;
-/// What a slot, list element or attribute costs.
+/// The memory cost of a slot, list element or attribute.
 pub(crate) const SLOT_BYTES: u64 = 8;
 
-/// How to compute a value that nobody has asked for yet.
+/// A computation that has not been forced yet.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Pending {
     Expr(ExprId, EnvId),
@@ -20,7 +19,7 @@ pub(crate) enum Pending {
     Apply(ThunkId, ThunkId),
     /// `set.name`, from `inherit (set) name`.
     Select(ThunkId, Symbol),
-    /// A name of real Nix that this evaluator refuses.
+    /// An unsupported builtin, which fails when forced.
     Refused(&'static str),
 }
 
@@ -28,7 +27,7 @@ pub(crate) enum Pending {
 pub(crate) enum Thunk {
     Done(Value),
     Pending(Pending),
-    /// Being computed right now: asking again is an infinite recursion.
+    /// Currently being forced. Forcing it again is infinite recursion.
     Running,
 }
 
@@ -38,7 +37,7 @@ struct Env {
     base: u32,
 }
 
-/// The environment that holds nothing.
+/// The empty environment.
 pub(crate) const EMPTY: EnvId = EnvId(0);
 
 /// All thunks and environments of one evaluation.
@@ -51,7 +50,7 @@ pub(crate) struct Heap {
 }
 
 fn number(len: usize) -> u32 {
-    // `MAX_MEMORY_BYTES` ends a program before it has 2^32 objects.
+    // `MAX_MEMORY_BYTES` stops a program before it has 2^32 objects.
     u32::try_from(len).unwrap_or(u32::MAX)
 }
 
@@ -76,13 +75,12 @@ impl Heap {
         *self.thunks.get_mut(id.0 as usize).expect("invariant: a ThunkId comes from `add`") = thunk;
     }
 
-    /// The expression that made the thunk.
+    /// The expression that created the thunk.
     pub(crate) fn origin(&self, id: ThunkId) -> ExprId {
         *self.origins.get(id.0 as usize).expect("invariant: a ThunkId comes from `add`")
     }
 
-    /// A new environment inside `parent`; its slots are filled by [`Heap::push_slot`]
-    /// before any other environment is made.
+    /// Creates a child environment of `parent`. Its slots must be filled with [`Heap::push_slot`] before another environment is created.
     pub(crate) fn open_env(&mut self, parent: EnvId) -> EnvId {
         let id = EnvId(number(self.envs.len()));
         self.envs.push(Env { parent, base: number(self.slots.len()) });
@@ -93,7 +91,7 @@ impl Heap {
         self.slots.push(thunk);
     }
 
-    /// The thunk in slot `slot`, `depth` environments out of `env`.
+    /// The thunk in `slot` of the environment `depth` levels above `env`.
     pub(crate) fn lookup(&self, mut env: EnvId, depth: u32, slot: u32) -> ThunkId {
         for _ in 0..depth {
             env = self.env(env).parent;

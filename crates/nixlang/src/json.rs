@@ -1,5 +1,4 @@
-//! Values to JSON and back. What JSON cannot say is refused with the place in
-//! the result where it stands.
+//! Conversion between values and JSON. A value that JSON cannot represent is an error that gives its path in the result.
 
 use serde_json::{Map, Number, Value as Json};
 
@@ -8,11 +7,10 @@ use crate::eval::Evaluator;
 use crate::syntax::{ExprId, Span};
 use crate::value::{ThunkId, Value};
 
-/// What a number, a bracket pair or `null` counts of the output's bytes, besides
-/// its text.
+/// The output bytes counted for each JSON value, in addition to any string content.
 const NODE_BYTES: usize = 8;
 
-/// The whole value behind `root`, evaluated, as JSON.
+/// Fully evaluates `root` and converts it to JSON.
 pub(crate) fn render(evaluator: &mut Evaluator<'_>, root: ThunkId, site: ExprId) -> Fallible<Json> {
     let bytes_left = evaluator.limits.output_bytes;
     Renderer { evaluator, path: Vec::new(), bytes_left }.thunk(root, site)
@@ -84,7 +82,7 @@ impl Renderer<'_, '_> {
         Ok(Json::Array(rendered))
     }
 
-    /// A set with `__toString` or `outPath` is what those give, as in Nix.
+    /// As in Nix, a set with `__toString` or `outPath` is rendered as that attribute's result.
     fn set(&mut self, value: Value, site: ExprId) -> Fallible<Json> {
         if let Some(text) = self.evaluator.string_of_set(&value, site)? {
             let text = self.evaluator.done(text, site)?;
@@ -110,8 +108,8 @@ impl Renderer<'_, '_> {
             return Err(self.evaluator.limit(site, message));
         }
         self.pay(NODE_BYTES, site)?;
-        // Counted as evaluation too: a set's `outPath` is no step of the path, and
-        // `toJSON` can stand inside of what is being rendered.
+        // Also count this as evaluation depth: following `outPath` does not extend the path, and `toJSON` can be called within the value
+        // being rendered.
         self.evaluator.enter(site)?;
         let rendered = inner(self);
         self.evaluator.leave();
@@ -137,7 +135,7 @@ impl Renderer<'_, '_> {
         Failure::new(crate::error::ErrorKind::Evaluation, span, message)
     }
 
-    /// The place in the result, such as `groups[0].count`.
+    /// The current path in the result, such as `groups[0].count`.
     fn place(&self) -> String {
         let mut place = String::new();
         for step in &self.path {
@@ -154,8 +152,8 @@ impl Renderer<'_, '_> {
     }
 }
 
-/// JSON as a value. `serde_json` bounds the nesting of what it parses, so this
-/// recursion is bounded too; for arguments the depth is counted as well.
+/// Converts JSON to a value. `serde_json` limits the nesting of what it parses, which bounds this recursion. The depth is also counted,
+/// which covers caller-supplied arguments.
 pub(crate) fn value(evaluator: &mut Evaluator<'_>, json: Json, site: ExprId) -> Fallible<Value> {
     evaluator.burn(1, site)?;
     match json {

@@ -1,27 +1,23 @@
-//! A small Nix evaluator for job files and inventories. Pure: files come through
-//! a trait, and there is no clock, no environment and no network.
+//! A small Nix evaluator for job files and inventories. It is pure: files are read through a trait, and there is no clock, environment or
+//! network.
 //!
-//! [`eval_file`] turns a text into JSON, lazily as Nix does, within [`Limits`]:
-//! no input, however hostile, makes it panic, overflow a stack, or use more
-//! steps and memory than they allow. What needs the Nix store is refused by name.
+//! [`eval_file`] evaluates source text to JSON, lazily as Nix does, within [`Limits`]. No input, however hostile, can make it panic,
+//! overflow a stack, or exceed the step and memory limits. Features that need the Nix store are rejected with an error that names them.
 //!
-//! The way of a file: `syntax` (rnix's tokens, a parser with bounds, lowering to
-//! expressions with resolved variables) -> `eval` (thunks in a `heap` that is
-//! freed at once) with `builtins` -> `json`.
+//! The pipeline: `syntax` (rnix's tokenizer, a bounded parser, and lowering to expressions with resolved variables) -> `eval` (thunks in a
+//! `heap` that is freed all at once) with `builtins` -> `json`.
 //!
-//! What differs from Nix, deliberately:
-//! - integer overflow is an error, as in recent releases (2.8 still wraps around);
-//! - `substring` refuses to cut a character in two; texts are always UTF-8;
-//! - in regular expressions the first alternative that matches wins, not the
-//!   longest, and `.` is a character, not a byte;
-//! - a path never becomes a string, for that copies it into the store; paths serve
-//!   `import`, `readFile` and `pathExists`, inside the job's folder;
-//! - `let { ... }`, pipes and a bare `or` are refused, and so is everything that
-//!   `builtins` has for the store, the network, the machine and the clock.
+//! Deliberate differences from Nix:
+//! - Integer overflow is an error, as in recent releases (2.8 still wraps around).
+//! - `substring` fails rather than split a character; strings are always UTF-8.
+//! - In regular expressions the first matching alternative wins, not the longest, and `.` matches a character, not a byte.
+//! - Paths are never coerced to strings, because that copies them into the store. They are only for `import`, `readFile` and `pathExists`,
+//!   within the job's directory.
+//! - `let { ... }`, pipes and a bare `or` are rejected, as are all builtins that need the store, the network, the machine or the clock.
 //!
 //! ```
 //! use floe_nixlang::{Limits, MemoryFiles, eval_file};
-//! let files = MemoryFiles::new([("count.nix", "1 + 2")]).expect("a path in the folder");
+//! let files = MemoryFiles::new([("count.nix", "1 + 2")]).expect("a valid relative path");
 //! let job = eval_file("web.nix", "{ count = import ./count.nix; }", &files, &Limits::default());
 //! assert_eq!(job.expect("valid Nix"), serde_json::json!({ "count": 3 }));
 //! ```

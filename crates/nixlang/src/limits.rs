@@ -1,22 +1,18 @@
-//! The bounds of one evaluation. Each has a name, a default and an error that
-//! names it; no input may use more of the machine than these allow.
+//! Resource limits for one evaluation. Each has a name, a default and an error that names it.
 
-/// Default for [`Limits::fuel`]: a few seconds of work at the very most.
+/// Default for [`Limits::fuel`]: at most a few seconds of work.
 pub const DEFAULT_FUEL: u64 = 20_000_000;
 /// Default for [`Limits::depth`].
 pub const DEFAULT_DEPTH: u32 = 10_000;
-/// The largest [`Limits::depth`] that is accepted: the stack of the evaluation
-/// thread is reserved for it.
+/// The largest accepted [`Limits::depth`]. The evaluation thread's stack is sized by the depth limit.
 pub const MAX_DEPTH: u32 = 50_000;
 /// Default for [`Limits::memory_bytes`].
 pub const DEFAULT_MEMORY_BYTES: u64 = 256 << 20;
-/// The largest [`Limits::memory_bytes`] that is accepted: every object costs at
-/// least eight bytes, so that their numbers fit into 32 bits.
+/// The largest accepted [`Limits::memory_bytes`]. Every object costs at least eight bytes, so object indexes fit in 32 bits.
 pub const MAX_MEMORY_BYTES: u64 = 16 << 30;
 /// Default for [`Limits::source_bytes`].
 pub const DEFAULT_SOURCE_BYTES: usize = 1 << 20;
-/// The largest [`Limits::source_bytes`] that is accepted: positions are 32 bit
-/// and the parser's work grows with it.
+/// The largest accepted [`Limits::source_bytes`]. Offsets are 32-bit, and parsing time grows with the size.
 pub const MAX_SOURCE_BYTES: usize = 16 << 20;
 /// Default for [`Limits::files`].
 pub const DEFAULT_FILES: usize = 256;
@@ -26,51 +22,46 @@ pub const DEFAULT_STRING_BYTES: usize = 16 << 20;
 pub const DEFAULT_LIST_LEN: usize = 1_000_000;
 /// Default for [`Limits::output_bytes`].
 pub const DEFAULT_OUTPUT_BYTES: usize = 8 << 20;
-/// Default for [`Limits::output_depth`]; it is also what `serde_json` reads back.
+/// Default for [`Limits::output_depth`], low enough for `serde_json` to parse the result again.
 pub const DEFAULT_OUTPUT_DEPTH: u32 = 100;
-/// The largest [`Limits::output_depth`] that is accepted: the value is dropped
-/// by its owner, recursively, on an ordinary stack.
+/// The largest accepted [`Limits::output_depth`]. The caller drops the value recursively on a normal stack.
 pub const MAX_OUTPUT_DEPTH: u32 = 512;
 
-/// Brackets, strings and interpolations may be nested this deep in a source.
+/// Maximum nesting of brackets, strings and interpolations in a source.
 pub const MAX_SOURCE_NESTING: usize = 256;
-/// A source may have this many tokens, white space and comments not counted.
+/// Maximum number of tokens in a source, excluding whitespace and comments.
 pub const MAX_SOURCE_TOKENS: usize = 200_000;
-/// An expression tree may be this deep, chains of operators included.
+/// Maximum depth of an expression tree, including operator chains.
 pub const MAX_EXPRESSION_DEPTH: u32 = 1_000;
-/// An attribute path in a binding (`a.b.c = 1`) may have this many parts.
+/// Maximum number of components in a binding's attribute path (`a.b.c = 1`).
 pub const MAX_ATTRPATH_LEN: usize = 64;
-/// Calls that an error's trace shows; the outer rest is counted, not shown.
+/// Maximum number of frames in an error's trace. Further outer frames are only counted.
 pub const MAX_TRACE: usize = 8;
-/// Messages of `builtins.trace` that are kept.
+/// Maximum number of `builtins.trace` messages kept.
 pub const MAX_MESSAGES: usize = 100;
-/// A regular expression may be this long, in bytes.
+/// Maximum length of a regular expression, in bytes.
 pub const MAX_REGEX_BYTES: usize = 4_096;
 
-/// What one evaluation may use. All bounds hold for the job file together with
-/// everything it imports.
+/// Resource limits for one evaluation. They cover the job file and everything it imports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Steps. One for each expression evaluated, and more where a built-in
-    /// function touches many elements or bytes at once.
+    /// Evaluation steps: one per expression, plus more when a built-in function processes many elements or bytes.
     pub fuel: u64,
-    /// Nested evaluations, at most [`MAX_DEPTH`]. A call of a Nix function uses
-    /// two to four.
+    /// Depth of nested evaluations, at most [`MAX_DEPTH`]. A Nix function call uses two to four levels.
     pub depth: u32,
-    /// Bytes allocated in total. Nothing is given back before the end, so this
-    /// bounds the real use as well. At most [`MAX_MEMORY_BYTES`].
+    /// Total bytes allocated, at most [`MAX_MEMORY_BYTES`]. Nothing is freed before the end, so this also bounds actual memory use.
     pub memory_bytes: u64,
-    /// Bytes of each source or `readFile` text, at most [`MAX_SOURCE_BYTES`].
+    /// Size in bytes of each source or `readFile` file, at most [`MAX_SOURCE_BYTES`].
     pub source_bytes: usize,
-    /// Files read by `import` and `readFile`; the job file itself is not counted.
+    /// Number of files read by `import` and `readFile`, excluding the job file itself.
     pub files: usize,
-    /// Bytes of each string.
+    /// Size in bytes of each string.
     pub string_bytes: usize,
-    /// Elements of each list, attributes of each set.
+    /// Number of elements in each list, or attributes in each set.
     pub list_len: usize,
-    /// Bytes of the result, about as JSON counts them.
+    /// Approximate size in bytes of the result as JSON.
     pub output_bytes: usize,
-    /// Nesting of the result, at most [`MAX_OUTPUT_DEPTH`].
+    /// Nesting depth of the result, at most [`MAX_OUTPUT_DEPTH`].
     pub output_depth: u32,
 }
 
@@ -91,7 +82,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Says which field is above what the evaluator can promise to survive.
+    /// Checks that no limit exceeds the maximum that the evaluator can safely support.
     pub(crate) fn check(&self) -> Result<(), String> {
         let above = |name: &str, value: u64, most: u64| Err(format!("limits: {name} is {value}, the most is {most}"));
         if self.depth > MAX_DEPTH {

@@ -1,5 +1,4 @@
-//! Run-time values. A value owns no other value: it points to thunks by number,
-//! so nothing here can form a cycle or be dropped recursively.
+//! Run-time values. Values refer to thunks by index and never own other values, so they cannot form cycles or be dropped recursively.
 
 use std::rc::Rc;
 
@@ -7,11 +6,11 @@ use crate::builtins::Builtin;
 use crate::files::NixPath;
 use crate::syntax::{Lambda, Symbol};
 
-/// A slot of the heap, see [`crate::heap`].
+/// The index of a thunk in the [`crate::heap`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct ThunkId(pub(crate) u32);
 
-/// An environment of the heap: the variables that an expression can see.
+/// The index of an environment in the heap. An environment holds the variables in an expression's scope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EnvId(pub(crate) u32);
 
@@ -31,7 +30,7 @@ pub(crate) enum Value {
     Partial(Rc<Partial>),
 }
 
-/// A built-in function that still waits for arguments.
+/// A partially applied built-in function.
 #[derive(Debug)]
 pub(crate) struct Partial {
     pub(crate) builtin: &'static Builtin,
@@ -39,7 +38,7 @@ pub(crate) struct Partial {
 }
 
 impl Value {
-    /// The name that `typeOf` gives.
+    /// The type name that `typeOf` returns.
     pub(crate) fn type_name(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -54,7 +53,7 @@ impl Value {
         }
     }
 
-    /// The name in a sentence: `expected an integer, got a string`.
+    /// Describes the type for an error message, as in `expected an integer, got a string`.
     pub(crate) fn describe(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -70,20 +69,20 @@ impl Value {
     }
 }
 
-/// An attribute set: names in the order of their symbols, each once.
+/// An attribute set, sorted by symbol and without duplicates.
 #[derive(Debug, Default)]
 pub(crate) struct Attrs {
     entries: Vec<(Symbol, ThunkId)>,
 }
 
 impl Attrs {
-    /// Takes entries that are sorted by symbol, each symbol once.
+    /// `entries` must be sorted by symbol and have no duplicates.
     pub(crate) fn from_sorted(entries: Vec<(Symbol, ThunkId)>) -> Self {
         debug_assert!(entries.is_sorted_by(|a, b| a.0 < b.0));
         Self { entries }
     }
 
-    /// Sorts; of several entries with one name the first wins, as in `listToAttrs`.
+    /// Sorts the entries. If a name occurs more than once, the first entry wins, as in `listToAttrs`.
     pub(crate) fn from_unsorted(mut entries: Vec<(Symbol, ThunkId)>) -> Self {
         entries.sort_by_key(|entry| entry.0);
         entries.dedup_by_key(|entry| entry.0);

@@ -1,4 +1,4 @@
-//! Functions on address ranges.
+//! CIDR functions.
 
 use core::net::IpAddr;
 
@@ -12,7 +12,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("cidrsubnets", 1, super::ANY, subnets),
 ];
 
-/// A range: the bits of its first address, how long its prefix is, how long addresses are.
+/// A CIDR block: network address, prefix length and address width in bits.
 #[derive(Clone, Copy)]
 struct Range {
     bits: u128,
@@ -47,7 +47,7 @@ impl Range {
         format!("{}/{}", self.address(self.bits), self.prefix)
     }
 
-    /// The range with `more` bits of prefix, and the number in them.
+    /// The subnet with index `number` after extending the prefix by `new_bits`.
     fn narrowed(self, more: u32, number: u128) -> Result<Self, Failure> {
         let prefix = self.prefix.checked_add(more).filter(|p| *p <= self.width);
         let prefix = prefix.ok_or_else(|| format!("{} more bits do not fit into /{}", more, self.prefix))?;
@@ -104,7 +104,7 @@ fn subnets(c: &Call<'_>) -> Done {
     for i in 1..c.len() {
         let part = range.narrowed(bits(c, i)?, 0)?;
         let size = ones(part.width - part.prefix);
-        // Each subnet begins at a multiple of its size.
+        // Each subnet is aligned to its size.
         let start = next.checked_add(size).map_or(u128::MAX, |n| n & !size);
         let end = start.checked_add(size).filter(|end| *end <= last && !full);
         let Some(end) = end else { return Err(format!("{} has no address space left for subnet {i}", range.text()).into()) };

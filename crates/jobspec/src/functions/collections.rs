@@ -55,7 +55,7 @@ fn position(c: &Call<'_>, items: &[Value], wanted: &Value) -> Result<Option<usiz
     Ok(None)
 }
 
-/// The elements without those that came before, in their order. Text is compared by a set, the rest one by one.
+/// Removes duplicates, keeping first occurrences in order. Strings are looked up in a set; other values are compared pairwise.
 pub(crate) fn distinct(items: Vec<Value>, budget: &Budget) -> Result<Vec<Value>, Failure> {
     let mut seen: std::collections::BTreeSet<Rc<str>> = std::collections::BTreeSet::new();
     let mut kept: Vec<Value> = Vec::new();
@@ -130,7 +130,7 @@ fn flatten(c: &Call<'_>) -> Done {
     c.make_list(out)
 }
 
-/// Recursion is as deep as the value, which is bounded; elements are paid for, because shared parts count each time.
+/// Recursion is bounded by the value's depth limit. Elements are charged because shared sublists are copied once per occurrence.
 fn flatten_into(c: &Call<'_>, items: &[Value], out: &mut Vec<Value>) -> Result<(), Failure> {
     c.room(size_of_val(items))?;
     for item in items {

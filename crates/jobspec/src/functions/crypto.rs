@@ -1,4 +1,4 @@
-//! `bcrypt` and `rsadecrypt`. Both pay for their CPU time before they start.
+//! `bcrypt` and `rsadecrypt`. Both charge their CPU cost to the budget up front.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use num_bigint::BigUint;

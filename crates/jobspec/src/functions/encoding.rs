@@ -1,4 +1,4 @@
-//! Functions that encode and decode.
+//! Encoding and decoding functions.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
@@ -27,7 +27,7 @@ fn json_decode(c: &Call<'_>) -> Done {
     Ok(Value::from_json(&json, c.budget)?)
 }
 
-/// JSON as Go writes it: safe inside HTML.
+/// Encodes JSON with Go's HTML-safe escaping.
 pub(super) fn json_text(c: &Call<'_>, value: &Value) -> Result<String, Failure> {
     c.room(value.bytes())?;
     let text = value.to_json().to_string();
@@ -54,7 +54,7 @@ fn url_encode(c: &Call<'_>) -> Done {
         match byte {
             b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => out.push(char::from(byte)),
             b' ' => out.push('+'),
-            // Writing into a string does not fail.
+            // Writing to a string cannot fail.
             _ => _ = write!(out, "%{byte:02X}"),
         }
     }
@@ -79,7 +79,7 @@ fn csv_decode(c: &Call<'_>) -> Done {
     c.make_list(out)
 }
 
-/// RFC 4180: commas, lines, double quotes that are doubled inside quotes. Empty lines are passed over.
+/// Parses RFC 4180 CSV, where a quote inside a quoted field is doubled. Empty lines are skipped.
 fn csv_rows(text: &str) -> Result<Vec<Vec<String>>, Failure> {
     let mut rows = Vec::new();
     let mut row = Vec::new();

@@ -1,4 +1,4 @@
-//! Functions that read the job's folder, and those that only take paths apart.
+//! File functions that read the job's directory, and path manipulation functions.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 

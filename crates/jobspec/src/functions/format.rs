@@ -1,11 +1,11 @@
-//! `format` and `formatlist`: the verbs of C's printf, as Go has them.
+//! `format` and `formatlist`, with Go-style printf verbs.
 
 use super::{Call, Done, Failure, Function, function};
 use crate::value::{Number, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[function("format", 1, super::ANY, format), function("formatlist", 1, super::ANY, format_list)];
 
-/// The widest field, and the most digits.
+/// The maximum field width and precision.
 const MAX_WIDTH: usize = 1_024;
 
 fn format(c: &Call<'_>) -> Done {

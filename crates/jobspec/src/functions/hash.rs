@@ -1,4 +1,4 @@
-//! Hashes and the identifiers made of them.
+//! Hash and UUID functions.
 
 use sha1::Digest as _;
 
@@ -17,7 +17,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The namespaces of RFC 4122 by name; they differ in one digit.
+/// Resolves a UUID or an RFC 4122 namespace name. The predefined namespaces differ in one digit.
 fn namespace(name: &str) -> Result<Vec<u8>, Failure> {
     let digit = match name {
         "dns" => '0',

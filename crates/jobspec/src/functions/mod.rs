@@ -24,7 +24,7 @@ use crate::{
 
 pub(crate) type Done = Result<Value, Failure>;
 
-/// A function: its name, how many arguments it takes, and what it does.
+/// A built-in function: its name, arity and implementation.
 #[derive(Clone, Copy)]
 pub(crate) struct Function {
     name: &'static str,
@@ -55,10 +55,10 @@ const TABLES: &[&[Function]] = &[
     yaml::FUNCTIONS,
 ];
 
-/// The special forms, which do not evaluate all their arguments.
+/// Special forms, which do not evaluate all their arguments.
 const FORMS: &[&str] = &["try", "can", "convert"];
 
-/// The function called `name`, or a message that says why there is none.
+/// Looks up a function by name, or returns an error message.
 pub(crate) fn find(name: &str) -> Result<Function, String> {
     let all = || TABLES.iter().copied().flatten();
     if let Some(found) = all().find(|f| f.name == name) {
@@ -73,7 +73,7 @@ pub(crate) fn find(name: &str) -> Result<Function, String> {
     Err(format!("unknown function {name}{near}"))
 }
 
-/// Calls it, after its arguments are counted and paid for.
+/// Checks the arity, charges the budget for the arguments and calls the function.
 pub(crate) fn call(function: Function, args: &[Value], cx: &Context<'_>) -> Done {
     if args.len() < function.min || args.len() > function.max {
         let wanted = match (function.min, function.max) {
@@ -132,7 +132,7 @@ impl<'c> Call<'c> {
             _ => Err(self.wrong(i, "a map")),
         }
     }
-    /// The elements of a list as text.
+    /// The elements of a list argument as strings.
     fn texts(&self, i: usize) -> Result<Vec<Rc<str>>, Failure> {
         self.list(i)?.items.iter().map(|item| item.to_text().ok_or_else(|| self.wrong(i, "a list of text"))).collect()
     }
@@ -155,7 +155,7 @@ impl<'c> Call<'c> {
         let items = texts.map(|text| self.make_text(text)).collect::<Result<Vec<_>, _>>()?;
         self.make_list(items)
     }
-    /// Refuses a result before it is made.
+    /// Charges `bytes` up front, so that an oversized result is rejected before it is built.
     fn room(&self, bytes: usize) -> Result<(), Failure> {
         Ok(self.budget.allocate(bytes)?)
     }

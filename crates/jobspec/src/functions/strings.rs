@@ -1,4 +1,4 @@
-//! Functions on text.
+//! String functions.
 
 use super::{Call, Done, Failure, Function, function, int};
 use crate::limits::MAX_REGEX_BYTES;
@@ -79,7 +79,7 @@ fn compile(c: &Call<'_>, pattern: &str) -> Result<regex::Regex, Failure> {
     if pattern.len() > MAX_REGEX_BYTES {
         return Err(format!("the pattern has more than {MAX_REGEX_BYTES} bytes, the limit").into());
     }
-    // Compiling may cost far more than the pattern is long, and so is paid for.
+    // Compilation can be expensive even for a short pattern, so charge a fixed cost.
     c.budget.work(25_000)?;
     regex::RegexBuilder::new(pattern)
         .size_limit(1 << 20)

@@ -1,4 +1,4 @@
-//! Functions on moments, written as RFC 3339 has them. Nothing here knows what time it is.
+//! Functions on RFC 3339 timestamps. None of them reads the clock.
 
 use jiff::{
     Timestamp, Zoned,
@@ -10,7 +10,7 @@ use super::{Call, Done, Failure, Function, function};
 
 pub(super) const FUNCTIONS: &[Function] = &[function("formatdate", 2, 2, format_date), function("timeadd", 2, 2, time_add)];
 
-/// The moment, in the offset that it was written with.
+/// Parses a timestamp, keeping its UTC offset.
 fn moment(text: &str) -> Result<Zoned, Failure> {
     let wrong =
         || Failure::Message(format!("{} is not a timestamp: write for example \"2024-05-01T12:00:00Z\"", crate::diagnostic::quoted(text)));
@@ -41,7 +41,7 @@ fn part(at: &Zoned, format: &str) -> Result<String, Failure> {
     strtime::format(format, at).map_err(|e| Failure::Message(format!("cannot format the timestamp: {e}")))
 }
 
-/// The letters of HCL's formats, as strftime writes them.
+/// HCL date format tokens and their strftime equivalents.
 const PARTS: &[(&str, &str)] = &[
     ("YYYY", "%Y"),
     ("YY", "%y"),

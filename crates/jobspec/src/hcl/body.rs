@@ -1,4 +1,4 @@
-//! A parsed HCL file to the tree: declarations are gathered, attributes evaluated, `dynamic` blocks expanded.
+//! Lowers a parsed HCL file to the tree: collects declarations, evaluates attributes and expands `dynamic` blocks.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -16,14 +16,14 @@ use crate::{
     value::Value,
 };
 
-/// What stands at the top of a file beside the job.
+/// The file's top-level variable and local declarations.
 #[derive(Default)]
 pub(crate) struct Preamble<'a> {
     pub(crate) declarations: Vec<Declaration<'a>>,
     pub(crate) locals: BTreeMap<Rc<str>, Code<'a>>,
 }
 
-/// Gathers variables and locals. `cx` has no variables: defaults are constants.
+/// Collects variables and locals. `cx` has no variables, because defaults must be constants.
 pub(crate) fn preamble<'a>(cx: &Context<'_>, file: &'a HclBody, unit: Unit<'a>, faults: &mut Faults) -> Preamble<'a> {
     let mut out = Preamble::default();
     for block in file.blocks() {
@@ -109,7 +109,7 @@ fn declaration<'a>(cx: &Context<'_>, block: &'a HclBlock, unit: Unit<'a>) -> Fal
     Ok(declaration)
 }
 
-/// The type comes from the default where none is given, and the default must have it.
+/// Infers the variable's type from its default unless `typed`, then converts the default to that type.
 pub(crate) fn settle(cx: &Context<'_>, declaration: &mut Declaration<'_>, typed: bool) -> Fallible<()> {
     let Some(default) = &declaration.default else { return Ok(()) };
     if !typed {
@@ -131,7 +131,7 @@ fn rule<'a>(block: &'a HclBlock, unit: Unit<'a>) -> Fallible<Rule<'a>> {
     Ok(Rule { condition: field("condition")?, message: field("error_message")? })
 }
 
-/// The top of the file as a body: only what may hold the job.
+/// Lowers the top level of the file, skipping variable and local declarations.
 pub(crate) fn file(cx: &Context<'_>, file: &HclBody, unit: Unit<'_>, faults: &mut Faults) -> Body {
     let mut out = Body::new(unit.at(Some(0..0)));
     for structure in file.iter() {
@@ -187,14 +187,14 @@ fn block(cx: &Context<'_>, b: &HclBlock, unit: Unit<'_>, env: &Env<'_>, faults: 
     Ok(Block { kind: b.ident.as_str().into(), kind_at, labels, body })
 }
 
-/// A label is plain text; `${...}` in it is no template in HCL either.
+/// Labels are literal: as in HCL, `${...}` in a label is not interpolated.
 fn label(label: &BlockLabel, unit: Unit<'_>) -> Label {
     Label { text: label.as_str().into(), at: unit.at_node(label) }
 }
 
 const DYNAMIC: &str = "a dynamic block is written dynamic \"block\" { for_each = [...]  content { ... } }";
 
-/// What one `dynamic` block says.
+/// The parts of a `dynamic` block.
 struct Dynamic<'b> {
     kind: Rc<str>,
     iterator: &'b str,
@@ -248,7 +248,7 @@ fn dynamic(cx: &Context<'_>, b: &HclBlock, unit: Unit<'_>, env: &Env<'_>, out: &
     Ok(())
 }
 
-/// `{ key, value }` of one turn.
+/// The iterator's `{ key, value }` for one iteration.
 pub(crate) fn iterator_value(cx: &Context<'_>, key: Value, value: Value) -> Result<Value, crate::budget::Failure> {
     Ok(Value::map([("key".into(), key), ("value".into(), value)].into(), cx.budget)?)
 }

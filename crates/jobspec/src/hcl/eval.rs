@@ -1,4 +1,4 @@
-//! Expressions to values. Pure but for what functions read through [`Files`](crate::Files); every step is paid for.
+//! The expression evaluator. It is pure except for reads through [`Files`](crate::Files), and charges every step to the budget.
 
 use std::{
     cell::{Cell, RefCell},
@@ -20,20 +20,20 @@ use crate::{
     value::{Entries, Number, Value},
 };
 
-/// The first words of expressions that mean something only when the task runs; they stay text.
+/// Root names of references that are resolved at task run time. Such references are kept as text.
 pub(crate) const RUNTIME_ROOTS: &[&str] = &["node", "attr", "meta", "device", "env", "secret"];
 
-/// True for a name that is filled in on the node.
+/// Whether the node interpolates this name at run time.
 pub(crate) fn is_runtime_root(name: &str) -> bool {
     RUNTIME_ROOTS.contains(&name) || name.starts_with("NOMAD_")
 }
 
-/// A text from which expressions come.
+/// A source text that contains expressions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Unit<'a> {
     pub(crate) source: u32,
     pub(crate) text: &'a str,
-    /// Where errors point when the text is not a file of its own: the string that holds it.
+    /// If the text is embedded in a string literal, the span of that literal. All errors point there.
     pub(crate) fixed: Option<Span>,
 }
 
@@ -75,24 +75,24 @@ impl<'e> Env<'e> {
     }
 }
 
-/// What every evaluation of one parse shares.
+/// State shared by all evaluations in one parse.
 pub(crate) struct Context<'a> {
     pub(crate) budget: &'a Budget,
     pub(crate) files: &'a dyn Files,
     pub(crate) scope: Scope<'a>,
-    /// Evaluations under way.
+    /// The current evaluation depth.
     pub(crate) depth: Cell<usize>,
-    /// What is allowed but probably not meant, at most [`MAX_WARNINGS`].
+    /// At most [`MAX_WARNINGS`] warnings.
     pub(crate) warnings: RefCell<Vec<Fault>>,
 }
 
-/// Turns "a bound was reached" into a fault that nothing catches.
+/// Converts an exceeded limit into a fatal error at `at`.
 pub(crate) fn spend<T>(at: &At, spent: Spent<T>) -> Fallible<T> {
     spent.map_err(|exhausted| Fault::fatal(at, exhausted.0))
 }
 
 impl<'a> Context<'a> {
-    /// The value of `expression`, which stands in `unit`.
+    /// Evaluates `expression`, which was parsed from `unit`.
     pub(crate) fn eval(&self, expression: &Expression, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
         let depth = self.depth.get();
         if depth >= MAX_EVAL_DEPTH {
@@ -105,7 +105,7 @@ impl<'a> Context<'a> {
         result
     }
 
-    /// Keeps a warning, once for each place.
+    /// Records a warning, at most one per location.
     pub(crate) fn warn(&self, at: &At, message: String) {
         let mut warnings = self.warnings.borrow_mut();
         if warnings.len() < MAX_WARNINGS && !warnings.iter().any(|w| w.at == *at) {
@@ -176,7 +176,7 @@ impl<'a> Context<'a> {
         self.eval(if condition { &c.true_expr } else { &c.false_expr }, unit, env)
     }
 
-    /// The truth of an expression that must have one.
+    /// Evaluates an expression that must be a boolean.
     pub(crate) fn condition(&self, expression: &Expression, unit: Unit<'_>, env: &Env<'_>) -> Fallible<bool> {
         let value = self.eval(expression, unit, env)?;
         value
@@ -184,7 +184,7 @@ impl<'a> Context<'a> {
             .ok_or_else(|| Fault::new(&unit.at_node(expression), format!("a condition must be true or false, found {}", value.describe())))
     }
 
-    /// A lone name: bound by a `for`, filled in on the node, or a mistake.
+    /// Evaluates a bare name: a loop binding, `var` or `local`, a run-time reference, or else an error.
     fn name(&self, name: &str, expression: &Expression, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
         if let Some(value) = env.get(name) {
             return Ok(value.clone());
@@ -300,7 +300,7 @@ impl<'a> Context<'a> {
         functions::call(function, &values, self).map_err(|e| e.at(at))
     }
 
-    /// The first argument that evaluates; a bound that was reached is not caught.
+    /// Implements `try`: returns the first argument that evaluates successfully. Limit errors are not caught.
     fn attempt(&self, args: &[&Expression], unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
         let mut last = None;
         for arg in args {
@@ -352,7 +352,7 @@ impl<'a> Context<'a> {
     }
 }
 
-/// A failure that `can` may catch is "no".
+/// Maps a non-fatal error to `false`, for `can`.
 fn caught(fault: Box<Fault>) -> Fallible<bool> {
     if fault.fatal { Err(fault) } else { Ok(false) }
 }
@@ -365,7 +365,7 @@ fn is_splatted(operator: &TraversalOperator, full: bool) -> bool {
     }
 }
 
-/// Keys and values of what `for` goes through.
+/// The key-value pairs that `for` iterates over.
 pub(crate) fn pairs(collection: &Value, at: &At) -> Fallible<Vec<(Value, Value)>> {
     match collection {
         Value::List(set) if set.is_set => Ok(set.items.iter().map(|item| (item.clone(), item.clone())).collect()),
@@ -426,7 +426,7 @@ pub(crate) fn merge(a: Option<std::ops::Range<usize>>, b: Option<std::ops::Range
     }
 }
 
-/// The text of an expression as it was written.
+/// The source text of an expression.
 pub(crate) fn source_text<'u>(expression: &Expression, unit: Unit<'u>) -> &'u str {
     expression.span().and_then(|range| unit.text.get(range)).unwrap_or("").trim()
 }

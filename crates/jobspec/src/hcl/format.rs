@@ -1,4 +1,4 @@
-//! The canonical layout of HCL: indentation, spacing and alignment. Tokens and line breaks never change.
+//! The HCL formatter. It normalises indentation, spacing and alignment, and never changes tokens or line breaks.
 
 use super::lexer::{Kind, Token, tokens};
 use crate::{ParseErrors, diagnostic::report_file};
@@ -53,7 +53,8 @@ fn balance(tokens: &[Token<'_>]) -> isize {
     tokens.iter().map(bracket).sum()
 }
 
-/// The level of a line. `open` has the number of unclosed brackets of each level: a line adds one level however many it opens.
+/// Returns a line's indentation level. `open` holds the unclosed bracket count per level: a line adds one level however many brackets it
+/// opens.
 fn indentation(mut balance: isize, open: &mut Vec<isize>) -> usize {
     if balance > 0 {
         open.push(balance);

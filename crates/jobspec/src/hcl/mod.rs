@@ -1,4 +1,4 @@
-//! HCL2: text to syntax tree, and its expressions to values.
+//! HCL2 parsing and expression evaluation.
 
 pub(crate) mod body;
 pub(crate) mod eval;
@@ -23,13 +23,13 @@ pub(crate) fn parse_body(text: &str, source: u32) -> Fallible<Body> {
     hcl_edit::parser::parse_body(text).map_err(|error| syntax_fault(&error, text, source))
 }
 
-/// Parses one expression, as `-var` gives them.
+/// Parses a single expression, such as a `-var` value.
 pub(crate) fn parse_expression(text: &str, source: u32) -> Fallible<Expression> {
     scan::check(text, source)?;
     hcl_edit::parser::parse_expr(text).map_err(|error| syntax_fault(&error, text, source))
 }
 
-/// Parses a template, as the strings of HCL's JSON form are.
+/// Parses a template, such as a string in HCL's JSON syntax.
 pub(crate) fn parse_template(text: &str, source: u32) -> Fallible<Template> {
     scan::check_template(text, source)?;
     hcl_edit::parser::parse_template(text).map_err(|error| syntax_fault(&error, text, source))

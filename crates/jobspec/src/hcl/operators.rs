@@ -26,7 +26,7 @@ pub(crate) fn unary(cx: &Context<'_>, op: &UnaryOp, unit: Unit<'_>, env: &Env<'_
 pub(crate) fn binary(cx: &Context<'_>, op: &BinaryOp, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
     let operator = *op.operator.value();
     match operator {
-        // The second side is looked at only where it matters.
+        // Short-circuit evaluation.
         BinaryOperator::And => Ok(Value::Bool(cx.condition(&op.lhs_expr, unit, env)? && cx.condition(&op.rhs_expr, unit, env)?)),
         BinaryOperator::Or => Ok(Value::Bool(cx.condition(&op.lhs_expr, unit, env)? || cx.condition(&op.rhs_expr, unit, env)?)),
         _ => {

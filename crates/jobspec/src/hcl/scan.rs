@@ -1,8 +1,8 @@
-//! A first pass over HCL text, before the parser: brackets must match, nesting and counts must keep their bounds.
+//! A pre-parse scan of HCL text that checks bracket matching and enforces nesting and count limits.
 //!
-//! The parser of the library compares each key of an object with all others and stops at nesting 64 without saying which
-//! bracket is open. This pass knows strings, heredocs, templates and comments exactly as the parser does, so that nothing it
-//! takes for text is code to the parser.
+//! The hcl-edit parser compares each object key with all the others, and stops at depth 64 without reporting which bracket is open. This
+//! scan recognises strings, heredocs, templates and comments exactly as the parser does, so the parser never sees code that the scan
+//! treated as text.
 
 use crate::{
     diagnostic::{At, Fallible, Fault, Span},
@@ -37,9 +37,9 @@ pub(crate) fn check(text: &str, source: u32) -> Fallible<()> {
     Scan { text, source, at: 0, stack: Vec::new(), depth: 0, tokens: 0 }.run()
 }
 
-/// Checks a template, as JSON strings hold them.
+/// Checks a bare template, such as the content of a JSON string.
 pub(crate) fn check_template(text: &str, source: u32) -> Fallible<()> {
-    // A heredoc whose delimiter never comes has the rules of a bare template: no escapes but `$${` and `%%{`.
+    // A bare template follows the rules of an unterminated heredoc: the only escapes are `$${` and `%%{`.
     let stack = vec![Frame { mode: Mode::Heredoc { delimiter: "" }, start: 0 }];
     Scan { text, source, at: 0, stack, depth: 0, tokens: 0 }.run()
 }
@@ -204,13 +204,13 @@ impl<'a> Scan<'a> {
         let start = self.at;
         self.open(Mode::Heredoc { delimiter }, line)?;
         if self.heredoc_end(delimiter) {
-            // The parser would go on to the next line with the same word, and code would be text to one of the two.
+            // The parser would continue to the next occurrence of the delimiter, so it and the scan would disagree on what is code.
             return Err(Fault::new(&self.span(start, 2), "this text is empty: write \"\" instead of a heredoc"));
         }
         Ok(())
     }
 
-    /// At the beginning of a line: leaves the heredoc when the line is its end.
+    /// At the start of a line, leaves the heredoc if the line is its closing delimiter.
     fn heredoc_end(&mut self, delimiter: &str) -> bool {
         let line = self.rest().trim_start_matches([' ', '\t']);
         let ends = !delimiter.is_empty() && line.strip_prefix(delimiter).is_some_and(|tail| !tail.bytes().next().is_some_and(is_word));
@@ -221,7 +221,7 @@ impl<'a> Scan<'a> {
         ends
     }
 
-    /// True when an escape or the beginning of an interpolation was taken.
+    /// Consumes an escape or the start of an interpolation, and returns whether there was one.
     fn marker(&mut self) -> Fallible<bool> {
         let rest = self.rest();
         if rest.starts_with("$${") || rest.starts_with("%%{") {

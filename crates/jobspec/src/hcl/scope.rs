@@ -1,4 +1,4 @@
-//! `var` and `local`: what names outside an expression mean.
+//! Name resolution for `var` and `local`.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
@@ -11,7 +11,7 @@ use crate::{
     value::{Entries, Value},
 };
 
-/// An expression that is evaluated when it is needed.
+/// A lazily evaluated expression.
 #[derive(Clone, Copy)]
 pub(crate) enum Code<'a> {
     Hcl(&'a Expression, Unit<'a>),
@@ -50,13 +50,13 @@ pub(crate) struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    /// Variables by name; `None` for one whose value could not be found, which is reported already.
+    /// A variable is `None` if its value could not be resolved; that error has already been reported.
     pub(crate) fn new(variables: BTreeMap<Rc<str>, Option<Value>>, locals: BTreeMap<Rc<str>, Code<'a>>) -> Self {
         let locals = locals.into_iter().map(|(name, code)| (name, Local::Waiting(code))).collect();
         Self { variables, locals: RefCell::new(locals), is_job: true }
     }
 
-    /// True for the names that this scope answers for.
+    /// Whether this scope resolves references that start with `name`.
     pub(crate) fn is_root(name: &str) -> bool {
         matches!(name, "var" | "local")
     }
@@ -76,7 +76,7 @@ impl<'a> Scope<'a> {
         self.is_job && self.variables.is_empty() && self.locals.borrow().is_empty()
     }
 
-    /// `var` or `local` as a whole.
+    /// Evaluates bare `var` or `local` to a map of all its members.
     pub(crate) fn root(&self, cx: &Context<'_>, root: &str, at: &At) -> Fallible<Option<Value>> {
         let names = match root {
             "var" => self.variables.keys().cloned().collect(),
@@ -91,7 +91,7 @@ impl<'a> Scope<'a> {
         spend(at, Value::map(entries, cx.budget)).map(Some)
     }
 
-    /// `var.name` or `local.name`.
+    /// Evaluates `var.name` or `local.name`.
     pub(crate) fn member(&self, cx: &Context<'_>, root: &str, name: &str, at: &At) -> Fallible<Value> {
         if root == "var" { self.variable(cx, name, at) } else { self.local(cx, name, at) }
     }

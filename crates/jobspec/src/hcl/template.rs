@@ -1,4 +1,4 @@
-//! Templates: text with `${ ... }` and `%{ ... }`. What only the node knows stays as it was written.
+//! Templates: strings with `${ ... }` and `%{ ... }`. Run-time references are kept verbatim for the node to interpolate.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -16,7 +16,7 @@ use crate::{
     value::Value,
 };
 
-/// The value of text in quotes. One interpolation and nothing else gives its value, of whatever type.
+/// Evaluates a quoted string. A string that is a single interpolation yields that value, whatever its type.
 pub(crate) fn string(cx: &Context<'_>, template: &StringTemplate, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
     let at = template.get(0).map_or(At::File(unit.source), |first| {
         let last = template.get(template.len().saturating_sub(1)).unwrap_or(first);
@@ -33,12 +33,12 @@ pub(crate) fn quoted(cx: &Context<'_>, template: &Template, unit: Unit<'_>, env:
     }
 }
 
-/// The text of a template.
+/// Renders a template to a string.
 pub(crate) fn render(cx: &Context<'_>, template: &Template, unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
     write(cx, template, None, unit, env, at)
 }
 
-/// The text of a heredoc.
+/// Renders a heredoc to a string.
 pub(crate) fn heredoc(cx: &Context<'_>, heredoc: &HeredocTemplate, unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
     spend(at, cx.budget.work(hcl_edit::Span::span(&heredoc.template).map_or(0, |span| span.len() / 8)))?;
     write(cx, &heredoc.template, Some(super::heredoc::literals(heredoc, unit.text)).as_ref(), unit, env, at)
@@ -57,7 +57,7 @@ fn write(
     cx.text(out.text, at)
 }
 
-/// True when the expression begins with a name that nothing here defines: it belongs to the node, or to a shell.
+/// Whether the expression's root name is undefined here, and so is meant for the node or a shell.
 fn is_runtime(expression: &Expression, env: &Env<'_>) -> bool {
     let root = match expression {
         Expression::Variable(name) => name,
@@ -82,7 +82,8 @@ struct Output<'c, 'a> {
 
 impl Output<'_, '_> {
     fn elements(&mut self, template: &Template, unit: Unit<'_>, env: &Env<'_>) -> Fallible<()> {
-        // A template within a directive is a level of its own, and it is not an expression that would count itself.
+        // Called again for each template nested in a directive. Such a template is not an expression, so it does not add to the evaluation
+        // depth.
         let elements: Vec<&Element> = template.iter().collect();
         for (i, element) in elements.iter().enumerate() {
             let before = i.checked_sub(1).and_then(|i| elements.get(i)).is_some_and(|e| strips(e).1);
@@ -134,7 +135,7 @@ impl Output<'_, '_> {
         Ok(())
     }
 
-    /// The body of a directive, whose own markers strip its ends.
+    /// Renders the body of a directive, trimming its ends according to the directive's strip markers.
     fn inner(&mut self, template: &Template, strip: (bool, bool), unit: Unit<'_>, env: &Env<'_>) -> Fallible<()> {
         let start = self.text.len();
         self.elements(template, unit, env)?;
@@ -163,7 +164,7 @@ impl Output<'_, '_> {
         }
     }
 
-    /// `${vra.x}` stays text, as it does in Nomad, but is hardly meant.
+    /// Warns about a likely typo such as `${vra.x}`, which is kept verbatim as in Nomad.
     fn suspect(&self, expression: &Expression, at: &At) {
         if let Expression::Traversal(t) = expression
             && let Expression::Variable(root) = &t.expr

@@ -1,4 +1,4 @@
-//! Type constraints of variables, and conversion to them as HCL does it.
+//! Variable type constraints and HCL's type conversions.
 
 use std::{collections::BTreeMap, fmt, rc::Rc};
 
@@ -20,7 +20,7 @@ pub(crate) enum Type {
     List(Box<Type>),
     Set(Box<Type>),
     Map(Box<Type>),
-    /// Attributes; true for one that may be absent.
+    /// Each attribute's type, and whether it is optional.
     Object(BTreeMap<Rc<str>, (Type, bool)>),
     Tuple(Vec<Type>),
 }
@@ -43,7 +43,7 @@ impl fmt::Display for Type {
 
 const EXPECTED: &str = "expected a type: string, number, bool, any, list(...), set(...), map(...), object({...}) or tuple([...])";
 
-/// Reads the right side of `type = ...`.
+/// Parses the right-hand side of `type = ...`.
 pub(crate) fn parse(expression: &Expression, unit: Unit<'_>) -> Fallible<Type> {
     let fault = || Fault::new(&unit.at_node(expression), EXPECTED);
     match expression {
@@ -93,7 +93,7 @@ fn field(expression: &Expression, unit: Unit<'_>) -> Fallible<(Type, bool)> {
 }
 
 impl Type {
-    /// The type that a variable has by its default: HCL converts what is given to the same scalar.
+    /// Infers a variable's type from its default. As in HCL, a supplied value is then converted to the same scalar type.
     pub(crate) fn of(value: &Value) -> Type {
         match value {
             Value::Text(_) => Type::Text,
@@ -103,7 +103,7 @@ impl Type {
         }
     }
 
-    /// The value as this type; `null` fits every type.
+    /// Converts a value to this type. `null` is valid for every type.
     pub(crate) fn convert(&self, value: &Value, budget: &Budget) -> Result<Value, Failure> {
         budget.work(1)?;
         let wrong = |expected: &str| Err(Failure::Message(format!("expected {expected}, found {}", value.describe())));

@@ -1,4 +1,4 @@
-//! Variables of a job file: their declarations, and the values that the caller gives from flags, files and the environment.
+//! Job file variables: their declarations, and values from flags, variable files and the environment.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -13,26 +13,25 @@ use crate::{
     value::Value,
 };
 
-/// Values for a job file's variables, from the strongest to the weakest: flags, files, the environment, then the defaults
-/// in the job file itself.
+/// Values for a job file's variables. In order of decreasing precedence: flags, files, the environment, and the job file's own defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Variables {
-    /// As `-var name=value` gives them.
+    /// Values from `-var name=value`.
     pub flags: BTreeMap<String, String>,
-    /// Files of `name = value`, a later one before an earlier one.
+    /// Variable files. Later files override earlier ones.
     pub files: Vec<VariableFile>,
-    /// As `NOMAD_VAR_name` gives them, without that prefix. Names that the job does not declare are passed over.
+    /// Values from `NOMAD_VAR_name`, without the prefix. Undeclared names are ignored.
     pub environment: BTreeMap<String, String>,
-    /// Whether a name in a file that the job does not declare is an error; otherwise it is a warning.
+    /// Whether an undeclared name in a variable file is an error rather than a warning.
     pub strict: bool,
 }
 
-/// A file of `name = value`, in HCL or (where the name ends in `.json`) in JSON.
+/// A variable file: `name = value` lines in HCL, or JSON if the name ends in `.json`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VariableFile {
-    /// For messages.
+    /// The file name, for messages.
     pub name: String,
-    /// What it holds.
+    /// The file's content.
     pub text: String,
 }
 
@@ -62,16 +61,16 @@ pub(crate) struct Rule<'a> {
     pub(crate) message: Code<'a>,
 }
 
-/// A value from outside, before it is converted.
+/// An externally supplied value, before type conversion.
 pub(crate) struct Given {
     pub(crate) value: Value,
     pub(crate) at: At,
 }
 
-/// What all inputs say, weakest first, so that a later one wins.
+/// Supplied values by name. They are inserted in order of increasing precedence, so the last one wins.
 pub(crate) type Inputs = BTreeMap<String, Given>;
 
-/// Reads text as `-var` and the environment give it: text for scalars, an expression for lists and maps.
+/// Parses a `-var` or environment value: literal text for scalars, an expression for lists and maps.
 fn given_text(cx: &Context<'_>, text: &str, kind: &Type, source: u32) -> Fallible<Given> {
     let at = At::File(source);
     let opens = text.trim_start().starts_with(['[', '{']);
@@ -120,7 +119,7 @@ fn undeclared(cx: &Context<'_>, name: &str, declared: &BTreeMap<&str, &Declarati
     Fault::new(at, format!("the job has no variable {name}: {hint}"))
 }
 
-/// Finds the value of every declared variable. Context is without variables here: inputs are constants.
+/// Resolves the value of every declared variable. `cx` has no variables, because inputs must be constants.
 pub(crate) fn resolve<'v>(
     cx: &Context<'_>,
     declarations: &[Declaration<'_>],
@@ -202,7 +201,7 @@ fn json_file(cx: &Context<'_>, text: &str, source: u32) -> Fallible<Pairs> {
     entries.iter().map(|e| Ok((e.key.clone(), e.key_at.clone(), e.value.eval(cx, crate::data::Strings::Verbatim, &Env::EMPTY)?))).collect()
 }
 
-/// Checks the `validation` blocks, now that all variables are known.
+/// Checks the `validation` blocks once all variables are resolved.
 pub(crate) fn validate(cx: &Context<'_>, declarations: &[Declaration<'_>], faults: &mut Faults) {
     for declaration in declarations {
         for rule in &declaration.rules {

@@ -1,11 +1,11 @@
-//! What a policy of access control consists of.
+//! The schema of ACL policies.
 
 use super::{EMPTY, Kind, Schema, attr, by_label, one, word};
 use floe_model::acl::Level;
 
 const LEVEL: Kind = Kind::Word(word::<Level>);
 
-/// A file with a policy.
+/// An ACL policy file.
 pub(crate) static ACL_POLICY_FILE: Schema = Schema {
     children: &[
         by_label("namespace", "Namespaces", "~name", &NAMESPACE),

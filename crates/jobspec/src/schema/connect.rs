@@ -1,4 +1,4 @@
-//! Consul's mesh: sidecars, upstreams and gateways.
+//! Consul service mesh blocks: sidecars, upstreams and gateways.
 
 use super::{
     Child, EMPTY, Kind, PORT, Schema, U32, attr, by_label, many,

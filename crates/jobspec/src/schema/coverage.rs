@@ -1,4 +1,4 @@
-//! Checks the tables against the model: whatever they produce is known to it, and whatever it has can be written.
+//! Checks the schema tables against the model: the model knows every key they produce, and every model field can be set from a job file.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use floe_model::{Job, wire};
@@ -16,7 +16,7 @@ use crate::{
 
 const AT: At = At::File(0);
 
-/// A value that is not the default of anything.
+/// A non-default value of the given kind.
 fn sample(kind: Kind, budget: &Budget) -> Value {
     let text = |text: &str| Value::text(text, budget).unwrap();
     let int = |n: i64| Value::Number(Number::Int(n));
@@ -40,7 +40,7 @@ fn sample(kind: Kind, budget: &Budget) -> Value {
     }
 }
 
-/// A body with everything that the schema has, shortcuts and their rivals left out.
+/// Builds a body with every attribute and block in the schema, except shorthands and `crons`, which conflict with other attributes.
 fn full(schema: &Schema, budget: &Budget) -> Body {
     let rival = |a: &&Attr| a.wire.starts_with('~') || a.name == "crons";
     let mut body = Body::new(AT);
@@ -53,7 +53,7 @@ fn full(schema: &Schema, budget: &Budget) -> Body {
             Label::None => Vec::new(),
             Label::Key(_) | Label::Unique(_) => vec![tree::Label { text: "cpu".into(), at: AT }],
         };
-        // The lone task would become a group that is there already.
+        // A job-level task would become a group whose name is already taken.
         if child.wire != "~tasks" {
             body.blocks.push(Block { kind: child.name.into(), kind_at: AT, labels, body: full(child.schema, budget) });
         }
@@ -80,7 +80,7 @@ fn unset(value: &Json, path: &str, out: &mut Vec<String>) {
     }
 }
 
-/// Set by servers and agents, or only old spellings of something that is set.
+/// Fields that servers and agents set, and legacy aliases of other fields.
 const NOT_IN_FILES: &[&str] = &[
     ".CreateIndex",
     ".DispatchIdempotencyToken",
@@ -110,7 +110,7 @@ const NOT_IN_FILES: &[&str] = &[
     ".ScalingPolicies.Target",
     ".ScalingPolicies.CreateIndex",
     ".ScalingPolicies.ModifyIndex",
-    // A port is reserved or dynamic, an identity has a name or not: one sample cannot be both.
+    // One sample cannot cover both alternatives: a port is reserved or dynamic, and an identity is named or unnamed.
     ".DynamicPorts",
     ".Tasks.Identity",
 ];

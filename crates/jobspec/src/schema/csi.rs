@@ -1,4 +1,4 @@
-//! The specification of a CSI volume.
+//! The schema of CSI volume specifications.
 
 use super::{
     EMPTY, Kind, Schema, attr, many, one,

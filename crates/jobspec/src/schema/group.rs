@@ -1,4 +1,4 @@
-//! The group.
+//! The `group` block.
 
 use serde_json::{Value as Json, json};
 
@@ -69,13 +69,13 @@ pub(super) static CONSUL: Schema = Schema {
     ..EMPTY
 };
 
-/// What a job or group hands down to its tasks.
+/// The blocks that tasks inherit from their job or group.
 pub(super) struct Inherited {
     vault: Option<Json>,
     secrets: Vec<Json>,
 }
 
-/// Takes `vault` and `secret` out of a job or group, where the wire has no place for them.
+/// Removes `vault` and `secret` from a job or group, because the API has them only on tasks.
 pub(super) fn inherited(out: &mut Output) -> Inherited {
     let secrets = match out.remove("~secrets") {
         Some(Json::Array(secrets)) => secrets,
@@ -84,7 +84,7 @@ pub(super) fn inherited(out: &mut Output) -> Inherited {
     Inherited { vault: out.remove("~vault"), secrets }
 }
 
-/// Gives tasks what they do not have themselves; a secret is the same when it has the same name.
+/// Adds the inherited blocks that a task does not define itself. Secrets are matched by name.
 pub(super) fn inherit(tasks: &mut [Json], from: &Inherited) {
     for task in tasks.iter_mut().filter_map(Json::as_object_mut) {
         if let Some(vault) = &from.vault {

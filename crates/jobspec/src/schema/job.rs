@@ -1,4 +1,4 @@
-//! The file and the job itself.
+//! The top level of a job file and the `job` block.
 
 use floe_model::JobType;
 use serde_json::{Value as Json, json};
@@ -103,7 +103,8 @@ static UI: Schema = Schema { attrs: &[attr("description", "Description", Kind::T
 
 static LINK: Schema = Schema { attrs: &[attr("label", "Label", Kind::Text), attr("url", "URL", Kind::Text)], ..EMPTY };
 
-/// A lone task becomes a group; `vault` and `secret` go down to the tasks; the name is the id where none is given.
+/// Defaults the name to the ID, wraps each job-level task in a group, and propagates `depends_on` to groups and `vault` and `secret` to
+/// tasks.
 fn finish(out: &mut Output, finish: &mut Finish<'_>) {
     if let Some(id) = out.get("ID").cloned() {
         out.entry("Name").or_insert(id);

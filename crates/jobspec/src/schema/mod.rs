@@ -1,6 +1,6 @@
-//! What the job language consists of: for each block its attributes and blocks, and the wire's name for each.
+//! The job language schema: each block's attributes and child blocks, and their API JSON names.
 //!
-//! The tables in this folder are all that knows the words of the language; [`crate::convert`] reads them.
+//! The tables in this directory define the language's names; [`crate::convert`] interprets them.
 
 mod acl;
 mod connect;
@@ -22,29 +22,29 @@ pub(crate) use volume::HOST_VOLUME_FILE;
 
 use crate::convert::{Finish, Output};
 
-/// What an attribute's value must be.
+/// The type of an attribute's value.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
-    /// Text; a number or truth value becomes text, as in HCL.
+    /// A string. Numbers and booleans are converted, as in HCL.
     Text,
-    /// A whole number within these bounds.
+    /// An integer within these bounds.
     Int(i64, i64),
     Bool,
     /// A duration like `"30s"`; nanoseconds on the wire.
     Duration,
-    /// A list of text.
+    /// A list of strings.
     Texts,
-    /// A list of whole numbers within these bounds.
+    /// A list of integers within these bounds.
     Ints(i64, i64),
-    /// A map of text.
+    /// A map of strings.
     TextMap,
-    /// A map of lists of text.
+    /// A map of string lists.
     TextsMap,
-    /// Anything: a driver's own settings.
+    /// A map with arbitrary content, such as driver configuration.
     Free,
-    /// One word of an enumeration; the function says what is wrong with another.
+    /// An enum value. The function validates it and returns the error message.
     Word(fn(&str) -> Result<(), String>),
-    /// Known, but refused: the reason and what to do instead.
+    /// A recognised but rejected attribute, with the reason and the alternative.
     Refused(&'static str),
 }
 
@@ -59,24 +59,24 @@ pub(crate) const fn attr(name: &'static str, wire: &'static str, kind: Kind) -> 
     Attr { name, wire, kind }
 }
 
-/// How often a block may stand in its parent, and what becomes of it there.
+/// How often a block may appear in its parent, and its JSON representation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shape {
     /// At most once: an object.
     One,
     /// Any number: a list.
     Many,
-    /// Any number, by label: an object of objects. Labels must differ.
+    /// Any number, with distinct labels: an object keyed by label.
     ByLabel,
 }
 
-/// What a block's label is.
+/// The label that a block takes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Label {
     None,
-    /// One label, kept under this key of the wire.
+    /// One label, stored under this JSON key.
     Key(&'static str),
-    /// As `Key`, and no two blocks may have the same.
+    /// Like `Key`, but labels must be distinct.
     Unique(&'static str),
 }
 
@@ -105,17 +105,17 @@ pub(crate) const fn by_label(name: &'static str, wire: &'static str, key: &'stat
     Child { name, wire, shape: Shape::ByLabel, label: Label::Unique(key), schema }
 }
 
-/// The inside of a block.
+/// The schema of a block body.
 pub(crate) struct Schema {
     pub(crate) attrs: &'static [Attr],
     pub(crate) children: &'static [Child],
-    /// Attributes that must be there.
+    /// Required attributes.
     pub(crate) required: &'static [&'static str],
-    /// What is more than a renaming.
+    /// Post-processing hook for conversions that go beyond renaming.
     pub(crate) finish: fn(&mut Output, &mut Finish<'_>),
 }
 
-/// A schema without anything: the base of all others.
+/// The empty schema, the base of the others.
 pub(crate) const EMPTY: Schema = Schema { attrs: &[], children: &[], required: &[], finish: |_, _| {} };
 
 impl Schema {
@@ -125,31 +125,31 @@ impl Schema {
     pub(crate) fn child(&self, name: &str) -> Option<&'static Child> {
         self.children.iter().find(|c| c.name == name)
     }
-    /// All names that may stand here.
+    /// All attribute and block names allowed in this body.
     pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
         self.attrs.iter().map(|a| a.name).chain(self.children.iter().map(|c| c.name))
     }
 }
 
 impl Kind {
-    /// True for maps that are written as a block too: `env { A = "b" }` and `env = { A = "b" }`.
+    /// Whether this is a map, which may also be written as a block: `env { A = "b" }` or `env = { A = "b" }`.
     pub(crate) fn is_map(self) -> bool {
         matches!(self, Kind::TextMap | Kind::TextsMap | Kind::Free)
     }
 }
 
-/// Any number that the wire's type holds.
+/// Any `i64`.
 pub(crate) const INT: Kind = Kind::Int(i64::MIN, i64::MAX);
-/// A number that is not negative.
+/// A non-negative integer.
 pub(crate) const COUNT: Kind = Kind::Int(0, i64::MAX);
 /// A port.
 pub(crate) const PORT: Kind = Kind::Int(0, 65_535);
-/// What fits into 32 bits without a sign.
+/// Any `u32`.
 pub(crate) const U32: Kind = Kind::Int(0, u32::MAX as i64);
-/// A weight of an affinity or spread.
+/// An affinity or spread weight.
 pub(crate) const WEIGHT: Kind = Kind::Int(-100, 100);
 
-/// A word that the model knows.
+/// Checks that `text` is a value of the model's enum `T`.
 pub(crate) fn word<T: std::str::FromStr<Err = String>>(text: &str) -> Result<(), String> {
     text.parse::<T>().map(|_| ())
 }

@@ -40,7 +40,7 @@ static DNS: Schema = Schema {
 
 static CNI: Schema = Schema { attrs: &[attr("args", "Args", Kind::TextMap)], ..EMPTY };
 
-/// A port with a number of its own is reserved, the others are dynamic.
+/// Splits ports into reserved ones, which have a static number, and dynamic ones.
 fn ports(out: &mut Output, _: &mut Finish<'_>) {
     let Some(Json::Array(ports)) = out.remove("~ports") else { return };
     let (reserved, dynamic): (Vec<Json>, Vec<Json>) =

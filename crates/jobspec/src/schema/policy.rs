@@ -1,4 +1,4 @@
-//! Blocks that govern how and where things run: constraints, update, restart and their like.
+//! Placement and lifecycle policy blocks, such as `constraint`, `update` and `restart`.
 
 use floe_model::group::{DelayFunction, HealthCheck, RestartMode};
 use serde_json::Value as Json;
@@ -85,7 +85,7 @@ pub(super) const SCALING: Schema = Schema {
     ..EMPTY
 };
 
-/// Shortcuts of a constraint, under keys that the wire does not have.
+/// Constraint shorthands and their operators. The `~` keys are temporary and not part of the API.
 const SUGAR: &[(&str, &str)] = &[
     ("~version", "version"),
     ("~semver", "semver"),
@@ -137,7 +137,7 @@ const SPREAD_CHILDREN: &[Child] = &[labelled("target", "SpreadTarget", "Value", 
 static SPREAD_TARGET: Schema =
     Schema { attrs: &[attr("value", "Value", Kind::Text), attr("percent", "Percent", Kind::Int(0, 100))], ..EMPTY };
 
-/// `attribute`, `operator` and `value` from their shortcuts.
+/// Expands shorthands into `attribute`, `operator` and `value`.
 fn condition(out: &mut Output, finish: &mut Finish<'_>) {
     let mut shortcuts = 0;
     for (key, operator) in SUGAR {

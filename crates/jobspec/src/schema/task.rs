@@ -1,4 +1,4 @@
-//! The task and what stands in it.
+//! The `task` block and its children.
 
 use floe_model::task::{AfterState, ChangeMode, LifecycleHook};
 use serde_json::{Value as Json, json};
@@ -181,7 +181,7 @@ static SCHEDULE_CRON: Schema = Schema {
     ..EMPTY
 };
 
-/// The identity without a name (or called `default`) is the task's own, the others are further ones.
+/// Separates the task's default identity, which is unnamed or called `default`, from additional identities.
 pub(super) fn split_identities(out: &mut Output, finish: &mut Finish<'_>) {
     let Some(Json::Array(identities)) = out.remove("~identities") else { return };
     for identity in identities {

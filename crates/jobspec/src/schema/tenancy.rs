@@ -1,4 +1,4 @@
-//! The files that specify a namespace or node pools.
+//! The schemas of namespace and node pool specifications.
 
 use super::{EMPTY, Kind, Schema, attr, named, one};
 

@@ -1,4 +1,4 @@
-//! Volumes, their mounts, and tasks that are storage plugins; and the specification of a volume that is to be made.
+//! The `volume`, `volume_mount` and `csi_plugin` blocks, and the schema of host volume specifications.
 
 use super::{EMPTY, Kind, Schema, attr, many, one, policy::CONSTRAINT, word};
 use crate::convert::{Finish, Output};
@@ -47,7 +47,7 @@ pub(super) static CSI_PLUGIN: Schema = Schema {
     ..EMPTY
 };
 
-/// A file that specifies a host volume.
+/// A host volume specification file.
 pub(crate) static HOST_VOLUME_FILE: Schema = Schema {
     attrs: &[
         attr("id", "ID", Kind::Text),
@@ -76,7 +76,7 @@ static CAPABILITY: Schema = Schema {
     ..EMPTY
 };
 
-/// Sizes become bytes, and the type must be `host`.
+/// Checks that the type is `host` and converts sizes to bytes.
 fn finish_host_volume(out: &mut Output, finish: &mut Finish<'_>) {
     if let Some(other) = out.remove("~type").filter(|of| of != HOST_VOLUME) {
         finish.fault(&format!("type {other} is not a host volume: set it to \"host\""));

@@ -1,12 +1,12 @@
-//! Golden texts: each file in `golden/` is parsed, and what comes out (the job's JSON without its empty parts, or the errors)
-//! must be the text in the file of the same name with `.out` at its end. `FLOE_ACCEPT=1 cargo test -p floe-jobspec --test it golden`
-//! accepts a change.
+//! Golden tests. Each file in `golden/` is parsed, and the result (the job's JSON without empty fields, or the errors) must match the file
+//! of the same name plus `.out`. To accept changes, run
+//! `FLOE_ACCEPT=1 cargo test -p floe-jobspec --test it golden`.
 
 use floe_jobspec::{Format, MemoryFiles, ParseInput, parse};
 use serde_json::Value;
 use std::path::Path;
 
-/// Drops what says nothing, so that the text shows what the file set.
+/// Removes empty and zero values, so that the output shows only what the file set.
 fn compact(value: &mut Value) {
     match value {
         Value::Object(map) => {

@@ -1,4 +1,4 @@
-//! The example job says the same in its three syntaxes.
+//! The example job is equivalent in all three syntaxes.
 
 use floe_jobspec::{Format, MemoryFiles, ParseInput, parse};
 use floe_model::{Job, canonical::canonicalize, validate::validate};
@@ -42,7 +42,7 @@ fn the_order_of_the_example_is_valid_and_acted_on() {
     assert!(web.leader && job.task_groups[0].task("store").unwrap().is_sidecar());
 }
 
-/// What the API answers can be given back as a file.
+/// A job returned by the API can be parsed as a job file.
 #[test]
 fn the_api_form_is_read_back() {
     let hcl = hello(include_str!("../../../../examples/hello.hcl"), "hello.hcl");

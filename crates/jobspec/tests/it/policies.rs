@@ -1,4 +1,4 @@
-//! Policies of access control, in all three syntaxes.
+//! ACL policies in all three syntaxes.
 
 use floe_jobspec::{Format, ParseInput, parse_policy};
 use floe_model::{

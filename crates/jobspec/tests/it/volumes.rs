@@ -1,4 +1,4 @@
-//! Specifications of host volumes: one language, three syntaxes, and a place for each mistake.
+//! Volume specifications: equivalence of the three syntaxes, and error messages and positions.
 
 use floe_jobspec::{Format, ParseInput, parse_volume};
 use floe_model::{

@@ -1,4 +1,4 @@
-//! Functions over sets.
+//! Attribute set functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -114,7 +114,7 @@ fn map_attrs(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> 
     Ok(Value::Attrs(Rc::new(Attrs::from_sorted(entries))))
 }
 
-/// `f name value`, later, where `f` is the first argument.
+/// A thunk for `f name value`, where `f` is the call's first argument.
 fn apply_named(evaluator: &mut Evaluator<'_>, call: &Call<'_>, name: Symbol, value: ThunkId) -> Fallible<ThunkId> {
     let text = evaluator.program.name(name);
     let text = evaluator.done(Value::Str(text), call.site)?;

@@ -1,4 +1,4 @@
-//! Errors, strictness, files, and what steers the evaluation otherwise.
+//! Builtins for errors, strictness, tracing and file access.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -59,8 +59,7 @@ fn seq(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     call.value(evaluator, 1)
 }
 
-/// Follows a list of what is left to do, so that a deep or cyclic value needs no
-/// deep stack.
+/// Uses a worklist instead of recursion, so that deep or cyclic values cannot overflow the stack.
 fn deep_seq(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let mut seen = HashSet::from([call.arg(0)]);
     let mut open: Vec<ThunkId> = vec![call.arg(0)];
@@ -77,7 +76,7 @@ fn deep_seq(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     call.value(evaluator, 1)
 }
 
-/// Keeps the message for the caller of the evaluator; nothing is printed.
+/// Records the message for the evaluator's caller instead of printing it.
 fn trace(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let message: Rc<str> = match call.value(evaluator, 0)? {
         Value::Str(text) => text,
@@ -117,10 +116,10 @@ fn read_file(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> 
 
 fn path_exists(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let path = path(evaluator, call)?;
-    // A question to the file system is much dearer than a step.
+    // A file system lookup is much more expensive than an evaluation step.
     evaluator.burn(FILE_QUESTION_FUEL, call.site)?;
     Ok(Value::Bool(evaluator.files.exists(&path)))
 }
 
-/// What `pathExists` costs: a million questions would take seconds.
+/// The fuel cost of `pathExists`. A million lookups would take seconds.
 const FILE_QUESTION_FUEL: u64 = 100;

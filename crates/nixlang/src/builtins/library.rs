@@ -1,5 +1,5 @@
-//! The part of nixpkgs' `lib` that job files use: `lib.nix`, written in Nix, over
-//! a few primitives that are shorter or faster here.
+//! The subset of nixpkgs' `lib` that job files use. Most of it is Nix code in `lib.nix`, built on a few primitives that are simpler or
+//! faster in Rust.
 
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use crate::heap::{Pending, Thunk};
 use crate::syntax::ExprId;
 use crate::value::Value;
 
-/// A function from the primitives to the set of library functions.
+/// A Nix function that takes the primitives and returns the `lib` set.
 pub(crate) const LIBRARY_SOURCE: &str = include_str!("lib.nix");
 
 const PRIMITIVES: &[Builtin] = &[
@@ -25,7 +25,7 @@ const PRIMITIVES: &[Builtin] = &[
     builtin("lib.toUpper", 1, |evaluator, call| change_case(evaluator, call, str::make_ascii_uppercase)),
 ];
 
-/// The module system, which a job file has no use for.
+/// The module system, which job files do not need.
 const REFUSED: [&str; 11] = [
     "lib.evalModules",
     "lib.mkAfter",
@@ -40,7 +40,7 @@ const REFUSED: [&str; 11] = [
     "lib.types",
 ];
 
-/// The argument of [`LIBRARY_SOURCE`].
+/// Builds the argument of [`LIBRARY_SOURCE`].
 pub(crate) fn library_primitives(evaluator: &mut Evaluator<'_>, site: ExprId) -> Fallible<Value> {
     let mut entries = Vec::with_capacity(PRIMITIVES.len() + REFUSED.len());
     for function in PRIMITIVES {
@@ -85,7 +85,7 @@ fn split_string(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Valu
     evaluator.list(parts, call.site)
 }
 
-/// As in nixpkgs, a leading zero is refused: it may mean octal or decimal.
+/// As in nixpkgs, a leading zero is rejected because it could mean octal or decimal.
 fn to_int(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let text = call.str(evaluator, 0)?;
     let trimmed = text.trim();

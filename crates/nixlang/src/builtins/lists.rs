@@ -1,4 +1,4 @@
-//! Functions over lists.
+//! List functions.
 
 use super::{Builtin, Call, builtin};
 use crate::error::Fallible;
@@ -132,7 +132,7 @@ struct Joined {
 }
 
 impl Joined {
-    /// Checks the length as it grows, not only at the end.
+    /// Appends a list. The length limit is checked as the result grows, not only at the end.
     fn append(&mut self, evaluator: &mut Evaluator<'_>, call: &Call<'_>, inner: &Value) -> Fallible<()> {
         let Value::List(inner) = inner else {
             return Err(call.error(evaluator, format!("expected a list of lists, got {} in it", inner.describe())));
@@ -199,8 +199,7 @@ fn group_by(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     evaluator.attrs(entries, call.site)
 }
 
-/// A stable merge sort of our own: the function may fail, and it may contradict
-/// itself, on which the standard library's sort panics.
+/// A stable merge sort. The standard library's sort is unsuitable because the comparator may fail, or be inconsistent and make it panic.
 fn sort(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let mut runs: Vec<Vec<ThunkId>> = call.list(evaluator, 1)?.iter().map(|&item| vec![item]).collect();
     while runs.len() > 1 {
@@ -222,7 +221,7 @@ fn merge(evaluator: &mut Evaluator<'_>, call: &Call<'_>, left: Vec<ThunkId>, rig
     let mut left = left.into_iter().peekable();
     let mut right = right.into_iter().peekable();
     while let (Some(&a), Some(&b)) = (left.peek(), right.peek()) {
-        // Only a right item that is strictly less overtakes: that keeps it stable.
+        // Take the right item only if it is strictly less, which keeps the sort stable.
         merged.extend(if call.test(evaluator, 0, &[b, a])? { right.next() } else { left.next() });
     }
     merged.extend(left);

@@ -1,5 +1,5 @@
-//! Built-in functions: what a call looks like to them, and the tables by which
-//! they are found. What real Nix has and this evaluator refuses is in [`refused`].
+//! Built-in functions: the calling convention and the lookup tables. [`refused`] lists the Nix builtins that this evaluator does not
+//! support.
 
 mod attrs;
 mod control;
@@ -26,10 +26,10 @@ use crate::value::{Attrs, ThunkId, Value};
 
 type Run = fn(&mut Evaluator<'_>, &Call<'_>) -> Fallible<Value>;
 
-/// A function written in Rust. It runs when it has `arity` arguments.
+/// A function implemented in Rust. It runs once it has `arity` arguments.
 #[derive(Debug)]
 pub(crate) struct Builtin {
-    /// In full, such as `builtins.map`.
+    /// The qualified name, such as `builtins.map`.
     pub(crate) name: &'static str,
     pub(crate) arity: usize,
     pub(crate) run: Run,
@@ -40,7 +40,7 @@ const fn builtin(name: &'static str, arity: usize, run: Run) -> Builtin {
 }
 
 impl Builtin {
-    /// The attribute's name: what follows the dot.
+    /// The name without its `builtins.` or `lib.` prefix.
     fn short_name(&self) -> &'static str {
         self.name.split_once('.').map_or(self.name, |(_, name)| name)
     }
@@ -54,7 +54,7 @@ pub(crate) struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// The argument `index`, counted from 0, not evaluated.
+    /// The unevaluated argument at the 0-based `index`.
     fn arg(&self, index: usize) -> ThunkId {
         *self.args.get(index).expect("invariant: a built-in function runs with `arity` arguments")
     }
@@ -92,7 +92,7 @@ impl Call<'_> {
         }
     }
 
-    /// Calls the function in argument `index` with `args` and wants a Boolean.
+    /// Calls the predicate in argument `index` with `args`. The result must be a Boolean.
     fn test(&self, evaluator: &mut Evaluator<'_>, index: usize, args: &[ThunkId]) -> Fallible<bool> {
         match evaluator.call_with(self.arg(index), args, self.site)? {
             Value::Bool(value) => Ok(value),
@@ -122,7 +122,7 @@ fn tables() -> impl Iterator<Item = &'static Builtin> {
         .flatten()
 }
 
-/// Everything that is bound in an empty scope, `builtins` included.
+/// Builds the global scope, including `builtins`.
 pub(crate) fn globals(evaluator: &mut Evaluator<'_>) -> Fallible<BTreeMap<&'static str, Value>> {
     let constants = [("true", Value::Bool(true)), ("false", Value::Bool(false)), ("null", Value::Null)];
     let mut globals = BTreeMap::from(constants.clone());
@@ -149,7 +149,7 @@ pub(crate) fn globals(evaluator: &mut Evaluator<'_>) -> Fallible<BTreeMap<&'stat
     Ok(globals)
 }
 
-/// `builtins.langVersion`: the language of Nix 2.3 and later.
+/// `builtins.langVersion`, as in Nix 2.3 and later.
 const LANGUAGE_VERSION: i64 = 6;
 
 #[cfg(test)]

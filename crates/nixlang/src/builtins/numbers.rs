@@ -1,4 +1,4 @@
-//! Arithmetic as functions.
+//! Arithmetic builtins.
 
 use super::{Builtin, Call, builtin};
 use crate::error::Fallible;
@@ -47,7 +47,7 @@ fn round(evaluator: &mut Evaluator<'_>, call: &Call<'_>, operation: fn(f64) -> f
     }
 }
 
-/// A whole float as an integer, if it is in range.
+/// Converts a whole float to an integer, if it is in range.
 #[allow(clippy::cast_possible_truncation)] // the range is checked: -2^63 <= float < 2^63
 fn float_to_int(float: f64) -> Option<i64> {
     const TWO_POW_63: f64 = 9_223_372_036_854_775_808.0;

@@ -1,7 +1,6 @@
-//! POSIX extended regular expressions, as Nix has them, in the `regex` crate,
-//! which takes linear time. What POSIX leaves undefined is refused. Two
-//! differences remain: of alternatives the first that matches is taken, not the
-//! longest, and `.` is a character, not a byte.
+//! Translates Nix's POSIX extended regular expressions for the `regex` crate, which matches in linear time. Patterns that POSIX leaves
+//! undefined are rejected. Two differences remain: the first matching alternative wins rather than the longest, and `.` matches a character
+//! rather than a byte.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -10,10 +9,10 @@ use regex::{Regex, RegexBuilder};
 
 use crate::limits::MAX_REGEX_BYTES;
 
-/// What a compiled expression, and its cache, may each take in memory.
+/// The memory limit for a compiled regex, and separately for its cache.
 pub(super) const PROGRAM_BYTES: usize = 256 << 10;
 
-/// Compiles `pattern`; `anchored` to match the whole text.
+/// Compiles `pattern`. If `anchored`, it must match the whole text.
 pub(super) fn compile(pattern: &str, anchored: bool) -> Result<Regex, String> {
     if pattern.len() > MAX_REGEX_BYTES {
         return Err(format!("it has {} bytes, the most is {MAX_REGEX_BYTES}", pattern.len()));
@@ -31,7 +30,7 @@ pub(super) fn compile(pattern: &str, anchored: bool) -> Result<Regex, String> {
 fn translate(pattern: &str) -> Result<String, String> {
     let mut rest = pattern.chars().peekable();
     let mut out = String::with_capacity(pattern.len() + 16);
-    // Whether a repetition may follow: not at the start, not after another one.
+    // Whether a quantifier may follow: not at the start, and not after another quantifier.
     let mut repeatable = false;
     while let Some(c) = rest.next() {
         match c {
@@ -77,7 +76,7 @@ fn bound(rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), String>
     Ok(())
 }
 
-/// `[...]`: here a backslash stands for itself, and `]` does if it is the first.
+/// Translates `[...]`, where a backslash is literal, and so is a leading `]`.
 fn bracket(rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), String> {
     out.push('[');
     if rest.next_if_eq(&'^').is_some() {
@@ -92,7 +91,7 @@ fn bracket(rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), Strin
             Some('[') if matches!(rest.peek(), Some('.' | '=')) => {
                 return Err("collating elements are not supported".into());
             }
-            // Between two characters this is the dash of a range.
+            // Between two characters, a dash denotes a range.
             Some('-') if !is_first && rest.peek() != Some(&']') => out.push('-'),
             Some(c) => {
                 out.push('\\');

@@ -1,7 +1,7 @@
-//! What real Nix offers and this evaluator refuses, because it needs the store,
-//! the network, the machine or the clock. Refused where used, not where named.
+//! Nix builtins that this evaluator does not support, because they need the store, the network, the machine or the clock. They fail when
+//! evaluated, not when merely mentioned.
 
-/// In full; each is an attribute of `builtins`.
+/// The qualified names of the unsupported `builtins` attributes.
 pub(super) const NAMES: &[&str] = &[
     "builtins.addDrvOutputDependencies",
     "builtins.appendContext",
@@ -46,7 +46,7 @@ pub(super) const NAMES: &[&str] = &[
     "builtins.unsafeGetAttrPos",
 ];
 
-/// Those that Nix also binds without `builtins.`.
+/// The unsupported builtins that Nix also binds without the `builtins.` prefix.
 const GLOBALS: [&str; 11] = [
     "break",
     "derivation",
@@ -61,12 +61,12 @@ const GLOBALS: [&str; 11] = [
     "fetchurl",
 ];
 
-/// The refused function that the bare `name` means.
+/// Returns `name` if it is an unsupported global builtin.
 pub(crate) fn refused_global(name: &str) -> Option<&str> {
     GLOBALS.contains(&name).then_some(name)
 }
 
-/// The message for `what`.
+/// The error message for an unsupported feature.
 pub(crate) fn refusal(what: &str) -> String {
     format!("not supported in floe's evaluator: {what}; render the file with `nix eval --json` and submit the JSON")
 }

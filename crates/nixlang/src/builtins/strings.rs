@@ -1,5 +1,5 @@
-//! Functions over strings. Lengths and positions count bytes, as in Nix; a
-//! position inside a character is an error, where Nix would cut it in two.
+//! String functions. Lengths and offsets are in bytes, as in Nix. An offset inside a character is an error, whereas Nix would split the
+//! character.
 
 use std::rc::Rc;
 
@@ -34,7 +34,7 @@ fn to_string(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> 
     Ok(Value::Str(evaluator.coerce_free(value, call.site)?))
 }
 
-/// There are no string contexts here: they belong to store paths.
+/// Returns the string unchanged. String contexts track store paths, so they do not exist here.
 fn plain_string(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     Ok(Value::Str(call.str(evaluator, 0)?))
 }
@@ -72,7 +72,7 @@ fn substring(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> 
         return Err(call.error(evaluator, format!("the start {start} is negative")));
     };
     let start = start.min(text.len());
-    // A negative length means: to the end.
+    // A negative length means the rest of the string.
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     let end = start.saturating_add(length).min(text.len());
     match text.get(start..end) {
@@ -116,7 +116,7 @@ fn replace_strings(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<V
             skipped = from.len();
         }
         if skipped == 0 {
-            // Nothing, or an empty text, was replaced: the next character stays.
+            // No match, or an empty pattern matched: copy the next character.
             let Some(next) = rest.chars().next() else {
                 break;
             };
@@ -141,12 +141,12 @@ fn strings(evaluator: &mut Evaluator<'_>, call: &Call<'_>, index: usize) -> Fall
     Ok(texts)
 }
 
-/// What compiling a regular expression costs in fuel.
+/// The fuel cost of compiling a regular expression.
 const COMPILE_FUEL: u64 = 5_000;
 
 fn regex(evaluator: &mut Evaluator<'_>, call: &Call<'_>, anchored: bool) -> Fallible<Rc<Regex>> {
     let pattern = call.str(evaluator, 0)?;
-    // The cache holds both kinds: a leading zero byte marks the anchored one.
+    // A leading NUL distinguishes anchored from unanchored patterns in the cache.
     let key: Rc<str> = if anchored { format!("\0{pattern}").into() } else { Rc::clone(&pattern) };
     if let Some(regex) = evaluator.regexes.get(&key) {
         return Ok(Rc::clone(regex));
@@ -166,12 +166,12 @@ fn regex(evaluator: &mut Evaluator<'_>, call: &Call<'_>, anchored: bool) -> Fall
     }
 }
 
-/// Pays for one search: linear in the text, times the size of the expression.
+/// Charges for one search, in proportion to the text length times the pattern size.
 fn pay_search(evaluator: &mut Evaluator<'_>, call: &Call<'_>, regex: &Regex, bytes: usize) -> Fallible<()> {
     evaluator.burn_bulk(bytes.saturating_mul(1 + regex.as_str().len() / 16), call.site)
 }
 
-/// The groups of a match; null for one that took no part.
+/// The capture groups of a match, with null for a group that did not participate.
 fn groups(evaluator: &mut Evaluator<'_>, call: &Call<'_>, captures: &Captures<'_>) -> Fallible<Value> {
     let mut items = Vec::new();
     for group in captures.iter().skip(1) {
@@ -194,7 +194,7 @@ fn match_whole(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value
     }
 }
 
-/// The texts between the matches, and between those the groups of each match.
+/// Returns the unmatched substrings, interleaved with each match's list of capture groups.
 fn split(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let regex = regex(evaluator, call, false)?;
     let text = call.str(evaluator, 1)?;
@@ -213,7 +213,7 @@ fn split(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
         let groups = groups(evaluator, call, &captures)?;
         items.push(evaluator.done(groups, call.site)?);
         cut = found.end();
-        // After an empty match the next one begins at least a character later.
+        // After an empty match, resume the search one character later.
         let step = text.get(cut..).and_then(|rest| rest.chars().next()).map_or(1, char::len_utf8);
         search = if found.is_empty() { cut + step } else { cut };
     }

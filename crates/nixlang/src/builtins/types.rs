@@ -1,4 +1,4 @@
-//! `builtins.typeOf` and the questions about types.
+//! `builtins.typeOf`, the type predicates and `builtins.functionArgs`.
 
 use super::{Builtin, Call, builtin};
 use crate::error::Fallible;
@@ -29,7 +29,7 @@ fn is(evaluator: &mut Evaluator<'_>, call: &Call<'_>, name: &str) -> Fallible<Va
     Ok(Value::Bool(call.value(evaluator, 0)?.type_name() == name))
 }
 
-/// The formals of a function, each with whether it has a default.
+/// Maps each formal parameter of a function to whether it has a default.
 fn function_args(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let mut entries = Vec::new();
     match call.value(evaluator, 0)? {

@@ -13,8 +13,7 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin("builtins.splitVersion", 1, split_version),
 ];
 
-/// The parts of a version: runs of digits and runs of other characters, where
-/// `.` and `-` only separate.
+/// Splits a version into runs of digits and runs of other characters. `.` and `-` are separators.
 fn components(version: &str) -> impl Iterator<Item = &str> {
     let mut rest = version;
     std::iter::from_fn(move || {
@@ -27,7 +26,7 @@ fn components(version: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// `pre` comes before everything, an end before a number, words before numbers.
+/// Orders version components: `pre`, then a missing component, then words, then numbers.
 fn order(a: &str, b: &str) -> Ordering {
     let rank = |part: &str| match part {
         "pre" => 0,
@@ -37,7 +36,7 @@ fn order(a: &str, b: &str) -> Ordering {
     };
     match (a.parse::<u64>(), b.parse::<u64>()) {
         (Ok(a), Ok(b)) => a.cmp(&b),
-        // A word and an end are ordered as texts: the end is the lesser.
+        // Words and missing components compare as strings, so a missing component sorts first.
         _ if rank(a).max(rank(b)) <= 2 && rank(a).min(rank(b)) >= 1 => a.cmp(b),
         _ => rank(a).cmp(&rank(b)).then_with(|| a.cmp(b)),
     }
@@ -73,7 +72,7 @@ fn split_version(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Val
     evaluator.list(parts, call.site)
 }
 
-/// The version begins after the first dash that no letter follows.
+/// The version starts after the first dash that is followed by a non-letter.
 fn parse_drv_name(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let full = call.str(evaluator, 0)?;
     evaluator.burn_bulk(full.len(), call.site)?;

@@ -1,4 +1,4 @@
-//! Calling functions: Nix's own, built-in ones, and sets with `__functor`.
+//! Function application: lambdas, builtins and sets with `__functor`.
 
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use crate::syntax::{ExprId, Lambda, Param, Pattern, Symbol, nearest};
 use crate::value::{Attrs, EnvId, Partial, ThunkId, Value};
 
 impl Evaluator<'_> {
-    /// `function arg`; `site` is the expression that calls.
+    /// Evaluates `function arg`. `site` is the call site.
     pub(crate) fn call(&mut self, function: Value, arg: ThunkId, site: ExprId) -> Fallible<Value> {
         match function {
             Value::Lambda(lambda, env) => self.call_lambda(&lambda, env, arg, site),
@@ -24,7 +24,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// `function arg1 arg2 ...`.
+    /// Evaluates `function arg1 arg2 ...`.
     pub(crate) fn call_with(&mut self, function: ThunkId, args: &[ThunkId], site: ExprId) -> Fallible<Value> {
         let mut value = self.force(function, site)?;
         for &arg in args {
@@ -102,7 +102,7 @@ impl Evaluator<'_> {
         arg: ThunkId,
         site: ExprId,
     ) -> Fallible<EnvId> {
-        // Defaults see all arguments, so they belong to the new environment.
+        // Defaults can refer to all arguments, so they are evaluated in the new environment.
         let inner = self.open_env(env, &[], site)?;
         self.charge((found.len() as u64 + 1) * crate::heap::SLOT_BYTES, site)?;
         for (&(_, default), &value) in pattern.formals.iter().zip(found) {

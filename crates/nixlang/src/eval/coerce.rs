@@ -1,4 +1,4 @@
-//! Values to strings: strictly in `"${x}"` and `+`, freely in `toString`.
+//! Coercion to strings: strict for `"${x}"` and `+`, lenient for `toString`.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use crate::files::{NixPath, PathError};
 use crate::syntax::{ExprId, Part};
 use crate::value::{EnvId, ThunkId, Value};
 
-/// As Nix prints floats in `toString`: six digits after the point.
+/// Formats a float with six decimal places, as Nix's `toString` does.
 pub(crate) fn format_float(float: f64) -> String {
     format!("{float:.6}")
 }
@@ -47,7 +47,7 @@ impl Evaluator<'_> {
         Failure::new(ErrorKind::File, self.span(site), error.to_string())
     }
 
-    /// A string, or a set that says how it becomes one.
+    /// Coerces a string, or a set with `__toString` or `outPath`.
     pub(crate) fn coerce_strict(&mut self, value: Value, site: ExprId) -> Fallible<Rc<str>> {
         match value {
             Value::Str(text) => Ok(text),
@@ -75,7 +75,7 @@ impl Evaluator<'_> {
         self.error(site, format!("expected a string, got {}{hint}", value.describe()))
     }
 
-    /// What `__toString` or `outPath` of a set gives.
+    /// The result of a set's `__toString` or `outPath`, if it has either.
     pub(crate) fn string_of_set(&mut self, value: &Value, site: ExprId) -> Fallible<Option<Value>> {
         let Value::Attrs(attrs) = value else {
             return Ok(None);
@@ -89,7 +89,7 @@ impl Evaluator<'_> {
         out_path.map(|thunk| self.force(thunk, site)).transpose()
     }
 
-    /// `toString`: numbers, Booleans (`1` and nothing), null and lists as well.
+    /// Implements `toString`, which also accepts numbers, Booleans (`1` or the empty string), null and lists.
     pub(crate) fn coerce_free(&mut self, value: Value, site: ExprId) -> Fallible<Rc<str>> {
         match value {
             Value::Null | Value::Bool(false) => Ok("".into()),

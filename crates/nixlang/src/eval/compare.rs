@@ -1,4 +1,4 @@
-//! Equality and order.
+//! Equality and ordering.
 
 use std::cmp::Ordering;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use crate::syntax::ExprId;
 use crate::value::{Attrs, ThunkId, Value};
 
 impl Evaluator<'_> {
-    /// `a == b`: deep; an integer equals the same float; functions equal nothing.
+    /// Deep equality. An integer equals the float with the same value, and functions are never equal.
     pub(crate) fn equal(&mut self, a: &Value, b: &Value, site: ExprId) -> Fallible<bool> {
         match (a, b) {
             (Value::Null, Value::Null) => Ok(true),
@@ -58,7 +58,7 @@ impl Evaluator<'_> {
         })
     }
 
-    /// The order of two numbers, strings, paths or lists; none next to NaN.
+    /// Compares two numbers, strings, paths or lists. Returns `None` if the result depends on a NaN.
     pub(crate) fn compare(&mut self, a: &Value, b: &Value, site: ExprId) -> Fallible<Option<Ordering>> {
         match (a, b) {
             (Value::Int(a), Value::Int(b)) => Ok(Some(a.cmp(b))),

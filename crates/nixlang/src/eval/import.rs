@@ -1,4 +1,4 @@
-//! `import` and the other uses of files.
+//! `import` and other file access.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,26 +11,26 @@ use crate::limits::MAX_SOURCE_BYTES;
 use crate::syntax::{self, ExprId, Unit};
 use crate::value::{ThunkId, Value};
 
-/// The file that `import` takes for a folder.
+/// The file that `import` loads when given a directory.
 const FOLDER_FILE: &str = "default.nix";
-/// The name that errors give to the embedded library.
+/// The name of the embedded library in error messages.
 const LIBRARY_NAME: &str = "<floe lib>";
 
-/// Memory that expressions take for each byte of their source, generously.
+/// A generous estimate of the memory that parsed expressions use per source byte.
 const PARSED_BYTES_PER_BYTE: u64 = 32;
 
-/// Which files have been read, and which are being evaluated right now.
+/// The import cache, and the stack of files currently being evaluated.
 #[derive(Default)]
 pub(crate) struct Imports {
     values: BTreeMap<NixPath, Value>,
     active: Vec<NixPath>,
-    /// Every file read, in order, without the first.
+    /// Every file read, in order, excluding the root file.
     pub(crate) read: Vec<NixPath>,
     library: Option<ThunkId>,
 }
 
 impl Evaluator<'_> {
-    /// Evaluates the first file.
+    /// Evaluates the root file.
     pub(crate) fn evaluate_root(&mut self, path: &NixPath, source: &str) -> Fallible<(Value, ExprId)> {
         let root = self.parse(path.to_string(), source, path.parent())?;
         self.root = Some(self.span(root));
@@ -58,7 +58,7 @@ impl Evaluator<'_> {
         value
     }
 
-    /// The value of the file at `path`, or of its `default.nix`; evaluated once.
+    /// Imports the file at `path`, or its `default.nix` if it is a directory. Each file is evaluated once.
     pub(crate) fn import(&mut self, path: &NixPath, site: ExprId) -> Fallible<Value> {
         if let Some(value) = self.imports.values.get(path) {
             return Ok(value.clone());
@@ -90,7 +90,7 @@ impl Evaluator<'_> {
         Err(self.error(site, format!("import cycle: {} -> {path}", cycle.join(" -> "))))
     }
 
-    /// The text of a file, for `builtins.readFile`.
+    /// Reads a file for `builtins.readFile`.
     pub(crate) fn read_text(&mut self, path: &NixPath, site: ExprId) -> Fallible<Rc<str>> {
         let text = self.read(path, site).map_err(|unread| self.unread(unread, path, site))?;
         self.charge_string(text.len(), site)?;
@@ -125,7 +125,7 @@ impl Evaluator<'_> {
         Failure::new(kind, self.span(site), format!("cannot read '{path}': {error}"))
     }
 
-    /// The library that a file gets as its argument `lib`, parsed when first needed.
+    /// The `lib` argument passed to job files, parsed on first use.
     pub(crate) fn library(&mut self, site: ExprId) -> Fallible<ThunkId> {
         if let Some(library) = self.imports.library {
             return Ok(library);
@@ -141,7 +141,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// Why a file could not be read.
+/// An error from reading a file.
 enum Unread {
     Folder,
     Files(FilesError),

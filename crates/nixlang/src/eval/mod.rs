@@ -1,8 +1,7 @@
-//! The evaluator: expressions to values, lazily, within [`Limits`].
+//! The lazy evaluator, bounded by [`Limits`].
 //!
-//! Every function that can recurse passes through [`Evaluator::nested`], which
-//! counts the depth; every loop pays [`Evaluator::burn`]; every allocation pays
-//! [`Evaluator::charge`]. The heap frees everything at the end at once.
+//! Every function that can recurse goes through [`Evaluator::nested`], which tracks the depth. Every loop calls [`Evaluator::burn`], and
+//! every allocation calls [`Evaluator::charge`]. The heap is freed all at once at the end.
 
 mod call;
 mod coerce;
@@ -26,13 +25,13 @@ use crate::limits::Limits;
 use crate::syntax::{Expr, ExprId, Program, Span, Symbol};
 use crate::value::{Attrs, EnvId, ThunkId, Value};
 
-/// Bytes or elements that a built-in function may touch for one unit of fuel.
+/// The number of bytes or elements that a built-in function may process per unit of fuel.
 const BULK_PER_FUEL: u64 = 16;
 
-/// The origin of what no source made: it has the position of the first file.
+/// The origin of values that come from no source expression. It resolves to the start of the root file.
 pub(crate) const NOWHERE: ExprId = ExprId(u32::MAX);
 
-/// One evaluation.
+/// The state of one evaluation.
 pub(crate) struct Evaluator<'a> {
     pub(crate) program: Program,
     pub(crate) heap: Heap,
@@ -41,7 +40,7 @@ pub(crate) struct Evaluator<'a> {
     pub(crate) imports: Imports,
     pub(crate) regexes: HashMap<Rc<str>, Rc<regex::Regex>>,
     pub(crate) messages: Vec<String>,
-    /// The whole of the first file.
+    /// The span of the root file's expression.
     root: Option<Span>,
     globals: BTreeMap<&'static str, Value>,
     fuel_left: u64,
@@ -69,18 +68,18 @@ impl<'a> Evaluator<'a> {
         Ok(evaluator)
     }
 
-    /// A name that is bound everywhere.
+    /// Looks up a name in the global scope.
     pub(crate) fn global(&self, name: &str) -> Option<Value> {
         self.globals.get(name).cloned()
     }
 
-    // ---- errors and bounds -------------------------------------------------
+    // ---- errors and limits -------------------------------------------------
 
     pub(crate) fn span(&self, site: ExprId) -> Span {
         self.program.span(site)
     }
 
-    /// An error of the program at `site`.
+    /// An evaluation error at `site`.
     pub(crate) fn error(&self, site: ExprId, message: impl Into<String>) -> Box<Failure> {
         Failure::new(ErrorKind::Evaluation, self.span(site), message)
     }
@@ -89,7 +88,7 @@ impl<'a> Evaluator<'a> {
         Failure::new(ErrorKind::Limit, self.span(site), message)
     }
 
-    /// Pays for steps.
+    /// Consumes `steps` units of fuel.
     pub(crate) fn burn(&mut self, steps: u64, site: ExprId) -> Fallible<()> {
         match self.fuel_left.checked_sub(steps) {
             Some(left) => {
@@ -104,12 +103,12 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Pays for touching `amount` bytes or elements in one go.
+    /// Consumes the fuel for processing `amount` bytes or elements.
     pub(crate) fn burn_bulk(&mut self, amount: usize, site: ExprId) -> Fallible<()> {
         self.burn(1 + amount as u64 / BULK_PER_FUEL, site)
     }
 
-    /// Pays for memory, before it is allocated.
+    /// Charges `bytes` against the memory limit. Call this before allocating.
     pub(crate) fn charge(&mut self, bytes: u64, site: ExprId) -> Fallible<()> {
         match self.memory_left.checked_sub(bytes) {
             Some(left) => {
@@ -132,7 +131,7 @@ impl<'a> Evaluator<'a> {
         result
     }
 
-    /// Counts one level of recursion; [`Evaluator::leave`] must follow if it succeeds.
+    /// Enters one level of recursion. On success, the caller must call [`Evaluator::leave`].
     pub(crate) fn enter(&mut self, site: ExprId) -> Fallible<()> {
         if self.depth >= self.limits.depth {
             let depth = self.limits.depth;
@@ -147,7 +146,7 @@ impl<'a> Evaluator<'a> {
         self.depth -= 1;
     }
 
-    // ---- making values -----------------------------------------------------
+    // ---- constructing values -----------------------------------------------
 
     pub(crate) fn alloc(&mut self, thunk: Thunk, origin: ExprId) -> Fallible<ThunkId> {
         self.charge(THUNK_BYTES, origin)?;
@@ -158,12 +157,12 @@ impl<'a> Evaluator<'a> {
         self.alloc(Thunk::Done(value), origin)
     }
 
-    /// `function argument`, later.
+    /// Allocates a thunk for `function arg`.
     pub(crate) fn apply_later(&mut self, function: ThunkId, arg: ThunkId, site: ExprId) -> Fallible<ThunkId> {
         self.alloc(Thunk::Pending(Pending::Apply(function, arg)), site)
     }
 
-    /// Pays for a string of `bytes` before it is built.
+    /// Checks and charges for a string of `bytes` bytes before it is built.
     pub(crate) fn charge_string(&mut self, bytes: usize, site: ExprId) -> Fallible<()> {
         if bytes > self.limits.string_bytes {
             let most = self.limits.string_bytes;
@@ -178,7 +177,7 @@ impl<'a> Evaluator<'a> {
         Ok(Value::Str(text.into()))
     }
 
-    /// Pays for a list or set of `len` before it is built.
+    /// Checks and charges for a list or set of `len` entries before it is built.
     pub(crate) fn charge_len(&mut self, len: usize, site: ExprId) -> Fallible<()> {
         if len > self.limits.list_len {
             let most = self.limits.list_len;
@@ -193,7 +192,7 @@ impl<'a> Evaluator<'a> {
         Ok(Value::List(items.into()))
     }
 
-    /// A set; of several entries with one name the first wins.
+    /// Builds a set. If a name occurs more than once, the first entry wins.
     pub(crate) fn attrs(&mut self, entries: Vec<(Symbol, ThunkId)>, site: ExprId) -> Fallible<Value> {
         self.charge_len(entries.len(), site)?;
         Ok(Value::Attrs(Rc::new(Attrs::from_unsorted(entries))))
@@ -210,7 +209,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// The entries of a set in the order of their names.
+    /// The entries of a set, sorted by name.
     pub(crate) fn sorted(&mut self, attrs: &Attrs, site: ExprId) -> Fallible<Vec<(Rc<str>, ThunkId)>> {
         self.burn_bulk(attrs.len() * 4, site)?;
         let mut entries: Vec<(Rc<str>, ThunkId)> = attrs.iter().map(|(name, thunk)| (self.program.name(name), thunk)).collect();
@@ -220,7 +219,7 @@ impl<'a> Evaluator<'a> {
 
     // ---- evaluation --------------------------------------------------------
 
-    /// The value of a thunk; `site` is the expression that asks for it.
+    /// Forces a thunk. `site` is the expression that needs its value.
     pub(crate) fn force(&mut self, id: ThunkId, site: ExprId) -> Fallible<Value> {
         let pending = match self.heap.thunk(id) {
             Thunk::Done(value) => return Ok(value.clone()),
@@ -231,7 +230,7 @@ impl<'a> Evaluator<'a> {
         self.heap.set(id, Thunk::Running);
         let result = self.run(id, pending, site);
         self.leave();
-        // After a failure the thunk can be asked again: `tryEval` may have caught it.
+        // After an error the thunk may be forced again, because `tryEval` may have caught the error.
         let state = match &result {
             Ok(value) => Thunk::Done(value.clone()),
             Err(_) => Thunk::Pending(pending),
@@ -261,12 +260,12 @@ impl<'a> Evaluator<'a> {
         Failure::new(ErrorKind::Unsupported, self.span(site), builtins::refusal(what))
     }
 
-    /// The value of an expression.
+    /// Evaluates an expression.
     pub(crate) fn eval(&mut self, id: ExprId, env: EnvId) -> Fallible<Value> {
         self.nested(id, |evaluator| evaluator.eval_tail(id, env))
     }
 
-    /// Follows expressions whose value is another expression's without recursing.
+    /// Evaluates expressions in tail position with a loop instead of recursion.
     fn eval_tail(&mut self, mut id: ExprId, mut env: EnvId) -> Fallible<Value> {
         loop {
             self.burn(1, id)?;
@@ -316,7 +315,7 @@ impl<'a> Evaluator<'a> {
             Expr::Binary(operator, left, right) => self.binary(operator, left, right, env, id),
             Expr::Select(from, keys, default) => self.select(from, &keys, default, env, id),
             Expr::HasAttr(from, keys) => self.has_attr(from, &keys, env),
-            // The rest is followed by `eval_tail`, which never passes it here.
+            // `eval_tail` handles the remaining variants and never passes them here.
             _ => Err(Failure::new(ErrorKind::Internal, self.span(id), "an expression was not followed")),
         }
     }
@@ -326,7 +325,7 @@ impl<'a> Evaluator<'a> {
         Ok(self.heap.lookup(env, depth, slot))
     }
 
-    /// A thunk for `expr`, none where its value is already at hand.
+    /// Returns a thunk for `expr`. For a variable, its existing thunk is reused.
     pub(crate) fn delay(&mut self, expr: ExprId, env: EnvId) -> Fallible<ThunkId> {
         self.burn(1, expr)?;
         match self.program.peek(expr) {
@@ -335,7 +334,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// As [`Evaluator::delay`], where the slots of `env` may not be filled yet.
+    /// Like [`Evaluator::delay`], but always allocates, so it is safe while the slots of `env` are not yet filled.
     fn delay_new(&mut self, expr: ExprId, env: EnvId) -> Fallible<ThunkId> {
         let thunk = match self.program.peek(expr) {
             Expr::Const(value) => Thunk::Done(value.clone()),
@@ -370,5 +369,5 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// How much of a failed assertion's text the message repeats.
+/// The maximum number of characters of a failed assertion quoted in the error.
 const MAX_ASSERTION_CHARS: usize = 80;

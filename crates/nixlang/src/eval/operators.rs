@@ -1,5 +1,4 @@
-//! Operators. Integer arithmetic is checked: an overflow is an error, where old
-//! releases of Nix wrap around.
+//! Operators. Integer overflow is an error, whereas old Nix releases wrap around.
 
 use std::cmp::Ordering;
 use std::rc::Rc;
@@ -9,7 +8,7 @@ use crate::error::Fallible;
 use crate::syntax::{BinaryOp, ExprId};
 use crate::value::{EnvId, Value};
 
-/// The arithmetic that operators and built-in functions share.
+/// An arithmetic operation, shared by operators and built-in functions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Arithmetic {
     Add,
@@ -48,7 +47,7 @@ impl Arithmetic {
 }
 
 /// The value as a float, if it is a number.
-#[allow(clippy::cast_precision_loss)] // as Nix: integers above 2^53 lose digits next to a float
+#[allow(clippy::cast_precision_loss)] // as in Nix: integers above 2^53 lose precision when mixed with floats
 pub(crate) fn as_float(value: &Value) -> Option<f64> {
     match value {
         Value::Int(int) => Some(*int as f64),

@@ -56,7 +56,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// The attribute `name` of `from`, or the error that it is missing.
+    /// Evaluates the attribute `name` of `from`, or fails if it is missing.
     pub(crate) fn attribute(&mut self, from: &Value, name: Symbol, site: ExprId) -> Fallible<Value> {
         let text = self.program.name(name);
         let Value::Attrs(attrs) = from else {

@@ -1,4 +1,4 @@
-//! Sets, `let` and `with`: from bindings to environments and attributes.
+//! Evaluates the bindings of sets, `let` and `with` into environments and attributes.
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use crate::syntax::{BindValue, Bindings, ExprId, Symbol, nearest};
 use crate::value::{Attrs, EnvId, ThunkId, Value};
 
 impl Evaluator<'_> {
-    /// A new environment inside `parent` whose slots are `thunks`.
+    /// Creates a child environment of `parent` whose slots are `thunks`.
     pub(super) fn open_env(&mut self, parent: EnvId, thunks: &[ThunkId], site: ExprId) -> Fallible<EnvId> {
         self.charge(ENV_BYTES + thunks.len() as u64 * SLOT_BYTES, site)?;
         let env = self.heap.open_env(parent);
@@ -24,15 +24,14 @@ impl Evaluator<'_> {
         self.open_env(env, &[namespace], site)
     }
 
-    /// The environment of recursive bindings.
+    /// Creates the environment for recursive bindings.
     pub(super) fn bind(&mut self, bindings: &Bindings, env: EnvId, site: ExprId) -> Fallible<EnvId> {
         Ok(self.bind_fields(bindings, env, site)?.0)
     }
 
-    /// The environment in which the values stand, and the static attributes.
+    /// Returns the environment in which the values are evaluated, and the static attributes.
     fn bind_fields(&mut self, bindings: &Bindings, outer: EnvId, site: ExprId) -> Fallible<(EnvId, Vec<(Symbol, ThunkId)>)> {
-        // A recursive value refers to the environment that is filled only below,
-        // so its number must exist first: reserve the slots, then fill them.
+        // Recursive values refer to the new environment, so allocate its ID first and fill its slots below.
         self.charge(ENV_BYTES + bindings.fields.len() as u64 * SLOT_BYTES, site)?;
         let env = if bindings.recursive { self.heap.open_env(outer) } else { outer };
         let mut sources = Vec::with_capacity(bindings.inherit_from.len());
@@ -80,7 +79,7 @@ impl Evaluator<'_> {
         Ok(Value::Attrs(Rc::new(Attrs::from_unsorted(entries))))
     }
 
-    /// The name that `${key}` gives; null gives none.
+    /// Evaluates a dynamic `${key}`. Returns `None` for null.
     fn key_name(&mut self, key: ExprId, env: EnvId) -> Fallible<Option<Symbol>> {
         match self.eval(key, env)? {
             Value::Null => Ok(None),
@@ -92,7 +91,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// A name that only a `with` may bind, looked up from the innermost.
+    /// Looks up a name in the enclosing `with` scopes, innermost first.
     pub(super) fn with_variable(&mut self, name: Symbol, level: u32, withs: &[u32], env: EnvId, site: ExprId) -> Fallible<Value> {
         let mut close = None;
         for &with in withs {
@@ -114,7 +113,7 @@ impl Evaluator<'_> {
         Err(self.error(site, format!("undefined variable '{name}': no enclosing 'with' binds it{hint}")))
     }
 
-    /// The attribute whose name is nearest to `name`.
+    /// Suggests the attribute whose name is closest to `name`.
     pub(crate) fn close_name(&self, attrs: &Attrs, name: Symbol) -> Option<String> {
         let wanted = self.program.name(name);
         let names: Vec<Rc<str>> = attrs.iter().map(|(name, _)| self.program.name(name)).collect();

@@ -1,5 +1,5 @@
-//! Expressions as the evaluator wants them: variables resolved to slots, sets
-//! merged, strings unescaped, each with the span that an error will show.
+//! The lowered expressions that the evaluator runs: variables are resolved to slots, sets are merged and strings are unescaped. Each has a
+//! span for errors.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -8,7 +8,7 @@ use crate::error::Source;
 use crate::files::NixPath;
 use crate::value::Value;
 
-/// A range of bytes in one source.
+/// A byte range in one source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Span {
     pub(crate) file: u32,
@@ -20,28 +20,28 @@ pub(crate) struct Span {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Symbol(pub(crate) u32);
 
-/// An expression of the [`Program`].
+/// The index of an expression in the [`Program`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct ExprId(pub(crate) u32);
 
-/// One expression. Cloned at every evaluation, so the large parts are shared.
+/// An expression. It is cloned on every evaluation, so its large parts are reference-counted.
 #[derive(Debug, Clone)]
 pub(crate) enum Expr {
     Const(Value),
     Interpolation(Rc<[Part]>),
-    /// A path with `${}` parts, relative to the folder.
+    /// A path with `${}` parts, relative to the given directory.
     PathJoin(Rc<NixPath>, Rc<[Part]>),
-    /// Something that is refused, but only where it is used.
+    /// An unsupported feature, which fails only if it is evaluated.
     Refused(Rc<str>),
-    /// A path that leads where no path may.
+    /// A disallowed path, which fails only if it is evaluated.
     BadPath(Rc<str>),
-    /// `depth` environments out, slot `slot`.
+    /// The variable in `slot` of the environment `depth` levels up.
     Var {
         depth: u32,
         slot: u32,
     },
-    /// A name that only an enclosing `with` can bind: how far out each is, from
-    /// the innermost, given as levels to subtract from `level`.
+    /// A name that only an enclosing `with` can bind. `withs` holds their levels, innermost first; subtracting one from `level` gives the
+    /// depth of its environment.
     WithVar {
         name: Symbol,
         level: u32,
@@ -62,14 +62,14 @@ pub(crate) enum Expr {
     HasAttr(ExprId, Rc<[Key]>),
 }
 
-/// A piece of a string.
+/// A part of an interpolated string.
 #[derive(Debug, Clone)]
 pub(crate) enum Part {
     Text(Rc<str>),
     Expr(ExprId),
 }
 
-/// A step of an attribute path.
+/// A component of an attribute path.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Key {
     Static(Symbol),
@@ -95,8 +95,7 @@ pub(crate) enum BinaryOp {
     Implies,
 }
 
-/// The bindings of a set or `let`. In recursive ones the fields are the slots of
-/// a new environment, in this order.
+/// The bindings of a set or `let`. If they are recursive, `fields` are the slots of a new environment, in order.
 #[derive(Debug)]
 pub(crate) struct Bindings {
     pub(crate) recursive: bool,
@@ -110,17 +109,17 @@ pub(crate) struct Bindings {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum BindValue {
-    /// Evaluated where the bindings are visible, if they are recursive.
+    /// Evaluated in the scope of the bindings, if they are recursive.
     Inside(ExprId),
-    /// `inherit name`: evaluated outside of the bindings.
+    /// `inherit name`: evaluated in the enclosing scope.
     Outside(ExprId),
-    /// `inherit (source) name`: which source, and where the name stands.
+    /// `inherit (source) name`: the index of the source, and a placeholder expression with the name's span.
     From(usize, ExprId),
 }
 
 #[derive(Debug)]
 pub(crate) struct Lambda {
-    /// What the function is bound to, for traces.
+    /// The name that the function is bound to, for traces.
     pub(crate) name: Option<Symbol>,
     pub(crate) param: Param,
     pub(crate) body: ExprId,
@@ -129,7 +128,7 @@ pub(crate) struct Lambda {
 
 #[derive(Debug)]
 pub(crate) enum Param {
-    /// One slot, for the argument of this name.
+    /// A single named parameter, which takes one slot.
     Name(Symbol),
     Pattern(Pattern),
 }
@@ -137,7 +136,7 @@ pub(crate) enum Param {
 /// `{ a, b ? 1, ... } @ whole`: a slot for each formal, then one for `whole`.
 #[derive(Debug)]
 pub(crate) struct Pattern {
-    /// Sorted by symbol, with the default.
+    /// The formals and their defaults, sorted by symbol.
     pub(crate) formals: Vec<(Symbol, Option<ExprId>)>,
     pub(crate) has_ellipsis: bool,
     pub(crate) binds_whole: bool,
@@ -154,8 +153,7 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// Adds an expression. Numbers are 32 bit: the bounds on sources and memory
-    /// end a program long before.
+    /// Adds an expression. IDs are 32-bit; the source and memory limits stop a program long before they overflow.
     pub(crate) fn add(&mut self, expr: Expr, span: Span) -> ExprId {
         let id = ExprId(u32::try_from(self.exprs.len()).unwrap_or(u32::MAX));
         self.exprs.push(expr);
@@ -175,7 +173,7 @@ impl Program {
         self.spans.get(id.0 as usize).copied().unwrap_or_default()
     }
 
-    /// The text of an expression.
+    /// The source text of an expression.
     pub(crate) fn text(&self, id: ExprId) -> &str {
         let span = self.span(id);
         let source = self.sources.get(span.file as usize);
@@ -193,7 +191,7 @@ impl Program {
         symbol
     }
 
-    /// The symbol of a name that some source or value has used.
+    /// The symbol for `name`, if it has been interned.
     pub(crate) fn lookup(&self, name: &str) -> Option<Symbol> {
         self.symbols.get(name).copied()
     }

@@ -1,4 +1,4 @@
-//! Parsing the inside of sets and `let`: bindings, `inherit`, attribute paths.
+//! Parses the contents of sets and `let`: bindings, `inherit` and attribute paths.
 
 use rnix::SyntaxKind as Kind;
 
@@ -10,7 +10,7 @@ use crate::error::{ErrorKind, Failure, Fallible};
 use crate::limits::MAX_ATTRPATH_LEN;
 
 impl Parser<'_> {
-    /// Bindings up to `end`, and how high the highest is.
+    /// Parses bindings up to `end`. Also returns their maximum tree height.
     pub(super) fn bindings(&mut self, end: Kind) -> Fallible<(Vec<Entry>, u32)> {
         let mut entries = Vec::new();
         let mut height = 0;
@@ -61,7 +61,7 @@ impl Parser<'_> {
         if !self.next_if(Kind::TOKEN_SEMICOLON) {
             return Err(self.missing_semicolon());
         }
-        // Each part of the path but the last is a set around the value.
+        // Each path component except the last wraps the value in a set.
         let sets = u32::try_from(path.len() - 1).unwrap_or(u32::MAX);
         let height = self.height_of_attrs(&path).max(self.tree.height(value)) + sets;
         Ok((Entry::Binding { path, span, value }, height))
@@ -96,7 +96,7 @@ impl Parser<'_> {
         Ok(Attr { span: self.since(start), name })
     }
 
-    /// A string without interpolations is as static as a name.
+    /// A string without interpolations is a static name.
     fn attr_name(&mut self, node: NodeId) -> AttrName {
         let Node::Str(pieces) = self.tree.node(node) else {
             return AttrName::Dynamic(node);
@@ -111,8 +111,7 @@ impl Parser<'_> {
         AttrName::Static(self.program.intern(&name))
     }
 
-    /// The error where a `;` should be. `a = 1 b = 2` reads as the call `1 b`, so
-    /// the place to show is before the name that precedes the second `=`.
+    /// Builds the error for a missing `;`. `a = 1 b = 2` parses as the call `1 b`, so the error points at the name before the second `=`.
     fn missing_semicolon(&self) -> Box<Failure> {
         if self.peek() != Some(Kind::TOKEN_ASSIGN) {
             return self.unexpected("';'");

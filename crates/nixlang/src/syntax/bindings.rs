@@ -1,5 +1,4 @@
-//! The bindings of sets and `let`: merges `a.b = 1; a.c = 2;` and
-//! `a = { ... }; a.d = 3;` into one tree, then lowers it.
+//! Merges the bindings of a set or `let`, such as `a.b = 1; a.c = 2;` or `a = { ... }; a.d = 3;`, into one tree and lowers it.
 
 use std::collections::HashMap;
 
@@ -9,7 +8,7 @@ use super::tree::{self, Attr, AttrName, Entry, Node, NodeId};
 use crate::error::{Failure, Fallible};
 use crate::value::Value;
 
-/// A set while its bindings are being collected.
+/// Collects the bindings of a set.
 pub(super) struct SetBuilder {
     recursive: bool,
     span: Span,
@@ -49,7 +48,7 @@ impl SetBuilder {
         Self { recursive, span, fields: Vec::new(), by_name: HashMap::new(), dynamic: Vec::new(), inherit_from: Vec::new() }
     }
 
-    /// Where the first `${key} = ...` stands.
+    /// The span of the first `${key} = ...` binding.
     pub(super) fn dynamic_span(&self) -> Option<Span> {
         self.dynamic.first().map(|dynamic| dynamic.span)
     }
@@ -102,7 +101,7 @@ impl SetBuilder {
         target.set(lowering, last, value, span)
     }
 
-    /// The set at `attr`, made if it is not there yet.
+    /// Returns the nested set at `attr`, creating it if needed.
     fn nested(&mut self, lowering: &Lowering<'_>, attr: &Attr, span: Span) -> Fallible<&mut Self> {
         let new = FieldValue::Set(Self::empty(false, span));
         let (value, first) = match attr.name {
@@ -138,7 +137,7 @@ impl SetBuilder {
             self.insert(Field { name, span, value: FieldValue::Expr(value) });
             return Ok(());
         };
-        // Two set literals with one name are merged; anything else is a mistake.
+        // Two set literals with the same name are merged. Any other duplicate is an error.
         let first = field.span;
         match (lowering.tree.node(value), field.value.open(lowering)?) {
             (Node::Set(more), Some(target)) => target.add_entries(lowering, &more.entries),
@@ -150,7 +149,7 @@ impl SetBuilder {
         Ok(self.lower_with(lowering, |_| Ok(()))?.0)
     }
 
-    /// Lowers the bindings, and `body` where they are visible if they are recursive.
+    /// Lowers the bindings and then `body`, which is in their scope if they are recursive.
     pub(super) fn lower_with<T>(
         mut self,
         lowering: &mut Lowering<'_>,
@@ -197,7 +196,7 @@ impl SetBuilder {
 }
 
 impl FieldValue {
-    /// The value as a set that more bindings can go into, if it is a set literal.
+    /// If the value is a set literal, returns it as a builder that accepts further bindings.
     fn open(&mut self, lowering: &Lowering<'_>) -> Fallible<Option<&mut SetBuilder>> {
         if let Self::Expr(node) = *self
             && let Node::Set(bindings) = lowering.tree.node(node)
@@ -223,7 +222,7 @@ impl FieldValue {
     }
 }
 
-/// The variable that `inherit name` means: the one outside of the bindings.
+/// Resolves the variable of `inherit name` in the enclosing scope.
 fn inherited(lowering: &mut Lowering<'_>, field: &Field) -> Fallible<ExprId> {
     let variable = lowering.variable(field.name, field.span)?;
     Ok(lowering.program.add(variable, field.span))

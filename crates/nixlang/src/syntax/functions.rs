@@ -1,4 +1,4 @@
-//! Parsing functions: `x: body` and `{ a, b ? 1, ... } @ whole: body`.
+//! Parses functions: `x: body` and `{ a, b ? 1, ... } @ whole: body`.
 
 use rnix::SyntaxKind as Kind;
 
@@ -8,7 +8,7 @@ use super::tree::{Formal, Node, NodeId, Parameter, Pattern};
 use crate::error::Fallible;
 
 impl Parser<'_> {
-    /// Whether a function begins here. A `{` does if what follows cannot be a set.
+    /// Whether a function starts here. A `{` starts one if the following tokens cannot be a set.
     pub(super) fn is_lambda(&self) -> bool {
         match (self.peek(), self.peek_at(1), self.peek_at(2)) {
             (Some(Kind::TOKEN_IDENT), Some(Kind::TOKEN_COLON | Kind::TOKEN_AT), _) => true,

@@ -1,5 +1,4 @@
-//! Lowers the [`Tree`] to [`Expr`]: resolves variables to slots. The tree's height
-//! is bounded, and so is this recursion.
+//! Lowers the [`Tree`] to [`Expr`], resolving variables to slots. The tree's height limit bounds the recursion.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -12,15 +11,15 @@ use super::{Unit, nearest};
 use crate::error::{ErrorKind, Failure, Fallible};
 use crate::value::Value;
 
-/// The lowering of one file.
+/// The state for lowering one file.
 pub(super) struct Lowering<'a> {
     pub(super) program: &'a mut Program,
     pub(super) tree: &'a Tree,
     unit: &'a Unit<'a>,
     globals: &'a dyn Fn(&str) -> Option<Value>,
-    /// For each name its bindings, innermost last: the level and the slot.
+    /// The `(level, slot)` bindings of each name, innermost last.
     bound: HashMap<Symbol, Vec<(u32, u32)>>,
-    /// How many environments are open.
+    /// The number of enclosing environments.
     level: u32,
     /// The levels of the enclosing `with`s, innermost first.
     withs: Rc<[u32]>,
@@ -63,7 +62,7 @@ impl<'a> Lowering<'a> {
         Ok(self.program.add(lowered, span))
     }
 
-    /// The nodes that only consist of others.
+    /// Lowers the nodes that only combine subexpressions.
     fn compound(&mut self, node: &Node) -> Fallible<Expr> {
         Ok(match node {
             Node::Apply(function, arg) => Expr::Apply(self.expr(*function)?, self.expr(*arg)?),
@@ -106,7 +105,7 @@ impl<'a> Lowering<'a> {
         })
     }
 
-    /// Joins texts that stand next to each other and leaves out empty ones.
+    /// Merges adjacent text segments and drops empty ones.
     fn parts(&mut self, pieces: &[Piece<NodeId>]) -> Fallible<Vec<Part>> {
         let mut parts = Vec::new();
         let mut text = String::new();
@@ -139,7 +138,7 @@ impl<'a> Lowering<'a> {
         })
     }
 
-    /// Resolves a name: bindings first, then what is global, then `with`.
+    /// Resolves a name: lexical bindings first, then globals, then `with`.
     pub(super) fn variable(&mut self, symbol: Symbol, span: Span) -> Fallible<Expr> {
         if let Some(&(level, slot)) = self.bound.get(&symbol).and_then(|bindings| bindings.last()) {
             return Ok(Expr::Var { depth: self.level - level, slot });
@@ -167,7 +166,7 @@ impl<'a> Lowering<'a> {
         names
     }
 
-    /// Runs `inner` where `names` are bound to the slots 0, 1, ... of a new environment.
+    /// Runs `inner` with `names` bound to slots 0, 1, ... of a new environment.
     pub(super) fn scope<T>(&mut self, names: &[Symbol], inner: impl FnOnce(&mut Self) -> Fallible<T>) -> Fallible<T> {
         self.level += 1;
         for (slot, &name) in (0..).zip(names) {

@@ -1,5 +1,5 @@
-//! From text to expressions: rnix's tokens, a parser that makes a `tree` of them,
-//! and its lowering into [`ast`]. Nothing of rnix is visible outside.
+//! Source text to expressions: rnix tokenizes, the parser builds a `tree`, and lowering turns that into the [`ast`]. No rnix types are
+//! exposed outside this module.
 
 mod ast;
 mod attributes;
@@ -23,22 +23,21 @@ use crate::files::NixPath;
 use crate::limits::Limits;
 use crate::value::Value;
 
-/// A file to parse: its number among the sources, and the folder in which its
-/// relative paths start.
+/// A file to parse, with its source index and the base directory for its relative paths.
 pub(crate) struct Unit<'a> {
     pub(crate) file: u32,
     pub(crate) text: &'a str,
     pub(crate) folder: NixPath,
 }
 
-/// Parses `unit` into `program`; `globals` are the names visible everywhere.
+/// Parses `unit` into `program`. `globals` resolves names in the global scope.
 pub(crate) fn parse(program: &mut Program, unit: &Unit<'_>, globals: &dyn Fn(&str) -> Option<Value>, limits: &Limits) -> Fallible<ExprId> {
     let start = Span { file: unit.file, start: 0, end: 0 };
     if unit.text.len() > limits.source_bytes {
         let message = format!("the source has {} bytes, limit source_bytes is {}", unit.text.len(), limits.source_bytes);
         return Err(Failure::new(ErrorKind::Limit, start, message));
     }
-    // Nix refuses it too, and a host's configuration must also pass there.
+    // Nix also rejects a BOM, and host configurations must work with Nix too.
     if unit.text.starts_with('\u{feff}') {
         let message = "the file starts with a byte order mark (BOM), which Nix does not accept: save it as UTF-8 without a BOM";
         return Err(Failure::new(ErrorKind::Syntax, start, message));

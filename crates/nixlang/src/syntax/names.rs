@@ -1,12 +1,11 @@
-//! Guesses which name was meant, for "did you mean".
+//! Spelling suggestions for "did you mean" hints.
 
-/// Longer names are not compared: the cost is the product of the lengths.
+/// Longer names are not compared, because the cost is the product of the lengths.
 const MAX_NAME_BYTES: usize = 48;
-/// More candidates than these are not looked at.
+/// Maximum number of candidates compared.
 const MAX_CANDIDATES: usize = 500;
 
-/// The candidate that differs least from `name`, if it is close enough to be a
-/// slip of the finger: one edit, or two in a name of more than four letters.
+/// Returns the candidate closest to `name` if it is a likely typo: one edit away, or two for a name longer than four bytes.
 pub(crate) fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     if name.len() > MAX_NAME_BYTES {
         return None;
@@ -20,8 +19,7 @@ pub(crate) fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>)
     close.min().map(|(_, candidate)| candidate)
 }
 
-/// Insertions, removals, replacements and swaps of neighbours between the two
-/// (optimal string alignment).
+/// The optimal string alignment distance: insertions, deletions, substitutions and adjacent transpositions.
 fn edits(a: &[u8], b: &[u8]) -> usize {
     let mut older: Vec<usize> = Vec::new();
     let mut above: Vec<usize> = (0..=b.len()).collect();

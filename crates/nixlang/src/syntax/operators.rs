@@ -1,15 +1,14 @@
-//! What the parser knows of single tokens: which are operators and how tightly
-//! they bind, which begin an operand, and what errors call them.
+//! Token classification for the parser: operators and their precedence, tokens that start an operand, and token names for errors.
 
 use rnix::SyntaxKind as Kind;
 
 use super::ast::BinaryOp;
 
-/// An operator between two operands.
+/// An infix operator.
 pub(super) struct Infix {
-    /// None for `?`, whose right side is a path, and for the pipes.
+    /// `None` for `?`, whose right side is an attribute path, and for the pipe operators.
     pub(super) op: Option<BinaryOp>,
-    /// Higher binds tighter.
+    /// The precedence level. Higher binds tighter.
     pub(super) level: u8,
     associates: Associates,
 }
@@ -18,12 +17,12 @@ pub(super) struct Infix {
 enum Associates {
     Left,
     Right,
-    /// `a < b < c` is an error.
+    /// Non-associative: `a < b < c` is an error.
     Not,
 }
 
 impl Infix {
-    /// What the right operand may at least consist of.
+    /// The minimum precedence of operators in the right operand.
     pub(super) fn right_level(&self) -> u8 {
         self.level + u8::from(self.associates != Associates::Right)
     }
@@ -33,11 +32,11 @@ impl Infix {
     }
 }
 
-/// The level of the pipes: everything binds tighter.
+/// The lowest precedence, that of the pipe operators.
 pub(super) const LOOSEST: u8 = 0;
-/// The level of `!`, which binds looser than arithmetic.
+/// The precedence of `!`, which binds looser than arithmetic.
 pub(super) const NOT: u8 = 7;
-/// The level of the sign, which only calls and selections bind tighter than.
+/// The precedence of unary minus. Only application and selection bind tighter.
 pub(super) const NEGATE: u8 = 12;
 
 pub(super) fn infix(kind: Kind) -> Option<Infix> {
@@ -66,7 +65,7 @@ pub(super) fn infix(kind: Kind) -> Option<Infix> {
     Some(Infix { op, level, associates })
 }
 
-/// Whether an operand, so an argument or a list element too, can begin so.
+/// Whether the token can start an operand, and so also a function argument or list element.
 pub(super) fn starts_operand(kind: Kind) -> bool {
     matches!(
         kind,
@@ -86,12 +85,12 @@ pub(super) fn starts_operand(kind: Kind) -> bool {
     )
 }
 
-/// Whether an attribute name can begin so.
+/// Whether the token can start an attribute name.
 pub(super) fn starts_attr(kind: Kind) -> bool {
     matches!(kind, Kind::TOKEN_IDENT | Kind::TOKEN_OR | Kind::TOKEN_STRING_START | Kind::TOKEN_INTERPOL_START)
 }
 
-/// What a message calls a token that is expected.
+/// Describes an expected token for an error message.
 pub(super) fn describe(kind: Kind) -> &'static str {
     match kind {
         Kind::TOKEN_IDENT => "a name",

@@ -1,10 +1,8 @@
-//! The parser: rnix's tokens to a [`Tree`], by recursive descent.
+//! A recursive descent parser from rnix's tokens to a [`Tree`].
 //!
-//! rnix has a parser too. It is not used because its tree cannot be bounded: the
-//! cache of rowan's tree builder hashes nodes recursively whenever it grows, so a
-//! source of 99,000 minus signs takes it minutes, and the parser offers no place
-//! to stop it. Here every node knows its height, and the first one that is too
-//! high ends the parse.
+//! rnix's own parser is not used because its work cannot be bounded. The cache in rowan's tree builder hashes nodes recursively whenever it
+//! grows, so a source of 99,000 minus signs takes minutes, and the parser cannot be interrupted. Here every node records its height, and
+//! the first node over the limit ends the parse.
 
 use rnix::SyntaxKind as Kind;
 
@@ -16,7 +14,7 @@ use super::{Unit, operators};
 use crate::error::{ErrorKind, Failure, Fallible};
 use crate::limits::MAX_EXPRESSION_DEPTH;
 
-/// A parse in progress.
+/// The parser state.
 pub(super) struct Parser<'a> {
     pub(super) program: &'a mut Program,
     text: &'a str,
@@ -32,7 +30,7 @@ impl<'a> Parser<'a> {
         Self { program, text: unit.text, file: unit.file, tokens, at: 0, depth: 0, tree: Tree::default() }
     }
 
-    /// The whole file is one expression.
+    /// Parses a whole file, which is a single expression.
     pub(super) fn file(mut self) -> Fallible<(Tree, NodeId)> {
         if self.tokens.is_empty() {
             return Err(self.syntax(self.here(), "the file holds no expression"));
@@ -64,7 +62,7 @@ impl<'a> Parser<'a> {
         if self.next_if(kind) { Ok(()) } else { Err(self.unexpected(operators::describe(kind))) }
     }
 
-    /// The span of the next token; at the end, the place after the last one.
+    /// The span of the next token, or an empty span after the last token at the end of input.
     pub(super) fn here(&self) -> Span {
         match self.tokens.get(self.at) {
             Some(token) => self.span(token.start, token.end),
@@ -79,7 +77,7 @@ impl<'a> Parser<'a> {
         Span { file: self.file, start, end }
     }
 
-    /// From `start` to the end of the last token that was taken.
+    /// The span from `start` to the end of the last consumed token.
     pub(super) fn since(&self, start: Span) -> Span {
         let end = self.at.checked_sub(1).and_then(|last| self.tokens.get(last)).map_or(start.end, |token| token.end);
         self.span(start.start, end.max(start.start))
@@ -89,7 +87,7 @@ impl<'a> Parser<'a> {
         self.text.get(span.start as usize..span.end as usize).unwrap_or("")
     }
 
-    /// Takes the next token and gives its text.
+    /// Consumes the next token and returns its text.
     pub(super) fn take(&mut self) -> &'a str {
         let text = self.text_of(self.here());
         self.at += 1;
@@ -116,7 +114,7 @@ impl<'a> Parser<'a> {
 
     // ---- nodes ---------------------------------------------------------------
 
-    /// Adds a node above `children`.
+    /// Adds a node whose height is one more than that of its highest child.
     pub(super) fn add(&mut self, node: Node, span: Span, children: &[NodeId]) -> Fallible<NodeId> {
         let below = children.iter().map(|&child| self.tree.height(child)).max().unwrap_or(0);
         self.add_high(node, span, below + 1)
@@ -200,11 +198,11 @@ impl<'a> Parser<'a> {
         self.add(Node::If(condition, yes, no), self.since(start), &[condition, yes, no])
     }
 
-    /// Operators that bind at least as tightly as `least`.
+    /// Parses an expression whose operators have a precedence of at least `min_level`.
     fn operation(&mut self, least: u8) -> Fallible<NodeId> {
         let start = self.here();
         let mut left = self.nested(Self::prefixed)?;
-        // What may follow an operator that does not associate with itself.
+        // After a non-associative operator, only operators of lower precedence may follow.
         let mut most = u8::MAX;
         while let Some(operator) = self.peek().and_then(operators::infix) {
             if operator.level < least {
@@ -322,7 +320,7 @@ impl<'a> Parser<'a> {
         let kind = self.peek();
         let text = self.take();
         let node = match kind {
-            // A negative number is a minus and a literal, so the least integer has none.
+            // A negative number is a minus sign and a literal, so `i64::MIN` has no literal.
             Some(Kind::TOKEN_INTEGER) => match text.parse() {
                 Ok(int) => Node::Int(int),
                 Err(_) => return Err(self.syntax(start, "the integer does not fit into 64 bits")),
@@ -366,7 +364,7 @@ impl<'a> Parser<'a> {
         Ok(inner)
     }
 
-    /// A path's texts and interpolations follow each other without white space.
+    /// Parses a path, whose text and interpolations follow each other without whitespace.
     fn path(&mut self, start: Span) -> Fallible<NodeId> {
         let mut pieces = vec![Piece::Text(self.take().to_owned())];
         while self.here().start == self.since(start).end {
@@ -400,5 +398,5 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// How much of an unexpected token a message repeats.
+/// The maximum number of characters of an unexpected token quoted in an error.
 const MAX_SHOWN_CHARS: usize = 40;

@@ -1,6 +1,5 @@
-//! The tokens of a source, from rnix's tokenizer. Counts them, bounds what its
-//! look-ahead can cost, and finds the bracket that was never closed, which a
-//! parser only notices at the end of the file.
+//! Tokenizes a source with rnix. Limits the token count and the tokenizer's look-ahead cost, and reports unclosed brackets, which a parser
+//! would notice only at the end of the file.
 
 use rnix::SyntaxKind as Kind;
 
@@ -8,13 +7,12 @@ use super::Span;
 use crate::error::{ErrorKind, Failure, Fallible};
 use crate::limits::{MAX_SOURCE_NESTING, MAX_SOURCE_TOKENS};
 
-/// The tokenizer looks ahead to the end of each run of path characters, at each
-/// token of it. This many steps are allowed for each byte of source, and
-/// [`FREE_LOOK_AHEAD`] on top: sensible sources need about ten.
+/// At every token in a run of path characters, the tokenizer scans ahead to the end of the run. This many steps are allowed per source
+/// byte, plus [`FREE_LOOK_AHEAD`]. Normal sources need about ten.
 const LOOK_AHEAD_PER_BYTE: usize = 64;
 const FREE_LOOK_AHEAD: usize = 1 << 16;
 
-/// A token that is not white space or a comment, as a range of bytes.
+/// A token other than whitespace or a comment, with its byte range.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Token {
     pub(super) kind: Kind,
@@ -28,8 +26,7 @@ struct Scan {
     tokens: Vec<Token>,
 }
 
-/// The tokens of `text`. Fails where it is unbalanced, or nested, long or tangled
-/// beyond a bound.
+/// Tokenizes `text`. Fails on unbalanced brackets, or if the nesting, token count or look-ahead exceeds its limit.
 pub(super) fn tokens(text: &str, file: u32) -> Fallible<Vec<Token>> {
     let mut scan = Scan { file, open: Vec::new(), tokens: Vec::new() };
     let mut look_ahead = LookAhead::new(text);
@@ -53,7 +50,7 @@ pub(super) fn tokens(text: &str, file: u32) -> Fallible<Vec<Token>> {
     }
 }
 
-/// How much of a bad token a message repeats.
+/// The maximum number of characters of an invalid token quoted in an error.
 const MAX_SHOWN_CHARS: usize = 40;
 
 fn syntax(span: Span, message: String) -> Box<Failure> {
@@ -152,8 +149,7 @@ fn describe_close(kind: Kind) -> &'static str {
     }
 }
 
-/// Counts the tokenizer's look-ahead without doing it: each run of characters is
-/// measured once and remembered.
+/// Accounts for the tokenizer's look-ahead without repeating it: each run of characters is measured once and its end is cached.
 struct LookAhead<'a> {
     text: &'a str,
     steps_left: usize,
@@ -214,7 +210,7 @@ mod tests {
 
     #[test]
     fn look_ahead_is_bounded() {
-        // Every token of `1.1.1.` makes the tokenizer look to the end of the run.
+        // Every token in `a.a.a.` makes the tokenizer scan to the end of the run.
         assert!(message(&"a.".repeat(100_000)).contains("run together"));
         assert!(message(&"<".repeat(200_000)).contains("run together"));
         assert!(tokens(&"a ".repeat(90_000), 0).is_ok());

@@ -1,14 +1,13 @@
-//! The text of string literals: escapes, and the indentation that `''` strings
-//! lose. It works on the tokens of a string, without their interpolations.
+//! Processes string literals: escape sequences, and indentation stripping for `''` strings. Interpolations are treated as opaque.
 
-/// A piece of a string literal; `T` stands for an interpolation.
+/// A segment of a string literal. `T` represents an interpolation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Piece<T> {
     Text(String),
     Interpolation(T),
 }
 
-/// The pieces of a `"..."` string, unescaped.
+/// Unescapes the segments of a `"..."` string.
 pub(super) fn plain<T>(pieces: Vec<Piece<T>>) -> Vec<Piece<T>> {
     let unescape = |piece| match piece {
         Piece::Text(raw) => Piece::Text(unescape_plain(&raw)),
@@ -23,7 +22,7 @@ fn unescape_plain(raw: &str) -> String {
     while let Some(c) = rest.next() {
         match c {
             '\\' => text.extend(rest.next().map(escape)),
-            // As Nix: a line may end in CR or CR LF, the string gets LF.
+            // As in Nix, CR and CRLF line endings become LF.
             '\r' => {
                 rest.next_if_eq(&'\n');
                 text.push('\n');
@@ -43,18 +42,17 @@ fn escape(c: char) -> char {
     }
 }
 
-/// What a `''` string consists of.
+/// A fragment of a `''` string.
 enum Bit<T> {
-    /// As written: its spaces may be indentation.
+    /// Literal text, whose spaces may be indentation.
     Raw(String),
-    /// From an escape: text, even where it is a space.
+    /// The result of an escape, which is never indentation even if it is a space.
     Escaped(String),
     Interpolation(T),
 }
 
-/// The pieces of a `''...''` string: unescaped, without the first line if it is
-/// blank, without the spaces that all lines begin with, and without those that
-/// stand before the closing quotes on a line of their own.
+/// Processes the segments of a `''...''` string: unescapes them and removes a blank first line, the common indentation, and the spaces
+/// before closing quotes that are on their own line.
 pub(super) fn indented<T>(pieces: Vec<Piece<T>>) -> Vec<Piece<T>> {
     let mut bits = Vec::new();
     for (index, piece) in pieces.into_iter().enumerate() {
@@ -71,7 +69,7 @@ fn without_blank_first_line(raw: &str) -> &str {
     raw.trim_start_matches(' ').strip_prefix('\n').unwrap_or(raw)
 }
 
-/// `'''` is `''`, `''$` is `$`, and `''\c` is the escape `\c`.
+/// Splits out the escapes: `'''` is `''`, `''$` is `$`, and `''\c` is the escape `\c`.
 fn split<T>(raw: &str, bits: &mut Vec<Bit<T>>) {
     let mut rest = raw;
     while let Some(at) = rest.find("''") {
@@ -96,8 +94,7 @@ fn split<T>(raw: &str, bits: &mut Vec<Bit<T>>) {
     }
 }
 
-/// The fewest spaces before the first other character of a line; blank lines do
-/// not count.
+/// The minimum indentation of all non-blank lines.
 fn least_indentation<T>(bits: &[Bit<T>]) -> usize {
     let mut least = usize::MAX;
     let mut spaces = Some(0);
@@ -124,7 +121,7 @@ fn least_indentation<T>(bits: &[Bit<T>]) -> usize {
 fn strip<T>(bits: Vec<Bit<T>>, indentation: usize) -> Vec<Piece<T>> {
     let mut pieces = Vec::new();
     let last = bits.len().saturating_sub(1);
-    // How many spaces may still be dropped; none in the middle of a line.
+    // The number of spaces that may still be dropped; zero in the middle of a line.
     let mut droppable = indentation;
     for (index, bit) in bits.into_iter().enumerate() {
         match bit {
@@ -136,7 +133,7 @@ fn strip<T>(bits: Vec<Bit<T>>, indentation: usize) -> Vec<Piece<T>> {
                 pieces.push(Piece::Text(text));
             }
             Bit::Escaped(text) => {
-                // As Nix: an escaped newline begins a line whose spaces are dropped.
+                // As in Nix, an escaped newline starts a line whose indentation is stripped.
                 droppable = if text == "\n" { indentation } else { 0 };
                 pieces.push(Piece::Text(text));
             }

@@ -1,10 +1,10 @@
-//! The syntax tree of one file: an arena, so that no chain of operators is ever
-//! dropped recursively. Strings are unescaped, names interned, nothing resolved.
+//! The syntax tree of one file. It is an arena, so long operator chains are never dropped recursively. Strings are unescaped and names are
+//! interned, but variables are not resolved yet.
 
 use super::ast::{BinaryOp, Span, Symbol};
 use super::strings::Piece;
 
-/// A node of the [`Tree`].
+/// The index of a node in the [`Tree`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct NodeId(u32);
 
@@ -14,7 +14,7 @@ pub(super) enum Node {
     Float(f64),
     Str(Vec<Piece<NodeId>>),
     Name(Symbol),
-    /// A path as written: relative, absolute, or in a home folder.
+    /// A path as written: relative, absolute or home-relative.
     Path(Vec<Piece<NodeId>>),
     SearchPath(String),
     CurrentPosition,
@@ -45,7 +45,7 @@ pub(super) enum Entry {
     Binding { path: Vec<Attr>, span: Span, value: NodeId },
 }
 
-/// A step of an attribute path.
+/// A component of an attribute path.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Attr {
     pub(super) span: Span,
@@ -54,7 +54,7 @@ pub(super) struct Attr {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum AttrName {
-    /// Also `"a"` and `${"a"}`.
+    /// Includes `"a"` and `${"a"}`.
     Static(Symbol),
     Dynamic(NodeId),
 }
@@ -89,7 +89,7 @@ pub(super) struct Tree {
 
 impl Tree {
     pub(super) fn add(&mut self, node: Node, span: Span, height: u32) -> NodeId {
-        // A source has fewer tokens than fit into 32 bits, and a node at least one.
+        // Every node has at least one token, and the token count fits in 32 bits.
         let id = NodeId(u32::try_from(self.nodes.len()).unwrap_or(u32::MAX));
         self.nodes.push(node);
         self.spans.push(span);
@@ -105,7 +105,7 @@ impl Tree {
         self.spans.get(id.0 as usize).copied().unwrap_or_default()
     }
 
-    /// How many nodes the longest way down from here passes, this one included.
+    /// The number of nodes on the longest path down from this node, inclusive.
     pub(super) fn height(&self, id: NodeId) -> u32 {
         self.heights.get(id.0 as usize).copied().unwrap_or(0)
     }

@@ -1,4 +1,4 @@
-//! Imports, arguments, the library, messages: what a caller of the crate relies on.
+//! Tests of the public API: imports, arguments, the library and trace messages.
 
 use std::sync::Mutex;
 
@@ -53,7 +53,7 @@ fn paths_can_be_built() {
     assert_eq!(with_files(escape, &files).unwrap_err().kind, ErrorKind::File);
 }
 
-/// Counts what it is asked.
+/// Records every path that is read.
 struct Counting {
     inner: MemoryFiles,
     reads: Mutex<Vec<String>>,

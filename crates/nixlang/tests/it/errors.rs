@@ -1,8 +1,6 @@
-//! What a user reads when a file is wrong: text in, text out. Each case of
-//! `tests/golden/errors.txt` is a file, `---`, the printed error, `===`.
+//! Golden tests for error messages. Each case in `tests/golden/errors.txt` consists of a source, `---`, the printed error and `===`.
 //!
-//! To accept a change: `NIXLANG_ACCEPT=1 cargo test -p floe-nixlang --test it errors`,
-//! then read the difference before committing it.
+//! To accept a change, run `NIXLANG_ACCEPT=1 cargo test -p floe-nixlang --test it errors` and review the diff before committing it.
 
 use std::fmt::Write;
 

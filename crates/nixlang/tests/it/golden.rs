@@ -1,6 +1,5 @@
-//! Expressions and what they evaluate to: text in, JSON out. Each file in
-//! `tests/golden` holds cases `expression`, `=> JSON`, parted by empty lines
-//! before which stands such a result.
+//! Golden tests for evaluation. Each case in `tests/golden` is an expression followed by a `=> JSON` line. Blank lines after a result
+//! separate the cases.
 
 use floe_nixlang::{Limits, MemoryFiles, eval_file};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Inventories of clusters are plain Nix, without nixpkgs: this crate reads them, and finds the same wrong as Nix does.
+//! Cluster inventories are plain Nix without nixpkgs, so this crate can evaluate them and report the same errors as Nix.
 
 use floe_nixlang::{Limits, MemoryFiles, eval_file};
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ const SHIPPED: [(&str, &str, usize); 3] = [
     ("hetzner", include_str!("../../../../hosts/hetzner.nix"), 3),
 ];
 
-/// What `nix/lib/inventory.nix` says of an inventory.
+/// Validates an inventory with `nix/lib/inventory.nix`.
 fn checked(inventory: &str) -> Value {
     let files = MemoryFiles::new([("inventory.nix", CHECK), ("hosts.nix", inventory)]).unwrap();
     eval_file("check.nix", "import ./inventory.nix (import ./hosts.nix)", &files, &Limits::default()).unwrap_or_else(|e| panic!("{e}"))

@@ -1,5 +1,5 @@
-//! Every bound: a file at it evaluates, one past it ends in an error that names
-//! the bound. And hostile files end in an error at all, in bounded time.
+//! For each limit, a file at the limit evaluates, and one just past it fails with an error that names the limit. Hostile files fail in
+//! bounded time.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +14,7 @@ fn eval(source: &str, limits: &Limits) -> Result<Value, EvalError> {
     eval_file("job.nix", source, &MemoryFiles::default(), limits)
 }
 
-/// `limits` with one field at exactly what `source` needs: found by bisection, so
-/// that the test also fails where a bound is not counted at all.
+/// Finds the smallest value up to `max` for which `fits` holds. Bisecting makes the test also fail if a limit is not enforced at all.
 fn least(mut fits: impl FnMut(u64) -> bool, most: u64) -> u64 {
     let (mut low, mut high) = (0, most);
     assert!(fits(high), "does not fit into {most}");
@@ -86,7 +85,7 @@ fn imported_files() {
 
 #[test]
 fn string_bytes() {
-    // Each makes one string of 100 bytes, and none that is longer.
+    // Each source builds one string of about 100 bytes and none that is longer.
     let files = MemoryFiles::new([("half", "x".repeat(50).as_str()), ("whole", "x".repeat(100).as_str())]).unwrap();
     for source in [
         "let h = builtins.readFile ./half; in h + h",
@@ -109,7 +108,7 @@ fn string_bytes() {
 
 #[test]
 fn list_len() {
-    // The set `builtins` counts as well, so the bounds here are above its size.
+    // The limit also applies to the `builtins` set, so the values here exceed its size.
     for source in [
         "builtins.length (builtins.genList (n: n) 500)",
         "let l = builtins.genList (n: n) 250; in builtins.length (l ++ l)",
@@ -165,7 +164,7 @@ fn the_deepest_result_is_dropped_on_a_small_stack() {
 
 #[test]
 fn expression_depth() {
-    // A sum is as deep as it has operators: its own node, and one operand.
+    // The depth of a sum is its number of operators plus one for the innermost operand.
     let sum = |terms: u32| format!("{}1", "1 + ".repeat(usize::try_from(terms).unwrap() - 1));
     assert_eq!(eval(&sum(MAX_EXPRESSION_DEPTH), &Limits::default()).unwrap(), MAX_EXPRESSION_DEPTH);
     refused(eval(&sum(MAX_EXPRESSION_DEPTH + 1), &Limits::default()), "nested more than 1000 deep");
@@ -190,11 +189,11 @@ fn messages_are_kept_up_to_a_number() {
     assert_eq!(messages(MAX_MESSAGES + 1), MAX_MESSAGES);
 }
 
-/// Each must end in an error, whatever its kind, and soon. The time is generous:
-/// it is for unoptimised builds on a busy machine.
+/// Asserts that `source` fails quickly, with any error but an internal one. The time limit is generous, for unoptimised builds on a busy
+/// machine.
 fn ends(name: &str, source: &str) -> EvalError {
     let start = Instant::now();
-    // A tenth of the default fuel: what does not end by then does not end.
+    // A tenth of the default fuel is enough to show that a program does not terminate.
     let limits = Limits { fuel: DEFAULT_FUEL / 10, ..Limits::default() };
     let error = eval(source, &limits).expect_err(name);
     let took = start.elapsed();
@@ -246,7 +245,7 @@ fn hostile_sources_are_refused_by_the_parser() {
 
 #[test]
 fn nested_sets_of_bindings_stay_shallow() {
-    // Legal nesting to the limits, all at once: brackets, chains, lambdas.
+    // Deep but legal nesting of brackets, operator chains and lambdas combined.
     let chain = "1 + ".repeat(400);
     let deep = format!("{}{chain}1{}", "(x: ".repeat(120), ") 1".repeat(120));
     assert_eq!(eval(&deep, &Limits::default()).unwrap(), 401);

@@ -1,5 +1,4 @@
-//! Properties: whatever the input, the evaluator answers; and where there is a
-//! simpler truth to compare with, it agrees.
+//! Property tests: the evaluator handles any input, and agrees with a simpler reference implementation where there is one.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ fn eval(source: &str) -> Result<Value, EvalError> {
     eval_file("job.nix", source, &files, &limits)
 }
 
-/// Any answer will do, but an answer it must be, and one that can be printed.
+/// Asserts that evaluation yields a value or a well-formed, printable error that is not an internal one.
 fn answers(source: &str) {
     if let Err(error) = eval(source) {
         assert_ne!(error.kind, ErrorKind::Internal, "{source:?}: {error}");
@@ -22,7 +21,7 @@ fn answers(source: &str) {
     }
 }
 
-/// Everything of the language that the golden cases show.
+/// The sources of the golden cases and of the embedded library.
 fn corpus() -> Vec<String> {
     let files = [
         include_str!("../golden/language.txt"),
@@ -104,7 +103,7 @@ fn word_soup() -> impl Strategy<Value = String> {
     prop::collection::vec(prop::sample::select(WORDS.to_vec()), 0..40).prop_map(|words| words.join(" "))
 }
 
-/// A change to a source: where, how much is taken away, and what is put there.
+/// A corpus source with random edits. Each edit has a position, a number of characters to remove and a replacement.
 fn mutated() -> impl Strategy<Value = String> {
     let piece = prop_oneof![
         prop::sample::select(WORDS.to_vec()).prop_map(str::to_owned),
@@ -133,7 +132,7 @@ fn any_json() -> impl Strategy<Value = Value> {
     leaf.prop_recursive(4, 40, 5, |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..5).prop_map(Value::from),
-            // Not the names that turn a set into something else.
+            // The pattern excludes `outPath` and `__toString`, which change how a set is rendered.
             prop::collection::btree_map("[a-z ]{0,6}", inner, 0..5).prop_map(|map| json!(map)),
         ]
     })
@@ -166,13 +165,13 @@ fn checked(operator: &str, a: i64, b: i64) -> Option<i64> {
     }
 }
 
-/// Small numbers, large ones, and the edges.
+/// Small numbers, large numbers and boundary values.
 fn number() -> impl Strategy<Value = i64> {
     prop_oneof![-20..20_i64, any::<i64>(), prop::sample::select(vec![i64::MIN, i64::MIN + 1, i64::MAX, 0, -1])]
 }
 
 fn literal(int: i64) -> String {
-    // The least integer has no literal of its own, as in Nix.
+    // As in Nix, `i64::MIN` has no literal.
     if int == i64::MIN { "(-9223372036854775807 - 1)".into() } else { format!("({int})") }
 }
 

@@ -1,4 +1,4 @@
-//! Functions and operators: what they give, and how they refuse.
+//! Results and errors of functions and operators.
 
 use super::value;
 
@@ -289,7 +289,7 @@ fn files() {
         ("file(\"conf/../../x\")", "is refused"),
         ("fileexists(\"..\")", "is refused"),
     ]);
-    // The HTTP route has no files at all.
+    // The HTTP API allows no file access.
     for call in ["file(\"a\")", "filebase64(\"a\")", "fileset(\".\", \"*\")", "fileexists(\"a\")"] {
         let error = floe_jobspec::parse_hcl_text(&format!("job \"j\" {{\n  name = {call}\n}}\n"), "").unwrap_err();
         assert!(error.to_string().contains("file functions are not allowed here"), "{error}");

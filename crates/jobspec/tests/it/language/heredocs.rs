@@ -1,4 +1,4 @@
-//! Text: heredocs, templates, escapes, and what stays for the node.
+//! Strings: heredocs, templates, escapes and run-time references.
 
 use super::hcl;
 

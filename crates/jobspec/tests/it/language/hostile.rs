@@ -1,4 +1,4 @@
-//! Files that want to hurt: amplification ends at a bound, mutations never end in a panic.
+//! Hostile input: amplification attacks hit a limit, and mutated files never cause a panic.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +7,10 @@ use proptest::prelude::*;
 
 use super::hcl;
 
-/// The bounds allow seconds of work at the very most; unoptimised builds are some ten times slower.
+/// The limits allow at most a few seconds of work, and unoptimised builds are about ten times slower.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A tenth of the usual bounds, so that unoptimised builds reach them soon: what grows without end reaches these too.
+/// A tenth of the default limits, so that unoptimised builds reach them quickly. Unbounded growth hits these just the same.
 fn limits() -> Limits {
     Limits { steps: limits::MAX_STEPS / 10, allocated_bytes: limits::MAX_ALLOCATED_BYTES / 10, ..Limits::default() }
 }
@@ -158,7 +158,7 @@ fn edits() -> impl Strategy<Value = Vec<(prop::sample::Index, prop::sample::Inde
     prop::collection::vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), any::<u8>()), 1..6)
 }
 
-/// Errors must point into the text, or at a whole file.
+/// Parses `source` and checks that every error has a message and either points into the text or applies to a whole file.
 fn judge(source: &str, format: Format) {
     let files = MemoryFiles::default();
     let variables =

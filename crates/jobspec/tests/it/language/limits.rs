@@ -1,4 +1,4 @@
-//! Every bound that a job file can reach: at it, and one past it. The bounds of the scanners are tested beside them.
+//! Tests each limit that a job file can reach, at the limit and just past it. The scanners' limits have unit tests instead.
 
 use floe_jobspec::{Format, Limits, ParseInput, limits, parse};
 
@@ -23,7 +23,7 @@ fn source_bytes() {
 
 #[test]
 fn depth_in_all_syntaxes() {
-    // `job`, its label, `meta` and the root are levels too.
+    // `job`, its label, `meta` and the root also count as levels.
     let hcl = |n: usize| format!("job \"j\" {{\n  meta = {}1{}\n}}\n", "[".repeat(n), "]".repeat(n));
     let json = |n: usize| format!("{{\"job\":{{\"j\":{{\"meta\":{}1{}}}}}}}", "[".repeat(n), "]".repeat(n));
     let nix = |n: usize| format!("{{ job.j.meta = {}1{}; }}", "[".repeat(n), "]".repeat(n));
@@ -66,7 +66,7 @@ fn allocated_bytes() {
 
 #[test]
 fn output_bytes() {
-    // Each attribute counts its name and, written out, its value: 4 + 12.
+    // An attribute costs its name plus its serialized value: 4 + 12 bytes.
     let source = "job \"j\" {\n  name = \"0123456789\"\n}\n";
     assert!(limited(source, Limits { output_bytes: 16, ..Limits::default() }).is_ok());
     assert!(limited(source, Limits { output_bytes: 15, ..Limits::default() }).unwrap_err().contains("the job has more than 15 bytes"));
@@ -121,7 +121,7 @@ fn a_bound_is_not_caught() {
     assert!(value("can(range(100000))").unwrap_err().contains("the limit"));
 }
 
-/// The bound on evaluations must hold on an ordinary thread's stack also where each level is a large one.
+/// The evaluation depth limit must prevent overflow of a default thread stack, even when each level uses a lot of stack.
 #[test]
 fn deep_chains_fit_the_stack() {
     for level in [

@@ -1,4 +1,4 @@
-//! The job language, one part after the other.
+//! Tests of the job language, by feature.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 mod functions;
@@ -10,7 +10,7 @@ mod variables;
 
 use floe_jobspec::{Format, MemoryFiles, ParseErrors, ParseInput, Parsed, parse};
 
-/// Parses HCL with two files beside it.
+/// Parses HCL with a few fixture files in its directory.
 fn hcl(source: &str) -> Result<Parsed, ParseErrors> {
     let files = MemoryFiles(
         [
@@ -24,7 +24,7 @@ fn hcl(source: &str) -> Result<Parsed, ParseErrors> {
     parse(&ParseInput { files: &files, ..ParseInput::text(source, "job.hcl", Format::Hcl2) })
 }
 
-/// The value of an expression, as JSON text.
+/// Evaluates an expression and returns its value as JSON text.
 fn value(expression: &str) -> Result<String, String> {
     let source = format!("locals {{\n  x = {expression}\n}}\njob \"j\" {{\n  name = jsonencode(local.x)\n}}\n");
     hcl(&source).map(|p| p.job.name).map_err(|e| e.errors[0].message.clone())

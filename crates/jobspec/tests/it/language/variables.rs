@@ -1,4 +1,4 @@
-//! Values from outside: where they come from, which one wins, what is refused.
+//! Externally supplied variables: their sources, precedence and errors.
 
 use floe_jobspec::{Format, MemoryFiles, ParseInput, Parsed, VariableFile, Variables, limits::MAX_VARIABLES, parse};
 
