@@ -1,4 +1,4 @@
-//! The ports of the HTTP API: one on this machine, in the clear, and one for others, by TLS. Where it listens everywhere both are the same.
+//! HTTP API listeners: plaintext for local callers, TLS for remote ones. With a wildcard bind address, one listener serves both.
 
 use super::config::{Api, ApiTls};
 use anyhow::Context;
@@ -10,16 +10,16 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// The ports that the API is to have.
+/// The HTTP API's listeners.
 pub(super) struct Ports {
-    /// The one that this machine's own programs use.
+    /// The listener for local callers.
     pub(super) here: Listener,
-    /// Another one, for others.
+    /// A separate listener for remote callers.
     beyond: Option<Listener>,
 }
 
 impl Ports {
-    /// Listens at `local`, and where others come from as well.
+    /// Listens on `local`, and on the remote address if one is configured.
     pub(super) async fn open(local: SocketAddr, api: Option<&Api>) -> anyhow::Result<Self> {
         match api.map(|api| api.bind) {
             Some(everywhere) if everywhere.is_unspecified() => {
@@ -36,18 +36,18 @@ impl Ports {
         }
     }
 
-    /// Where this machine's own programs reach it.
+    /// The API address for local callers.
     pub(super) fn local(&self, loopback: IpAddr) -> SocketAddr {
         SocketAddr::new(loopback, self.here.address.port())
     }
 
-    /// All of them.
+    /// Returns all listeners.
     pub(super) fn all(self) -> impl Iterator<Item = Listener> {
         [Some(self.here), self.beyond].into_iter().flatten()
     }
 }
 
-/// How users are spoken with. `known` is where others reach this agent, when that is an address.
+/// Builds the connection acceptor for API callers. `advertised_ip` is this agent's advertised address, unless that is a host name.
 pub(super) fn acceptor(api: Option<&Api>, server: Option<&Server>, known: Option<IpAddr>) -> anyhow::Result<Acceptor> {
     let tls = match (api.map(|api| &api.tls), server) {
         (Some(ApiTls::Files { certificate, key }), _) => Some(of_files(certificate.clone(), key.clone())?),
@@ -57,7 +57,8 @@ pub(super) fn acceptor(api: Option<&Api>, server: Option<&Server>, known: Option
     Ok(Acceptor::for_users(tls, api.is_some_and(|api| api.tls == ApiTls::Off)))
 }
 
-/// A certificate that somebody else renews: the files are read again when they change. While they cannot be read, the one before is shown.
+/// Serves an externally renewed certificate, reloading the files when they change. While they are unreadable, the previous certificate is
+/// served.
 fn of_files(certificate: PathBuf, key: PathBuf) -> anyhow::Result<ChooseTls> {
     let changed = |path: &PathBuf| path.metadata().and_then(|about| about.modified()).ok();
     let read = floe_https::serve(&certificate, &key).map_err(anyhow::Error::msg).context("tls.cert_file and tls.key_file")?;

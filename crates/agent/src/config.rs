@@ -1,4 +1,4 @@
-//! The agent's configuration: files in HCL or JSON, then flags, then defaults; what is not understood is refused.
+//! Agent configuration, from flags, HCL or JSON files, and defaults. Unknown keys are rejected.
 
 mod api;
 mod artifacts;
@@ -53,21 +53,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The largest file of a join token in bytes.
+/// Maximum size of a join token file.
 const MAX_TOKEN_BYTES: usize = 4096;
-/// How long work may take to move when the machine goes down, where nothing is said.
+/// Default for `client.drain_on_shutdown.deadline`.
 const DRAIN_DEADLINE: Nanos = Nanos::from_mins(10);
 
-/// What becomes of the tasks when the agent ends.
+/// What happens to tasks when the agent stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// They run on; the next agent finds them.
+    /// Tasks keep running, and the next agent reattaches to them.
     Leave,
-    /// They end with the agent, and nothing stays behind.
+    /// Tasks stop with the agent, and all state is removed.
     Everything,
 }
 
-/// An agent's configuration, complete.
+/// The fully resolved agent configuration.
 #[derive(Clone, Debug)]
 pub struct AgentConfig {
     /// Settings that are accepted but have no effect.
@@ -77,44 +77,42 @@ pub struct AgentConfig {
     pub(crate) datacenter: String,
     /// The node name.
     pub name: String,
-    /// `None` for a temporary folder.
+    /// `None` for a temporary directory.
     pub data_dir: Option<PathBuf>,
-    /// What a temporary folder is called.
+    /// The name of the temporary data directory.
     pub temporary_name: &'static str,
-    /// Where the RPC port is.
+    /// The bind address of the RPC port.
     pub bind: IpAddr,
-    /// Where the HTTP API is on this machine.
+    /// The loopback address of the HTTP API.
     pub(crate) http_bind: IpAddr,
-    /// Where others reach it, if they do.
+    /// Remote access to the HTTP API, if enabled.
     pub(crate) api: Option<Api>,
-    /// Where others reach the RPC port, when that is not where it listens: an address, or address and port.
+    /// The advertised RPC address, with or without a port. `None` advertises the bound address.
     pub(crate) advertise_rpc: Option<String>,
-    /// Agents prove to each other who they are, and nobody can listen.
+    /// Whether RPC uses mutual TLS.
     pub tls: bool,
-    /// Whether it is looked who asks something of the API.
+    /// Whether ACLs are enforced.
     pub(crate) acl: bool,
     /// Whether the first management token may be created without a token.
     pub(crate) open_bootstrap: bool,
     /// Whether the metrics of jobs and allocations may be read without a token.
     pub(crate) public_workload_metrics: bool,
     pub(crate) audit: Option<floe_server::AuditConfig>,
-    /// What lets this machine into a cluster.
     pub(crate) join_token: Option<String>,
-    /// Where that is to be found.
     pub(crate) join_token_file: Option<PathBuf>,
-    /// How many servers begin a cluster together.
+    /// The number of servers that bootstrap the cluster together.
     pub(crate) bootstrap_expect: u16,
-    /// What those servers share.
+    /// The secret shared by the initial servers.
     pub(crate) bootstrap_secret: Option<BootstrapSecret>,
     /// Lets this machine join without a token.
     pub(crate) host_secret: Option<HostSecret>,
     /// The hosts that this server admits with their host secrets.
     pub(crate) hosts: BTreeMap<String, Role>,
-    /// What wraps the root keys.
+    /// The key-encryption keys that wrap the root keys.
     pub(crate) keks: Vec<KekConfig>,
     /// Started by `-dev` or `floe up`.
     pub(crate) is_dev: bool,
-    /// Servers of the cluster that this server belongs to, `host:port`.
+    /// Servers to join, as `host:port`.
     pub(crate) retry_join: Vec<String>,
     /// The port of the HTTP API.
     pub http_port: u16,
@@ -136,40 +134,37 @@ pub struct AgentConfig {
     pub(crate) cni: floe_client::CniSettings,
     pub(crate) dns: Option<floe_client::DnsSettings>,
     pub(crate) ingress: Option<floe_client::IngressSettings>,
-    /// Images of containers.
     pub(crate) images: floe_client::ImageSettings,
-    /// What tasks have downloaded for them.
     pub(crate) artifacts: floe_client::ArtifactSettings,
-    /// Drivers of the operator's.
+    /// Task drivers supplied by the operator.
     pub(crate) external_drivers: Vec<floe_runtime::ExternalDriver>,
-    /// Folders that jobs may ask for.
     pub(crate) host_volumes: BTreeMap<String, floe_client::HostVolume>,
     pub(crate) host_networks: floe_client::HostNetworks,
-    /// Where logs of tasks are sent.
+    /// Destinations for task logs.
     pub(crate) log_forwarders: BTreeMap<String, floe_client::LogForwarder>,
     /// The servers' settings for workload identities.
     pub(crate) issuer: floe_model::identity::Issuer,
     /// How tasks log in to Vault.
     pub(crate) vault_login: floe_client::VaultLogin,
-    /// Stores outside of the cluster that templates read.
+    /// External stores (Vault, Consul) that templates read.
     pub(crate) stores: BTreeMap<floe_client::Store, floe_client::StoreSettings>,
-    /// How scaling policies are carried out, if they are.
+    /// `None` if the built-in autoscaler is disabled.
     pub(crate) autoscaler: Option<floe_server::AutoscalerConfig>,
     /// The floating IP that the leader assigns.
     pub(crate) floating_ip: Option<floe_server::floating_ip::FloatingIpConfig>,
-    /// Where volumes are made.
+    /// The directory for dynamic host volumes.
     pub(crate) host_volumes_dir: Option<PathBuf>,
-    /// What makes them.
+    /// The directory of the plugins that create dynamic host volumes.
     pub(crate) host_volume_plugin_dir: Option<PathBuf>,
 }
 
 impl AgentConfig {
-    /// Reads files and flags, and finds the addresses of this machine that they name.
+    /// Reads the files and flags, and resolves their addresses against this machine's interfaces.
     pub fn load(args: &AgentArgs) -> anyhow::Result<Self> {
         Self::read(args, &Machine::This)
     }
 
-    /// Reads files and flags that are for another machine: its addresses are not looked for here.
+    /// Validates files and flags that may be meant for another machine, so addresses are not resolved.
     pub(crate) fn check(args: &AgentArgs) -> anyhow::Result<()> {
         Self::read(args, &Machine::Another).map(|config| config.warnings.iter().for_each(|warning| crate::warning(warning)))
     }
@@ -208,7 +203,7 @@ impl AgentConfig {
         }
         let data_dir = data_dir(args, &file)?;
         let bind = machine.address("bind address", &text(&args.bind, &file.bind_addr, "127.0.0.1"))?;
-        // Others may know this agent by a name, and by another port.
+        // The advertised address may be a host name, and may have a different port.
         file.advertise.rpc = advertised_rpc(&file.advertise.rpc, bind, machine)?;
         if !file.client.advertise_ip.is_empty() {
             file.client.advertise_ip = machine.address("client.advertise_ip", &file.client.advertise_ip)?.to_string();
@@ -306,7 +301,7 @@ impl AgentConfig {
         name.clone_into(&mut self.file.client.cgroup_parent);
     }
 
-    /// Where others reach the RPC port that listens at `bound`.
+    /// The advertised address of the RPC port that listens on `bound`.
     pub fn advertised(&self, bound: SocketAddr) -> String {
         match &self.advertise_rpc {
             None => bound.to_string(),
@@ -318,12 +313,12 @@ impl AgentConfig {
         }
     }
 
-    /// How long the servers wait for each other.
+    /// Raft timings.
     pub(crate) fn timings(&self) -> Timings {
         timings(&self.file.server)
     }
 
-    /// When a silent node counts as down.
+    /// Node heartbeat timings, which decide when a node is marked down.
     pub(crate) fn heartbeat(&self) -> Timing {
         let default = Timing::default();
         let server = &self.file.server;
@@ -334,10 +329,10 @@ impl AgentConfig {
         }
     }
 
-    /// When a new server votes, and when a dead one is removed.
+    /// Autopilot settings: when a new server becomes a voter, and when a dead one is removed.
     pub(crate) fn autopilot(&self) -> autopilot::Config {
         let (default, wanted) = (autopilot::Config::default(), &self.file.autopilot);
-        // Servers hear from each other with each heartbeat.
+        // The last contact time only advances with each Raft heartbeat.
         let contact = default.last_contact_threshold.max(Nanos::from_std(2 * self.timings().heartbeat));
         autopilot::Config {
             cleanup_dead_servers: wanted.cleanup_dead_servers.unwrap_or(default.cleanup_dead_servers),
@@ -349,12 +344,12 @@ impl AgentConfig {
         }
     }
 
-    /// When and where the leader keeps backups, if it does.
+    /// The schedule and targets of the leader's snapshots, if enabled.
     pub(crate) fn snapshots(&self) -> Option<SnapshotConfig> {
         snapshot::config(&self.file.snapshot)
     }
 
-    /// Reads the keys that wrap the root keys; `None` when there are no `keyring` blocks. They must lie outside of `data`. Development mode
+    /// Loads the key-encryption keys; `None` if there are no `keyring` blocks. The keys must be stored outside `data`. Development mode
     /// generates a key if it has none.
     pub fn open_keks(&self, data: &Path) -> anyhow::Result<Option<Keks>> {
         if self.is_dev && self.keks.is_empty() {
@@ -366,14 +361,14 @@ impl AgentConfig {
         dev_key::open_with(&self.keks, data)
     }
 
-    /// The terms on which this node's work moves when the machine goes down, if it is to.
+    /// The drain to start when the machine shuts down, if configured.
     pub(crate) fn drain_on_shutdown(&self) -> Option<DrainSpec> {
         let block = self.file.client.drain_on_shutdown.as_ref()?;
         let deadline = if block.force == Some(true) { Nanos(-1) } else { block.deadline.unwrap_or(DRAIN_DEADLINE) };
         Some(DrainSpec { deadline, ignore_system_jobs: block.ignore_system_jobs.unwrap_or(false) })
     }
 
-    /// How old root keys become.
+    /// Rotation and garbage collection thresholds for root keys.
     pub(crate) fn root_keys(&self) -> root_keys::Config {
         let (default, server) = (root_keys::Config::default(), &self.file.server);
         root_keys::Config {
@@ -382,7 +377,7 @@ impl AgentConfig {
         }
     }
 
-    /// How long things are kept after they are over.
+    /// How long terminal objects are kept before garbage collection.
     pub(crate) fn keep(&self) -> Thresholds {
         let (default, server) = (Thresholds::default(), &self.file.server);
         Thresholds {
@@ -410,7 +405,7 @@ fn advertised_rpc(text: &str, bind: IpAddr, machine: &Machine) -> anyhow::Result
     })
 }
 
-/// An address with the RPC port, when it names none.
+/// Appends the default RPC port to an address that has no port.
 fn with_port(address: &str) -> String {
     match address.parse::<IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, floe_api::RPC_PORT).to_string(),
@@ -436,7 +431,7 @@ fn join_token(path: &Path) -> anyhow::Result<Option<String>> {
     let what = || format!("join token file {}", path.display());
     let text = match crate::files::read_text(path, MAX_TOKEN_BYTES) {
         Ok(text) => text,
-        // A machine that has joined does not need its token any more.
+        // A machine that has joined no longer needs its token.
         Err(_) if !path.exists() => return Ok(None),
         Err(error) => return Err(error).with_context(what),
     };
@@ -456,7 +451,7 @@ fn network(client: &ClientBlock) -> anyhow::Result<NetworkConfig> {
     let mut network = NetworkConfig::default();
     if !client.bridge_network_name.is_empty() {
         network.bridge.clone_from(&client.bridge_network_name);
-        // Its table is told apart by the same name.
+        // The firewall table is named after the bridge.
         network.table.clone_from(&client.bridge_network_name);
     }
     if !client.bridge_network_subnet.is_empty() {
@@ -479,7 +474,7 @@ fn network(client: &ClientBlock) -> anyhow::Result<NetworkConfig> {
     Ok(network)
 }
 
-/// How long the servers wait for each other.
+/// Raft timings, scaled by `server.raft_multiplier`.
 fn timings(server: &ServerBlock) -> Timings {
     Timings::default().times(server.raft_multiplier.and_then(|factor| u8::try_from(factor).ok()).unwrap_or(1))
 }

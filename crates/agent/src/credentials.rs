@@ -11,7 +11,7 @@ const MAX_PLACEHOLDER_BYTES: usize = 4096;
 /// Fails if a credential in the directory is a placeholder.
 pub(crate) fn require(directory: &Path) -> anyhow::Result<()> {
     let entries = fs::read_dir(directory).with_context(|| format!("list the credentials in {}", directory.display()))?;
-    // Whatever uses a credential reports that it cannot be read.
+    // An unreadable credential is reported by the code that uses it.
     let contents = entries.flatten().filter_map(|entry| files::read_bounded(&entry.path(), MAX_PLACEHOLDER_BYTES).ok());
     let path =
         |bytes: Vec<u8>| Some(String::from_utf8_lossy(zeroize::Zeroizing::new(bytes).strip_prefix(PLACEHOLDER.as_bytes())?).into_owned());

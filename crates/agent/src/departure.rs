@@ -1,13 +1,13 @@
-//! A machine that goes down has its work moved first, and takes work again when it is back (`client.drain_on_shutdown`).
+//! Drains the node before its machine shuts down, and makes it eligible again after the reboot (`client.drain_on_shutdown`).
 //!
-//! | what happens | what becomes of the work |
+//! | Event | Effect on allocations |
 //! |---|---|
-//! | the agent restarts, or stops | nothing: tasks run on |
-//! | the machine goes down | it moves to other nodes, as in any drain; what has no other place ends with the machine, at once |
-//! | the machine is back | it may come again, unless somebody else has had the node drained |
+//! | the agent restarts or stops | none: tasks keep running |
+//! | the machine shuts down | they migrate as in any drain; those that cannot be placed elsewhere stop with the machine, without delaying it |
+//! | the machine is back | the node accepts allocations again, unless another caller has drained it |
 //!
-//! logind announces a shutdown while everything still runs, and waits. Where there is none, or it waits no more, the agent's own stop is held up.
-//! A note in the data folder tells this agent's own drain from anybody else's.
+//! logind announces a shutdown while all units still run, and waits. Without logind, or once it stops waiting, the agent delays its own
+//! stop instead. A marker file in the data directory distinguishes this agent's drain from any other.
 
 use super::{
     inhibitor::{Logind, Shutdown},
@@ -33,34 +33,34 @@ use std::{
 };
 use tokio::{process::Command, sync::watch, time::Instant};
 
-/// How often a drain is looked at, and the servers are asked again that did not answer.
+/// How often drain progress is polled and failed requests are retried.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
-/// How soon a node that is back asks again to be given work.
+/// Delay between attempts to make the node eligible again.
 const TRY_AGAIN: Duration = Duration::from_secs(5);
-/// How soon a logind is asked again that gave no lock.
+/// Delay between attempts to get an inhibitor lock from logind.
 const ASK_LOGIND_AGAIN: Duration = Duration::from_secs(60);
-/// How long the servers may say nothing before the machine goes down all the same.
+/// How long the servers may be unreachable before the shutdown proceeds anyway.
 const SILENCE: Duration = Duration::from_secs(15);
-/// How long tasks have to end once the drain's time is up.
+/// How long tasks have to exit after the drain deadline.
 const LAST_TASKS: Duration = Duration::from_secs(60);
-/// How long systemd may take to say what it is at.
+/// How long systemd may take to report its state.
 const ANSWER: Duration = Duration::from_secs(5);
-/// The key of a drain's metadata that holds what this agent's note does.
+/// The drain metadata key that holds the marker's drain ID.
 const MARK: &str = "shutdown";
-/// The note's name in the data folder.
+/// The marker's file name in the data directory.
 const NOTE: &str = "drained-at-shutdown";
 const MAX_NOTE_BYTES: usize = 4096;
 
-/// What a machine remembers of the drain that it began.
+/// The on-disk marker of a drain that this agent started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Note {
-    /// What tells it from others.
+    /// A unique ID for the drain.
     drain: String,
-    /// Whether the node took work before.
+    /// Whether the node was eligible for scheduling before the drain.
     was_eligible: bool,
 }
 
-/// A node as its own agent sees it, by the API.
+/// Drains this agent's own node through the HTTP API.
 pub(super) struct Departure {
     api: ApiClient,
     node: NodeId,
@@ -68,13 +68,13 @@ pub(super) struct Departure {
 }
 
 impl Departure {
-    /// Of the node whose agent has its API at `http` and its state in `data`.
+    /// `http` is the agent's API address, and `data_dir` its data directory.
     pub(super) fn of(node: NodeId, http: std::net::SocketAddr, data: &Path) -> anyhow::Result<Self> {
         let api = ApiClient::new(&format!("http://{http}"), None, None).map_err(anyhow::Error::msg)?;
         Ok(Self { api, node, note: data.join(NOTE) })
     }
 
-    /// Has the node's work moved, if it is the machine that goes down, for as long as `terms` say or somebody is in a hurry.
+    /// Drains the node if the machine is shutting down. Waits until the drain ends, its deadline passes or a signal arrives.
     pub(super) async fn begin(&self, terms: &DrainSpec, supervisor: &Supervisor, hurry: &mut Interrupts) {
         if !machine_goes_down().await {
             return;
@@ -85,8 +85,8 @@ impl Departure {
         }
     }
 
-    /// Takes work again after the last shutdown, and holds up the next ones that logind announces, whenever there are `terms`. For a node that the servers know.
-    /// `show` is told what a shutdown waits for, and `None` when none does any more.
+    /// Restores eligibility after the previous shutdown, then delays each shutdown that logind announces while `spec` is set. The node must
+    /// be registered. `report` receives the drain's progress, and `None` when the drain is over.
     pub(super) async fn attend(self, mut terms: watch::Receiver<Option<DrainSpec>>, show: impl Fn(Option<&str>)) {
         self.end().await;
         let mut is_told = false;
@@ -102,7 +102,7 @@ impl Departure {
         }
     }
 
-    /// Holds up one shutdown. Returns when that was called off, or none is to be held up any more.
+    /// Delays one shutdown. Returns when the shutdown is cancelled or `spec` is unset.
     async fn hold_up(&self, terms: &mut watch::Receiver<Option<DrainSpec>>, show: &impl Fn(Option<&str>)) -> anyhow::Result<()> {
         let mut logind = Logind::connect().await?;
         let lock = logind.inhibit().await?;
@@ -129,9 +129,9 @@ impl Departure {
     async fn drain(&self, terms: &DrainSpec, show: impl Fn(&str)) -> anyhow::Result<String> {
         let node = self.patiently(|| self.api.node(self.node.as_str())).await?;
         let was_eligible = node.scheduling_eligibility == SchedulingEligibility::Eligible;
-        // A second note would forget that the node took work before the first.
+        // A second marker would lose the fact that the node was eligible before the first drain.
         let is_drained = !was_eligible && self.read_note().ok().flatten().is_some_and(|note| is_of(&note, node.last_drain.as_ref()));
-        // One that somebody else began has its own terms, and its own end.
+        // A drain started by another caller keeps its own deadline, and this agent does not end it.
         if !node.drain && !is_drained {
             let note = Note { drain: format!("{}-{}", floe_runtime::boot_id()?, node.modify_index), was_eligible };
             files::write_whole(&self.note, &serde_json::to_vec(&note)?, true)?;
@@ -146,7 +146,7 @@ impl Departure {
         self.wait(terms, show).await
     }
 
-    /// Until nothing is left, or nothing of it has another place.
+    /// Waits until no allocations remain, or none of the remaining ones can be placed elsewhere.
     async fn wait(&self, terms: &DrainSpec, show: impl Fn(&str)) -> anyhow::Result<String> {
         let end = Instant::now() + terms.deadline.to_std() + LAST_TASKS;
         while Instant::now() < end {
@@ -176,7 +176,7 @@ impl Departure {
         Ok(Left { lost, ..Left::of(&allocs, |alloc| evals.get(&alloc.job_key()).map_or(&[], Vec::as_slice)) })
     }
 
-    /// Takes work again after a shutdown that moved it. For a node that the servers know again; asks until one answers.
+    /// Undoes the drain of the previous shutdown, retrying until that succeeds. The node must be registered.
     async fn end(&self) {
         while let Err(error) = self.take_back().await {
             tracing::warn!(error = format!("{error:#}"), "this node was drained at shutdown and is not eligible again yet");
@@ -210,7 +210,7 @@ impl Departure {
         Ok(())
     }
 
-    /// Asks again when there was no answer, for a while.
+    /// Retries a failing request for up to [`SERVER_TIMEOUT`].
     async fn patiently<T, E: Into<anyhow::Error>, F: Future<Output = Result<T, E>>>(&self, ask: impl Fn() -> F) -> anyhow::Result<T> {
         let end = Instant::now() + SILENCE;
         loop {
@@ -228,14 +228,14 @@ fn is_of(note: &Note, last: Option<&DrainMetadata>) -> bool {
     last.is_some_and(|last| last.meta.get(MARK) == Some(&note.drain))
 }
 
-/// Allocations on a node that drains.
+/// Allocation counts on a draining node.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Left {
-    /// They go elsewhere, or end.
+    /// Allocations that will migrate or stop.
     moving: usize,
-    /// There is no other place for them, or they go when nothing else is there.
+    /// Allocations that cannot be placed elsewhere, and the system allocations that wait for them.
     staying: usize,
-    /// The servers marked them lost during the drain. That completes a drain, too.
+    /// Allocations that the servers marked lost during the drain, which also completes a drain.
     lost: usize,
 }
 
@@ -244,7 +244,7 @@ fn lost_during(drain: &DrainMetadata, allocs: &[Allocation]) -> usize {
 }
 
 impl Left {
-    /// The result of a drain in which nothing moves any more.
+    /// The result of a drain that has nothing left to migrate.
     fn outcome(&self) -> anyhow::Result<String> {
         match (self.lost, self.staying) {
             (0, 0) => Ok("its allocations have migrated".to_owned()),
@@ -256,7 +256,7 @@ impl Left {
         }
     }
 
-    /// `evals` are those of an allocation's job.
+    /// `evals` returns the evaluations of an allocation's job.
     fn of<'a>(allocs: &'a [Allocation], evals: impl Fn(&Allocation) -> &'a [Evaluation]) -> Self {
         let left: Vec<&Allocation> = allocs.iter().filter(|a| !a.client_status.is_terminal()).collect();
         let is_marked = |job: &Allocation| left.iter().any(|a| a.job_key() == job.job_key() && a.desired_transition.migrate == Some(true));
@@ -264,7 +264,7 @@ impl Left {
         let waits =
             |a: &&&Allocation| !a.is_server_terminal() && is_marked(a) && has(a, EvalStatus::Blocked) && !has(a, EvalStatus::Pending);
         let staying = left.iter().filter(waits).count();
-        // Those of system jobs go last, so they wait as long as others do.
+        // System allocations stop last, so they stay as long as any other allocation does.
         let last = left.iter().filter(|a| staying > 0 && !a.is_server_terminal() && is_system(a)).count();
         Self { moving: left.len() - staying - last, staying: staying + last, lost: 0 }
     }
@@ -274,7 +274,7 @@ fn is_system(alloc: &Allocation) -> bool {
     alloc.job.as_ref().is_some_and(|job| matches!(job.job_type, JobType::System | JobType::Sysbatch))
 }
 
-/// Whether systemd is shutting the machine down, or starting it again. Where there is none, nobody knows.
+/// Whether systemd is powering off or rebooting the machine. Always false without systemd.
 pub(super) async fn machine_goes_down() -> bool {
     let mut ask = Command::new("systemctl");
     ask.arg("is-system-running").kill_on_drop(true);

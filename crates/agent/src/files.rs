@@ -18,7 +18,7 @@ pub fn read_error(error: std::io::Error) -> FilesError {
     }
 }
 
-/// Reads a file that must not be longer than `max_bytes`; a device that never ends is cut off there, too.
+/// Reads a file of at most `max_bytes`. The limit also bounds reads from endless devices.
 pub fn read_bounded(path: &Path, max_bytes: usize) -> Result<Vec<u8>, FilesError> {
     let mut bytes = Vec::new();
     fs::File::open(path).map_err(read_error)?.take(max_bytes as u64 + 1).read_to_end(&mut bytes).map_err(read_error)?;
@@ -35,11 +35,11 @@ pub fn has_extension(path: &Path, extensions: &[&str]) -> bool {
     path.extension().is_some_and(|found| extensions.iter().any(|extension| found.eq_ignore_ascii_case(extension)))
 }
 
-/// Writes a file that appears only when it is whole and on disk, readable by its owner alone. One that is there stays, unless `overwrite` is set.
+/// Writes a file atomically and durably, readable only by its owner. Fails if the file exists, unless `overwrite` is set.
 pub fn write_whole(path: &Path, bytes: &[u8], overwrite: bool) -> anyhow::Result<()> {
     let folder = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let what = || format!("write {}", path.display());
-    // Beside the target, so that it can be renamed; it is gone again should anything fail.
+    // Created next to the target so that it can be renamed. It is removed on any failure.
     let mut file = tempfile::Builder::new().prefix(".floe-").suffix(".tmp").tempfile_in(folder).with_context(what)?;
     file.write_all(bytes).and_then(|()| file.as_file().sync_all()).with_context(what)?;
     let kept = if overwrite { file.persist(path) } else { file.persist_noclobber(path) };
@@ -47,11 +47,11 @@ pub fn write_whole(path: &Path, bytes: &[u8], overwrite: bool) -> anyhow::Result
     fs::File::open(folder).and_then(|f| f.sync_all()).with_context(what)
 }
 
-/// Makes a folder that only its owner can enter. One that is there stays as it is: whoever made it may have had a reason. Folders above it that are
-/// missing are as the umask has it.
+/// Creates a directory that only its owner can enter. An existing directory keeps its mode, which may be deliberate. Missing parents are
+/// created according to the umask.
 ///
-/// Whatever stands in it closes itself off too. Tasks that run as other users lose nothing: they see what is mounted for them, and never come by
-/// here.
+/// The directory's contents also restrict their own permissions. Tasks that run as other users are unaffected: they use their mounts and
+/// never traverse this path.
 pub fn make_private_folder(path: &Path) -> std::io::Result<()> {
     if let Some(parent) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
         fs::create_dir_all(parent)?;

@@ -1,4 +1,4 @@
-//! One agent a bridge: two agents on one machine would take each other's networks for leftovers.
+//! Allows one agent per bridge. Two agents on the same bridge would remove each other's networks as leftovers.
 
 use anyhow::{Context, bail};
 use nix::fcntl::{Flock, FlockArg};
@@ -9,17 +9,17 @@ use std::{
     path::Path,
 };
 
-/// Where agents of this machine hold locks. It goes with a reboot, as the networks do.
+/// The lock directory. Like the networks, it does not survive a reboot.
 const LOCKS: &str = "/run/floe/locks";
 
-/// The right to program a bridge; given back by the kernel when the process ends in any way.
+/// An exclusive lock on a bridge. The kernel releases it however the process exits.
 #[derive(Debug)]
 pub(crate) struct BridgeLock {
     _file: Flock<File>,
 }
 
 impl BridgeLock {
-    /// Takes the right to `bridge` in the network that this process lives in.
+    /// Locks `bridge` in this process's network namespace.
     pub(crate) fn take(bridge: &str) -> anyhow::Result<Self> {
         let network = std::fs::metadata("/proc/self/ns/net").context("inspect this process's network namespace")?.ino();
         let dir = Path::new(LOCKS);
@@ -34,7 +34,7 @@ impl BridgeLock {
             .with_context(|| format!("open {}", path.display()))?;
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(mut file) => {
-                // For the message below; a lock without a name is as good.
+                // The PID is only for the error message below, so a failed write is harmless.
                 let _ = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| write!(file, "{}", std::process::id()));
                 Ok(Self { _file: file })
             }

@@ -1,6 +1,6 @@
-//! A delay lock of logind (org.freedesktop.login1(5)): with it the agent hears of a shutdown before any unit is stopped, and holds it up.
+//! A logind delay inhibitor lock (org.freedesktop.login1(5)). It lets the agent learn of a shutdown before any unit stops, and delay it.
 //!
-//! The lock is a descriptor, so it goes with the agent however that ends; and logind waits for `InhibitDelayMaxSec=` at most.
+//! The lock is a file descriptor, so it is released however the agent exits. logind waits at most `InhibitDelayMaxSec=`.
 
 use anyhow::Context;
 use futures::TryStreamExt;
@@ -16,7 +16,7 @@ pub(super) struct Logind {
     announcements: MessageStream,
 }
 
-/// What logind says of a shutdown.
+/// A shutdown signal from logind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shutdown {
     Announced,
@@ -24,7 +24,7 @@ pub(super) enum Shutdown {
 }
 
 impl Logind {
-    /// Listens on the system's bus from now on.
+    /// Connects to the system bus and subscribes to shutdown signals.
     pub(super) async fn connect() -> anyhow::Result<Self> {
         let bus = Connection::system().await.context("connect to the system bus")?;
         let rule = MatchRule::builder().msg_type(Type::Signal).sender(NAME).interface(MANAGER).member("PrepareForShutdown").build()?;
@@ -32,7 +32,7 @@ impl Logind {
         Ok(Self { bus, announcements })
     }
 
-    /// Shutdowns wait until what this returns is dropped.
+    /// Takes the lock. Shutdowns are delayed until the returned descriptor is dropped.
     pub(super) async fn inhibit(&self) -> anyhow::Result<OwnedFd> {
         let terms = ("shutdown", "floe", "Migrating allocations to other nodes", "delay");
         let answer =
@@ -40,11 +40,11 @@ impl Logind {
         Ok(answer.body().deserialize()?)
     }
 
-    /// Waits until logind says so.
+    /// Waits until logind signals the given event.
     pub(super) async fn wait_for(&mut self, wanted: Shutdown) -> anyhow::Result<()> {
         loop {
             let signal = self.announcements.try_next().await?.context("the system bus connection closed")?;
-            // The bus looks at the sender only of what goes to all. Anybody may send one to this connection alone.
+            // The bus checks the sender only for broadcasts. Any process can send a signal directly to this connection.
             if signal.header().destination().is_none() && signal.body().deserialize::<bool>()? == (wanted == Shutdown::Announced) {
                 return Ok(());
             }

@@ -1,4 +1,4 @@
-//! The agent: configuration, the parts that it starts, and how it stops.
+//! The agent: configuration, startup and shutdown of the server and client.
 #![forbid(unsafe_code)]
 
 mod api;
@@ -51,7 +51,7 @@ pub fn forget_membership(data: &Path) -> anyhow::Result<()> {
     identity::IdentityFile::at(data).forget_membership()
 }
 
-/// Refuses what `floe agent` would refuse of its configuration before it starts anything.
+/// Runs the configuration checks of `floe agent` without starting anything.
 pub fn validate(paths: Vec<PathBuf>) -> anyhow::Result<()> {
     if let Some(missing) = paths.iter().find(|path| !path.exists()) {
         anyhow::bail!("there is no {}", missing.display());
@@ -59,7 +59,7 @@ pub fn validate(paths: Vec<PathBuf>) -> anyhow::Result<()> {
     AgentConfig::check(&AgentArgs { config: paths, ..AgentArgs::default() })
 }
 
-/// `floe agent`.
+/// Runs `floe agent`.
 pub fn command(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     run_agent(args).inspect_err(report_failure)
 }
@@ -105,7 +105,7 @@ fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// Starts the agent; `None` when it was told to end before it was in a cluster.
+/// Starts the agent. Returns `None` if it is interrupted before it has joined a cluster.
 async fn start(
     args: &AgentArgs,
     config: &AgentConfig,
@@ -116,7 +116,8 @@ async fn start(
     loop {
         tokio::select! {
             started = &mut start => return started.map(Some),
-            // A machine that waits to be let in has nothing yet that would have to be tidied up; another one stays to tidy up.
+            // With TLS, startup may be waiting to join, and there is nothing to clean up yet. Without TLS, startup finishes first so that
+            // the agent can clean up.
             () = interrupts.next(), if config.tls => {
                 around.supervisor.stopping();
                 return Ok(None);

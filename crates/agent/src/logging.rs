@@ -1,20 +1,19 @@
-//! What the agent writes about itself, on standard error.
+//! The agent's own log, written to standard error.
 
 use anyhow::{Context, bail};
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, layer::SubscriberExt, reload, util::SubscriberInitExt};
 
-/// floe's own parts. Of libraries only warnings are written.
+/// The crates that log at the configured level. Libraries log only warnings and errors.
 const PARTS: [&str; 9] =
     ["floe", "floe_client", "floe_server", "floe_consensus", "floe_store", "floe_runtime", "floe_network", "floe_scheduler", "floe_rpc"];
 
-/// What can be asked for.
 const LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
 
-/// How much is written; it can be changed.
+/// A handle for changing the log level at run time.
 pub struct LogLevel(reload::Handle<EnvFilter, Registry>);
 
 impl LogLevel {
-    /// Goes by `level` from now on, which [`check_level`] took.
+    /// Switches to `level`, which must have passed [`check_level`].
     pub(super) fn set(&self, level: &str) {
         if let Err(error) = filter(level).and_then(|filter| self.0.reload(filter).context("change the filter")) {
             tracing::error!(error = format!("{error:#}"), "failed to change the log level");
@@ -22,7 +21,7 @@ impl LogLevel {
     }
 }
 
-/// Refuses a level that is none.
+/// Rejects an unknown log level.
 pub(super) fn check_level(level: &str) -> anyhow::Result<()> {
     if !LEVELS.contains(&level.to_ascii_lowercase().as_str()) {
         bail!("log level {level:?} is not one of {}", LEVELS.join(", "));
@@ -30,7 +29,8 @@ pub(super) fn check_level(level: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts logging: `level` for floe's own parts, warnings for libraries. `FLOE_LOG` (a filter as `floe_client=debug`) wins.
+/// Starts logging at `level` for floe's crates and at `warn` for libraries. `FLOE_LOG` (a filter such as `floe_client=debug`) overrides
+/// both.
 pub fn start_logging(level: &str, json: bool) -> anyhow::Result<LogLevel> {
     let (filter, handle) = reload::Layer::new(filter(level)?);
     let output = if json {
@@ -48,8 +48,8 @@ fn filter(level: &str) -> anyhow::Result<EnvFilter> {
     let level = level.to_ascii_lowercase();
     let library = if level == "error" { "error" } else { "warn" };
     let own = PARTS.map(|p| format!("{p}={level}")).join(",");
-    // openraft speaks of every step of an election as of a warning, and of a call that comes while it stops as of an error; what matters of it
-    // floe says itself, a failure of it as the reason why the agent had to stop.
+    // openraft logs every election step as a warning, and calls during shutdown as errors. floe logs the relevant events itself, and
+    // reports a Raft failure as the reason why the agent stopped.
     let default = format!("{library},openraft=off,{own}");
     EnvFilter::try_new(std::env::var("FLOE_LOG").unwrap_or(default)).context("FLOE_LOG")
 }

@@ -1,7 +1,6 @@
-//! What systemd is told about the agent (`Type=notify`, `WatchdogSec=`): that it is ready, what it waits for, that it reads its configuration again, that
-//! it stops, that it is alive.
+//! systemd notifications (`Type=notify`, `WatchdogSec=`): readiness, status, reloading, stopping and watchdog keepalives.
 //!
-//! Without a `NOTIFY_SOCKET` nothing is said to anybody. No failure here ends the agent: it is logged, and systemd sees what it does not hear.
+//! Without `NOTIFY_SOCKET` nothing is sent. A failure here never stops the agent: it is logged, and systemd notices the missing message.
 
 use nix::time::{ClockId, clock_gettime};
 use std::{
@@ -21,28 +20,28 @@ use std::{
     time::Duration,
 };
 
-/// How long a message may wait for systemd to read earlier ones.
+/// How long a send may block while systemd reads earlier messages.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The way to systemd; to nobody, when the agent was not started by it.
+/// Sends notifications to systemd. Does nothing if systemd did not start the agent.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Supervisor(Option<Arc<Inner>>);
 
 #[derive(Debug)]
 struct Inner {
     address: SocketAddr,
-    /// How often it wants to hear of this process at least.
+    /// The watchdog timeout, if enabled.
     watchdog: Option<Duration>,
     is_ready: AtomicBool,
 }
 
 impl Supervisor {
-    /// As this process's environment says.
+    /// Reads the settings from this process's environment.
     pub(crate) fn from_environment() -> Self {
         Self::of(|name| std::env::var_os(name), std::process::id())
     }
 
-    /// As an environment says, to a process that has this id.
+    /// Reads the settings through `variable`, for the process `pid`.
     fn of(variable: impl Fn(&str) -> Option<OsString>, process: u32) -> Self {
         let Some(socket) = variable("NOTIFY_SOCKET").filter(|s| !s.is_empty()) else { return Self(None) };
         let address = match socket.as_bytes().split_first() {
@@ -57,13 +56,14 @@ impl Supervisor {
             }
         };
         let number = |name: &str| variable(name)?.to_str()?.parse::<u64>().ok();
-        // The variables may have been meant for a process that started this one.
+        // The variables may have been meant for a parent process.
         let is_meant = variable("WATCHDOG_PID").is_none() || number("WATCHDOG_PID") == Some(u64::from(process));
         let watchdog = number("WATCHDOG_USEC").filter(|usec| is_meant && *usec > 0).map(Duration::from_micros);
         Self(Some(Arc::new(Inner { address, watchdog, is_ready: AtomicBool::new(false) })))
     }
 
-    /// The agent does what it is there for, or waits for what only others can do, as `status` says. systemd goes on with what comes after it.
+    /// Reports readiness and sets the status, so that systemd starts dependent units. An agent that is waiting for other machines also
+    /// counts as ready.
     pub(crate) fn ready(&self, status: &str) {
         let Some(inner) = &self.0 else { return };
         let first = if inner.is_ready.swap(true, Ordering::Relaxed) { "" } else { "READY=1\n" };
@@ -78,36 +78,36 @@ impl Supervisor {
         }
     }
 
-    /// The agent reads its configuration again.
+    /// Reports that a configuration reload has started.
     pub(crate) fn reloading(&self) {
         let Some(inner) = &self.0 else { return };
-        // By the clock that systemd compares it with.
+        // systemd compares the timestamp with the monotonic clock.
         let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from);
         inner.say(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.as_micros()));
     }
 
-    /// It has done so.
+    /// Reports that the reload has finished.
     pub(crate) fn reloaded(&self, status: &str) {
         if let Some(inner) = &self.0 {
             inner.say(&format!("READY=1\nSTATUS={}", one_line(status)));
         }
     }
 
-    /// The agent ends, and not by accident.
+    /// Reports an orderly shutdown.
     pub(crate) fn stopping(&self) {
         if let Some(inner) = &self.0 {
             inner.say("STOPPING=1\nSTATUS=stopping; tasks keep running");
         }
     }
 
-    /// The agent ends, and not before what `status` says; it is heard of again `within` that time.
+    /// Reports that shutdown is waiting for `status`, and extends the stop timeout by `timeout`.
     pub(crate) fn departing(&self, status: &str, within: Duration) {
         if let Some(inner) = &self.0 {
             inner.say(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}\nSTATUS={}", within.as_micros(), one_line(status)));
         }
     }
 
-    /// Says that this process is alive, twice in the time that systemd waits for it, for as long as tasks of the runtime are run. Never returns.
+    /// Sends two keepalives per watchdog period, as long as the runtime still runs tasks. Never returns.
     pub(crate) async fn keep_alive(self) {
         let Some((inner, within)) = self.0.as_ref().and_then(|inner| Some((inner, inner.watchdog?))) else {
             return std::future::pending().await;
@@ -116,7 +116,7 @@ impl Supervisor {
         beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             beats.tick().await;
-            // A new task has to find a worker: when all of them are stuck, nothing is said.
+            // A new task needs a free worker, so no keepalive is sent when all workers are stuck.
             if tokio::spawn(async {}).await.is_ok() {
                 inner.say("WATCHDOG=1");
             }
@@ -138,7 +138,7 @@ impl Inner {
     }
 }
 
-/// A status is one line: another one would be an assignment.
+/// Replaces control characters, because systemd would read a second line as another assignment.
 fn one_line(text: &str) -> String {
     text.replace(|c: char| c.is_control(), " ")
 }
@@ -148,7 +148,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// A socket as systemd has one, in a folder that is removed.
+    /// Binds a fake notification socket in a temporary directory.
     fn listen() -> (tempfile::TempDir, UnixDatagram, OsString) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
@@ -224,7 +224,7 @@ mod tests {
         assert_eq!(watchdog("3000000", None), Some(Duration::from_secs(3)));
         assert_eq!(watchdog("3000000", Some("8")), None, "it is another process's");
         assert_eq!((watchdog("0", None), watchdog("soon", None)), (None, None));
-        // Nobody listens there: it is logged, and that is all.
+        // A socket without a listener only causes a log message.
         supervisor(&[("NOTIFY_SOCKET", "/nonexistent/notify".into())]).ready("runs");
     }
 }

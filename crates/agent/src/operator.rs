@@ -1,5 +1,5 @@
-//! The token by which root on this machine is known to its agent: `/run/floe/tokens/PORT`, which only root and the agent can read. Each agent
-//! writes a new one once the port is its own: who took the port meanwhile, and was shown the one before, has nothing.
+//! The token that authenticates local root to the agent: `/run/floe/tokens/PORT`, readable only by root and the agent. Each agent writes a
+//! new token after binding the port, so a process that held the port in between and captured the old token gains nothing.
 
 use crate::files::write_whole;
 use anyhow::Context;
@@ -11,7 +11,7 @@ use std::{
 };
 use uuid::Uuid;
 
-/// The token of the agent that has this port. Where the file cannot be written, root needs a token as everybody else.
+/// Generates and writes the token for the agent on `port`. If the file cannot be written, root needs an ACL token like any other user.
 pub(super) fn token(port: u16) -> String {
     let path = floe_api::operator_token_file(port);
     let token = Uuid::new_v4().to_string();
@@ -21,7 +21,7 @@ pub(super) fn token(port: u16) -> String {
     token
 }
 
-/// Takes away what an agent left that looked who asks.
+/// Removes the token left by an earlier agent that had ACLs enabled.
 pub(super) fn forget(port: u16) {
     let path = floe_api::operator_token_file(port);
     match fs::remove_file(&path) {
@@ -35,7 +35,7 @@ pub(super) fn forget(port: u16) {
 
 fn write(path: &Path, token: &str) -> anyhow::Result<()> {
     let folder = path.parent().context("a token's file is in a folder")?;
-    // Others come by /run/floe to what is in it.
+    // Other users must be able to traverse /run/floe.
     if let Some(above) = folder.parent() {
         DirBuilder::new().recursive(true).mode(0o711).create(above).with_context(|| format!("make {}", above.display()))?;
     }

@@ -1,4 +1,5 @@
-//! Reading the configuration again: what can change without a restart does, what cannot is named, and what is invalid changes nothing.
+//! Configuration reloads. Reloadable options are applied, options that need a restart are reported, and an invalid configuration changes
+//! nothing.
 
 use super::{
     config::{AgentConfig, ConfigFile},
@@ -17,7 +18,7 @@ use tokio::{
     sync::mpsc,
 };
 
-/// The options that change without a restart, each with all that is in it. The NixOS modules have the same list.
+/// The options that apply without a restart, including everything nested in them. The NixOS modules have the same list.
 pub(super) const RELOADABLE: &[&str] = &[
     "client.drain_on_shutdown",
     "client.host_volume",
@@ -34,21 +35,21 @@ pub(super) const RELOADABLE: &[&str] = &[
     "snapshot",
 ];
 
-/// What asks for it: SIGHUP, and requests to the API.
+/// The sources of reload requests: SIGHUP and the API.
 pub(super) struct Requests {
     hangup: Option<Signal>,
     asked: mpsc::Receiver<ReloadRequest>,
 }
 
 impl Requests {
-    /// Listens to SIGHUP from now on, unless an agent that `args` started has no configuration file: it ends with its terminal. A signal that comes
-    /// while the agent starts is heard afterwards.
+    /// Installs the SIGHUP handler, unless the agent has no configuration file, in which case it exits with its terminal. A signal that
+    /// arrives during startup is handled afterwards.
     pub(super) fn listen(args: &AgentArgs, asked: mpsc::Receiver<ReloadRequest>) -> anyhow::Result<Self> {
         let hangup = (!args.config.is_empty()).then(|| signal(SignalKind::hangup())).transpose().context("install the SIGHUP handler")?;
         Ok(Self { hangup, asked })
     }
 
-    /// The next one; `None` for a signal, which nobody waits behind.
+    /// Waits for the next request. Returns `None` for a signal, which needs no reply.
     pub(super) async fn next(&mut self) -> Option<ReloadRequest> {
         let hangup = async {
             match &mut self.hangup {
@@ -63,10 +64,10 @@ impl Requests {
     }
 }
 
-/// A configuration that is in use, and where it came from.
+/// The active configuration and the arguments that it was loaded from.
 pub(super) struct Reloader<'a> {
     args: &'a AgentArgs,
-    /// The options as the agent goes by them.
+    /// The options currently in effect.
     present: Value,
     log_level: LogLevel,
 }
@@ -76,7 +77,7 @@ impl<'a> Reloader<'a> {
         Ok(Self { args, present: options(config)?, log_level })
     }
 
-    /// Reads the configuration again, does what it says as far as that goes, and tells everybody who wants to know.
+    /// Reloads the configuration, applies the reloadable options, and reports the result to the log, systemd and the caller.
     pub(super) async fn carry_out(&mut self, agent: &Agent, around: &Around, request: Option<ReloadRequest>) {
         around.supervisor.reloading();
         let result = self.reload(agent).await.map_err(|error| format!("{error:#}"));
@@ -84,7 +85,7 @@ impl<'a> Reloader<'a> {
             Ok(reloaded) => tracing::info!("{}", words(reloaded)),
             Err(error) => tracing::error!(error, "the configuration is rejected; the agent keeps its previous configuration"),
         }
-        // systemd goes on when it hears this, so it hears it before whoever asked does.
+        // systemd resumes on this message, so it is notified before the caller.
         around.supervisor.reloaded(&match &result {
             Ok(reloaded) if reloaded.need_restart.is_empty() => agent.status(),
             Ok(reloaded) => format!("{}; {}", agent.status(), words(reloaded)),
@@ -101,7 +102,7 @@ impl<'a> Reloader<'a> {
         let options = options(&wanted)?;
         let differ = differing(&self.present, &options);
         let (changed, need_restart) = differ.into_iter().partition(|option| RELOADABLE.contains(&option.as_str()));
-        // The last thing that can fail: from here on all of it is done.
+        // The last fallible step: after it, the whole reload is applied.
         agent.reconfigure(&wanted).await?;
         self.log_level.set(&wanted.log_level);
         RELOADABLE.iter().for_each(|option| take(&mut self.present, &options, option));
@@ -109,7 +110,7 @@ impl<'a> Reloader<'a> {
     }
 }
 
-/// What came of it, in words.
+/// Describes the result of a reload for the operator.
 pub fn words(reloaded: &AgentReloaded) -> String {
     let changed = match reloaded.changed.as_slice() {
         [] => "configuration reloaded".to_owned(),
@@ -121,7 +122,8 @@ pub fn words(reloaded: &AgentReloaded) -> String {
     }
 }
 
-/// An agent that waits for others has nothing yet that could change while it runs: it begins anew, unless what it would begin with is invalid.
+/// Handles a reload while the agent is waiting to join. Nothing is running yet, so the agent restarts, unless the new configuration is
+/// invalid.
 pub(super) fn while_waiting(args: &AgentArgs, around: &Around, request: Option<ReloadRequest>) {
     let result = AgentConfig::load(args).map(|_| AgentReloaded::default()).map_err(|error| format!("{error:#}"));
     match &result {
@@ -137,14 +139,14 @@ pub(super) fn while_waiting(args: &AgentArgs, around: &Around, request: Option<R
     }
 }
 
-/// Begins anew under the same process id. Returns only when that fails.
+/// Re-executes the agent under the same process ID. Returns only on failure.
 pub(super) fn begin_anew() -> anyhow::Error {
     let mut args = std::env::args_os();
     let error = Command::new("/proc/self/exe").arg0(args.next().unwrap_or_else(|| "floe".into())).args(args).exec();
     anyhow::Error::new(error).context("restart the agent")
 }
 
-/// The options of a configuration, those that a flag or the machine may decide as it came out.
+/// Serializes a configuration's options, with resolved values for those that a flag or the machine can determine.
 fn options(config: &AgentConfig) -> anyhow::Result<Value> {
     let options = ConfigFile {
         region: config.region.clone(),
@@ -157,7 +159,7 @@ fn options(config: &AgentConfig) -> anyhow::Result<Value> {
     serde_json::to_value(options).context("compare configurations")
 }
 
-/// The names of the options that are not the same; of one that is reloadable its own, whatever in it differs.
+/// Lists the options that differ. A difference nested in a reloadable option is reported under that option's name.
 fn differing(old: &Value, new: &Value) -> Vec<String> {
     let mut found = Vec::new();
     let mut open = vec![(String::new(), Some(old), Some(new))];
@@ -176,7 +178,7 @@ fn differing(old: &Value, new: &Value) -> Vec<String> {
     found
 }
 
-/// Takes an option over, with all that is in it.
+/// Copies one option, including everything nested in it.
 pub(super) fn take(into: &mut Value, from: &Value, option: &str) {
     let pointer = format!("/{}", option.replace('.', "/"));
     if let (Some(old), Some(new)) = (into.pointer_mut(&pointer), from.pointer(&pointer)) {

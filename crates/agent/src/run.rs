@@ -1,4 +1,4 @@
-//! Starting and stopping the parts of an agent.
+//! Starts and stops the agent's server and client.
 
 use super::{
     api::{self, Ports},
@@ -38,19 +38,19 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// How full the disk may be before folders of allocations that have ended go, in percent.
+/// Disk usage in percent above which the directories of terminal allocations are removed.
 const DEFAULT_GC_DISK_PERCENT: u8 = 80;
-/// The most time that tasks have to end after their kill signal.
+/// Default limit on the time that tasks have to exit after their kill signal.
 const DEFAULT_MAX_KILL_TIMEOUT: Nanos = Nanos::from_secs(30);
 
-/// How an agent ends.
+/// How an agent shuts down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Tasks run on.
+    /// Tasks keep running.
     Leave,
-    /// Tasks end, and nothing stays behind.
+    /// Tasks are stopped, and all state is removed.
     Everything,
-    /// A part had to stop; tasks run on.
+    /// A component failed. Tasks keep running.
     Failed(String),
 }
 
@@ -59,29 +59,29 @@ pub struct Agent {
     server: Option<Server>,
     client: Option<Client>,
     servings: Vec<Serving>,
-    /// Ends what looks after identity and membership.
+    /// Cancels the agent's background tasks.
     stop: CancellationToken,
     /// The local address of the HTTP API.
     pub http: SocketAddr,
     folder: PathBuf,
     mode: Mode,
     temporary: Option<Temporary>,
-    /// The servers that the configuration of a server names.
+    /// A server's configured join addresses.
     retry_join: watch::Sender<Vec<String>>,
-    /// The servers that it asks.
+    /// The servers that this agent calls.
     servers: Option<Servers>,
-    /// How its work moves when the machine goes down, if it does.
+    /// The drain to start when the machine shuts down, if configured.
     departs: watch::Sender<Option<DrainSpec>>,
-    /// The token by which root on this machine is known, if it is looked who asks.
+    /// The token that authenticates local root, if ACLs are enabled.
     operator: Option<String>,
-    /// Its configuration as its API shows it.
+    /// The configuration that `/v1/agent/self` returns.
     shown: Arc<RwLock<serde_json::Value>>,
     _bridge: Option<BridgeLock>,
     /// Keeps other agents and offline commands out of the data directory.
     _lock: DataFolder,
 }
 
-/// What the parts of an agent share.
+/// State shared by the server and the client during startup.
 struct Common<'a> {
     config: &'a AgentConfig,
     folder: &'a DataFolder,
@@ -89,17 +89,17 @@ struct Common<'a> {
     security: Security,
     channels: Channels,
     http: SocketAddr,
-    /// Where others reach the RPC port.
+    /// The advertised RPC address.
     rpc: String,
 }
 
 impl Agent {
-    /// Starts what the configuration asks for. `around` hears of it when that waits for others.
+    /// Starts the configured components. Reports through `lifecycle` when startup has to wait for other machines.
     pub async fn start(config: &AgentConfig, around: &Around) -> anyhow::Result<Agent> {
         if config.client {
             Self::check_host()?;
-            // A unit's UMask=0077 would close folders that tasks come by (/run/floe, their root file systems), and be the tasks' own. What is secret is made
-            // with a mode that says so.
+            // A unit's UMask=0077 would make directories that tasks traverse (/run/floe, their root file systems) inaccessible, and tasks
+            // would inherit it. Secret files are created with an explicit mode.
             umask(FileMode::from_bits_truncate(0o022));
         }
         let bridge = config.client.then(|| BridgeLock::take(&config.network.bridge)).transpose()?;
@@ -107,14 +107,14 @@ impl Agent {
         let folder = DataFolder::open(&path)?;
         let ports = Ports::open(SocketAddr::new(config.http_bind, config.http_port), config.api.as_ref()).await?;
         let rpc_listener = listen(SocketAddr::new(config.bind, config.rpc_port), "RPC").await?;
-        // Before it may wait for others: whoever waits for this agent wants to ask it then.
+        // Written before the agent may wait to join, because callers query it as soon as it reports readiness.
         let operator = operator_of(config, ports.here.address.port());
         let identity = match config.tls {
             true => {
                 let meanwhile = Meanwhile::new(&rpc_listener, &ports.here, around);
                 let identity = around.anew.run_until_cancelled(identity::open(config, &path, &meanwhile)).await.transpose()?;
                 meanwhile.end().await;
-                // Somebody may have been told so when it waited no more.
+                // A restart may have been promised to a caller just as the wait ended.
                 let identity = identity.filter(|_| !around.anew.is_cancelled());
                 Some(Arc::new(identity.ok_or_else(reload::begin_anew)?))
             }
@@ -188,7 +188,7 @@ impl Agent {
             access,
             version: VERSION,
         };
-        // The RPC port is open before the client starts, because that registers at once.
+        // Serve RPC before starting the client, which registers immediately.
         let router = match &self.server {
             Some(server) => rpc::router(server.clone(), peers.clone(), agent.clone()),
             None => rpc::node_router(agent.clone()),
@@ -235,12 +235,12 @@ impl Agent {
         sender
     }
 
-    /// The node's way out and back, where there is a node.
+    /// The shutdown drain for this agent's node; `None` without a client.
     fn departure(&self) -> anyhow::Result<Option<Departure>> {
         self.client.as_ref().map(|client| Departure::of(client.node_id(), self.http, &self.folder)).transpose()
     }
 
-    /// Has the node's work moved before the machine goes down, where that is wanted. Ends at once when somebody is in a `hurry`.
+    /// Drains the node if the machine is shutting down and a drain is configured. Returns immediately on a further signal.
     pub(super) async fn depart(&self, supervisor: &Supervisor, hurry: &mut Interrupts) {
         let terms = self.departs.borrow().clone();
         if let (Some(terms), Ok(Some(departure))) = (terms, self.departure()) {
@@ -248,7 +248,7 @@ impl Agent {
         }
     }
 
-    /// Starts what keeps certificate and membership true.
+    /// Spawns the tasks that keep the certificate, the CAs and the cluster membership current.
     fn look_after(&self, common: &Common<'_>, peers: &Peers, servers: &Servers) {
         let Some(identity) = common.identity.clone() else { return };
         tokio::spawn(identity::renew_in_time(identity.clone(), servers.clone(), self.stop.clone()));
@@ -260,16 +260,16 @@ impl Agent {
         }
     }
 
-    /// Says what runs where.
+    /// Logs the agent's roles, API address and data directory.
     pub(crate) fn say_where(&self) {
         let address = format!("http://{}", self.http);
         tracing::info!(%address, data = %self.folder.display(), version = VERSION, "floe agent started: {}", self.parts());
     }
 
-    /// Goes on as `config` says, as far as that needs no restart. Does all of it, or nothing.
+    /// Applies the reloadable parts of `config`, either all or none.
     pub(super) async fn reconfigure(&self, config: &AgentConfig) -> anyhow::Result<()> {
         if let Some(server) = &self.server {
-            // What ends with the process has a key that does, unless it was given one.
+            // A temporary agent keeps its throwaway key unless a key is configured.
             if self.temporary.is_none() || !config.keks.is_empty() {
                 let (config, folder) = (config.clone(), self.folder.clone());
                 let keks = tokio::task::spawn_blocking(move || config.open_keks(&folder)).await.context("load the keyring")??;
@@ -292,12 +292,12 @@ impl Agent {
         Ok(())
     }
 
-    /// What this agent is, and where.
+    /// The agent's roles and API address, for systemd's status line.
     pub(super) fn status(&self) -> String {
         format!("{} at http://{}", self.parts(), self.http)
     }
 
-    /// What this agent is.
+    /// The agent's roles.
     pub(crate) fn parts(&self) -> &'static str {
         match (&self.server, &self.client) {
             (Some(_), Some(_)) => "server and client",
@@ -306,19 +306,19 @@ impl Agent {
         }
     }
 
-    /// Waits until the node is known to the servers.
+    /// Waits until the node has registered with the servers.
     pub async fn wait_ready(&self) {
         if let Some(client) = &self.client {
             client.wait_registered().await;
         }
     }
 
-    /// The folder that holds the agent's state.
+    /// The agent's data directory.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Why a part stopped, once one does.
+    /// Waits until a component fails, and returns the reason.
     pub async fn failure(&self) -> String {
         match &self.server {
             Some(server) => loop {
@@ -332,11 +332,11 @@ impl Agent {
         }
     }
 
-    /// Stops everything in an order in which nobody loses what he needs.
+    /// Stops all components, each before those that it depends on.
     pub async fn stop(&self, ending: Ending) {
         self.stop.cancel();
         if let Some(client) = &self.client {
-            // Nobody would find tasks again whose folder goes.
+            // Tasks cannot be reattached once their data directory is removed.
             if ending == Ending::Everything || self.temporary.is_some() {
                 client.end("the agent is stopping").await;
             } else {
@@ -363,7 +363,7 @@ impl Agent {
     }
 }
 
-/// Waits for a signal, or for a part that cannot go on.
+/// Waits for a stop signal or a component failure.
 pub(super) async fn wait_for_end(agent: &Agent, interrupts: &mut Interrupts) -> Ending {
     let end = if agent.mode == Mode::Everything { Ending::Everything } else { Ending::Leave };
     tokio::select! {
@@ -372,17 +372,17 @@ pub(super) async fn wait_for_end(agent: &Agent, interrupts: &mut Interrupts) -> 
     }
 }
 
-/// Ctrl-C, SIGTERM, and for what ends with its terminal SIGHUP. They count from the moment this is made: one that comes while an agent starts
-/// does not end the process before it has tidied up.
+/// SIGINT, SIGTERM and, for an agent that exits with its terminal, SIGHUP. Handlers are installed on construction, so a signal during
+/// startup does not kill the process before it has cleaned up.
 pub struct Interrupts(Vec<Signal>);
 
 impl Interrupts {
-    /// Listens from now on.
+    /// Installs the signal handlers.
     pub fn listen() -> anyhow::Result<Self> {
         Self::to(&[SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()])
     }
 
-    /// As [`Interrupts::listen`], for what has something else to do at SIGHUP.
+    /// Like [`Interrupts::listen`], for an agent that reloads on SIGHUP.
     pub(super) fn but_hangup() -> anyhow::Result<Self> {
         Self::to(&[SignalKind::interrupt(), SignalKind::terminate()])
     }
@@ -391,13 +391,13 @@ impl Interrupts {
         kinds.iter().map(|kind| signal(*kind).context("install signal handlers")).collect::<anyhow::Result<_>>().map(Self)
     }
 
-    /// Waits for the next one.
+    /// Waits for the next signal.
     pub async fn next(&mut self) {
         futures::future::select_all(self.0.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
     }
 }
 
-/// The token of root on this machine, if the agent looks who asks.
+/// Creates the token for local root if ACLs are enabled, and removes any old one otherwise.
 fn operator_of(config: &AgentConfig, port: u16) -> Option<String> {
     if !config.acl {
         operator::forget(port);
@@ -405,7 +405,7 @@ fn operator_of(config: &AgentConfig, port: u16) -> Option<String> {
     config.acl.then(|| operator::token(port))
 }
 
-/// The servers that an agent may ask: itself, or those that it was told of.
+/// The servers that an agent may call: itself if it is a server, otherwise the configured ones and those from the join response.
 fn known_servers(common: &Common<'_>) -> Vec<String> {
     if common.config.server {
         return vec![common.rpc.clone()];
@@ -440,7 +440,7 @@ async fn open_consensus(common: &Common<'_>, peers: &Peers) -> anyhow::Result<Co
     Ok(consensus)
 }
 
-/// Notes in the identity file that this server is a member, as soon as it is.
+/// Records Raft membership in the identity file as soon as this server becomes a member.
 async fn note_membership(consensus: Consensus, identity: Arc<Identity>) {
     let mut changes = consensus.watch();
     loop {
@@ -487,7 +487,7 @@ fn server_config(config: &AgentConfig) -> ServerConfig {
     }
 }
 
-/// What can be said otherwise of a node that runs.
+/// The node settings that can change while the client runs.
 fn description(config: &AgentConfig) -> Description {
     let client = &config.file.client;
     Description {
@@ -546,7 +546,7 @@ fn client_config(common: &Common<'_>, servers: Servers, task_api: mpsc::Sender<T
         cgroup_parent: text(&client.cgroup_parent, floe_runtime::DEFAULT_CGROUP_PARENT),
         reserve: Reserve {
             cpu_mhz: client.reserved.cpu,
-            // It was checked.
+            // Validated when the configuration was loaded.
             cores: parse_core_list(&client.reserved.cores).unwrap_or_default(),
             memory_mb: client.reserved.memory,
             disk_mb: client.reserved.disk,
@@ -563,7 +563,7 @@ fn client_config(common: &Common<'_>, servers: Servers, task_api: mpsc::Sender<T
     }
 }
 
-/// The configuration as `/v1/agent/self` shows it.
+/// The configuration that `/v1/agent/self` returns.
 fn shown_config(config: &AgentConfig, folder: &Path) -> serde_json::Value {
     serde_json::json!({
         "Region": config.region,
@@ -581,7 +581,7 @@ fn shown_config(config: &AgentConfig, folder: &Path) -> serde_json::Value {
 }
 
 impl Agent {
-    /// Checks that tasks can run here before anything is started, so that the message is about that.
+    /// Checks that this machine can run tasks. Called before anything starts, so that the error names the real cause.
     pub fn check_host() -> anyhow::Result<()> {
         let problems = floe_runtime::preflight();
         if problems.is_empty() {

@@ -1,5 +1,5 @@
-//! The folder of an agent that leaves nothing behind. It is always the same one for one network, so that the next agent finds (and ends) what
-//! one that was killed left running.
+//! The data directory of an agent that leaves nothing behind. The path is fixed per network namespace, so the next agent finds and stops
+//! the tasks that a killed agent left running.
 
 use anyhow::Context;
 use floe_consensus::DataFolder;
@@ -8,17 +8,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Where such folders are: on a disk, and not where another user could be first.
+/// The parent directory: on disk, and where no other user can create the path first.
 const PARENT: &str = "/var/lib";
 
-/// A folder that goes with its agent.
+/// A data directory that is removed when its agent stops.
 #[derive(Debug)]
 pub(crate) struct Temporary {
     path: PathBuf,
 }
 
 impl Temporary {
-    /// The folder called `name`, empty.
+    /// Creates the directory `name`, clearing any earlier one.
     pub(crate) fn take(name: &str) -> anyhow::Result<Self> {
         let path = path(name);
         clear(&path)?;
@@ -30,7 +30,7 @@ impl Temporary {
         &self.path
     }
 
-    /// Removes it. To be called when nothing of the agent runs any more.
+    /// Removes the directory. Call this only after the agent has fully stopped.
     pub(crate) fn remove(&self) {
         if let Err(error) = std::fs::remove_dir_all(&self.path) {
             tracing::warn!(%error, folder = %self.path.display(), "failed to remove the data directory");
@@ -46,7 +46,7 @@ fn path(name: &str) -> PathBuf {
     }
 }
 
-/// Ends what an earlier agent that was killed left behind, and forgets its state.
+/// Stops the tasks that a killed agent left behind, and removes its state.
 fn clear(path: &Path) -> anyhow::Result<()> {
     if !path.exists() {
         return Ok(());

@@ -1,5 +1,5 @@
-//! What an agent does while it is in no cluster yet: it says what it waits for, to systemd and on its HTTP port, and its configuration can be read
-//! again, for it may be that which keeps it out.
+//! An agent's behaviour before it has joined a cluster. It reports what it is waiting for to systemd and on its HTTP port, and accepts
+//! reloads, because the configuration may be what prevents joining.
 
 use super::notify::Supervisor;
 use anyhow::Context;
@@ -9,30 +9,28 @@ use std::sync::OnceLock;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Whom an agent speaks with about itself.
+/// The agent's links to systemd and to reload requests, and its startup state.
 #[derive(Clone, Debug, Default)]
 pub struct Around {
-    /// Who started it.
     pub(crate) supervisor: Supervisor,
-    /// Has its configuration read again.
+    /// Requests a configuration reload.
     pub(crate) reloads: Reloads,
-    /// Whether it waits for what only others can do; then nothing of it runs yet.
+    /// Whether the agent is waiting for other machines, in which case no component is running yet.
     waits: watch::Sender<bool>,
-    /// Ends the waiting: the agent begins anew.
+    /// Cancelled to abort the wait and restart the agent.
     pub(super) anew: CancellationToken,
 }
 
 impl Around {
-    /// An agent that `supervisor` started and that reads its configuration again.
     pub(super) fn new(supervisor: Supervisor, reloads: Reloads) -> Self {
         Self { supervisor, reloads, ..Self::default() }
     }
 
-    /// What comes of `next` while this agent waits for others. `next` is asked only then, and must lose nothing when it is dropped.
+    /// Returns the result of `next`, polling it only while the agent is waiting for other machines. `next` must be cancel-safe.
     pub(super) async fn while_waiting<T>(&self, mut next: impl AsyncFnMut() -> T) -> T {
         let mut waits = self.waits.subscribe();
         loop {
-            // This has a sender, so there is always one.
+            // Cannot fail, because `self` holds the sender.
             let _ = waits.wait_for(|waits| *waits).await;
             tokio::select! {
                 biased;
@@ -43,12 +41,12 @@ impl Around {
     }
 }
 
-/// What an agent has until it is in a cluster: its ports, which say that it is in none.
+/// The listeners of an agent that has not joined a cluster yet, which report that state to callers.
 pub(super) struct Meanwhile<'a> {
     pub(super) rpc: &'a Listener,
     http: &'a Listener,
     around: &'a Around,
-    /// What its HTTP port answers, once it waits.
+    /// The status message and the HTTP server that returns it, once the agent is waiting.
     api: OnceLock<(watch::Sender<String>, Serving)>,
 }
 
@@ -57,7 +55,7 @@ impl<'a> Meanwhile<'a> {
         Self { rpc, http, around, api: OnceLock::new() }
     }
 
-    /// The agent waits for what only others can do, as `status` says: whoever waits for this agent to be ready must not wait for them.
+    /// Marks the agent as waiting for other machines. Also reports readiness, so that dependent units do not wait for those machines too.
     pub(super) fn wait_for(&self, status: &str) -> anyhow::Result<()> {
         if self.api.get().is_none() {
             let (say, said) = watch::channel(format!("this machine has not joined a cluster yet: {status}"));
@@ -70,14 +68,14 @@ impl<'a> Meanwhile<'a> {
         Ok(())
     }
 
-    /// What whoever asks is told from now on.
+    /// Sets the message that API callers receive.
     pub(super) fn say(&self, words: String) {
         if let Some((say, _)) = self.api.get() {
             say.send_replace(words);
         }
     }
 
-    /// It waits no more. Who asked before is answered first.
+    /// Ends the wait, after responding to requests in flight.
     pub(super) async fn end(&self) {
         if let Some((_, serving)) = self.api.get() {
             serving.stop().await;

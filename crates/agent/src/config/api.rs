@@ -1,29 +1,28 @@
-//! Where others reach the HTTP API, and how they speak with it.
+//! Remote access to the HTTP API: bind address and TLS.
 
 use super::{ConfigFile, place::Machine};
 use anyhow::bail;
 use std::{net::IpAddr, path::PathBuf};
 
-/// The HTTP API beyond this machine.
+/// Settings for remote API callers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Api {
-    /// Where it listens.
     pub(crate) bind: IpAddr,
     pub(crate) tls: ApiTls,
 }
 
-/// What a user's program sees who it speaks with by.
+/// The source of the API's TLS certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ApiTls {
-    /// A certificate of the cluster's authority.
+    /// Issued by the cluster CA.
     Cluster,
-    /// One of the operator's, with its key.
+    /// Supplied by the operator, with its key.
     Files { certificate: PathBuf, key: PathBuf },
-    /// Nothing: everybody on the way reads and changes what is said.
+    /// No TLS: anyone on the network path can read and modify the traffic.
     Off,
 }
 
-/// What the configuration says of it; `None` when the API stays on this machine.
+/// Reads the remote API settings; `None` if the API is on loopback only.
 pub(super) fn configured(file: &ConfigFile, machine: &Machine, (acl, server): (bool, bool)) -> anyhow::Result<Option<Api>> {
     let (address, tls) = (&file.addresses.http, &file.tls);
     let files = [&tls.cert_file, &tls.key_file].map(|path| Some(PathBuf::from(path)).filter(|_| !path.is_empty()));

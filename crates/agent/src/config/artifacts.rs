@@ -1,4 +1,4 @@
-//! Artifacts of tasks: how much, how long, and which folders of the node they may come from.
+//! `client.artifact`: size limits, timeouts, and the host directories that artifacts may be copied from.
 
 use super::ArtifactBlock;
 use anyhow::{Context, bail};
@@ -9,10 +9,10 @@ use std::{
     time::Duration,
 };
 
-/// The most folders: each is mounted for every download.
+/// Maximum entries in `file_folders`. Each one is mounted for every download.
 pub(super) const MAX_FILE_FOLDERS: usize = 64;
 
-/// What a client is told about artifacts.
+/// Builds the client's artifact settings.
 pub(super) fn settings(block: &ArtifactBlock) -> anyhow::Result<ArtifactSettings> {
     let default = ArtifactLimits::default();
     let time = |name: &str, value: Option<Nanos>, default: Duration| match value {
@@ -50,7 +50,7 @@ fn folder(text: &str) -> anyhow::Result<PathBuf> {
     Ok(path.components().collect())
 }
 
-/// A number of bytes with a unit; no limit for nothing.
+/// Parses a size with an optional unit. Zero means unlimited.
 pub(super) fn bytes(text: &str) -> Option<u64> {
     parse_bytes(text).map(|bytes| if bytes == 0 { u64::MAX } else { bytes })
 }

@@ -1,10 +1,10 @@
-//! The `autoscaler` block: whether the servers carry out scaling policies, and whom those may ask. Reads no token.
+//! The `autoscaler` block: whether the servers evaluate scaling policies, and which services they may call. Reads no token.
 
 use super::{AutoscalerBlock, check, pool_scaling};
 use anyhow::{Context, bail};
 use floe_server::{AutoscalerConfig, PrometheusConfig};
 
-/// What the block asks for; `None` when policies are left to others.
+/// Builds the autoscaler's settings; `None` if it is disabled in favour of an external one.
 pub(super) fn configured(block: Option<&AutoscalerBlock>, is_server: bool) -> anyhow::Result<Option<AutoscalerConfig>> {
     let Some(AutoscalerBlock { enabled, prometheus, hcloud, scaling }) = block else { return Ok(Some(AutoscalerConfig::default())) };
     if !is_server {

@@ -1,4 +1,4 @@
-//! How many servers begin a cluster, and the secret that they share.
+//! Cluster bootstrap settings: the number of initial servers and their shared secret.
 
 use super::{ServerBlock, snapshot::CREDENTIALS_DIRECTORY};
 use anyhow::{Context, bail};
@@ -7,10 +7,10 @@ use floe_pki::{BootstrapSecret, Role};
 use std::{collections::BTreeMap, os::unix::fs::MetadataExt, path::Path, str::FromStr};
 use zeroize::Zeroizing;
 
-/// The largest file of a secret in bytes.
+/// Maximum size of a secret file.
 const MAX_SECRET_BYTES: usize = 4096;
 
-/// Refuses numbers of servers that cannot begin a cluster.
+/// Validates `server.bootstrap_expect`.
 pub(super) fn check(server: &ServerBlock) -> anyhow::Result<()> {
     match server.bootstrap_expect.unwrap_or(1) {
         0 => bail!("server.bootstrap_expect is 0: use 1 to {MAX_EXPECT}, or omit it to join an existing cluster"),
@@ -30,8 +30,8 @@ pub(super) fn check(server: &ServerBlock) -> anyhow::Result<()> {
     }
 }
 
-/// What the secret's file holds. A server that is in a cluster needs it only to check host secrets, so it may be gone, or be empty, as a credential of the
-/// unit is whose source is gone.
+/// Reads the bootstrap secret. A server that has joined needs it only to verify host secrets, so the file may be missing, or empty like a
+/// systemd credential whose source is gone.
 pub(super) fn secret(server: &ServerBlock) -> anyhow::Result<Option<BootstrapSecret>> {
     read_secret("bootstrap secret", &server.bootstrap_secret_file)
 }
@@ -58,7 +58,7 @@ where
     if file.is_empty() || !path.exists() {
         return Ok(None);
     }
-    // systemd lets a unit's user read its credentials by an access list, and the mode then shows that list's mask as the group's.
+    // systemd grants the unit's user access to credentials through a POSIX ACL, whose mask shows up in the group bits of the mode.
     let is_credential = std::env::var_os(CREDENTIALS_DIRECTORY).is_some_and(|folder| path.parent() == Some(Path::new(&folder)));
     let others = if is_credential { 0o037 } else { 0o077 };
     if path.metadata().with_context(what)?.mode() & others != 0 {

@@ -1,4 +1,4 @@
-//! What is wrong with a configuration that has the right form.
+//! Semantic validation of a decoded configuration.
 
 use super::{AutopilotBlock, ClientBlock, ServerBlock};
 use anyhow::bail;
@@ -10,10 +10,10 @@ use floe_model::{
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
-/// The most folders with files about devices: they are read every ten seconds.
+/// Maximum number of CDI spec directories. They are read every ten seconds.
 pub(super) const MAX_CDI_FOLDERS: usize = 8;
 
-/// Refuses what the server part cannot do.
+/// Validates the `server` block.
 pub(super) fn server(server: &ServerBlock) -> anyhow::Result<()> {
     if server.num_schedulers == Some(0) {
         bail!("server.num_schedulers is 0: nothing would be scheduled; omit it for one worker per core");
@@ -31,7 +31,7 @@ pub(super) fn server(server: &ServerBlock) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Refuses what would never find a server healthy: one is heard of with each heartbeat, of the servers' timings.
+/// Rejects a contact threshold that no server could meet, given the Raft heartbeat interval.
 pub(super) fn autopilot(autopilot: &AutopilotBlock, timings: &Timings) -> anyhow::Result<()> {
     let heartbeat = timings.heartbeat;
     if let Some(contact) = autopilot.last_contact_threshold.filter(|contact| contact.to_std() <= heartbeat) {
@@ -40,10 +40,10 @@ pub(super) fn autopilot(autopilot: &AutopilotBlock, timings: &Timings) -> anyhow
     Ok(())
 }
 
-/// The most time that a node's work may have to move when its machine goes down: systemd waits half an hour before it does not ask any more.
+/// Maximum deadline for a drain at shutdown. systemd forces a power-off after 30 minutes.
 const MAX_DRAIN_DEADLINE: Nanos = Nanos::from_mins(25);
 
-/// What every task has for itself: nothing of the machine can stand there.
+/// Paths that are private to each task, so no host path can be mounted on them.
 const TASKS_OWN: [&str; 14] = [
     "/",
     "/etc/hostname",
@@ -80,7 +80,7 @@ fn chroot_env(view: &BTreeMap<String, String>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Refuses what the client part cannot do.
+/// Validates the `client` block.
 pub(super) fn client(client: &ClientBlock) -> anyhow::Result<()> {
     if let Some(folder) = client.cdi_spec_dirs.iter().flatten().find(|f| !f.starts_with('/')) {
         bail!("client.cdi_spec_dirs: {folder:?} must be an absolute path");
@@ -131,7 +131,7 @@ pub(super) fn client(client: &ClientBlock) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The path that an option names, if it names one.
+/// Parses an optional absolute path.
 pub(super) fn path(option: &str, text: &str) -> anyhow::Result<Option<PathBuf>> {
     if text.is_empty() {
         return Ok(None);

@@ -5,7 +5,7 @@ use anyhow::{Context, anyhow, bail};
 use serde_json::{Map, Value, json};
 use std::path::{Path, PathBuf};
 
-/// The largest configuration file in bytes.
+/// Maximum size of a configuration file.
 const MAX_FILE_BYTES: usize = 1 << 20;
 
 /// Reads and merges the files; later ones override earlier ones.
@@ -19,7 +19,7 @@ pub(super) fn read(paths: &[PathBuf]) -> anyhow::Result<Value> {
     Ok(merged)
 }
 
-/// The configuration files that a path names: itself, or the `.hcl` and `.json` files of a folder in order of name.
+/// Expands a path to configuration files: the file itself, or a directory's `.hcl` and `.json` files sorted by name.
 fn files_of(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let wanted = |p: &Path| has_extension(p, &["hcl", "json"]);
     if !path.is_dir() {
@@ -72,7 +72,7 @@ fn merge_repeated(value: &mut Value) {
     }
 }
 
-/// Lays `over` on `base`: objects key by key, everything else as a whole.
+/// Merges `overlay` into `base`. Objects merge key by key; any other value is replaced.
 fn merge(base: &mut Value, over: Value) {
     match (base, over) {
         (Value::Object(base), Value::Object(over)) => {

@@ -1,4 +1,4 @@
-//! Drivers of the operator's.
+//! `client.driver`: external task drivers supplied by the operator.
 
 use super::DriverBlock;
 use anyhow::bail;
@@ -6,12 +6,12 @@ use floe_model::validate::OWN_DRIVERS;
 use floe_runtime::ExternalDriver;
 use std::{collections::BTreeMap, path::Path};
 
-/// The most drivers of a node: each is asked every ten seconds how it is.
+/// Maximum external drivers per node. Each is fingerprinted every ten seconds.
 pub(super) const MAX_DRIVERS: usize = 16;
-/// The longest name of one, in bytes: it is a part of the names of attributes.
+/// Maximum length of a driver name, which becomes part of node attribute names.
 const MAX_NAME_BYTES: usize = 64;
 
-/// What a client is told about them. Whether they answer is found out while it runs.
+/// Validates the driver blocks. Whether the drivers respond is checked at run time.
 pub(super) fn configured(blocks: &BTreeMap<String, DriverBlock>) -> anyhow::Result<Vec<ExternalDriver>> {
     if blocks.len() > MAX_DRIVERS {
         bail!("client.driver: there are {} drivers, and at most {MAX_DRIVERS} are allowed", blocks.len());

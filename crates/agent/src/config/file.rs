@@ -36,7 +36,7 @@ wire! {
         "floating_ip" floating_ip: Option<super::floating_ip::FloatingIpBlock>,
     }
 
-    /// Who carries out scaling policies.
+    /// The built-in autoscaler.
     pub(crate) struct AutoscalerBlock {
         "enabled" enabled: Option<bool>,
         "prometheus" prometheus: Option<PrometheusBlock>,
@@ -44,7 +44,7 @@ wire! {
         "scaling" scaling: BTreeMap<String, super::pool_scaling::PoolScalingBlock>,
     }
 
-    /// The Prometheus that policies may ask.
+    /// The Prometheus server that scaling policies query.
     pub(crate) struct PrometheusBlock {
         "address" address: String,
         "token_file" token_file: String,
@@ -94,7 +94,7 @@ wire! {
         "poll_interval" poll_interval: Option<Nanos>,
     }
 
-    /// What looks after the servers.
+    /// Autopilot: server health, voter promotion and dead server cleanup.
     pub(crate) struct AutopilotBlock {
         "cleanup_dead_servers" cleanup_dead_servers: Option<bool>,
         "last_contact_threshold" last_contact_threshold: Option<Nanos>,
@@ -104,7 +104,7 @@ wire! {
         "dead_server_timeout" dead_server_timeout: Option<Nanos>,
     }
 
-    /// The backups that the leader keeps.
+    /// Scheduled snapshots, taken by the leader.
     pub(crate) struct SnapshotBlock {
         "interval" interval: Option<Nanos>,
         "retain" retain: Option<u16>,
@@ -113,12 +113,12 @@ wire! {
         "aws_storage" aws_storage: AwsStorageBlock,
     }
 
-    /// A folder of the machine.
+    /// A local directory for snapshots.
     pub(crate) struct LocalStorageBlock {
         "path" path: String,
     }
 
-    /// A bucket of a store that speaks S3, Amazon's or another. The keys are in files.
+    /// An S3-compatible bucket for snapshots. Credentials are read from files.
     pub(crate) struct AwsStorageBlock {
         "s3_bucket" s3_bucket: String,
         "s3_region" s3_region: String,
@@ -132,7 +132,7 @@ wire! {
         "ca_cert" ca_cert: String,
     }
 
-    /// How agents speak with each other, and with users.
+    /// TLS for RPC and for the HTTP API.
     pub(crate) struct TlsBlock {
         "rpc" rpc: Option<bool>,
         "http" http: Option<bool>,
@@ -140,12 +140,12 @@ wire! {
         "key_file" key_file: String,
     }
 
-    /// Where it listens, beside loopback.
+    /// Bind addresses in addition to loopback.
     pub(crate) struct AddressesBlock {
         "http" http: String,
     }
 
-    /// Who may do what.
+    /// Access control.
     pub(crate) struct AclBlock {
         "enabled" enabled: Option<bool>,
         "open_bootstrap" open_bootstrap: Option<bool>,
@@ -164,12 +164,12 @@ wire! {
         "max_files" max_files: Option<u32>,
     }
 
-    /// What `/v1/metrics` shows.
+    /// Settings for `/v1/metrics`.
     pub(crate) struct TelemetryBlock {
         "publish_allocation_metrics" publish_allocation_metrics: Option<bool>,
     }
 
-    /// Where others reach this agent.
+    /// The addresses that this agent advertises.
     pub(crate) struct AdvertiseBlock {
         "rpc" rpc: String,
     }
@@ -180,7 +180,7 @@ wire! {
         "rpc" rpc: Option<u16>,
     }
 
-    /// The server part.
+    /// Server settings.
     pub(crate) struct ServerBlock {
         "enabled" enabled: Option<bool>,
         "bootstrap_expect" bootstrap_expect: Option<u16>,
@@ -204,12 +204,12 @@ wire! {
         "oidc_issuer" oidc_issuer: String,
     }
 
-    /// Another place for the same list.
+    /// An alternative location for `server.retry_join`.
     pub(crate) struct ServerJoinBlock {
         "retry_join" retry_join: Vec<String>,
     }
 
-    /// The client part.
+    /// Client settings.
     pub(crate) struct ClientBlock {
         "enabled" enabled: Option<bool>,
         "servers" servers: Vec<String>,
@@ -278,14 +278,14 @@ wire! {
         "consul_address" consul_address: String,
     }
 
-    /// What becomes of a node's work when its machine goes down.
+    /// The drain that starts when the machine shuts down.
     pub(crate) struct DrainOnShutdownBlock {
         "deadline" deadline: Option<Nanos>,
         "force" force: Option<bool>,
         "ignore_system_jobs" ignore_system_jobs: Option<bool>,
     }
 
-    /// Where logs of tasks are sent. Each type has some of the keys.
+    /// A destination for task logs. Each type uses a subset of the keys.
     pub(crate) struct LogForwardBlock {
         "type" kind: String,
         "labels" labels: BTreeMap<String, String>,
@@ -302,7 +302,7 @@ wire! {
         "batch_wait" batch_wait: Option<Nanos>,
     }
 
-    /// A driver of the operator's.
+    /// An external task driver.
     pub(crate) struct DriverBlock {
         "socket" socket: String,
     }
@@ -314,14 +314,14 @@ wire! {
         "reserved_ports" reserved_ports: String,
     }
 
-    /// A folder that jobs may ask for.
+    /// A host directory that jobs may mount.
     pub(crate) struct HostVolumeBlock {
         "path" path: String,
         "read_only" read_only: Option<bool>,
         "shared" shared: Option<bool>,
     }
 
-    /// What tasks have downloaded for them.
+    /// Artifact downloads.
     pub(crate) struct ArtifactBlock {
         "http_read_timeout" http_read_timeout: Option<Nanos>,
         "http_max_size" http_max_size: String,
@@ -332,12 +332,12 @@ wire! {
         "file_folders" file_folders: Vec<String>,
     }
 
-    /// Packages of Nix.
+    /// Nix packages.
     pub(crate) struct NixBlock {
         "trust_nodes" trust_nodes: Option<bool>,
     }
 
-    /// Images of containers.
+    /// Container images.
     pub(crate) struct ImagesBlock {
         "gc_delay" gc_delay: Option<Nanos>,
         "max_mb" max_mb: Option<u64>,
@@ -352,7 +352,7 @@ wire! {
         "registry" registry: BTreeMap<String, RegistryBlock>,
     }
 
-    /// A registry.
+    /// A container registry.
     pub(crate) struct RegistryBlock {
         "mirrors" mirrors: Vec<String>,
         "insecure" insecure: Option<bool>,
@@ -361,7 +361,7 @@ wire! {
         "password_file" password_file: String,
     }
 
-    /// What a client keeps for itself.
+    /// Resources withheld from scheduling.
     pub(crate) struct ReservedBlock {
         "cpu" cpu: u64,
         "cores" cores: String,
@@ -375,7 +375,7 @@ wire! {
         "config" config: PluginConfig,
     }
 
-    /// What drivers can be told.
+    /// The `config` block of a plugin.
     pub(crate) struct PluginConfig {
         "enabled" enabled: Option<bool>,
     }

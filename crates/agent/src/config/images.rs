@@ -1,4 +1,4 @@
-//! Images of containers: registries, and how long images stay.
+//! `client.images`: container registries and image retention.
 
 use super::{ImagesBlock, RegistryBlock, snapshot::CREDENTIALS_DIRECTORY};
 use anyhow::{Context, bail};
@@ -8,10 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The largest file with a password, in bytes.
+/// Maximum size of a password file.
 const MAX_PASSWORD_BYTES: usize = 16 << 10;
 
-/// What a client is told about images.
+/// Builds the client's image settings.
 pub(super) fn settings(block: &ImagesBlock) -> anyhow::Result<ImageSettings> {
     let default = PullSettings::default();
     let registries = block.registry.iter().map(|(name, registry)| {
@@ -52,10 +52,10 @@ fn registry(block: &RegistryBlock) -> anyhow::Result<RegistrySettings> {
     })
 }
 
-/// A password, without the line break that editors leave.
+/// Reads a password file, dropping trailing line breaks.
 fn password(path: &str) -> anyhow::Result<String> {
     let what = || format!("password_file {path}");
-    // systemd lets a unit's user read its credentials by an access list, and the mode then shows that list's mask as the group's.
+    // systemd grants the unit's user access to credentials through a POSIX ACL, whose mask shows up in the group bits of the mode.
     let is_credential = std::env::var_os(CREDENTIALS_DIRECTORY).is_some_and(|folder| Path::new(path).parent() == Some(Path::new(&folder)));
     let others = if is_credential { 0o037 } else { 0o077 };
     if Path::new(path).metadata().with_context(what)?.mode() & others != 0 {

@@ -1,4 +1,5 @@
-//! The `keyring` blocks: where the keys are that wrap the cluster's root keys. Reads no key; `floe_keyring::Keks` does.
+//! The `keyring` blocks, which locate the key-encryption keys that wrap the cluster's root keys. The keys themselves are read by
+//! `floe_keyring::Keks`.
 
 use super::check;
 use anyhow::{Context, bail};
@@ -8,9 +9,9 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::{collections::BTreeMap, path::PathBuf};
 
-/// What names the folder of a service's credentials.
+/// The environment variable that names a systemd unit's credentials directory.
 const CREDENTIALS: &str = "CREDENTIALS_DIRECTORY";
-/// The kinds, in the order in which they are asked: what is here first, then what is far.
+/// The providers in the order in which they are tried: local before remote.
 const KINDS: [&str; 4] = ["file", "credential", "age", "transit"];
 
 wire! {
@@ -48,7 +49,7 @@ wire! {
     }
 }
 
-/// The key-encryption keys that the blocks name, in the order in which they are asked.
+/// Returns the configured key-encryption keys, in the order in which they are tried.
 pub(super) fn configs(blocks: &BTreeMap<String, Value>, is_server: bool) -> anyhow::Result<Vec<KekConfig>> {
     if let Some(other) = blocks.keys().find(|kind| !KINDS.contains(&kind.as_str())) {
         bail!("{}", refusal(other));
@@ -74,7 +75,7 @@ pub(super) fn configs(blocks: &BTreeMap<String, Value>, is_server: bool) -> anyh
     Ok(found)
 }
 
-/// One block, or the list that several of one kind are.
+/// Treats a single block and a list of repeated blocks alike.
 fn instances(value: &Value) -> Vec<&Value> {
     match value {
         Value::Array(several) => several.iter().collect(),
@@ -136,7 +137,7 @@ fn path(option: &str, text: &str) -> anyhow::Result<PathBuf> {
     check::path(option, text)?.with_context(|| format!("{option} is missing"))
 }
 
-/// Why a kind is refused, with what there is instead.
+/// The error message for an unsupported provider, with an alternative.
 fn refusal(kind: &str) -> String {
     match kind {
         "aead" => "keyring \"aead\" would store the key next to the data it encrypts, which protects nothing: use keyring \"file\" (floe \

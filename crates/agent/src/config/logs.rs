@@ -1,4 +1,4 @@
-//! Where the logs of tasks are sent: journald, files, and servers that speak Loki's or OpenTelemetry's language.
+//! `client.log_forward`: task log destinations (journald, files, Loki and OpenTelemetry).
 
 use super::{LogForwardBlock, artifacts::bytes, check};
 use anyhow::{Context, bail};
@@ -6,21 +6,21 @@ use floe_client::{LogCredentials, LogForwarder, LogServer, LogSink, MAX_LINE_BYT
 use floe_model::Nanos;
 use std::{collections::BTreeMap, net::IpAddr};
 
-/// The most forwarders: each reads all logs by itself.
+/// Maximum number of forwarders. Each reads all logs independently.
 pub(super) const MAX_FORWARDERS: usize = 8;
-/// The most labels of one.
+/// Maximum labels per forwarder.
 pub(super) const MAX_LABELS: usize = 16;
-/// The least and the most bytes that are sent at once.
+/// The allowed range of `batch_size`.
 const BATCH_BYTES: std::ops::RangeInclusive<usize> = 2 * MAX_LINE_BYTES..=16 << 20;
-/// The longest that lines wait for others.
+/// Maximum time that a line waits for its batch to fill.
 const MAX_BATCH_WAIT: Nanos = Nanos::from_secs(60);
-/// Where journald listens.
+/// journald's socket.
 const JOURNAL: &str = "/run/systemd/journal/socket";
 
 const FILE_KEYS: &[&str] = &["path", "max_files", "max_file_size"];
 const SERVER_KEYS: &[&str] = &["address", "headers", "token_file", "username", "password_file", "ca_cert", "batch_size", "batch_wait"];
 
-/// The forwarders that the blocks ask for.
+/// Builds the configured forwarders.
 pub(super) fn forwarders(blocks: &BTreeMap<String, LogForwardBlock>) -> anyhow::Result<BTreeMap<String, LogForwarder>> {
     if blocks.len() > MAX_FORWARDERS {
         bail!("client.log_forward: there are {} forwarders, and at most {MAX_FORWARDERS} are allowed", blocks.len());
@@ -48,7 +48,7 @@ fn forwarder(block: &LogForwardBlock) -> anyhow::Result<LogForwarder> {
     Ok(LogForwarder { sink: sink?, labels: labels(&block.labels)? })
 }
 
-/// Refuses keys that a forwarder of this type would not look at.
+/// Rejects keys that do not apply to the forwarder's type.
 fn refuse_what_is_for_others(block: &LogForwardBlock, keys: &[&str]) -> anyhow::Result<()> {
     let (given, default) = (serde_json::to_value(block)?, serde_json::to_value(LogForwardBlock::default())?);
     let is_for_others = |key: &&String| given.get(*key) != default.get(*key) && !keys.contains(&key.as_str());
@@ -114,13 +114,13 @@ fn credentials(block: &LogForwardBlock) -> anyhow::Result<Option<LogCredentials>
     }
 }
 
-/// The whole address of the API. Lines may be sent in the clear over a network that is one's own; a secret may not.
+/// Builds the full API URL. Log lines may be sent in plaintext over a private network, but credentials may not.
 fn url(address: &str, path_of_api: &str, has_secret: bool) -> anyhow::Result<String> {
     let example = "write https://HOST:PORT";
     if address.is_empty() {
         bail!("address is missing: {example}");
     }
-    // Before anything repeats it.
+    // Checked first, because later errors quote the address.
     if address.contains('@') {
         bail!("address contains a username or password: use username and password_file instead");
     }
@@ -140,7 +140,7 @@ fn url(address: &str, path_of_api: &str, has_secret: bool) -> anyhow::Result<Str
     Ok(format!("{address}{path_of_api}"))
 }
 
-/// Labels become names of fields and columns elsewhere.
+/// Validates labels, which become field and column names at the destination.
 fn labels(labels: &BTreeMap<String, String>) -> anyhow::Result<BTreeMap<String, String>> {
     if labels.len() > MAX_LABELS {
         bail!("labels: there are {}, and at most {MAX_LABELS} are allowed", labels.len());

@@ -1,20 +1,20 @@
-//! Addresses of this machine, as a configuration names them: by themselves, by the network that they are in, or by their interface.
+//! Resolves configured addresses of this machine, given literally, by network or by interface.
 //!
-//! | form | is |
+//! | Form | Resolves to |
 //! |---|---|
 //! | `10.0.1.2`, `fd00::2` | that address |
-//! | `10.0.0.0/16` | the address that this machine has in the network |
-//! | `{{ GetInterfaceIP "enp7s0" }}` | the address of the interface, as Nomad's configurations write it; of IPv4, if it has one |
+//! | `10.0.0.0/16` | this machine's address in the network |
+//! | `{{ GetInterfaceIP "enp7s0" }}` | the interface's address, preferring IPv4 (Nomad's syntax) |
 //! | `{{ GetPrivateIP }}` and similar | the first match of a [`Selector`] |
 //!
-//! A machine that has none or several of what is asked for is told so: an agent that took any of them would be reached by luck.
+//! No match and several matches are both errors: an arbitrarily chosen address might be unreachable.
 
 use super::sockaddr::Selector;
 use anyhow::{Context, anyhow, bail};
 use nix::ifaddrs::getifaddrs;
 use std::net::IpAddr;
 
-/// Where an address comes from.
+/// A parsed address setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Place {
     Ip(IpAddr),
@@ -23,19 +23,19 @@ enum Place {
     Template(Selector),
 }
 
-/// What this machine has: interfaces with an address each.
+/// The machine whose interfaces addresses are resolved against.
 pub(super) enum Machine {
-    /// This one, as it is now.
+    /// This machine, with its current interfaces.
     This,
-    /// One that is not looked at: a configuration is only checked. [`STAND_IN`] stands for what it will have.
+    /// Another machine, for validation only. Every lookup resolves to [`PLACEHOLDER_IP`].
     Another,
 }
 
-/// An address that is nobody's (RFC 5737).
+/// An address reserved for documentation (RFC 5737).
 const STAND_IN: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 
 impl Machine {
-    /// The address that `text` names; `option` is where it stands.
+    /// Resolves the address in `text`. `option` names the setting in errors.
     pub(super) fn address(&self, option: &str, text: &str) -> anyhow::Result<IpAddr> {
         let place = parse(text).with_context(|| format!("{option} {text:?}"))?;
         match (place, self) {
@@ -49,7 +49,7 @@ impl Machine {
     }
 }
 
-/// Whether a text names an address in one of the forms that are looked up.
+/// Whether `text` is a network or a template rather than a literal address.
 pub(super) fn is_looked_up(text: &str) -> bool {
     text.contains('/') || text.contains("{{")
 }
@@ -86,7 +86,7 @@ fn width(address: IpAddr) -> u32 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-/// The address of a place among those of a machine's interfaces, or why there is not just one.
+/// Finds the one interface address that matches `spec`, or explains why there is none or more than one.
 fn find(place: &Place, all: &[(String, IpAddr)]) -> Result<IpAddr, String> {
     let mut found: Vec<IpAddr> = match place {
         Place::Ip(ip) => vec![*ip],

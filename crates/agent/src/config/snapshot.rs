@@ -1,4 +1,4 @@
-//! When and where the leader keeps backups, as the configuration says it.
+//! The `snapshot` block: the schedule and targets of the leader's snapshots.
 
 use super::{AwsStorageBlock, SnapshotBlock};
 use anyhow::{Context, bail};
@@ -10,10 +10,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Where systemd puts the credentials of a unit (`LoadCredential=`).
+/// The environment variable that names a systemd unit's credentials directory (`LoadCredential=`).
 pub(super) const CREDENTIALS_DIRECTORY: &str = "CREDENTIALS_DIRECTORY";
 
-/// Refuses backups that would not be made, or not be kept.
+/// Rejects settings with which no snapshot would be taken or retained.
 pub(super) fn check(snapshot: &SnapshotBlock, is_server: bool) -> anyhow::Result<()> {
     if *snapshot == SnapshotBlock::default() {
         return Ok(());
@@ -44,14 +44,14 @@ pub(super) fn check(snapshot: &SnapshotBlock, is_server: bool) -> anyhow::Result
     bucket(&snapshot.aws_storage).map(drop)
 }
 
-/// What to do with a key that is written into the configuration; `None` for everything else.
+/// The error message if the unknown key is an inline S3 credential, otherwise `None`.
 pub(super) fn key_in_the_open(unknown: &str) -> Option<String> {
     let name = unknown.strip_prefix("snapshot.aws_storage.")?;
     let name = ["access_key_id", "secret_access_key"].into_iter().find(|key| name.split(' ').next() == Some(*key))?;
     Some(format!("credentials are not allowed in the configuration: write the {name} to a file and set snapshot.aws_storage.{name}_file"))
 }
 
-/// What a configuration that was checked asks for.
+/// Builds the snapshot settings from a validated block.
 pub(super) fn config(wanted: &SnapshotBlock) -> Option<SnapshotConfig> {
     let default = Schedule::default();
     let schedule = Schedule {
@@ -65,7 +65,7 @@ pub(super) fn config(wanted: &SnapshotBlock) -> Option<SnapshotConfig> {
     (!targets.is_empty()).then_some(SnapshotConfig { targets, schedule })
 }
 
-/// The bucket, if there is one.
+/// Builds the S3 settings, if a bucket is configured.
 fn bucket(block: &AwsStorageBlock) -> anyhow::Result<Option<Config>> {
     const BLOCK: &str = "snapshot.aws_storage";
     if *block == AwsStorageBlock::default() {
@@ -93,7 +93,7 @@ fn bucket(block: &AwsStorageBlock) -> anyhow::Result<Option<Config>> {
     let config = Config {
         bucket: block.s3_bucket.clone(),
         region: block.s3_region.clone(),
-        // Amazon's certificates have a name for each bucket without dots; those of other stores often have not.
+        // Amazon's certificates cover virtual-hosted names of buckets without dots; those of other stores often do not.
         path_style: block.s3_force_path_style.unwrap_or(!block.s3_endpoint.is_empty() || block.s3_bucket.contains('.')),
         endpoint,
         key_prefix: format!("{}{slash}", block.s3_key_prefix),
@@ -106,7 +106,7 @@ fn bucket(block: &AwsStorageBlock) -> anyhow::Result<Option<Config>> {
     Ok(Some(config))
 }
 
-/// Where the keys are: in one file, or in two.
+/// Locates the S3 credentials, in one file or two.
 fn credentials(block: &AwsStorageBlock) -> anyhow::Result<CredentialFiles> {
     let (one, id, secret) = (&block.credentials_file, &block.access_key_id_file, &block.secret_access_key_file);
     match (one.is_empty(), id.is_empty(), secret.is_empty()) {
@@ -116,7 +116,7 @@ fn credentials(block: &AwsStorageBlock) -> anyhow::Result<CredentialFiles> {
     }
 }
 
-/// An absolute path as it is; a bare name is one of the unit's credentials.
+/// Resolves a credential path: an absolute path is used as is, and a bare name is a systemd credential.
 fn credential(path: &str) -> anyhow::Result<PathBuf> {
     if Path::new(path).is_absolute() {
         return Ok(PathBuf::from(path));

@@ -1,4 +1,4 @@
-//! The `vault` and `consul` blocks: what templates read outside of the cluster, and which part of it is open to which jobs. Reads no token.
+//! The `vault` and `consul` blocks: the external stores that templates read, and the paths that each job may read. Reads no token.
 
 use super::{ConsulBlock, VaultBlock, check};
 use anyhow::{Context, bail};
@@ -6,18 +6,18 @@ use floe_client::{JOB_PART, NAMESPACE_PART, Store, StoreSettings, store_address}
 use floe_model::Nanos;
 use std::collections::BTreeMap;
 
-/// What jobs may read where nothing is said: what people keep for a job under its namespace and name.
+/// By default, a job may read only the paths under its own namespace and name.
 const DEFAULT_PATHS: [(Store, &str); 2] = [(Store::Vault, "secret/data/{{namespace}}/{{job}}"), (Store::Consul, "{{namespace}}/{{job}}")];
-/// Where Consul's agent of the same machine listens.
+/// The address of the local Consul agent.
 const CONSUL: &str = "http://127.0.0.1:8500";
-/// How long until a value is looked for again, where nothing is said.
+/// How often values are polled by default.
 const POLL_INTERVAL: Nanos = Nanos::from_secs(30);
-/// The least and the most of that.
+/// The allowed range of `poll_interval`.
 const POLL_INTERVALS: std::ops::RangeInclusive<Nanos> = Nanos::from_secs(1)..=Nanos::from_mins(60);
-/// The most folders of a store.
+/// Maximum entries in a store's `paths`.
 const MAX_PATHS: usize = 64;
 
-/// The stores that the blocks ask for.
+/// Builds the settings of the configured stores.
 pub(super) fn configured(
     vault: Option<&VaultBlock>,
     consul: Option<&ConsulBlock>,
@@ -58,7 +58,7 @@ fn of_consul(block: &ConsulBlock) -> anyhow::Result<StoreSettings> {
     let ConsulBlock { address, token_file, ca_file, paths, poll_interval, .. } = block;
     let address = match address.as_str() {
         "" => CONSUL.to_owned(),
-        // As Consul's own programs write it.
+        // Consul's own tools omit the scheme.
         bare if !bare.contains("://") => format!("http://{bare}"),
         whole => whole.to_owned(),
     };
@@ -111,7 +111,7 @@ fn interval(wanted: Option<Nanos>) -> anyhow::Result<std::time::Duration> {
     Ok(wanted.to_std())
 }
 
-/// What to write instead of a key that other agents have; `None` for everything else.
+/// The error message if the unknown key is an inline token, which Nomad allows, otherwise `None`.
 pub(super) fn instead_of(unknown: &str) -> Option<String> {
     let key = unknown.split(' ').next()?;
     match key {

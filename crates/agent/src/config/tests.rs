@@ -325,7 +325,7 @@ fn the_example_has_every_setting_and_its_comments_are_true() {
     assert_eq!((whole.http_port, whole.rpc_port), (floe_api::HTTP_PORT, floe_api::RPC_PORT));
 }
 
-/// What the NixOS modules know of the agent's keys. They refuse at evaluation what the agent would refuse on the machine.
+/// The NixOS modules keep a copy of the agent's keys, so that they reject at evaluation time what the agent would reject on the machine.
 #[test]
 fn the_nixos_modules_know_the_same_keys() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../modules/keys.json");
@@ -343,7 +343,7 @@ fn the_nixos_modules_know_the_same_keys() {
     assert_eq!(list, current, "modules/keys.json is stale: run this test with ACCEPT=1");
 }
 
-/// Every key of a document, however deep.
+/// Returns every key of a document, recursively.
 pub(super) fn keys(value: &Value) -> Vec<String> {
     let Value::Object(map) = value else { return Vec::new() };
     map.iter().flat_map(|(key, value)| std::iter::once(key.clone()).chain(keys(value))).collect()

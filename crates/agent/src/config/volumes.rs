@@ -1,4 +1,4 @@
-//! Folders of the node that jobs may ask for.
+//! Host volumes: node directories that jobs may mount.
 
 use super::HostVolumeBlock;
 use anyhow::bail;
@@ -9,10 +9,10 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-/// The most volumes of a node: each is looked at every ten seconds, and told with each registration.
+/// Maximum static host volumes per node. Each is checked every ten seconds and sent with every node registration.
 pub(super) const MAX_HOST_VOLUMES: usize = 1_024;
 
-/// What a client is told about volumes. Whether the folders are there is found out while it runs.
+/// Validates the volume blocks. Whether the directories exist is checked at run time.
 pub(super) fn configured(blocks: &BTreeMap<String, HostVolumeBlock>) -> anyhow::Result<BTreeMap<String, HostVolume>> {
     if blocks.len() > MAX_HOST_VOLUMES {
         bail!("client.host_volume: there are {} volumes, and at most {MAX_HOST_VOLUMES} are allowed", blocks.len());
@@ -31,7 +31,7 @@ fn configured_one(name: &str, block: &HostVolumeBlock) -> anyhow::Result<HostVol
     Ok(HostVolume { path, read_only: block.read_only.unwrap_or(false), shared: block.shared })
 }
 
-/// Where volumes are made that the cluster wants. In the agent's own folder there is one place for them, and it needs no name.
+/// Parses `client.host_volumes_dir`. Inside the data directory, only the default location is allowed.
 pub(super) fn made_in(text: &str, data: Option<&Path>) -> anyhow::Result<Option<PathBuf>> {
     let path = folder("client.host_volumes_dir", text)?;
     let is_inside = |path: &PathBuf| data.is_some_and(|data| path.starts_with(data) && *path != data.join("host_volumes"));
@@ -44,7 +44,7 @@ pub(super) fn made_in(text: &str, data: Option<&Path>) -> anyhow::Result<Option<
     Ok(path)
 }
 
-/// A folder that may be left out.
+/// Parses an optional directory path.
 pub(super) fn folder(what: &str, text: &str) -> anyhow::Result<Option<PathBuf>> {
     if text.is_empty() { Ok(None) } else { absolute(what, text).map(Some) }
 }
@@ -55,6 +55,6 @@ fn absolute(what: &str, text: &str) -> anyhow::Result<PathBuf> {
     if !path.is_absolute() || !is_plain || path == Path::new("/") || text.contains('\0') {
         bail!("{what} {text:?} must be an absolute path of a directory, without \"..\", and not /");
     }
-    // Without what means nothing: "//a/./b/" is /a/b.
+    // Normalizes the path: "//a/./b/" becomes /a/b.
     Ok(path.components().collect())
 }

@@ -1,4 +1,5 @@
-//! The identity of a first server of a cluster that begins again under its old authority: its key is new, its certificate is as good as any.
+//! The identity of the first server of a cluster that is recovered under its old CA. The key is new, and the certificate is an ordinary
+//! one.
 
 use super::{AgentConfig, IdentityFile, Record, name, now};
 use anyhow::Context;
@@ -6,7 +7,7 @@ use floe_pki::{AgentId, Authority, Keypair, Request, Role};
 use floe_server::rpc::CERTIFICATE_LIFETIME;
 use std::{path::Path, sync::Arc};
 
-/// Who is to be the first server. Nothing of it is on disk yet.
+/// The new identity of the recovered cluster's first server. Not on disk until it is saved.
 pub struct Heir {
     file: IdentityFile,
     record: Record,
@@ -14,10 +15,10 @@ pub struct Heir {
 }
 
 impl Heir {
-    /// A new server with these authorities, whose keys it has; the first one signs. `data` is its data folder.
+    /// Creates a server identity that trusts `cas` and holds their keys. The first CA signs the certificate.
     ///
     /// # Errors
-    /// When there is no authority, it has ended, or the configured name cannot be certified.
+    /// If there is no CA, the CA has expired, or the configured name is not valid in a certificate.
     pub fn new(config: &AgentConfig, data: &Path, authorities: Vec<Authority>) -> anyhow::Result<Self> {
         let key = Keypair::generate();
         let signer = authorities.first().context("there is no CA")?;
@@ -28,7 +29,7 @@ impl Heir {
             certificate: certificate.to_vec(),
             authorities: authorities.iter().map(|authority| authority.certificate().to_vec()).collect(),
             is_founder: true,
-            // Its log is there before the identity is: without it, it must not come back.
+            // The Raft log is written before the identity, and the server must not start without it.
             was_member: true,
             ..Record::default()
         };
@@ -36,15 +37,15 @@ impl Heir {
         Ok(Self { file: IdentityFile::at(data), record, id: key.id() })
     }
 
-    /// Its id.
+    /// The new server's ID.
     pub fn id(&self) -> AgentId {
         self.id
     }
 
-    /// Puts it on disk.
+    /// Writes the identity file.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    /// If the file cannot be written.
     pub fn save(&self) -> anyhow::Result<()> {
         self.file.save(&self.record)
     }

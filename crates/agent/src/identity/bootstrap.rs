@@ -1,6 +1,6 @@
-//! Waiting for the other servers that are to begin the cluster, until this one is its first or is let in by one that is in it.
+//! Waits for the other initial servers, until this server either bootstraps the cluster or is admitted by a member.
 //!
-//! What to do is decided by [`floe_control::bootstrap`]; here the others are asked, and this server answers them on its RPC port.
+//! [`floe_control::bootstrap`] makes the decisions. This module polls the peers and responds to them on the RPC port.
 
 use super::{AgentConfig, CERTIFICATE_LIFETIME, IdentityFile, Meanwhile, Record, name, now};
 use anyhow::{Context, bail};
@@ -26,26 +26,25 @@ use std::{
 };
 use tokio::{sync::watch, time::Instant};
 
-/// The pause between two rounds of questions.
+/// Delay between polling rounds.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long one of the others may take to answer.
+/// How long a peer may take to respond.
 const ANSWER: Duration = Duration::from_secs(5);
-/// The most bytes of an answer.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
-/// How soon the log says the same again, and how late at most.
+/// The initial and maximum interval between repeats of the same log message.
 const SAY_AGAIN: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 
-/// What came of waiting.
+/// The result of waiting.
 pub(super) enum Outcome {
-    /// This server begins the cluster, with these (itself among them).
+    /// This server bootstraps the cluster with these servers, including itself.
     First(BTreeSet<AgentId>),
-    /// This server lets this one in, with this token.
+    /// `server` admits this server with `token`.
     LetIn { token: String, server: String },
     /// The cluster exists already, and this server joins it with its host secret.
     Enroll(HostSecret),
 }
 
-/// A server that waits.
+/// The state of a server that is waiting to bootstrap.
 struct Waiting<'a> {
     file: &'a IdentityFile,
     secret: BootstrapSecret,
@@ -56,7 +55,7 @@ struct Waiting<'a> {
     notice: Notice<'a>,
 }
 
-/// Waits until this server is the first of a cluster or may join one.
+/// Waits until this server may bootstrap a cluster or join one.
 pub(super) async fn wait(
     config: &AgentConfig,
     file: &IdentityFile,
@@ -82,7 +81,7 @@ pub(super) async fn wait(
     let supports = (!record.supports.is_empty()).then(|| record.supports.parse()).transpose().context("identity file")?;
     let (own, told) = watch::channel(Founder { id: key.id(), expect, supports });
     let serving = serve_meanwhile(config, key, meanwhile, (secret.clone(), told))?;
-    // The others may be started only after this one.
+    // Report readiness now, because the other servers may only be started after this one.
     meanwhile.wait_for(&format!("waiting to bootstrap a cluster of {expect} servers"))?;
     tracing::info!(server = %key.id(), servers = others.join(", "), "waiting to bootstrap a cluster of {expect} servers");
     if let Some(warning) = warn_of_even(usize::from(expect)) {
@@ -95,7 +94,7 @@ pub(super) async fn wait(
     outcome
 }
 
-/// Answers on the RPC port for as long as it waits. The certificate is of an authority that nobody knows: it proves nothing, and need not.
+/// Serves the RPC port while waiting. The certificate comes from a throwaway CA; it authenticates nothing and does not need to.
 fn serve_meanwhile(
     config: &AgentConfig,
     key: &Keypair,
@@ -142,7 +141,7 @@ impl Waiting<'_> {
         }
     }
 
-    /// Asks one of the others how far it is.
+    /// Queries a peer's bootstrap status.
     async fn ask(&self, address: &str, own: AgentId) -> Result<(AgentId, Standing), String> {
         let (question, message) = seal_question(&self.secret, own)?;
         let request = hyper::Request::post(self.channels.uri(address, BOOTSTRAP)).body(Full::new(Bytes::from(message)));
@@ -160,7 +159,7 @@ impl Waiting<'_> {
     }
 }
 
-/// What an answer means. A server that refuses will not say otherwise later.
+/// Converts a peer's response into an observation. A rejection is permanent, so it is an error.
 fn interpret(
     address: &str,
     answer: Result<(AgentId, Standing), String>,
@@ -181,7 +180,7 @@ fn interpret(
     })
 }
 
-/// Says what is waited for: in the log when it changes and again after ever longer pauses, and at any time to who asks.
+/// Reports what the server is waiting for: in the log on each change and then with exponential backoff, and to API callers at any time.
 struct Notice<'a> {
     meanwhile: &'a Meanwhile<'a>,
     last: String,

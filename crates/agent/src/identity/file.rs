@@ -1,4 +1,4 @@
-//! The file that holds a machine's identity: one file, so that it is always whole.
+//! The identity file. Everything is in one file so that updates are atomic.
 
 use anyhow::{Context, bail};
 use floe_pki::{Authority, CertificateDer, Clock, Credentials, Keypair, Role, Trust};
@@ -12,31 +12,31 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-/// Its name in the data folder.
+/// The file name in the data directory.
 const NAME: &str = "identity";
-/// Far more than a record can have.
+/// Far larger than any valid record.
 const MAX_BYTES: usize = 64 << 10;
 
-/// What the file holds.
+/// The contents of the identity file.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Record {
     pub(super) key: Vec<u8>,
-    /// Empty while this machine is joining: its key is kept, because a token that was used lets only that one in again.
+    /// Empty while this machine is joining. The key is already persisted then, because a used token only readmits the same key.
     pub(super) certificate: Vec<u8>,
     pub(super) authorities: Vec<Vec<u8>>,
-    /// The key of the first authority; empty on clients.
+    /// The private key of the first CA; empty on clients.
     pub(super) authority_key: Vec<u8>,
-    /// Further authorities whose keys this server has, while one is replaced: certificate and key.
+    /// Certificate and key of each additional CA that this server holds during a CA rotation.
     pub(super) other_keys: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The change of the authorities that this machine goes by.
+    /// The round of the cluster's CA set that this machine has adopted.
     pub(super) authorities_round: u64,
     pub(super) is_founder: bool,
-    /// Which server this one supports to begin the cluster; empty when none, and of no meaning once it is in a cluster.
+    /// The server that this one has voted for to bootstrap the cluster. Empty if none, and unused after joining.
     pub(super) supports: String,
-    /// The servers that began the cluster with this one, until the cluster knows them.
+    /// The initial servers, kept until they are recorded in the cluster state.
     pub(super) founders: Vec<String>,
-    /// This server's part in the agreement has begun: without its log it must not come back under the same id.
+    /// Whether this server has been a Raft member. If so, it must not return under the same ID without its log.
     pub(super) was_member: bool,
 }
 
@@ -50,7 +50,7 @@ impl Record {
         Ok(Credentials::new(key, CertificateDer::from(self.certificate.clone()), self.trust()?, clock)?)
     }
 
-    /// The authorities whose keys a server has, the one that signs first; none on a client.
+    /// The CAs whose keys this server holds, the signing CA first. Empty on clients.
     pub(super) fn keys(&self) -> anyhow::Result<Vec<Authority>> {
         let first =
             self.authorities.first().filter(|_| !self.authority_key.is_empty()).map(|certificate| (certificate, &self.authority_key));
@@ -58,7 +58,7 @@ impl Record {
         Ok(first.into_iter().chain(others).map(|(certificate, key)| Authority::from_parts(certificate, key)).collect::<Result<_, _>>()?)
     }
 
-    /// Keeps the keys of these authorities.
+    /// Replaces the stored CA keys.
     pub(super) fn set_keys(&mut self, keys: &[Arc<Authority>]) {
         self.authority_key.clear();
         self.other_keys.clear();
@@ -77,11 +77,11 @@ impl Record {
     }
 }
 
-/// Where the identity is kept. Only root may read it.
+/// A handle to the identity file, which only root may read.
 #[derive(Clone, Debug)]
 pub(crate) struct IdentityFile {
     path: PathBuf,
-    /// One change at a time.
+    /// Serializes edits.
     turn: Arc<Mutex<()>>,
 }
 
@@ -94,7 +94,7 @@ impl IdentityFile {
         &self.path
     }
 
-    /// What the file says, if there is one.
+    /// Reads the file; `None` if it does not exist.
     pub(super) fn load(&self) -> anyhow::Result<Option<Record>> {
         let what = || format!("identity file {}", self.path.display());
         let metadata = match std::fs::symlink_metadata(&self.path) {
@@ -115,12 +115,12 @@ impl IdentityFile {
         floe_model::msgpack::from_slice(&bytes).map(Some).with_context(damaged)
     }
 
-    /// Writes the file: the old content or the new one is there, whatever happens.
+    /// Replaces the file atomically, so a crash leaves either the old or the new contents.
     pub(super) fn save(&self, record: &Record) -> anyhow::Result<()> {
         let what = || format!("write identity file {}", self.path.display());
         let bytes = Zeroizing::new(rmp_serde::to_vec_named(record).with_context(what)?);
         let fresh = self.path.with_extension("new");
-        // One that a crash left behind may have other rights.
+        // A file left by a crash may have different permissions.
         let _ = std::fs::remove_file(&fresh);
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh).with_context(what)?;
         file.write_all(&bytes).and_then(|()| file.sync_all()).with_context(what)?;
@@ -129,7 +129,7 @@ impl IdentityFile {
         File::open(folder).and_then(|f| f.sync_all()).with_context(what)
     }
 
-    /// Changes what the file holds.
+    /// Reads, modifies and saves the record.
     pub(super) fn edit(&self, change: impl FnOnce(&mut Record)) -> anyhow::Result<()> {
         let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         let mut record = self.load()?.with_context(|| format!("identity file {} is missing", self.path.display()))?;
@@ -137,7 +137,7 @@ impl IdentityFile {
         self.save(&record)
     }
 
-    /// Notes that this server is a member from now on.
+    /// Records that this server is a Raft member.
     pub(crate) fn note_membership(&self) -> anyhow::Result<()> {
         if self.was_member()? {
             return Ok(());
@@ -145,12 +145,12 @@ impl IdentityFile {
         self.edit(|record| record.was_member = true)
     }
 
-    /// This server begins anew: without a log, under its id, in a cluster that lets it. For one whose part in the agreement ended with its cluster.
+    /// Lets this server rejoin under its ID without a log. For a server whose Raft membership ended with its old cluster.
     pub(crate) fn forget_membership(&self) -> anyhow::Result<()> {
         self.edit(|record| (record.was_member, record.is_founder) = (false, false))
     }
 
-    /// Whether this server has been a member.
+    /// Whether this server has been a Raft member.
     pub(crate) fn was_member(&self) -> anyhow::Result<bool> {
         Ok(self.load()?.is_some_and(|r| r.was_member))
     }

@@ -1,4 +1,4 @@
-//! Joining: a token, a key, and a server that can be reached make a certificate.
+//! Joining a cluster: a server exchanges a join token and a certificate request for a certificate.
 
 use super::{AgentConfig, Meanwhile, Record, name, now};
 use anyhow::{Context, bail};
@@ -11,25 +11,24 @@ use http_body_util::Full;
 use hyper::{Request, StatusCode};
 use std::time::Duration;
 
-/// How long a server may take to answer.
+/// How long a server may take to respond.
 const ANSWER: Duration = Duration::from_secs(15);
-/// The pause before all servers are asked again.
+/// Delay before all servers are tried again.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The most bytes of an answer.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
 
-/// What a server said.
+/// The result of one join attempt.
 enum Answer {
     Joined(Box<Joined>),
-    /// It will say the same next time.
+    /// A permanent rejection.
     Refused(String),
-    /// Another one, or this one later, may say otherwise.
+    /// A temporary failure: another server, or a later attempt, may succeed.
     NotNow(String),
 }
 
-/// Asks one server after the other until one lets this machine in or refuses, `first` before those of the configuration.
+/// Tries each server in turn until one admits or rejects this machine, `first` before the configured ones.
 ///
-/// `meanwhile` hears of it when none could be reached: that is no failure of this agent.
+/// If no server is reachable, the agent reports through `pending` that it is waiting, and does not fail.
 pub(super) async fn join(
     config: &AgentConfig,
     token: &str,
@@ -40,7 +39,7 @@ pub(super) async fn join(
     let token: JoinToken = token.parse().context("join token")?;
     let configured = if config.server { &config.retry_join } else { &config.file.client.servers };
     let mut servers = first.to_vec();
-    // All servers may have the same list, and this one does not listen yet.
+    // All servers may share one list, and this server is not serving RPC yet.
     let own = config.advertised(meanwhile.rpc.address);
     servers.extend(configured.iter().filter(|s| !first.contains(s) && **s != own).cloned());
     if servers.is_empty() {

@@ -1,7 +1,8 @@
-//! Who this machine is in the cluster: its key, its certificate, whom it believes; made or asked for at the first start, renewed in time.
+//! This machine's cluster identity: its key, certificate and trusted CAs. Created or requested on the first start, and renewed before
+//! expiry.
 //!
-//! A machine has one identity, whatever parts run on it. The first server of a cluster makes the cluster's authority; everybody else joins with
-//! a token or a host secret. Servers that begin a cluster together agree first on which of them is the first.
+//! A machine has one identity, whether it runs a server, a client or both. The first server creates the cluster CA; all other machines join
+//! with a token or a host secret. Servers that bootstrap a cluster together first agree on which of them is the first.
 
 mod again;
 mod bootstrap;
@@ -25,27 +26,27 @@ use floe_server::{
 pub(super) use renew::{follow_authorities, renew_in_time};
 use std::path::Path;
 
-/// Who this machine is.
+/// This machine's identity.
 pub(super) struct Identity {
     pub(super) credentials: Credentials,
-    /// Servers have the authorities' keys, and let others in.
+    /// The CA keys with which a server admits other machines. `None` on clients.
     pub(super) signers: Option<Signers>,
-    /// Held by whoever exchanges certificate or trust.
+    /// Held while the certificate or the trusted CAs are replaced.
     changing: tokio::sync::Mutex<()>,
     pub(super) file: IdentityFile,
-    /// This machine made the cluster.
+    /// Whether this machine bootstrapped the cluster.
     pub(super) is_founder: bool,
-    /// Servers that it was told of when it joined.
+    /// Server addresses from the join response.
     pub(super) servers: Vec<String>,
 }
 
-/// The present time.
+/// The current wall-clock time.
 pub(super) fn now() -> Timestamp {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
 }
 
-/// The identity of this machine: the one that it has, or a new one. Joining waits for a server that can be reached.
+/// Loads this machine's identity, or creates one. Joining waits until a server is reachable.
 pub(super) async fn open(config: &AgentConfig, data: &Path, meanwhile: &Meanwhile<'_>) -> anyhow::Result<Identity> {
     let file = IdentityFile::at(data);
     let found = file.load()?;
@@ -53,7 +54,7 @@ pub(super) async fn open(config: &AgentConfig, data: &Path, meanwhile: &Meanwhil
     let (record, servers) = match found {
         Some(record) if !is_new => (record, Vec::new()),
         begun => {
-            // Before a join token is spent.
+            // Checked before a join token is spent.
             if config.server {
                 refuse_foreign_log(&file)?;
             }
@@ -80,7 +81,7 @@ pub(super) async fn open(config: &AgentConfig, data: &Path, meanwhile: &Meanwhil
     Ok(Identity { credentials, signers, changing: tokio::sync::Mutex::default(), is_founder: record.is_founder, servers, file })
 }
 
-/// The keys of authorities: a further one gets into the identity file before it counts.
+/// Wraps the CA keys so that each new key is persisted in the identity file before it is used.
 fn signers(keys: Vec<Authority>, file: &IdentityFile) -> Signers {
     let file = file.clone();
     Signers::new(keys, move |authority| {
@@ -141,7 +142,7 @@ async fn make(
     }
 }
 
-/// A machine that is in no cluster yet: its key is on disk before anybody hears of its id.
+/// The identity of a machine that has not joined yet. Its key is persisted before any other machine learns its ID.
 struct Begun {
     key: Keypair,
     record: Record,
@@ -160,7 +161,7 @@ impl Begun {
     }
 }
 
-/// A log without the identity that it belongs to is of another server.
+/// Rejects a Raft log without an identity, because it belongs to another server.
 fn refuse_foreign_log(file: &IdentityFile) -> anyhow::Result<()> {
     if file.path().with_file_name("server").join("raft.redb").exists() {
         bail!(
@@ -172,7 +173,7 @@ fn refuse_foreign_log(file: &IdentityFile) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A new cluster, with this machine as its first server.
+/// Creates a new cluster CA and this machine's identity as its first server.
 fn found(config: &AgentConfig, key: &Keypair) -> anyhow::Result<Record> {
     let authority = Authority::create(ClusterId::draw(), now(), AUTHORITY_LIFETIME).context("create the cluster CA")?;
     let request = Request::verify(&key.request(&name(config)?)).context("issue this server's certificate")?;
@@ -188,7 +189,7 @@ fn found(config: &AgentConfig, key: &Keypair) -> anyhow::Result<Record> {
 }
 
 impl Identity {
-    /// Tells the cluster which servers began it, if this one began it with others and it does not know yet.
+    /// Records the initial servers in the cluster state, if this server bootstrapped the cluster with others and has not done so yet.
     pub(super) async fn name_founders(&self, server: &Server) -> anyhow::Result<()> {
         let founders = self.file.load()?.map(|record| record.founders).unwrap_or_default();
         if founders.is_empty() {

@@ -1,4 +1,4 @@
-//! What keeps an identity true: the next certificate after two thirds of the last one's life, and the authorities that the cluster goes by.
+//! Keeps the identity current: renews the certificate after two thirds of its lifetime, and tracks the cluster's CAs.
 
 use super::{Identity, Record, now};
 use anyhow::{Context, anyhow, bail};
@@ -12,16 +12,15 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-/// How often the clock is looked at. A clock that jumps, or a machine that slept, is noticed within as much.
+/// How often the renewal time is checked. This bounds how late a clock jump or a suspend is noticed.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// How soon a server is asked again that did not answer.
+/// Delay before a failed CA sync is retried.
 const TRY_AGAIN: Duration = Duration::from_secs(5);
-/// How long a server may take to answer.
+/// How long a server may take to respond.
 const ANSWER: Duration = Duration::from_secs(15);
-/// The most bytes of an answer.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
 
-/// Keeps the certificate young until `stop`.
+/// Renews the certificate whenever it is due, until `stop` is cancelled.
 pub(crate) async fn renew_in_time(identity: Arc<Identity>, servers: Servers, stop: CancellationToken) {
     loop {
         if now() >= identity.credentials.validity().renew_at() {
@@ -43,7 +42,7 @@ async fn renew(identity: &Identity, servers: &Servers) -> anyhow::Result<()> {
     take(identity, certificate, &trusted, |_| {})
 }
 
-/// Goes by the authorities that the servers name, until `stop`. `server` is this agent's own part, on a server: it needs their keys, too.
+/// Tracks the CAs that the servers announce, until `stop` is cancelled. `server` is the local server, if any, which also needs the CA keys.
 pub(crate) async fn follow_authorities(identity: Arc<Identity>, servers: Servers, server: Option<Server>, stop: CancellationToken) {
     let mut said = String::new();
     loop {
@@ -65,7 +64,7 @@ pub(crate) async fn follow_authorities(identity: Arc<Identity>, servers: Servers
     }
 }
 
-/// Says whom this agent trusts, hears whom it should, and does so.
+/// Reports the CAs that this agent trusts and adopts those in the response. Returns the delay until the next sync.
 async fn follow(identity: &Identity, servers: &Servers, server: Option<&Server>) -> anyhow::Result<Duration> {
     let credentials = &identity.credentials;
     let trusts = credentials.trust().certificates().iter().map(|der| Fingerprint::of(der).to_string()).collect();
@@ -79,7 +78,7 @@ async fn follow(identity: &Identity, servers: &Servers, server: Option<&Server>)
     Ok(Duration::from_millis(answer.again_ms.max(100)))
 }
 
-/// Trusts these authorities and no others, with a certificate of the first one.
+/// Trusts exactly the given CAs, and ensures that the certificate is issued by the first.
 async fn adopt(identity: &Identity, servers: &Servers, server: Option<&Server>, wanted: &Authorities) -> anyhow::Result<()> {
     let credentials = &identity.credentials;
     let signer = wanted.certificates.first().context("the servers returned no CA")?;
@@ -106,7 +105,7 @@ async fn adopt(identity: &Identity, servers: &Servers, server: Option<&Server>, 
     Ok(())
 }
 
-/// The next certificate: made here on a server, by the authority that is the first of `trusted`; else a server's.
+/// Gets a new certificate. A server issues its own with the first CA in `trusted`; a client requests one from a server.
 async fn next_certificate(identity: &Identity, servers: &Servers, trusted: &[Vec<u8>]) -> anyhow::Result<CertificateDer<'static>> {
     let credentials = &identity.credentials;
     let me = credentials.me();
@@ -119,7 +118,7 @@ async fn next_certificate(identity: &Identity, servers: &Servers, trusted: &[Vec
     Ok(authority.issue(&Request::verify(&request)?, me.role, now(), CERTIFICATE_LIFETIME)?)
 }
 
-/// Exchanges certificate and trust, on disk and then in use, if they fit each other.
+/// Replaces the certificate and the trusted CAs if they are consistent, first on disk and then in memory.
 fn take(
     identity: &Identity,
     certificate: CertificateDer<'static>,
@@ -128,7 +127,7 @@ fn take(
 ) -> anyhow::Result<()> {
     let credentials = &identity.credentials;
     let trust = || Trust::new(trusted.iter().map(|der| CertificateDer::from(der.clone())).collect());
-    // What does not fit must not get to the disk.
+    // Validate first, so that an inconsistent identity never reaches the disk.
     Credentials::new(credentials.keypair().clone(), certificate.clone(), trust()?, Clock::new(now))?;
     identity.file.edit(|record| {
         record.certificate = certificate.to_vec();
@@ -141,7 +140,7 @@ fn take(
     Ok(credentials.replace(certificate, trust()?)?)
 }
 
-/// Gets an authority's key from another server, if this one does not have it.
+/// Fetches a CA key from another server, unless this server already has it.
 async fn fetch_key(identity: &Identity, channels: &Channels, server: &Server, certificate: &[u8]) -> anyhow::Result<()> {
     let Some(signers) = identity.signers.as_ref().filter(|signers| signers.find(certificate).is_none()) else { return Ok(()) };
     let consensus = server.consensus();
@@ -156,7 +155,7 @@ async fn fetch_key(identity: &Identity, channels: &Channels, server: &Server, ce
     bail!("no server provided the key of CA {}: {why}", Fingerprint::of(certificate))
 }
 
-/// Asks the server that is asked first.
+/// Calls the preferred server, and marks it as failed on error.
 async fn ask<A: DeserializeOwned>(servers: &Servers, path: &str, question: &impl Serialize) -> anyhow::Result<A> {
     let server = servers.first().context("this agent has no known servers")?;
     post(servers.channels(), &server, path, question).await.inspect_err(|_| servers.failed(&server))

@@ -8,7 +8,7 @@ use std::path::Path;
 
 /// The marker's file name.
 pub const REJOIN_MARKER: &str = "rejoin-required";
-/// The start of the names of the directories that hold the old files.
+/// The name prefix of the directories that hold the old files.
 pub const BACKUP_PREFIX: &str = "before-reset.";
 
 /// The agent ID and the CA keys in the identity file of `dir`, if it is readable. Only servers have CA keys.

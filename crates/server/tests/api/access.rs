@@ -1,4 +1,4 @@
-//! Who may ask what: every route, for nobody, for readers, for writers, and for who may do everything; and how policies and tokens are made.
+//! Access control: every route for anonymous callers, readers, writers and management tokens, and the creation of policies and tokens.
 
 use crate::world::{Answer, World, job, web};
 use axum::{
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 pub const OPERATOR: &str = "the operator's token";
 
-/// What a policy says that allows reading, or everything that is not for management.
+/// Builds policy rules that grant read access, or everything short of management.
 fn rules(level: &str, variables: &str) -> String {
     format!(
         "namespace \"default\" {{\n policy = \"{level}\"\n capabilities = [{}]\n variables {{\n path \"*\" {{ capabilities = [{variables}] }}\n }}\n}}\n\
@@ -29,7 +29,7 @@ impl World {
         self.send_as(method, path, OPERATOR, body).await.ok()
     }
 
-    /// A token with a policy of its own.
+    /// Creates a policy and a token that has it. Returns the token's secret.
     pub async fn token_with(&self, name: &str, rules: &str) -> String {
         self.as_operator("PUT", &format!("/v1/acl/policy/{name}"), &json!({ "Rules": rules })).await;
         let token = self.as_operator("PUT", "/v1/acl/token", &json!({ "Name": name, "Type": "client", "Policies": [name] })).await;
@@ -37,7 +37,7 @@ impl World {
     }
 }
 
-/// Every action with who may do it: 0 for everybody, 1 for readers, 2 for writers, 3 for who may do everything.
+/// Each action with the lowest level that may perform it: 0 anonymous, 1 reader, 2 writer, 3 management.
 const ACTIONS: &[(&str, &str, usize)] = &[
     ("GET", "/v1/jobs", 1),
     ("PUT", "/v1/jobs", 2),
@@ -135,7 +135,7 @@ const ACTIONS: &[(&str, &str, usize)] = &[
     ("GET", "/v1/acl/token/none", 3),
     ("PUT", "/v1/acl/token/none", 3),
     ("DELETE", "/v1/acl/token/none", 3),
-    // Nobody in this test is on the machine.
+    // No caller in this test is local.
     ("GET", "/v1/client/nix/nix-cache-info", 3),
 ];
 
@@ -184,7 +184,7 @@ async fn nobody_gets_in_by_what_only_agents_say() {
     ] {
         let request = Request::builder().method(method).uri(path).header("x-floe-passed-on", "true").header("x-floe-as-node", "true");
         let answer = world.send(request.body(Body::empty()).unwrap()).await;
-        // Whoever speaks no websocket is not even asked for a token.
+        // A request that is not a websocket upgrade is rejected before the token check.
         assert!(
             answer.status == 403 || answer.text().contains("requires a websocket"),
             "{method} {path}: {} {}",

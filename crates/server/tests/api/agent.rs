@@ -1,4 +1,4 @@
-//! The agent itself, the cluster's members, metrics, and what the node in the same process answers.
+//! Agent, membership and metrics routes, and the routes that the local node serves.
 
 use crate::world::World;
 use axum::{body::Body, http::Request};
@@ -113,7 +113,7 @@ async fn usage_is_asked_of_the_node_that_has_it() {
     let said = json!({ "NodeID": "n1", "Meta": { "a": "b", "gone": null } });
     assert_eq!(world.put("/v1/client/metadata", &said).await.json()["Dynamic"], said["Meta"]);
     world.put("/v1/client/metadata", &json!({ "NodeID": "nope", "Meta": {} })).await.fails_with(404, "node not found");
-    // The binary cache that the nodes' stores are.
+    // The nodes' Nix stores act as a binary cache.
     assert!(world.get("/v1/client/nix/nix-cache-info").await.text().contains("Priority: 100\n"));
     assert_eq!(world.get("/v1/client/nix/abc.narinfo").await.text(), "About(\"abc\")");
     assert_eq!(world.get("/v1/client/nix/nar/n1/abc.nar").await.text(), "Archive(\"abc\")");
@@ -142,7 +142,7 @@ async fn commands_that_servers_pass_on_go_in_lines() {
     let said = json!({"stdout": {"data": "bHMgLWwgdHJ1ZSBtZQ=="}});
     assert_eq!(lines, [said, json!({"stderr": {"data": "aGk="}}), json!({"exited": true, "result": {"exit_code": 3}})]);
     world.send(request("&task=x")).await.fails_with(400, "is not running");
-    // Who is no server asks by websocket.
+    // Callers other than servers must use a websocket.
     world.get(&exec("")).await.fails_with(400, "requires a websocket");
     world.end().await;
 }

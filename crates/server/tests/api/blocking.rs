@@ -1,4 +1,4 @@
-//! Reads that wait.
+//! Blocking queries.
 
 use crate::world::{World, job, web};
 use floe_state::Command;
@@ -24,7 +24,7 @@ async fn a_read_that_waits_in_vain_answers_with_the_same_index() {
         let again = world.get(&format!("{path}?index={}&wait=5ms", first.index())).await;
         assert_eq!((again.ok(), again.index()), (first.ok(), first.index()), "{path}");
     }
-    // An index of another read may be ahead of the thing's own; it must not go back.
+    // An index from another query may be ahead of the object's own; the returned index must not go backwards.
     let ahead = world.server.view().index();
     let node = world.get(&format!("/v1/node/n1?index={ahead}&wait=5ms")).await;
     assert_eq!(node.index(), ahead);
@@ -42,7 +42,7 @@ async fn who_waits_for_a_thing_hears_that_it_went() {
     let (answer, _) = tokio::join!(world.get(&path), world.delete("/v1/job/gone?purge=true"));
     answer.fails(404, "job not found");
     assert!(answer.index() > index, "and from which index on");
-    // Who waits for a thing to come goes on from there.
+    // A caller that waits for the object to reappear continues from that index.
     let path = format!("/v1/job/gone?index={}&wait=20s", answer.index());
     let (answer, _) = tokio::join!(world.get(&path), world.put("/v1/jobs", &job));
     assert_eq!(answer.ok()["ID"], "gone");

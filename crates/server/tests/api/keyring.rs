@@ -7,14 +7,14 @@ use floe_state::{
     keyring::{Activation, KeyringChange, NewKey},
 };
 
-/// A key that another server made.
+/// Adds a root key as if another server had created it.
 async fn put(world: &World, id: &str, after: Option<&str>) {
     let wraps = vec![Wrapped { kek: "age:far-away".to_owned(), bytes: vec![42; 60] }];
     let new = NewKey { id: KeyId::from(id), wraps, after: after.map(KeyId::from), activation: Activation::Now };
     world.server.propose(Command::Keyring(Box::new(KeyringChange::Put(new)))).await.unwrap();
 }
 
-/// The keys, once the server has tried to open both.
+/// Returns the key list once the server has tried to decrypt both keys.
 async fn looked_at(world: &World) -> serde_json::Value {
     for _ in 0..400 {
         let keys = world.get("/v1/operator/keyring/keys").await.ok();

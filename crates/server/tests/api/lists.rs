@@ -2,7 +2,7 @@
 
 use crate::world::{World, escape};
 
-/// Every list with the field that tells its rows apart, how many rows [`World::full`] has there, and a filter with what is left.
+/// Each list route: path, identifying field, minimum row count in [`World::populated`], a filter, and the number of rows that match it.
 const LISTS: &[(&str, &str, usize, &str, usize)] = &[
     ("/v1/jobs", "ID", 2, "Status == running and Type != batch", 1),
     ("/v1/jobs?namespace=*", "Namespace", 3, "ID == web", 2),
@@ -29,7 +29,7 @@ const LISTS: &[(&str, &str, usize, &str, usize)] = &[
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_list_is_filtered() {
     let world = World::full().await;
-    // Evaluations of deployments that ended and the like come later; the lists must hold still.
+    // Finishing deployments create more evaluations, so wait until the lists are stable.
     world.wait("/v1/deployments?namespace=*", |d| d.as_array().unwrap().iter().all(|d| d["Status"] == "successful")).await;
     for (path, field, all, filter, left) in LISTS {
         let joint = if path.contains('?') { '&' } else { '?' };
@@ -80,10 +80,10 @@ async fn a_filter_that_makes_no_sense_is_refused_with_its_place() {
         400,
         "filter: no object of this list has a field \"Statsu\" (did you mean Status?) at character 1\n  Statsu == running\n  ^",
     );
-    // The list need not be there for a filter to be refused, nor for a misspelling to pass.
+    // A syntax error is rejected even if the list is empty, but an unknown field is not.
     world.get(&ask("/v1/service/none", "((")).await.fails_with(400, "expected a field");
     assert!(world.get(&ask("/v1/service/none", "Whatever == 1")).await.column("ID").is_empty());
-    // A list that would block must not do so before it refuses.
+    // A blocking query must reject an invalid filter before it blocks.
     world.get(&format!("{}&index=1000000&wait=5m", ask("/v1/jobs", "Status"))).await.fails_with(400, "expected an operator");
     for path in ["/v1/job/web", "/v1/job/web/summary", "/v1/job/web/deployment", "/v1/node/n1", "/v1/agent/self", "/v1/status/peers"] {
         let words = format!("query parameter filter: GET {path} does not return a filterable list");

@@ -1,4 +1,4 @@
-//! What one namespace's users must not do to another's.
+//! Isolation between namespaces.
 
 use crate::world::{World, job, web};
 use floe_model::AllocClientStatus;

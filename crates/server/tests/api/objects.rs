@@ -1,4 +1,4 @@
-//! Reads of one thing.
+//! Reads of single objects.
 
 use crate::world::{World, escape, web};
 use serde_json::json;
@@ -41,7 +41,7 @@ async fn what_does_not_exist_is_said_in_the_words_that_clients_match() {
     ] {
         world.get(path).await.fails(404, words);
     }
-    // Lists of a job that does not exist are empty, as they are elsewhere.
+    // As in Nomad, the lists of a missing job are empty.
     for list in ["allocations", "evaluations", "deployments"] {
         assert_eq!(world.get(&format!("/v1/job/nope/{list}")).await.ok(), json!([]), "{list}");
     }

@@ -1,4 +1,4 @@
-//! What registering a job would come to.
+//! Job plans: dry runs of a registration.
 
 use crate::world::{World, job, web};
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ async fn a_plan_says_what_the_registration_then_does() {
     let count = json!([{"Type": "Edited", "Name": "Count", "Old": "2", "New": "3", "Annotations": ["forces create"]}]);
     assert_eq!((&group["Fields"], &group["Updates"]), (&count, &json!({"create": 1, "in-place update": 2})));
 
-    // By the index that it names, the registration does just that.
+    // Registering with the plan's modify index does what the plan predicted.
     let register = json!({"Job": changed, "EnforceIndex": true, "JobModifyIndex": said["JobModifyIndex"]});
     let eval = world.put("/v1/jobs", &register).await.ok()["EvalID"].as_str().unwrap().to_owned();
     world.wait(&format!("/v1/evaluation/{eval}"), |e| e["Status"] == "complete").await;

@@ -43,7 +43,7 @@ async fn a_blocking_read_does_not_return_what_was_written_after_its_token_was_de
         let mut rotated = pin!(world.read_after("/v1/var/db", index, &token));
         let mut idle = pin!(world.read_after("/v1/var/idle", idle_index, &token));
         assert!(poll!(&mut rotated).is_pending() && poll!(&mut idle).is_pending());
-        // Neither runs again before both changes are made.
+        // Neither read is polled again until both changes are made.
         world.delete_token("reader").await;
         world.put_secret("db", "new").await;
         soon(rotated).await.fails(403, "ACL token not found");

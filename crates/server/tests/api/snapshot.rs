@@ -22,7 +22,7 @@ async fn a_snapshot_is_a_whole_file_with_its_digest_and_index() {
     world.end().await;
 }
 
-/// Saves what a world has.
+/// Takes a snapshot.
 async fn saved(world: &World) -> Vec<u8> {
     world.get("/v1/operator/snapshot").await.body.to_vec()
 }
@@ -50,13 +50,13 @@ async fn a_restore_brings_everything_back_and_wakes_who_waits() {
         world.get("/v1/job/web").await.ok()["ModifyIndex"],
         before.job(&floe_model::JobKey::new("default", "web")).unwrap().modify_index
     );
-    // Nothing new: who waits from there on waits.
+    // With no further change, a query from that index blocks.
     let again = world.get(&format!("/v1/node/n1?index={}&wait=100ms", read.index())).await;
     assert_eq!(again.index(), read.index());
     world.end().await;
 }
 
-/// The same snapshot as if another cluster had made it.
+/// Re-encodes a snapshot as if another cluster had taken it.
 fn from_elsewhere(bytes: &[u8]) -> Vec<u8> {
     let archive = archive::decode(bytes).unwrap();
     archive::encode(&archive.state, Origin { cluster_id: "elsewhere".to_owned(), ..archive.metadata.origin() }).unwrap()
@@ -77,7 +77,7 @@ async fn what_is_not_restored_changes_nothing() {
     assert_eq!((view.content_digest(), view.staged_bytes(), view.restored().index), (before, 0, 0));
     assert_eq!(world.put_bytes("/v1/operator/snapshot?force", foreign).await.status, 200);
     world.end().await;
-    // A cluster that has nothing to lose takes it.
+    // An empty cluster accepts a foreign snapshot without `force`.
     let (full, empty) = (World::full().await, World::new().await);
     let bytes = from_elsewhere(&saved(&full).await);
     let answer = empty.put_bytes("/v1/operator/snapshot", bytes.clone()).await.ok();

@@ -1,4 +1,4 @@
-//! What nodes ask for the templates of their tasks.
+//! The RPC with which nodes fetch variables and services for task templates.
 
 use crate::world::{World, job, web};
 use axum::{
@@ -21,7 +21,7 @@ use serde_json::json;
 use std::sync::Arc;
 use tower::ServiceExt;
 
-/// Who calls: the client that has this key.
+/// An authenticated client with this ID.
 pub fn client(id: &AgentId) -> Caller {
     let cluster = ClusterId::draw();
     let not_after = floe_model::Timestamp(0);
@@ -74,7 +74,7 @@ fn items(value: &Value) -> Vec<(&str, &str)> {
     value.variable.iter().flat_map(|v| &v.items).map(|(k, v)| (k.as_str(), v.as_str())).collect()
 }
 
-/// A node that may speak, the allocation of job `j` on it, and a server that seals.
+/// Starts a server with a keyring, and a registered node that runs an allocation of job `j`.
 async fn cluster() -> (World, AgentId, AllocId) {
     let world = World::sealing().await;
     let node = Keypair::generate().id();
@@ -127,7 +127,7 @@ async fn a_node_speaks_for_itself_and_for_what_runs_on_it() {
     assert!(trouble(&node, Want { alloc: "none".into(), ..wants[0].clone() }).await.contains("does not run on this node"));
     assert!(trouble(&node, Want { task: "none".to_owned(), ..wants[0].clone() }).await.contains("no task"));
     assert!(trouble(&node, want(&alloc, "lock", "x")).await.contains("not supported yet"));
-    // It is over: nothing that runs there needs a secret any more.
+    // A terminal allocation no longer has access to secrets.
     let end = AllocUpdate {
         id: alloc.clone(),
         node_id: node.to_string().into(),
@@ -157,7 +157,7 @@ async fn a_call_waits_for_what_the_node_does_not_know() {
             && first.values[1].service.as_deref() == Some(&[])
             && first.values[2].services.as_deref() == Some(&[])
     );
-    // Known all: without time to wait there is nothing to tell.
+    // All versions are known, so a call that does not block returns nothing.
     assert!(world.values(client(&node), &asked(&node, wants(&known))).await.values.is_empty());
     let waiting = AskValues { wait_ms: 30_000, ..asked(&node, wants(&known)) };
     let put = json!({"Items": {"a": "one"}});
@@ -172,7 +172,7 @@ async fn a_call_waits_for_what_the_node_does_not_know() {
     let services = now.values[0].service.as_deref().unwrap();
     assert!(services.len() == 2 && services.iter().all(|s| s.service_name == "www"));
     assert_eq!(now.values[1].services.as_ref().unwrap()[0].name, "www");
-    // A server that is behind does not deny what it has not heard of.
+    // A lagging server reports itself unavailable instead of denying what it has not applied yet.
     let ahead = AskValues { index: u64::MAX, ..asked(&node, wants(&[0; 3])) };
     assert_eq!(world.ask(client(&node), &ahead).await.0, StatusCode::SERVICE_UNAVAILABLE);
     world.end().await;

@@ -23,7 +23,7 @@ async fn a_variable_is_written_read_listed_and_removed() {
     assert_eq!((read.index(), read.ok()), (index, shown.clone()));
     assert_eq!(shown["Items"], json!({"user": "u", "password": "hunter2"}));
     assert!(shown.get("Lock").is_none());
-    // It is nowhere in the clear.
+    // The state contains no plaintext.
     let state = world.server.view().encode();
     assert!(!state.windows(7).any(|w| w == b"hunter2") && !state.windows(8).any(|w| w == b"password"));
 

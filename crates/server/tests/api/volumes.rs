@@ -1,4 +1,4 @@
-//! Host volumes over HTTP: the node in the same process makes and removes them.
+//! Host volumes over HTTP, created and removed by the local node.
 
 use crate::world::{Answer, World, job};
 use floe_model::{Node, host_volume::HostVolumeState, node::HostVolumeInfo};
@@ -6,7 +6,7 @@ use floe_state::Command;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Node n1 registers again, after `edit`.
+/// Registers node n1 again after applying `edit`.
 async fn register(world: &World, edit: impl FnOnce(&mut Node)) {
     let mut node = (**world.server.view().node(&"n1".into()).unwrap()).clone();
     edit(&mut node);
@@ -20,7 +20,7 @@ async fn world() -> World {
     world
 }
 
-/// Has a volume made or registered; the node offers it as soon as it is.
+/// Creates or registers a volume. The node advertises it as soon as it is ready.
 async fn put(world: &World, verb: &str, volume: Value) -> Answer {
     let offer = async {
         let mut changes = world.server.consensus().watch();
@@ -37,7 +37,7 @@ async fn put(world: &World, verb: &str, volume: Value) -> Answer {
     let path = format!("/v1/volume/host/{verb}");
     let request = json!({ "Volume": volume });
     let request = world.put(&path, &request);
-    // One that is refused is never offered.
+    // A rejected volume is never advertised.
     tokio::pin!(request);
     tokio::select! {
         answer = &mut request => answer,

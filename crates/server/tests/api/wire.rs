@@ -80,7 +80,7 @@ async fn answers_are_indented_and_compressed_when_asked_for() {
     assert!(packed.body.starts_with(&[0x1f, 0x8b]) && packed.body.len() < plain.body.len());
     assert_eq!(packed.index(), plain.index());
     assert_eq!(plain.header("content-encoding"), None);
-    // A log that is followed must not wait in a compressor.
+    // Log streams are not compressed, because the compressor would buffer them.
     let alloc = world.get("/v1/job/web/allocations?filter=NodeID==n1").await.column("ID").remove(0);
     assert_eq!(world.send(gzip(&format!("/v1/client/fs/logs/{alloc}?task=task"))).await.header("content-encoding"), None);
     world.end().await;
@@ -92,7 +92,7 @@ async fn head_is_get_without_the_body() {
     let listener = floe_server::listen("127.0.0.1:0".parse().unwrap(), "a test").await.unwrap();
     let base = format!("http://{}", listener.address);
     let serving = floe_server::serve(listener, world.router.clone(), floe_rpc::Acceptor::new(floe_rpc::Security::Plain));
-    // The library wants to know how it would speak TLS.
+    // reqwest needs a crypto provider even without TLS.
     let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     for (path, status) in [("/v1/job/web", 200), ("/v1/jobs", 200), ("/v1/job/nope", 404)] {

@@ -1,4 +1,4 @@
-//! A server on a folder of its own, with nodes that do what a test says, asked through its router without a socket.
+//! Test fixture: a server in a temporary directory with fake nodes, called through its router without a socket.
 
 use axum::{
     Router,
@@ -39,7 +39,7 @@ use std::{
 use tempfile::TempDir;
 use tower::ServiceExt;
 
-/// How long a blocking query may wait for what must come; only a failing test waits that long.
+/// The wait time of blocking queries. Only a failing test waits this long.
 const PATIENCE: &str = "20s";
 
 pub struct World {
@@ -53,12 +53,12 @@ impl World {
         Self::with(None, AccessControl::off()).await
     }
 
-    /// A server that seals.
+    /// A server with a key-encryption key.
     pub async fn sealing() -> World {
         Self::with(Some(Arc::new(Keks::throwaway().unwrap())), AccessControl::off()).await
     }
 
-    /// A server that looks who asks.
+    /// A server with ACLs and a key-encryption key.
     pub async fn guarded(operator: &str) -> World {
         Self::with(Some(Arc::new(Keks::throwaway().unwrap())), AccessControl::with_operator(operator)).await
     }
@@ -85,8 +85,8 @@ impl World {
         World { server, router, _folder: folder }
     }
 
-    /// Two nodes; job `web` (service, two allocations that run, service `www`), job `batch/one` in the same namespace, and job `web` in
-    /// another.
+    /// A server with two nodes and three jobs: `web` (a service job with two running allocations and the service `www`), `batch/one` in the
+    /// same namespace, and `web` in another namespace.
     pub async fn full() -> World {
         let world = World::new().await;
         world.add_node("n1").await;
@@ -112,7 +112,7 @@ impl World {
         self.server.propose(Command::RegisterNode { node: Box::new(node) }).await.unwrap();
     }
 
-    /// Registers a job, waits until it is placed, and lets its allocations run. Returns the evaluation.
+    /// Registers a job, waits until it is placed, and marks its allocations as running. Returns the evaluation ID.
     pub async fn run(&self, job: &Value) -> String {
         let answer = self.put("/v1/jobs", &json!({"Job": job})).await.ok();
         let eval = answer["EvalID"].as_str().unwrap().to_owned();
@@ -120,7 +120,7 @@ impl World {
         eval
     }
 
-    /// As [`World::run`], in another namespace, which the state knows and admission does not take yet.
+    /// Like [`World::run`], but creates `namespace` and registers the job there directly, bypassing the HTTP API.
     pub async fn run_in(&self, namespace: &str, job: Value) {
         let spec = floe_model::tenancy::NamespaceSpec { name: namespace.into(), ..Default::default() };
         self.server.propose(Command::Tenancy(Box::new(floe_state::tenancy::TenancyChange::PutNamespace(spec)))).await.unwrap();
@@ -147,7 +147,7 @@ impl World {
         self.server.propose(Command::UpdateAllocs { updates: updates.collect() }).await.unwrap();
     }
 
-    /// Waits with blocking queries until what `path` answers is as it should be.
+    /// Repeats a blocking query on `path` until the response satisfies `predicate`.
     pub async fn wait(&self, path: &str, is: impl Fn(&Value) -> bool) -> Value {
         let mut index = 0;
         let joint = if path.contains('?') { '&' } else { '?' };
@@ -191,7 +191,7 @@ impl World {
     }
 }
 
-/// What a request came to.
+/// A buffered HTTP response.
 #[derive(Debug)]
 pub struct Answer {
     pub asked: String,
@@ -214,27 +214,27 @@ impl Answer {
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("{}: {e}: {}", self.asked, self.text()))
     }
-    /// The value of an answer that must be one.
+    /// Asserts a successful JSON response and returns its body.
     #[track_caller]
     pub fn ok(&self) -> Value {
         assert_eq!(self.status, 200, "{}: {}", self.asked, self.text());
         assert_eq!(self.header("content-type"), Some("application/json"), "{}", self.asked);
         self.json()
     }
-    /// The rows of a list, by one of their fields.
+    /// Returns one field of each row of a list response.
     #[track_caller]
     pub fn column(&self, field: &str) -> Vec<String> {
         let value = self.ok();
         let rows = value.as_array().unwrap_or_else(|| panic!("{} answers no list: {value}", self.asked));
         rows.iter().map(|r| r[field].as_str().unwrap_or_else(|| panic!("{}: {field} in {r}", self.asked)).to_owned()).collect()
     }
-    /// An answer that must be a failure, in plain text.
+    /// Asserts a plain-text error with this status and message.
     #[track_caller]
     pub fn fails(&self, status: u16, text: &str) {
         assert_eq!((self.status.as_u16(), self.text().as_str()), (status, text), "{}", self.asked);
         assert_eq!(self.header("content-type"), Some("text/plain; charset=utf-8"), "{}", self.asked);
     }
-    /// A failure whose words only contain `part`.
+    /// Asserts a plain-text error with this status whose message contains `part`.
     #[track_caller]
     pub fn fails_with(&self, status: u16, part: &str) {
         assert!(self.text().contains(part), "{}: {part:?} is not in {:?}", self.asked, self.text());
@@ -259,12 +259,12 @@ pub fn web() -> Value {
     web
 }
 
-/// A text as a value of a query, the way Go and Python write it.
+/// Encodes a query value the way Go and Python do.
 pub fn escape(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string().replace("%20", "+")
 }
 
-/// The node in the same process: it has one task that wrote ten bytes.
+/// A fake local node with one task, which has written ten bytes.
 struct FakeNode;
 
 impl NodeApi for FakeNode {

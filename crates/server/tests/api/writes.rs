@@ -1,4 +1,4 @@
-//! Writes and what refuses them.
+//! Write routes and their errors.
 
 use crate::world::{World, job, web};
 use floe_model::JobKey;
@@ -48,11 +48,11 @@ async fn what_is_over_is_forgotten_when_somebody_asks() {
     world.put("/v1/jobs", &json!({"Job": web()})).await.ok();
     world.put("/v1/jobs", &json!({"Job": job("other", "service", 1)})).await.ok();
     world.delete("/v1/job/web").await.ok();
-    // Its last evaluation has to be over first.
+    // The job is only collected once its last evaluation is complete.
     let forgotten = async {
         while world.server.view().job(&JobKey::new("default", "web")).is_some() {
             world.put("/v1/system/gc", &json!({})).await.ok();
-            // With nothing to forget it answers at once, and the server needs this thread, too.
+            // With nothing to collect the request returns immediately, so yield this thread to the server.
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
@@ -128,7 +128,7 @@ async fn unknown_fields_are_warned_of_but_not_the_envelope_of_gos_client() {
     body["Job"]["Pritority"] = json!(3);
     let warning = "unknown field Job.Pritority (did you mean Priority?) was ignored";
     assert_eq!(world.put("/v1/jobs", &body).await.ok()["Warnings"], warning);
-    // The envelope's namespace counts where the job has none.
+    // The envelope's namespace applies if the job has none.
     let body = json!({"Job": job("spaced", "batch", 1), "Namespace": "other"});
     world.put("/v1/jobs", &body).await.fails_with(400, "does not exist");
     world.end().await;
@@ -193,7 +193,7 @@ async fn a_write_that_is_sent_again_under_its_id_is_done_once() {
     let second = world.send(evaluate("two")).await.ok();
     assert_eq!(world.send(evaluate("two")).await.ok(), second);
     assert_ne!(world.send(evaluate("three")).await.ok(), second);
-    // Beside those that the scheduler makes for what it cannot place.
+    // Ignore the blocked evaluations that the scheduler creates for unplaced allocations.
     let evals = world.get("/v1/job/web/evaluations").await.ok();
     let asked = evals.as_array().unwrap().iter().filter(|e| e["TriggeredBy"] != "queued-allocs").count();
     assert_eq!(asked, 3, "registered, and evaluated twice: {evals:#}");
@@ -202,7 +202,7 @@ async fn a_write_that_is_sent_again_under_its_id_is_done_once() {
     let reused = world.put("/v1/jobs?idempotency_token=one", &json!({"Job": other})).await;
     reused.fails_with(422, "was used for another request");
     assert_eq!(world.get("/v1/job/web").await.ok()["Version"], 0);
-    // A refusal is told again as well.
+    // An error is replayed too.
     let gone = "/v1/job/none/evaluate?idempotency_token=four";
     world.put(gone, &json!({})).await.fails(404, "job not found");
     world.put(gone, &json!({})).await.fails(404, "job not found");
