@@ -1,23 +1,23 @@
-//! What an inventory says, with its defaults filled in. Made from what the rules give, so nothing here checks anything again.
+//! A validated inventory with its defaults filled in. It is decoded from the output of the Nix rules, so nothing is validated again here.
 
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
 
-/// What a host is.
+/// The role of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// It keeps the state and decides.
+    /// Stores the cluster state and schedules work.
     Server,
-    /// It runs tasks.
+    /// Runs tasks.
     Client,
-    /// Both of it.
+    /// Both server and client.
     Both,
 }
 
 impl Role {
-    /// The role of what is a server, a client, or both; nothing for what is neither.
+    /// The role for the given flags; `None` if neither is set.
     pub fn of(is_server: bool, is_client: bool) -> Option<Role> {
         match (is_server, is_client) {
             (true, true) => Some(Role::Both),
@@ -27,12 +27,12 @@ impl Role {
         }
     }
 
-    /// Whether it keeps the state.
+    /// Whether the host is a server.
     pub fn is_server(self) -> bool {
         self != Role::Client
     }
 
-    /// Whether it runs tasks.
+    /// Whether the host runs tasks.
     pub fn is_client(self) -> bool {
         self != Role::Server
     }
@@ -48,29 +48,29 @@ impl fmt::Display for Role {
     }
 }
 
-/// What an inventory says of all hosts together.
+/// Cluster-wide settings.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cluster {
-    /// Its name, for people.
+    /// Display name.
     pub name: String,
-    /// Its region.
+    /// Region name.
     pub region: String,
-    /// The datacenter of hosts that name none.
+    /// Default datacenter of the hosts.
     pub datacenter: String,
-    /// Where agents speak with each other.
+    /// Port for RPC between agents.
     pub rpc_port: u16,
-    /// The file of the secret by which several servers begin the cluster.
+    /// Path of the shared secret with which several servers bootstrap the cluster.
     pub bootstrap_secret_file: Option<String>,
-    /// The file of the token that lets a machine in.
+    /// Path of the join token.
     pub join_token_file: Option<String>,
-    /// The file of the key that wraps the root keys.
+    /// Path of the key that wraps the root keys.
     pub keyring_key_file: Option<String>,
-    /// The file of the Hetzner Cloud API token; `None` if the servers need none.
+    /// Path of the Hetzner Cloud API token; `None` if the servers need none.
     pub hcloud_token_file: Option<String>,
     /// How secrets reach the hosts; `None` if the operator installs them, and hosts join with tokens.
     pub secrets: Option<SecretDelivery>,
-    /// The file of a host's own secret; set together with `secrets`.
+    /// Path of the per-host secret; set together with `secrets`.
     pub host_secret_file: Option<String>,
     /// The public keys that may log in as root.
     pub ssh_keys: Vec<String>,
@@ -92,93 +92,93 @@ pub enum SecretDelivery {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Host {
-    /// Its name, and its agent's.
+    /// Name of the host and of its agent.
     pub name: String,
-    /// The address at which the other hosts' agents reach it.
+    /// The address at which other agents reach the host.
     pub address: String,
-    /// The same, unless that is in a tunnel: then where the tunnels end.
+    /// The address outside the WireGuard tunnels. Equals `address` unless that is a tunnel address.
     pub outer_address: String,
-    /// What it is.
+    /// Server, client or both.
     pub role: Role,
-    /// Its datacenter.
+    /// Datacenter name.
     pub datacenter: String,
-    /// Its node pool; `None` is `default`.
+    /// Node pool; `None` means `default`.
     pub pool: Option<String>,
-    /// Its class; `None` is none.
+    /// Node class, if any.
     pub class: Option<String>,
-    /// Words about it.
+    /// Free-form labels.
     pub tags: Vec<String>,
-    /// What jobs see of it.
+    /// Node metadata, visible to jobs.
     pub meta: BTreeMap<String, String>,
-    /// Where it is deployed to.
+    /// SSH host for deployments.
     pub target_host: String,
-    /// As whom.
+    /// SSH user for deployments.
     pub target_user: String,
-    /// Its end of the tunnels, where the hosts speak through WireGuard.
+    /// The host's tunnel settings, if the cluster uses WireGuard.
     pub wireguard: Option<Tunnel>,
     /// The public key that its secrets are encrypted for, with agenix or sops-nix.
     pub recipient: Option<String>,
 }
 
-/// A host's end of the tunnels to the others.
+/// A host's WireGuard settings.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Tunnel {
-    /// Its address in them. It is the host's, too, unless the tunnels are only prepared.
+    /// The tunnel address. It is also the host's address, unless the tunnels are only prepared.
     pub address: String,
-    /// The file on the host that has its private key.
+    /// Path of the private key on the host.
     pub private_key_file: String,
 }
 
 impl Host {
-    /// Its pool by name.
+    /// The node pool name.
     pub fn pool(&self) -> &str {
         self.pool.as_deref().unwrap_or(floe_model::ids::DEFAULT_NODE_POOL)
     }
 
-    /// Its class; empty for none.
+    /// The node class; empty if unset.
     pub fn class(&self) -> &str {
         self.class.as_deref().unwrap_or_default()
     }
 
-    /// What its node must have as meta: its own, and its tags as one of them, as `mkCluster` gives them.
+    /// The metadata that the host's node must have: its `meta` plus a `tags` entry, as `mkCluster` sets them.
     pub fn node_meta(&self) -> BTreeMap<&str, String> {
         let tags = (!self.tags.is_empty()).then(|| ("tags", self.tags.join(",")));
         self.meta.iter().map(|(k, v)| (k.as_str(), v.clone())).chain(tags).collect()
     }
 
-    /// As whom and where it is deployed to, as ssh writes it.
+    /// The SSH target, as `user@host`.
     pub(crate) fn target(&self) -> String {
         format!("{}@{}", self.target_user, self.target_host)
     }
 }
 
-/// A whole inventory without mistakes.
+/// A validated inventory.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Declared {
-    /// What holds for all hosts.
+    /// Cluster-wide settings.
     pub cluster: Cluster,
     /// The hosts by name.
     pub hosts: BTreeMap<String, Host>,
 }
 
 impl Declared {
-    /// The hosts that are servers, by name.
+    /// The server hosts, sorted by name.
     pub fn servers(&self) -> impl Iterator<Item = &Host> {
         self.hosts.values().filter(|h| h.role.is_server())
     }
 
-    /// The hosts that are clients and no servers, by name.
+    /// The client-only hosts, sorted by name.
     pub fn clients(&self) -> impl Iterator<Item = &Host> {
         self.hosts.values().filter(|h| !h.role.is_server())
     }
 
-    /// Where a host's agent is reached, as the cluster writes it: an IPv6 address stands in brackets.
+    /// The `host:port` of a host's agent as the cluster formats it, with IPv6 addresses in brackets.
     pub fn place(&self, host: &Host) -> String {
         self.place_at(&host.address)
     }
 
-    /// Whether a host whose agent is at `place` is to go from there into its tunnels.
+    /// Whether a host whose agent is at `endpoint` is about to move from its outer address to its tunnel address.
     pub(crate) fn enters_tunnels(&self, host: &Host, place: &str) -> bool {
         host.address != host.outer_address && is_same_place(place, &self.place_at(&host.outer_address))
     }
@@ -189,7 +189,7 @@ impl Declared {
     }
 }
 
-/// Whether two texts name the same place, however an IPv6 address is written.
+/// Compares two `host:port` strings, ignoring differences in IPv6 notation.
 pub(crate) fn is_same_place(a: &str, b: &str) -> bool {
     let parse = |text: &str| -> Option<(IpAddr, u16)> {
         let (host, port) = text.rsplit_once(':')?;
@@ -198,18 +198,18 @@ pub(crate) fn is_same_place(a: &str, b: &str) -> bool {
     a == b || parse(a).is_some_and(|place| Some(place) == parse(b))
 }
 
-/// How many of `voters` may fail, when `healthy` of them are well.
+/// How many more voters can fail without losing quorum, given that `healthy` of them are up.
 pub(crate) fn may_fail(voters: usize, healthy: usize) -> usize {
     healthy.saturating_sub(majority(voters))
 }
 
-/// How many of `voters` must be there.
+/// The quorum size.
 pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
 impl Declared {
-    /// How many servers may fail once all of them vote.
+    /// How many servers can fail once all of them are voters.
     pub fn may_fail(&self) -> usize {
         let servers = self.servers().count();
         may_fail(servers, servers)

@@ -1,4 +1,4 @@
-//! Where an inventory and a running cluster differ.
+//! Differences between an inventory and a running cluster.
 
 use crate::{
     declared::{Declared, Host, Role, is_same_place},
@@ -7,30 +7,31 @@ use crate::{
 };
 use serde::Serialize;
 
-/// The attribute that says whether a host is there at all.
+/// Attribute name for a missing or undeclared host.
 pub const HOST: &str = "host";
-/// The attribute of the cluster as a whole.
+/// Attribute name for the cluster's region.
 pub const REGION: &str = "region";
-/// What a column says of what is not there.
+/// Placeholder for an absent value.
 pub const NONE: &str = "-";
 
-/// One thing that is not as declared.
+/// One attribute that differs from the inventory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Difference {
-    /// The host, by the name that the inventory or else its agent gives it; [`NONE`] for the cluster.
+    /// The host's name in the inventory, or else its agent's name; [`NONE`] for the cluster itself.
     pub host: String,
-    /// What differs: `host`, `role`, `name`, `address`, `vote`, `status`, `datacenter`, `pool`, `class`, `meta.KEY`, `version`, or `region`.
+    /// The attribute: `host`, `role`, `name`, `address`, `vote`, `status`, `datacenter`, `pool`, `class`, `meta.KEY`, `version`, or
+    /// `region`.
     pub what: String,
-    /// What the inventory says; of a version, what the others have.
+    /// The declared value; for `version`, the newest version in the cluster.
     pub declared: String,
-    /// What runs.
+    /// The actual value.
     pub running: String,
 }
 
-/// All differences, by host. None means that the cluster is what the inventory says.
+/// Returns all differences, sorted by host. An empty result means that the cluster matches the inventory.
 ///
-/// A node that is down and not declared is none: the cluster forgets it by itself.
+/// An undeclared node that is down does not count: the cluster garbage-collects it.
 pub fn diff(declared: &Declared, running: &Running) -> Vec<Difference> {
     let mut found = Vec::new();
     if let Some(region) = running.region.as_ref().filter(|r| **r != declared.cluster.region) {
@@ -45,7 +46,7 @@ pub fn diff(declared: &Declared, running: &Running) -> Vec<Difference> {
     for node in matched.nodes {
         of_hosts.push(unexpected(&node.name, "client", node.address.as_deref()));
     }
-    // Stable: what is found first of a host is said first.
+    // The sort is stable, so each host's differences keep their order.
     of_hosts.sort_by(|a, b| a.host.cmp(&b.host));
     found.extend(of_hosts);
     found
@@ -56,7 +57,7 @@ fn unexpected(name: &str, role: &str, address: Option<&str>) -> Difference {
     Difference { host: name.to_owned(), what: HOST.to_owned(), declared: NONE.to_owned(), running }
 }
 
-/// What one host has to change in place, as [`Difference`]s; its absence, and a role that it cannot change in place, too.
+/// The differences of one host, including its absence and a role change that cannot be made in place.
 pub(crate) fn of_host(declared: &Declared, running: &Running, pair: &Pair<'_>) -> Vec<Difference> {
     let host = pair.host;
     let mut found = Vec::new();
@@ -65,7 +66,7 @@ pub(crate) fn of_host(declared: &Declared, running: &Running, pair: &Pair<'_>) -
         found.push(Difference { host: host.name.clone(), what: what.to_owned(), declared, running });
     };
     let place = declared.place(host);
-    // A node that is down is what is left of a client, unless the host is to be one.
+    // A down node is only a leftover of a former client, unless the host is declared as a client.
     let node = pair.node.filter(|n| n.is_live() || host.role.is_client());
     let Some(role) = Role::of(pair.server.is_some(), node.is_some()) else {
         note(HOST, &format!("{} at {place}", host.role), NONE);
@@ -88,7 +89,7 @@ pub(crate) fn of_host(declared: &Declared, running: &Running, pair: &Pair<'_>) -
     if let Some(node) = node.filter(|_| host.role.is_client()) {
         of_node(host, node, &mut note);
     }
-    // A node that is down tells of the time when it was not.
+    // The version of a down node is stale.
     let live = node.filter(|n| host.role.is_client() && n.is_live()).map(|n| n.version.as_str());
     if let (Some(newest), Some(own)) = (running.newest_version(), server.and_then(|s| s.version.as_deref()).or(live))
         && own != newest
@@ -98,7 +99,7 @@ pub(crate) fn of_host(declared: &Declared, running: &Running, pair: &Pair<'_>) -
     found
 }
 
-/// Where the agent is: a machine that is both has one.
+/// The agent's endpoint. A host that is both server and client has only one.
 pub(crate) fn address_of<'a>(server: Option<&'a Server>, node: Option<&'a Node>) -> Option<&'a str> {
     server.map(|s| s.address.as_str()).or_else(|| node.filter(|n| n.is_live()).and_then(|n| n.address.as_deref()))
 }

@@ -1,15 +1,16 @@
-//! Inventories: which machines a cluster is to have. Read and checked without Nix, compared with what runs, and the steps from one to the other.
+//! Inventories declare the machines of a cluster. This crate reads and validates one without Nix, compares it with the running cluster, and
+//! plans the changes.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | [`read`] | an inventory's file, by floe's Nix evaluator and the very rules that `lib.mkCluster` goes by (`nix/lib/inventory.nix`) |
-//! | [`declared`] | what an inventory says, once the rules found nothing wrong |
-//! | [`running`] | what the cluster says of itself |
-//! | [`diff`] | where the two differ |
-//! | [`plan`] | the steps after which they do not, in an order that keeps a majority |
-//! | [`deploy`] | the steps of `floe cluster apply`, which also knows the machines and their generations |
+//! | [`read`] | evaluates an inventory file with floe's Nix evaluator and the same rules as `lib.mkCluster` (`nix/lib/inventory.nix`) |
+//! | [`declared`] | the validated inventory |
+//! | [`running`] | the state that the cluster reports |
+//! | [`diff`] | the differences between the two |
+//! | [`plan`] | the steps that remove the differences, in an order that keeps quorum |
+//! | [`deploy`] | the steps of `floe cluster apply`, which also considers the machines and their generations |
 //!
-//! Who asks the cluster, reads files and prints is the command line. Here is no clock, no file and no network.
+//! The CLI queries the cluster, reads files and prints. This crate uses no clock, file system or network.
 #![forbid(unsafe_code)]
 
 pub mod declared;

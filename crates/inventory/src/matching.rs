@@ -1,4 +1,4 @@
-//! Which machine of the inventory is which server and node of the cluster: by name, or by the address of an agent that is called otherwise.
+//! Matches inventory hosts to the cluster's servers and nodes: by name, or by address if the agent has a different name.
 
 use crate::{
     declared::{Declared, Host, is_same_place},
@@ -6,20 +6,20 @@ use crate::{
 };
 use std::cmp::Reverse;
 
-/// A host of the inventory with what runs of it.
+/// A declared host with its running server and node.
 pub(crate) struct Pair<'a> {
     pub(crate) host: &'a Host,
     pub(crate) server: Option<&'a Server>,
     pub(crate) node: Option<&'a Node>,
 }
 
-/// Everything, each thing once.
+/// The result of matching. Each host, server and node appears at most once.
 pub(crate) struct Matched<'a> {
-    /// By the hosts' names.
+    /// Sorted by host name.
     pub(crate) pairs: Vec<Pair<'a>>,
-    /// Members that are no host's, by name and id.
+    /// Raft members that match no host, sorted by name and ID.
     pub(crate) servers: Vec<&'a Server>,
-    /// Live nodes that are no host's, by name and id.
+    /// Live nodes that match no host, sorted by name and ID.
     pub(crate) nodes: Vec<&'a Node>,
 }
 
@@ -43,8 +43,8 @@ impl<'a> Matched<'a> {
     }
 }
 
-/// Of several members with the host's name (a machine that lost its disk and joined anew) the one that is well. Else the agent that answers at the
-/// host's address, if no other host is called like it: a machine that is to get another name.
+/// Finds the host's server. Among several members with its name (a machine that lost its disk and rejoined), the healthy one wins.
+/// Otherwise falls back to a healthy member at the host's address whose name no other host has: a machine that is being renamed.
 fn server_of<'a>(declared: &Declared, running: &'a Running, host: &Host) -> Option<&'a Server> {
     let named = running.servers.iter().filter(|s| s.name == host.name);
     let best = named.max_by_key(|s| (s.is_healthy, s.is_voter, s.is_leader, Reverse(&s.id)));
@@ -53,8 +53,9 @@ fn server_of<'a>(declared: &Declared, running: &'a Running, host: &Host) -> Opti
     best.or_else(|| running.servers.iter().filter(there).min_by_key(|s| &s.id))
 }
 
-/// Of a host with a server the node of the same id, and no other: one machine has one. Else of the nodes with the host's name the one that is there,
-/// else the one that answers at the host's address; never that of a member, for it goes where the member goes.
+/// Finds the host's node. If the host has a server, only the node with the same ID matches, because a machine has one ID. Otherwise prefers
+/// a live node with the host's name, then a reachable node at its address. A Raft member's node is never matched separately from that
+/// member.
 fn node_of<'a>(declared: &Declared, running: &'a Running, host: &Host, server: Option<&Server>) -> Option<&'a Node> {
     if let Some(server) = server {
         return running.nodes.iter().find(|n| n.id == server.id);

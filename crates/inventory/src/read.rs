@@ -1,72 +1,72 @@
-//! An inventory's file, read by floe's Nix evaluator and checked by the very text that `lib.mkCluster` goes by.
+//! Evaluates an inventory file with floe's Nix evaluator and validates it with the same rules as `lib.mkCluster`.
 //!
 //! ```text
-//! FILE --evaluate--> data --rules (nix/lib/inventory.nix, built in)--> errors, warnings, or what is declared
+//! FILE --evaluate--> data --rules (nix/lib/inventory.nix, built in)--> errors, warnings, or the inventory
 //! ```
 //!
-//! What only Nix can evaluate is said by [`ReadError::NeedsNix`]: whoever has a Nix lets it evaluate the file and hands the data to [`check_data`],
-//! so that the rules are the same.
+//! A file that only Nix can evaluate yields [`ReadError::NeedsNix`]. A caller that has Nix evaluates the file with it and passes the result
+//! to [`check_data`], so the same rules apply.
 
 use crate::declared::Declared;
 use floe_nixlang::{ErrorKind, EvalError, Files, FilesError, Limits, NixPath, Request};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The rules. There is one text of them.
+/// The validation rules, shared with the Nix library.
 pub const RULES: &str = include_str!("../../../nix/lib/inventory.nix");
 
-/// Largest data that Nix may have made of an inventory, in bytes.
+/// Maximum size of an inventory evaluated by Nix, in bytes.
 pub const MAX_DATA_BYTES: usize = 8 << 20;
 
-/// Names that no file beside an inventory has: the rules, the data, and the expression that puts both together.
+/// Reserved names of the virtual files next to an inventory: the rules, the data, and the expression that combines them.
 const RULES_FILE: &str = ".floe-rules.nix";
 const DATA_FILE: &str = ".floe-data.json";
 const ROOT_FILE: &str = ".floe-check.nix";
 
-/// What the rules say of something that is given: only what is right is looked at further.
+/// Applies the rules to `given`. The cluster and hosts are evaluated only if there are no errors.
 const CHECK: &str = "
   found = import ./.floe-rules.nix given;
 in
 { inherit (found) errors warnings; } // (if found.errors == [ ] then { inherit (found) cluster hosts; } else { })
 ";
 
-/// What the rules found.
+/// The result of validation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Checked {
-    /// Everything that is wrong, each with the host's name and what to do.
+    /// All errors, each with the host's name and the remedy.
     pub errors: Vec<String>,
-    /// What is allowed and unwise.
+    /// Settings that are allowed but not advisable.
     pub warnings: Vec<String>,
-    /// What is declared; `None` exactly when there are errors.
+    /// The inventory; `None` exactly when there are errors.
     pub declared: Option<Declared>,
 }
 
 /// Why a file could not be checked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Nix itself may be able to evaluate it. With the construct, and where it stands.
+    /// The file uses a construct that only Nix may be able to evaluate. The message names the construct and its location.
     #[error("{0}")]
     NeedsNix(String),
-    /// It is no Nix, or says nothing, or goes round in circles. With what is wrong and where.
+    /// The file is invalid, for example a syntax error or infinite recursion. The message gives the error and its location.
     #[error("{0}")]
     Wrong(String),
 }
 
-/// What a file in a folder is.
+/// The kind of a Nix file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A set with hosts, or with a cluster.
+    /// An attribute set with `hosts` or `cluster`.
     Inventory,
-    /// A function, which may give an inventory when somebody calls it.
+    /// A function, which may return an inventory.
     Function,
     /// Anything else.
     Other,
 }
 
-/// What a file is, as far as that shows without evaluating all of it.
+/// Classifies a file without evaluating all of it.
 ///
 /// # Errors
-/// Where the file is not Nix, or even its outermost part cannot be evaluated.
+/// If the file is not valid Nix, or its outermost expression cannot be evaluated.
 pub fn kind_of(name: &str, files: &dyn Files) -> Result<Kind, ReadError> {
     let root = format!(
         "let file = import {}; in
@@ -82,10 +82,10 @@ pub fn kind_of(name: &str, files: &dyn Files) -> Result<Kind, ReadError> {
     })
 }
 
-/// Reads and checks the file `name` of a folder. A file that is a function gets floe's part of nixpkgs' `lib`, if it asks for that.
+/// Evaluates and validates the file `name`. A file that is a function gets floe's subset of nixpkgs' `lib` if it takes that argument.
 ///
 /// # Errors
-/// Where it cannot be evaluated here: by nobody, or by Nix alone.
+/// If the file is invalid, or only Nix can evaluate it.
 pub fn check_file(name: &str, files: &dyn Files) -> Result<Checked, ReadError> {
     let files = Beside { files, data: "" };
     let path = path_of(name);
@@ -107,10 +107,10 @@ let
     checked(evaluate(&root, &files).map_err(|e| read_error(&e, is_function))?)
 }
 
-/// Checks data that something else made of an inventory: JSON, at most [`MAX_DATA_BYTES`].
+/// Validates an inventory that was evaluated elsewhere, given as JSON of at most [`MAX_DATA_BYTES`].
 ///
 /// # Errors
-/// Where it is no JSON, or too large.
+/// If the data is not JSON, or too large.
 pub fn check_data(json: &str) -> Result<Checked, ReadError> {
     let root = format!("let\n  given = builtins.fromJSON (builtins.readFile ./{DATA_FILE});{CHECK}");
     let files = Beside { files: &floe_nixlang::MemoryFiles::default(), data: json };
@@ -129,7 +129,7 @@ fn checked(found: Value) -> Result<Checked, ReadError> {
     Ok(Checked { errors, warnings, declared })
 }
 
-/// The folder's file `name` as a path of Nix, whatever its letters.
+/// A Nix path expression for the file `name`, with special characters escaped.
 fn path_of(name: &str) -> String {
     let mut text = String::from("(./. + \"/");
     for c in name.chars() {
@@ -148,11 +148,11 @@ fn evaluate(root: &str, files: &Beside<'_>) -> Result<Value, EvalError> {
     floe_nixlang::evaluate(&request).map(|evaluation| evaluation.value)
 }
 
-/// The error in words, without the steps through floe's own files.
+/// Converts an evaluation error, dropping the trace lines of floe's virtual files.
 fn read_error(error: &EvalError, is_function: bool) -> ReadError {
     let text: Vec<String> = error.to_string().lines().filter(|l| !l.contains("(.floe-")).map(str::to_owned).collect();
     let text = text.join("\n");
-    // A file outside of the folder is nothing that floe reads, and nothing to Nix. What floe's part of lib does not have, nixpkgs' may.
+    // floe reads no files outside the directory, but Nix does. An attribute missing from floe's `lib` may exist in nixpkgs' `lib`.
     let is_outside =
         error.kind == ErrorKind::File && error.message.contains("is refused:") || error.message.contains("leaves the job file's directory");
     let is_of_lib = is_function && error.kind == ErrorKind::Evaluation && error.message.starts_with("attribute '");

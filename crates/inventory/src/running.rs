@@ -1,80 +1,80 @@
-//! What the cluster says of itself.
+//! The state that the running cluster reports.
 
 use floe_model::NodeStatus;
 use std::collections::BTreeMap;
 
-/// A member of the servers' agreement.
+/// A Raft member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
-    /// Its id, which is computed from its key: it goes with the machine's data, not with its name.
+    /// The ID, derived from the server's key. It follows the machine's data, not its name.
     pub id: String,
-    /// What its agent is called.
+    /// The agent's name.
     pub name: String,
-    /// Host and port of its RPC.
+    /// RPC `host:port`.
     pub address: String,
-    /// Whether it votes.
+    /// Whether it is a voter.
     pub is_voter: bool,
-    /// Whether it leads.
+    /// Whether it is the leader.
     pub is_leader: bool,
-    /// Whether it answers and keeps up.
+    /// Whether it responds and keeps up with the log.
     pub is_healthy: bool,
-    /// The version of its floe; `None` when it did not say.
+    /// The floe version, if reported.
     pub version: Option<String>,
 }
 
-/// A machine that runs tasks, or did.
+/// A current or former client node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its id.
+    /// The node ID.
     pub id: String,
-    /// What its agent is called.
+    /// The agent's name.
     pub name: String,
-    /// Host and port of its agent's RPC; `None` when it does not say.
+    /// The agent's RPC `host:port`, if reported.
     pub address: Option<String>,
-    /// Its datacenter.
+    /// Datacenter name.
     pub datacenter: String,
-    /// Its pool.
+    /// Node pool name.
     pub pool: String,
-    /// Its class; empty for none.
+    /// Node class; empty if unset.
     pub class: String,
-    /// What jobs see of it.
+    /// Node metadata, visible to jobs.
     pub meta: BTreeMap<String, String>,
-    /// The version of its floe.
+    /// The floe version.
     pub version: String,
-    /// Where it stands.
+    /// The node status.
     pub status: NodeStatus,
 }
 
 impl Node {
-    /// Whether its agent is heard.
+    /// Whether the agent is sending heartbeats.
     pub(crate) fn answers(&self) -> bool {
         matches!(self.status, NodeStatus::Ready | NodeStatus::Initializing)
     }
 
-    /// Whether the cluster counts on it. What is down is forgotten by itself in time.
+    /// Whether the node is not down. Down nodes are eventually garbage-collected.
     pub fn is_live(&self) -> bool {
         self.status != NodeStatus::Down
     }
 }
 
-/// A whole cluster; one that was never begun has no server.
+/// A running cluster. Before bootstrap it has no servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Running {
-    /// Its region; `None` when nobody said.
+    /// The region, if reported.
     pub region: Option<String>,
-    /// The members of the agreement.
+    /// The Raft members.
     pub servers: Vec<Server>,
-    /// The nodes.
+    /// The client nodes.
     pub nodes: Vec<Node>,
 }
 
 impl Running {
-    /// Those that vote.
+    /// The Raft voters.
     pub fn voters(&self) -> impl Iterator<Item = &Server> {
         self.servers.iter().filter(|s| s.is_voter)
     }
 
-    /// The newest version of floe among the servers and the nodes that are there.
+    /// The newest floe version among the servers and live nodes.
     pub(crate) fn newest_version(&self) -> Option<&str> {
         let nodes = self.nodes.iter().filter(|n| n.is_live()).map(|n| n.version.as_str());
         let versions = self.servers.iter().filter_map(|s| s.version.as_deref()).chain(nodes);

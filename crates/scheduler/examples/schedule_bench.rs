@@ -14,7 +14,7 @@ use floe_scheduler::{Request, Scheduler};
 use floe_state::{Command, Entry, Outcome, Stamp, State, command::RegisterJob};
 use std::time::Duration;
 
-/// How long each measurement runs at least.
+/// Minimum CPU time per measurement.
 const MEASURE: Duration = Duration::from_millis(700);
 
 struct Cluster {
@@ -50,14 +50,14 @@ impl Cluster {
         }
     }
 
-    /// Schedules and does not apply: the same work again and again.
+    /// Schedules without applying the plan, so that every call does the same work.
     fn schedule(&mut self, eval: &Evaluation) -> floe_scheduler::Decision {
         self.seed += 1;
         let request = Request { view: &self.state, eval, now: Timestamp(1_700_000_000_000_000_000), seed: (self.seed, 8) };
         self.scheduler.schedule(request)
     }
 
-    /// Fills the cluster with `allocs` allocations of jobs of 500.
+    /// Adds `allocs` allocations, in jobs of up to 500.
     fn fill(&mut self, allocs: usize) {
         let first = self.state.jobs().count();
         for i in 0..allocs.div_ceil(500) {
@@ -69,7 +69,7 @@ impl Cluster {
         }
     }
 
-    /// Seconds per placement, and what was measured.
+    /// CPU seconds per placement.
     fn measure(&mut self, eval: &Evaluation, count: usize) -> f64 {
         assert_eq!(self.schedule(eval).plan.placements.len(), count);
         let start = cpu_time();
@@ -82,7 +82,7 @@ impl Cluster {
     }
 }
 
-/// Time that this thread spent on a processor, so that a busy machine does not count.
+/// This thread's CPU time, so that other load on the machine does not count.
 fn cpu_time() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     Duration::from_nanos(text.split_whitespace().next().unwrap().parse().unwrap())

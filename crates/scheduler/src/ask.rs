@@ -1,4 +1,4 @@
-//! What a group asks of its node, and what it is given.
+//! The resources that a group requests from a node, and those allocated to it.
 
 use floe_model::{
     Node, Task, TaskGroup,
@@ -8,13 +8,13 @@ use floe_model::{
     },
 };
 
-/// What one allocation of `group` takes from any node: what processors amount to that it has for itself comes on top ([`crate::cores`]).
+/// The node-independent resources that one allocation of `group` requests. The MHz of reserved cores are added per node ([`crate::cores`]).
 pub(crate) fn amounts(group: &TaskGroup) -> Amounts {
     let disk = Amounts { disk_mb: group.disk_mb(), ..Amounts::default() };
     group.tasks.iter().fold(disk, |sum, task| sum.plus(Amounts { cpu_mhz: cpu_mhz(task), memory_mb: memory_mb(task), disk_mb: 0 }))
 }
 
-/// What an allocation of `group` holds on `node`, without its ports.
+/// The resources allocated to an allocation of `group` on `node`, excluding ports.
 pub(crate) fn resources(group: &TaskGroup, node: &Node) -> AllocatedResources {
     let tasks = group.tasks.iter().map(|task| (task.name.clone(), of_task(task, node))).collect();
     AllocatedResources { tasks, shared: AllocatedSharedResources { disk_mb: group.disk_mb(), ..AllocatedSharedResources::default() } }
@@ -40,7 +40,7 @@ fn memory_mb(task: &Task) -> i64 {
     task.resources.as_ref().map_or(DEFAULT_MEMORY_MB, |r| r.memory_mb()).max(0)
 }
 
-/// Zero when the task may use no more than it reserves; -1 in the job means all of the node's memory.
+/// Zero if the task may not exceed its reservation. In the job, -1 means all of the node's memory.
 fn memory_max_mb(task: &Task, node: &Node) -> i64 {
     match task.resources.as_ref().and_then(|r| r.memory_max_mb) {
         Some(-1) => node.capacity().memory_mb,

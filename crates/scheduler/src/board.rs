@@ -1,4 +1,4 @@
-//! The view with the plan so far laid over it: what a node would run if the plan were applied now.
+//! The state with the plan so far applied on top: each node's load if the plan were committed now.
 
 use floe_model::{
     AllocId, Allocation, Job, JobKey, Node, NodeId,
@@ -10,31 +10,31 @@ use std::{
     sync::Arc,
 };
 
-/// The plan in the making.
+/// A state snapshot plus the changes planned so far.
 pub(crate) struct Board<'a> {
     view: &'a State,
     stopped: BTreeSet<AllocId>,
     stops: Vec<Stop>,
-    /// Where each of the stops makes room.
+    /// The nodes on which stops and preemptions freed capacity, in order.
     freed: Vec<NodeId>,
     placements: Vec<Allocation>,
     updates: Vec<Allocation>,
-    /// The nodes where the job is, or where the plan changes something.
+    /// The nodes that run the job or that the plan changes.
     nodes: BTreeMap<NodeId, OnNode>,
-    /// What is used of a node that runs nothing.
+    /// The usage of a node without allocations.
     nothing: Usage,
 }
 
-/// What is different on a node from what the view says of it, or of interest to the job alone.
+/// Planned changes to a node, and the job's allocation counts there.
 #[derive(Debug, Default)]
 struct OnNode {
-    /// What would be used; `None` where the plan changes nothing.
+    /// The proposed usage; `None` if the plan does not change it.
     usage: Option<Usage>,
-    /// Allocations of the job that is scheduled, by group; groups without any are left out.
+    /// The scheduled job's allocation counts by group, without zero entries.
     siblings: BTreeMap<String, u32>,
 }
 
-/// What a node would run.
+/// A node's proposed load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load<'b> {
     /// Resources and ports in use.
@@ -43,11 +43,11 @@ pub(crate) struct Load<'b> {
 }
 
 impl Load<'_> {
-    /// How many allocations of `group` of the scheduled job are here.
+    /// Number of the scheduled job's allocations of `group` on the node.
     pub(crate) fn siblings(&self, group: &str) -> u32 {
         self.siblings.and_then(|s| s.get(group)).copied().unwrap_or(0)
     }
-    /// True when any group of the scheduled job is here.
+    /// Whether the node has any allocation of the scheduled job.
     pub(crate) fn has_job(&self) -> bool {
         self.siblings.is_some_and(|s| !s.is_empty())
     }
@@ -71,7 +71,7 @@ impl<'a> Board<'a> {
         board
     }
 
-    /// What `node` would run.
+    /// The proposed load of `node`.
     pub(crate) fn load(&self, node: &Node) -> Load<'_> {
         let on_node = self.nodes.get(&node.id);
         let usage = on_node.and_then(|n| n.usage.as_ref()).or_else(|| self.view.usage_of_node(&node.id));
@@ -90,7 +90,7 @@ impl<'a> Board<'a> {
         on_node.leave(&alloc.task_group);
     }
 
-    /// Stops an allocation of the view; what it held is free.
+    /// Stops an existing allocation and frees its resources.
     pub(crate) fn stop(&mut self, alloc: &Allocation, stop: Stop) {
         if self.stopped.insert(alloc.id.clone()) {
             if !alloc.is_terminal() {
@@ -101,7 +101,7 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Takes the last stop back: its replacement found no node.
+    /// Reverts the last stop, because its replacement could not be placed.
     pub(crate) fn undo_stop(&mut self, alloc: &Allocation) {
         if self.stops.pop_if(|s| s.id == alloc.id).is_some() {
             self.freed.pop();
@@ -144,12 +144,12 @@ impl<'a> Board<'a> {
         self.placements.push(alloc);
     }
 
-    /// Changes an allocation in place; it holds what it held.
+    /// Updates an allocation in place. Its resources do not change.
     pub(crate) fn update(&mut self, alloc: Allocation) {
         self.updates.push(alloc);
     }
 
-    /// The volumes that the allocations of a node would have, but for this one. `job` is the one that is scheduled.
+    /// The volumes that a node's proposed allocations use, excluding allocation `except`. `job` is the job being scheduled.
     pub(crate) fn volumes_of(&self, node: &NodeId, job: &Job, but: &AllocId) -> Vec<(String, AccessMode)> {
         let stays = |a: &&Arc<Allocation>| !a.is_terminal() && a.id != *but && !self.stopped.contains(&a.id);
         let present = self.view.allocs_of_node(node).filter(stays).filter_map(|a| Some(used_by(a.job.as_deref()?, a)));
@@ -162,17 +162,17 @@ impl<'a> Board<'a> {
         self.view.csi_obstacle(who, node, &self.placements, &|id| self.stopped.contains(id))
     }
 
-    /// The nodes on which stops made room, in the order of the stops.
+    /// The nodes on which stops and preemptions freed capacity, in order.
     pub(crate) fn freed(&self) -> &[NodeId] {
         &self.freed
     }
 
-    /// True when the plan stops this allocation.
+    /// Whether the plan stops this allocation.
     pub(crate) fn is_stopped(&self, id: &AllocId) -> bool {
         self.stopped.contains(id)
     }
 
-    /// The stops, and the placements with the updates after them.
+    /// Returns the stops, and the placements followed by the in-place updates.
     pub(crate) fn finish(self) -> (Vec<Stop>, Vec<Allocation>) {
         let mut placements = self.placements;
         placements.extend(self.updates);
@@ -181,12 +181,12 @@ impl<'a> Board<'a> {
 }
 
 impl OnNode {
-    /// What would be used, ready to be changed; at first it is what the view says.
+    /// The proposed usage, copied from the state on first access.
     fn usage_in(&mut self, view: &State, id: &NodeId) -> &mut Usage {
         self.usage.get_or_insert_with(|| view.usage_of_node(id).cloned().unwrap_or_default())
     }
 
-    /// An allocation of the scheduled job comes.
+    /// Counts an allocation of the scheduled job.
     fn join(&mut self, group: &str) {
         match self.siblings.get_mut(group) {
             Some(n) => *n += 1,
@@ -194,7 +194,7 @@ impl OnNode {
         }
     }
 
-    /// An allocation of the scheduled job leaves.
+    /// Removes an allocation of the scheduled job from the count.
     fn leave(&mut self, group: &str) {
         if let Some(n) = self.siblings.get_mut(group) {
             *n -= 1;

@@ -1,11 +1,11 @@
-//! Questions of the node autoscaler, answered by running the real scheduler on a copy of the state.
+//! Capacity queries for the node autoscaler, computed by running the real scheduler on a copy of the state.
 
 use crate::{Request, Scheduler};
 use floe_model::{EvalId, EvalStatus, JobKey, Nanos, Node, NodeId, StringMap, Timestamp, node::SchedulingEligibility};
 use floe_state::{Command, Entry, Outcome, Stamp, State, drain::DrainChange};
 use std::collections::BTreeSet;
 
-/// How many blocked jobs one answer considers, by priority.
+/// Maximum number of blocked jobs that one query considers, highest priority first.
 pub const MAX_JOBS: usize = 200;
 
 /// The jobs of a pool that wait in a blocked evaluation, highest priority first. More nodes do not help a system job.
@@ -60,7 +60,7 @@ pub fn fits_without(view: &State, nodes: &[NodeId], now: Timestamp) -> bool {
     evals.iter().all(|eval| trial.places(eval)) && !trial.has_preempted
 }
 
-/// `template` without what is particular to that one machine.
+/// A copy of `template` without its machine-specific attributes.
 fn fresh_copy(template: &Node, number: usize) -> Node {
     let name = format!("simulated-{number}");
     let mut node = Node { id: name.as_str().into(), name, drain: false, drain_strategy: None, ..template.clone() };

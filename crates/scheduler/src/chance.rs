@@ -1,13 +1,12 @@
-//! Chance from a seed: the same seed, the same choices.
+//! Deterministic random numbers and node orders from a seed.
 
-/// A generator of random numbers (SplitMix64, Steele, Lea, Flood 2014). Not for secrets.
+/// A pseudorandom number generator (SplitMix64; Steele, Lea, Flood 2014). Not cryptographically secure.
 #[derive(Clone, Debug)]
 pub(crate) struct Chance(u64);
 
 impl Chance {
-    /// A generator that always yields the same numbers for the same seed.
     pub(crate) fn new(seed: (u64, u64)) -> Self {
-        // Ids are drawn from both halves of the same seed; the constant keeps this sequence apart from theirs.
+        // IDs are derived from both halves of the same seed; the constant decorrelates this sequence from theirs.
         Self(seed.0.rotate_left(32) ^ seed.1 ^ 0x005e_ed0f_c4a0_ce00)
     }
 
@@ -26,10 +25,10 @@ impl Chance {
     }
 }
 
-/// Visits `0..len` once each in an order drawn from chance, without holding the order in memory, and remembers where it stopped.
+/// A resumable pseudorandom permutation of `0..len` in constant memory.
 ///
-/// It is an arithmetic progression whose step shares no factor with `len`: cheap at any length, and good enough to keep schedulers
-/// that work at the same time off each other's nodes.
+/// It is an arithmetic progression whose step is coprime with `len`: cheap at any length, and random enough to keep concurrent schedulers
+/// off each other's nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Walk {
     len: usize,
@@ -37,7 +36,7 @@ pub(crate) struct Walk {
     position: usize,
 }
 
-/// How many steps are tried before the walk goes one by one.
+/// How many random steps are tried before falling back to a step of one.
 const STEP_TRIES: usize = 32;
 
 impl Walk {
@@ -47,7 +46,7 @@ impl Walk {
         Self { len, step, position }
     }
 
-    /// The next number; goes round for ever. `None` when there is none at all.
+    /// The next index, cycling forever. `None` if `len` is zero.
     pub(crate) fn next(&mut self) -> Option<usize> {
         if self.len == 0 {
             return None;

@@ -1,15 +1,15 @@
-//! Processors that a task has for itself: the first of the node that nobody holds.
+//! Assigns reserved CPU cores to tasks, taking the node's first free cores.
 
 use floe_model::{Node, TaskGroup, resources::Amounts};
 use floe_state::fit::Usage;
 
-/// What the tasks of a group ask for.
+/// The cores that a group's tasks request.
 #[derive(Debug, Default)]
 pub(crate) struct Cores<'a> {
-    /// How many, by task.
+    /// Core count by task.
     asks: Vec<(&'a str, usize)>,
     total: usize,
-    /// Some servers of the cluster do not know yet that processors are held.
+    /// Some servers are too old to track reserved cores.
     is_too_early: bool,
 }
 
@@ -21,18 +21,18 @@ impl<'a> Cores<'a> {
         Self { asks, total, is_too_early: false }
     }
 
-    /// The cluster has servers that would not check who holds what.
+    /// Refuses core requests, because some servers would not check reservations for conflicts.
     pub(crate) fn postpone(&mut self) {
         self.is_too_early = self.total > 0;
     }
 
-    /// What they take of the node's megahertz.
+    /// The CPU MHz that the requested cores amount to on `node`.
     pub(crate) fn amounts(&self, node: &Node) -> Amounts {
         let total = i64::try_from(self.total).unwrap_or(i64::MAX);
         Amounts { cpu_mhz: total.saturating_mul(node.core_mhz()), ..Amounts::default() }
     }
 
-    /// Why the node could not give them, if nobody held any; `None` when it could.
+    /// Why the node could not provide the cores even if all were free; `None` if it could.
     pub(crate) fn obstacle(&self, node: &Node) -> Option<String> {
         if self.is_too_early {
             return Some("not supported yet: cores, until all servers are upgraded".to_owned());
@@ -44,7 +44,7 @@ impl<'a> Cores<'a> {
         }
     }
 
-    /// Processors of `node` that nobody holds, by task; `None` when there are too few.
+    /// Picks free cores of `node` for each task; `None` if there are too few.
     pub(crate) fn assign(&self, node: &Node, usage: &Usage) -> Option<Vec<(&'a str, Vec<u16>)>> {
         let mut free = node.node_resources.cpu.reservable_cpu_cores.iter().copied().filter(|core| !usage.reserves_core(*core));
         let mut give = |(task, count): &(&'a str, usize)| {

@@ -6,7 +6,7 @@ use floe_model::{EvalStatus, Job};
 /// Queues the groups of `job` whose dependencies are unmet.
 pub(crate) fn queue(request: &Request<'_>, job: &Job, draft: &mut Draft) {
     let waiting: Vec<_> = job.task_groups.iter().filter_map(|g| Some((g, request.view.blocking_dependency(job, g)?))).collect();
-    // A batch job ends when a stage has failed for good, and so does not block its next periodic launch.
+    // A batch job ends when a stage has failed permanently, so that it does not block its next periodic launch.
     if waiting.is_empty() || (job.job_type.is_batch() && waiting.iter().all(|(_, d)| d.job.is_empty()) && is_idle(request, job, draft)) {
         return;
     }

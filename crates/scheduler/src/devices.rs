@@ -1,7 +1,7 @@
-//! Devices: which of a node's groups a task may have, and which instances it is given.
+//! Matches device requests to a node's device groups and assigns instances.
 //!
-//! Each ask is met from one group. Asks that mean fewer groups are served first; among the groups that an ask may have the one that its affinities
-//! like best is taken, then the first. There is no search back: a group with asks that overlap may find no room where another order had found some.
+//! Each request is served from one device group. More specific requests are served first. Among the matching groups the best affinity score
+//! wins, and the first one breaks ties. There is no backtracking: overlapping requests may fail where another order would have succeeded.
 
 use crate::feasible::condition::Condition;
 use floe_model::{
@@ -12,14 +12,14 @@ use floe_model::{
 };
 use floe_state::fit::{Usage, held_of};
 
-/// What stands for the ids of a group's instances.
+/// The constraint target for a device group's instance IDs.
 const IDS: &str = "${device.ids}";
 
-/// What the tasks of a group ask for, in the order in which it is served.
+/// The device requests of a group's tasks, in the order in which they are served.
 #[derive(Debug, Default)]
 pub(crate) struct Asks<'a> {
     asks: Vec<Ask<'a>>,
-    /// Some servers of the cluster do not know yet that devices are held.
+    /// Some servers are too old to track device reservations.
     is_too_early: bool,
 }
 
@@ -33,12 +33,12 @@ struct Ask<'a> {
     affinities: Vec<(Condition<'a>, f64)>,
 }
 
-/// What is given, and how much it is liked.
+/// The assigned devices and their affinity score.
 #[derive(Debug, Default)]
 pub(crate) struct Given<'a> {
-    /// By task.
+    /// Task name and device.
     pub(crate) devices: Vec<(&'a str, AllocatedDeviceResource)>,
-    /// From -1 to 1; `None` when nothing liked or disliked it.
+    /// From -1 to 1; `None` if the matching affinities sum to zero.
     pub(crate) affinity: Option<f64>,
 }
 
@@ -53,17 +53,17 @@ impl<'a> Asks<'a> {
         Self { asks, is_too_early: false }
     }
 
-    /// The cluster has servers that would not check who holds what.
+    /// Refuses device requests, because some servers would not check reservations for conflicts.
     pub(crate) fn postpone(&mut self) {
         self.is_too_early = !self.asks.is_empty();
     }
 
-    /// True when some ask prefers some devices.
+    /// Whether any request has affinities.
     pub(crate) fn have_affinities(&self) -> bool {
         self.asks.iter().any(|a| !a.affinities.is_empty())
     }
 
-    /// Why the node could not give the devices, if nobody held any; `None` when it could.
+    /// Why the node could not provide the devices even if all were free; `None` if it could.
     pub(crate) fn obstacle(&self, node: &Node) -> Option<String> {
         if self.is_too_early {
             return Some("not supported yet: devices, until all servers are upgraded".to_owned());
@@ -71,10 +71,10 @@ impl<'a> Asks<'a> {
         self.asks.iter().find_map(|ask| ask.obstacle(node))
     }
 
-    /// Instances of `node` that nobody holds.
+    /// Picks free device instances on `node`.
     ///
     /// # Errors
-    /// Names the ask that finds none left.
+    /// Names the request that cannot be satisfied.
     pub(crate) fn assign(&self, node: &Node, usage: &Usage) -> Result<Given<'a>, String> {
         let mut given = Given::default();
         let (mut liked, mut weights) = (0.0, 0.0);
@@ -82,7 +82,7 @@ impl<'a> Asks<'a> {
             let best = ask
                 .groups(node)
                 .filter_map(|group| Some((group, ask.free(group, usage, &given.devices)?, ask.liking(group))))
-                // The first of equals.
+                // The first group wins ties.
                 .reduce(|best, next| if next.2 > best.2 { next } else { best });
             let Some((group, ids, liking)) = best else { return Err(format!("device {}", ask.text)) };
             liked += liking;
@@ -108,7 +108,7 @@ impl<'a> Ask<'a> {
         }
     }
 
-    /// The groups that may meet it, whoever holds them.
+    /// The device groups that match the request, whether or not they are in use.
     fn groups<'n>(&self, node: &'n Node) -> impl Iterator<Item = &'n NodeDeviceResource> {
         let named = node.node_resources.devices.iter().filter(|g| self.name.is_some_and(|name| name.matches(g)));
         named.filter(|g| self.constraints.iter().all(|c| c.holds_of(|target| resolve(target, g, None))))
@@ -125,7 +125,7 @@ impl<'a> Ask<'a> {
         })
     }
 
-    /// As many instances as are wanted, that are well and that nobody holds; `None` when there are fewer.
+    /// The requested number of healthy, free instances; `None` if there are too few.
     fn free<'n>(&self, group: &'n NodeDeviceResource, usage: &Usage, given: &[(&str, AllocatedDeviceResource)]) -> Option<Vec<&'n str>> {
         let same = |d: &AllocatedDeviceResource| (&d.vendor, &d.device_type) == (&group.vendor, &group.device_type);
         let is_given = |id: &String| given.iter().any(|(_, d)| same(d) && d.device_ids.contains(id));
@@ -137,7 +137,7 @@ impl<'a> Ask<'a> {
         (ids.len() == self.count).then_some(ids)
     }
 
-    /// Whether constraints on ids let it be this one.
+    /// Whether the constraints on IDs allow this instance.
     fn may_be(&self, group: &NodeDeviceResource, id: &str) -> bool {
         let on_ids = self.constraints.iter().filter(|c| c.speaks_of(IDS));
         on_ids.into_iter().all(|c| c.allows_one(IDS, |target| resolve(target, group, Some(id))))
@@ -149,10 +149,10 @@ impl<'a> Ask<'a> {
     }
 }
 
-/// What a target stands for: in a group, or in one of its instances.
+/// Resolves a constraint target against a device group, or one of its instances.
 fn resolve(target: &str, group: &NodeDeviceResource, id: Option<&str>) -> Option<String> {
     let Some(name) = target.strip_prefix("${device.").and_then(|t| t.strip_suffix('}')) else {
-        // Something else of the node is nothing of a device.
+        // Node attributes do not resolve for devices.
         return (!target.starts_with("${")).then(|| target.to_owned());
     };
     match name {
@@ -164,7 +164,7 @@ fn resolve(target: &str, group: &NodeDeviceResource, id: Option<&str>) -> Option
     }
 }
 
-/// An attribute as text, with its unit.
+/// Formats an attribute with its unit.
 fn words(attribute: &Attribute) -> Option<String> {
     let Attribute { float_val, int_val, string_val, bool_val, unit } = attribute;
     let with_unit = |n: String| if unit.is_empty() { n } else { format!("{n} {unit}") };

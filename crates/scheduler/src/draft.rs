@@ -1,4 +1,4 @@
-//! A decision in the making, and its last form.
+//! Collects the scheduler's decisions and turns them into a plan.
 
 use crate::{Decision, Request, explanation::Explanation, words};
 use floe_model::{
@@ -12,28 +12,28 @@ use floe_state::{
 };
 use std::collections::BTreeMap;
 
-/// Everything that a scheduler decided.
+/// The decisions of one scheduling run so far.
 #[derive(Default)]
 pub(crate) struct Draft {
     pub(crate) stops: Vec<Stop>,
     pub(crate) placements: Vec<Allocation>,
     pub(crate) deployment: Option<Deployment>,
     pub(crate) deployment_updates: Vec<DeploymentUpdate>,
-    /// The deployment that this evaluation works for.
+    /// The deployment that this evaluation belongs to.
     pub(crate) deployment_id: DeploymentId,
-    /// Evaluations that will go on later.
+    /// Follow-up evaluations.
     pub(crate) follow_ups: Vec<Evaluation>,
-    /// Why groups found no node.
+    /// Placement failure metrics by group.
     pub(crate) failed: BTreeMap<String, AllocationMetric>,
-    /// How many of each group are wanted and not placed.
+    /// Number of unplaced allocations by group.
     pub(crate) queued: BTreeMap<String, u64>,
-    /// Whether some of them wait for `depends_on`.
+    /// Whether any of them wait for `depends_on`.
     pub(crate) waits_for_dependencies: bool,
     pub(crate) explanation: Explanation,
 }
 
 impl Draft {
-    /// Notes that one allocation of `group` found no node. Only the first explanation is kept; the others are counted.
+    /// Records a failed placement of `group`. Only the first failure's metrics are kept; later ones are counted.
     pub(crate) fn fail(&mut self, group: &str, metric: AllocationMetric) {
         *self.queued.entry(group.to_owned()).or_default() += 1;
         match self.failed.get_mut(group) {
@@ -42,7 +42,7 @@ impl Draft {
         }
     }
 
-    /// Notes that a node which is meant for `group` has no room; what each such node lacks is summed up.
+    /// Records that a feasible node lacks capacity for `group`. The exhaustion metrics are summed over all such nodes.
     pub(crate) fn fail_on_node(&mut self, group: &str, metric: AllocationMetric) {
         *self.queued.entry(group.to_owned()).or_default() += 1;
         let Some(sum) = self.failed.get_mut(group) else {
@@ -61,7 +61,7 @@ impl Draft {
     }
 }
 
-/// A new evaluation that comes after `eval`.
+/// A new evaluation that follows `eval`.
 pub(crate) fn follow_up(eval: &Evaluation, id: EvalId, trigger: EvalTrigger, description: &str) -> Evaluation {
     Evaluation {
         id,
@@ -83,7 +83,7 @@ pub(crate) fn delayed(eval: &Evaluation, id: EvalId, trigger: EvalTrigger, descr
     Evaluation { wait_until: at, ..follow_up(eval, id, trigger, description) }
 }
 
-/// Makes the plan, with what becomes of the evaluation.
+/// Builds the plan, including the evaluation's outcome.
 pub(crate) fn finish(request: &Request<'_>, job: Option<&Job>, draft: Draft, ids: &mut IdSource) -> Decision {
     let on_commit = answers(request, &draft, ids);
     let plan = Plan {
@@ -101,7 +101,8 @@ pub(crate) fn finish(request: &Request<'_>, job: Option<&Job>, draft: Draft, ids
     Decision { plan, explanation: draft.explanation }
 }
 
-/// The answered evaluation, and a blocked one when something found no node. A blocked evaluation that was woken in vain blocks again.
+/// The completed evaluation, plus a blocked one if anything is unplaced. An unblocked evaluation that still cannot place everything blocks
+/// again.
 fn answers(request: &Request<'_>, draft: &Draft, ids: &mut IdSource) -> Vec<Evaluation> {
     let eval = request.eval;
     let mut answered = Evaluation {
@@ -129,12 +130,12 @@ fn answers(request: &Request<'_>, draft: &Draft, ids: &mut IdSource) -> Vec<Eval
     vec![answered, blocked]
 }
 
-/// True for an evaluation that waited for room, whether or not it was marked as pending when it was woken.
+/// Whether the evaluation was blocked, even if it was marked pending when it was unblocked.
 fn was_blocked(eval: &Evaluation) -> bool {
     eval.status == EvalStatus::Blocked || eval.triggered_by == EvalTrigger::QueuedAllocs
 }
 
-/// Classes of nodes are not tracked: whatever changes in the cluster after `seen` wakes it.
+/// Node classes are not tracked: any cluster change after `snapshot_index` unblocks the evaluation.
 fn block(eval: &mut Evaluation, draft: &Draft, seen: u64) {
     eval.status = EvalStatus::Blocked;
     eval.snapshot_index = seen;
@@ -150,7 +151,7 @@ pub(crate) fn give_up(eval: &Evaluation, wanted: &Plan, seed: (u64, u64), attemp
     let id: EvalId = IdSource::new(seed).next_uuid().into();
     let answered = wanted.on_commit.iter().find(|e| e.id == eval.id);
     let mut queued = answered.map(|e| e.queued_allocations.clone()).unwrap_or_default();
-    // One that is there already is only updated.
+    // An existing allocation is only updated in place.
     for placement in wanted.placements.iter().filter(|p| p.create_index == 0) {
         *queued.entry(placement.task_group.clone()).or_default() += 1;
     }

@@ -1,9 +1,9 @@
-//! Why a group is pending, in lines for people. CLI, API and UI print these.
+//! Human-readable reasons why a group is pending, shown by the CLI, API and UI.
 
 use floe_model::alloc::AllocationMetric;
 use std::collections::BTreeMap;
 
-/// The lines that say why an allocation of `group` found no node, the most telling first. Text from the job cannot add a line.
+/// Explains why an allocation of `group` could not be placed, most relevant line first. Newlines in job-supplied text are escaped.
 pub fn explain(metric: &AllocationMetric, group: &str) -> Vec<String> {
     let mut lines = Vec::new();
     if metric.nodes_evaluated == 0 {
@@ -33,7 +33,7 @@ fn per_key(counts: &BTreeMap<String, u64>, line: impl Fn(&str, u64) -> String) -
     counts.iter().map(|(key, n)| line(key, *n)).collect()
 }
 
-/// What a user wrote is a constraint; the rest speaks for itself.
+/// Labels user-written filters as constraints; built-in reasons are self-explanatory.
 fn filter(what: &str) -> String {
     if what.starts_with("missing ") || what.starts_with("not supported yet") {
         format!("Nodes with {what}")

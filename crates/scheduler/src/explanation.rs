@@ -1,47 +1,47 @@
-//! What a decision does, in counts and words, per group.
+//! Per-group summary of a decision: counts and reasons.
 
 use floe_model::diff::DesiredUpdates;
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt};
 
-/// What a decision does to each group of the job.
+/// The effect of a decision on each group of the job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Explanation {
-    /// By the group's name.
+    /// Keyed by group name.
     pub groups: BTreeMap<String, GroupChanges>,
 }
 
-/// What a decision does to one group. The JSON names are those of a plan's annotations.
+/// The effect of a decision on one group. The JSON names match those of plan annotations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct GroupChanges {
-    /// Stay as they are.
+    /// Unchanged allocations.
     pub ignore: u64,
-    /// New ones that found a node.
+    /// New allocations that were placed.
     pub place: u64,
-    /// Stopped and placed again, because a user or the cluster wants them elsewhere (lost ones included).
+    /// Allocations stopped and placed elsewhere, at the request of an operator or the cluster. Includes lost ones.
     pub migrate: u64,
-    /// Stopped without a successor in this plan.
+    /// Allocations stopped without a replacement in this plan.
     pub stop: u64,
-    /// Changed in place.
+    /// Allocations updated in place.
     pub in_place_update: u64,
-    /// Stopped and replaced by a newer version.
+    /// Allocations replaced by a newer version.
     pub destructive_update: u64,
-    /// Canaries that found a node.
+    /// Canaries that were placed.
     pub canary: u64,
-    /// Failed ones that are replaced.
+    /// Failed allocations that were rescheduled.
     pub reschedule: u64,
-    /// Wanted, but no node was found.
+    /// Allocations that could not be placed.
     pub unplaced: u64,
-    /// How many of those are to take the place of one that is stopped or lost.
+    /// The part of `unplaced` that would replace a stopped or lost allocation.
     pub unplaced_migrate: u64,
-    /// How many of those are to replace one of an older version, which runs on until there is room.
+    /// The part of `unplaced` that would replace an older version, which keeps running until there is capacity.
     pub unplaced_destructive: u64,
-    /// Reasons with their counts, for people.
+    /// Human-readable reasons with their counts.
     pub why: BTreeMap<String, u64>,
 }
 
-/// One thing that is done to an allocation.
+/// The kind of change made to an allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Ignore,
@@ -55,7 +55,7 @@ pub(crate) enum Step {
 }
 
 impl Explanation {
-    /// Counts `n` steps of a kind.
+    /// Counts `n` changes of one kind.
     pub(crate) fn count(&mut self, group: &str, step: Step, n: u64) {
         let changes = self.groups.entry(group.to_owned()).or_default();
         let counter = match step {
@@ -71,7 +71,7 @@ impl Explanation {
         *counter += n;
     }
 
-    /// Counts one that found no node, with what it would have been.
+    /// Counts a failed placement, and the kind of change that it would have been.
     pub(crate) fn count_unplaced(&mut self, group: &str, step: Step) {
         let changes = self.groups.entry(group.to_owned()).or_default();
         changes.unplaced += 1;
@@ -82,7 +82,7 @@ impl Explanation {
         }
     }
 
-    /// Counts a reason.
+    /// Adds `n` to a reason's count.
     pub(crate) fn because(&mut self, group: &str, why: &str, n: u64) {
         if n > 0 {
             *self.groups.entry(group.to_owned()).or_default().why.entry(why.to_owned()).or_default() += n;
@@ -91,7 +91,7 @@ impl Explanation {
 }
 
 impl GroupChanges {
-    /// What is wanted, whether there is a node for it or not, as clients of the API read it.
+    /// The desired changes in API form, whether or not they could be placed.
     pub fn desired(&self) -> DesiredUpdates {
         let unplaced = self.unplaced.saturating_sub(self.unplaced_migrate).saturating_sub(self.unplaced_destructive);
         DesiredUpdates {
@@ -108,7 +108,7 @@ impl GroupChanges {
     }
 }
 
-/// One line a group: `web: 2 place, 1 stop (no longer needed by the job: 1)`.
+/// One line per group: `web: 2 place, 1 stop (no longer needed by the job: 1)`.
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (group, changes) in &self.groups {

@@ -1,4 +1,4 @@
-//! Service and batch jobs: carries out what [`reconcile`](crate::reconcile) found to be needed.
+//! The scheduler for service and batch jobs: turns the results of [`reconcile`](crate::reconcile) into stops and placements.
 
 mod overlap;
 
@@ -34,17 +34,17 @@ struct Run<'a, 'i> {
     fallbacks: BTreeMap<usize, (usize, &'a Arc<Job>)>,
 }
 
-/// An allocation that is stopped when another takes its place.
+/// An existing allocation, to be stopped when its replacement is placed.
 struct Successor<'a> {
     alloc: &'a Allocation,
     want: Want,
     why: &'static str,
     step: Step,
-    /// Why it found no node when it was tried first.
+    /// The metrics of the first failed placement attempt.
     failure: Option<Box<AllocationMetric>>,
 }
 
-/// Decides for a service or batch job that is to run.
+/// Schedules a service or batch job that is not stopped.
 pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>, ids: &mut IdSource) -> Draft {
     let standing = Standing::of(request.view, job);
     let draft = Draft { deployment_updates: rollout::outdated(request.view, &job.key(), Some(job)), ..Draft::default() };
@@ -86,7 +86,7 @@ impl<'a> Run<'a, '_> {
         needs
     }
 
-    /// Stops what belongs to a group that the job has no more.
+    /// Stops the allocations of a group that was removed from the job.
     fn stop_group(&mut self, allocs: &[&Arc<Allocation>]) {
         for alloc in allocs.iter().filter(|a| !a.is_terminal()) {
             self.stop(alloc, words::NOT_NEEDED);
@@ -98,7 +98,7 @@ impl<'a> Run<'a, '_> {
         self.placer.stop(alloc, Stop { id: alloc.id.clone(), description: why.to_owned(), ..Stop::default() });
     }
 
-    /// A deployment begins with the first placement of a version, and with each update that one is not on its way for.
+    /// Creates a deployment for the first placement of a version, and for any update that has none in progress.
     fn begin_deployment(&mut self, needs: &[(usize, &'a TaskGroup, Needs<'a>)]) {
         self.draft.deployment_id = self.standing.active().map(|d| d.id.clone()).unwrap_or_default();
         if !matches!(self.standing, Standing::None) {
@@ -123,7 +123,7 @@ impl<'a> Run<'a, '_> {
         self.draft.deployment = Some(deployment);
     }
 
-    /// The deployment that allocations of `group` count for.
+    /// The deployment that new allocations of `group` belong to.
     fn deployment_of(&self, group: &TaskGroup) -> DeploymentId {
         let deployment = self.draft.deployment.as_ref().or(self.standing.active());
         deployment.filter(|d| d.task_groups.contains_key(&group.name)).map(|d| d.id.clone()).unwrap_or_default()
@@ -159,7 +159,7 @@ impl<'a> Run<'a, '_> {
         self.look_again(&needs.lost_later);
     }
 
-    /// Makes an evaluation for the time when nodes that are down have ended what they ran, unless one is due then already.
+    /// Creates an evaluation for the time when down nodes will have stopped these allocations, unless one is already due then.
     fn look_again(&mut self, waiting: &[(&Allocation, Timestamp)]) {
         for (alloc, _) in waiting {
             self.draft.explanation.because(&alloc.task_group, words::NODE_CUT_OFF, 1);
@@ -184,7 +184,7 @@ impl<'a> Run<'a, '_> {
             desired_description: words::UPDATED.to_owned(),
             deployment_status: alloc.deployment_status.clone().filter(|_| same),
             deployment_id,
-            // What the client said is kept by the state; the plan need not carry it.
+            // The state keeps the client-reported fields, so the plan omits them.
             task_states: BTreeMap::<String, TaskState>::new(),
             network_status: None,
             ..alloc.clone()
@@ -192,7 +192,7 @@ impl<'a> Run<'a, '_> {
         self.placer.board.update(updated);
     }
 
-    /// Makes evaluations that will replace failed allocations when their time has come; those of nearly the same time share one.
+    /// Creates delayed evaluations that reschedule failed allocations. Allocations due at nearly the same time share one.
     fn delay(&mut self, failed: &[(&Allocation, Timestamp)]) {
         let mut failed: Vec<_> = failed.iter().collect();
         failed.sort_by_key(|(a, at)| (*at, a.id.clone()));
@@ -214,7 +214,7 @@ impl<'a> Run<'a, '_> {
         }
     }
 
-    /// Places what is to be placed: updates first, since each frees what its predecessor held.
+    /// Makes the group's placements. Replacements go first, because each frees its predecessor's resources.
     fn fill(&mut self, position: usize, group: &'a TaskGroup, needs: Needs<'a>) {
         self.draft.queued.entry(group.name.clone()).or_default();
         let mut successors = Vec::new();
@@ -245,7 +245,7 @@ impl<'a> Run<'a, '_> {
                 None => self.want_in_place_of(position, group, None),
             };
             want.name = alloc_name(&self.job.id, &group.name, index);
-            // Its data is out of reach with its node.
+            // The predecessor's data is unreachable along with its node.
             want.prefer = None;
             let step = if previous.is_some() { Step::Migrate } else { Step::Place };
             self.try_place(group, &want, step);
@@ -253,7 +253,7 @@ impl<'a> Run<'a, '_> {
         self.place_canaries(position, group, needs.canaries);
     }
 
-    /// Whether an allocation that is to go elsewhere stays until there is a place for it. One that a user stops does not.
+    /// Whether a migrating allocation keeps running until its replacement can be placed. One stopped by an operator does not.
     fn may_wait(&self, alloc: &Allocation) -> bool {
         let Request { view, eval, now, .. } = *self.request;
         eval.triggered_by != EvalTrigger::AllocStop && floe_state::drain::may_wait(view, alloc, now)
@@ -263,7 +263,7 @@ impl<'a> Run<'a, '_> {
         Want { group: position, id: self.ids.next_uuid().into(), deployment: self.deployment_of(group), ..Want::default() }
     }
 
-    /// An allocation that takes another's place and name.
+    /// A placement request that replaces `previous` and inherits its name.
     fn successor(&mut self, position: usize, group: &TaskGroup, of: &Allocation, tracker: Option<RescheduleTracker>) -> Want {
         let sticky = group.ephemeral_disk.as_ref().and_then(|d| d.sticky) == Some(true);
         Want {
@@ -275,15 +275,16 @@ impl<'a> Run<'a, '_> {
         }
     }
 
-    /// The successor of a failed allocation: it remembers, and keeps away from where its predecessors failed.
+    /// A placement request that reschedules a failed allocation. It carries the reschedule history and avoids nodes where predecessors
+    /// failed.
     fn after_failure(&mut self, position: usize, group: &TaskGroup, failed: &Allocation, delay: Nanos) -> Want {
         let tracker = retry::history(failed, group.reschedule_policy.as_ref(), delay, self.request.now);
         let avoid: Vec<NodeId> = tracker.events.iter().map(|e| e.prev_node_id.clone()).collect();
         Want { avoid, ..self.successor(position, group, failed, Some(tracker)) }
     }
 
-    /// Stops each predecessor whose successor finds a node; the others stay as they are. One that is stopped makes room for another, so
-    /// those that found nothing are tried again as long as any finds something.
+    /// Stops each allocation whose replacement can be placed, and leaves the others running. Each stop frees capacity, so failed placements
+    /// are retried as long as any succeeds.
     fn replace(&mut self, group: &TaskGroup, mut waiting: Vec<Successor<'_>>) {
         let mut before = usize::MAX;
         while waiting.len() < before && !waiting.is_empty() {

@@ -1,27 +1,27 @@
-//! Placement decisions: what a job needs, and where it goes. Pure.
+//! The scheduler: decides which allocations a job needs and which nodes they run on. It performs no I/O.
 //!
 //! ```text
 //! (View, Evaluation, now, seed)  --schedule-->  Plan (stops, placements, deployments, evaluations) + Explanation
 //! ```
 //!
-//! The function is deterministic and never fails: what cannot be placed is explained and waits in a blocked evaluation. It changes
-//! nothing; apply checks the plan again and does the part that still fits. It never looks at more nodes than it must, in an order drawn
-//! from the seed, and at none of what other jobs run there: the state knows what is used of each node.
+//! Scheduling is deterministic and never fails: allocations that cannot be placed are explained and wait in a blocked evaluation. The
+//! scheduler changes no state; the state machine rechecks the plan and applies the part that still fits. It visits as few nodes as
+//! possible, in an order derived from the seed, and takes each node's usage from the state instead of summing other jobs' allocations.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | `reconcile` | what each group of a service or batch job has, wants and needs; deployments; retries |
-//! | `generic`, `system` | carry that out for the two families of jobs |
-//! | `roster` | the schedulable nodes by datacenter and pool, kept between evaluations |
-//! | `feasible` | whether a node is meant for a group: constraints, drivers, network; the answers are kept with the roster |
+//! | `reconcile` | compares actual and desired allocations of each service or batch group; deployments; rescheduling |
+//! | `generic`, `system` | the schedulers for service and batch jobs, and for system and sysbatch jobs |
+//! | `node_cache` | the schedulable nodes by datacenter and pool, cached between evaluations |
+//! | `feasible` | whether a node can run a group: constraints, drivers, network; results are kept in the node cache |
 //! | `rules` | a group's requirements, compiled once per evaluation |
-//! | `board` | the view with the plan so far laid over it |
-//! | `place`, `rank`, `ports`, `devices`, `cores`, `ask` | finds the best of the first feasible nodes, and what the allocation holds there |
-//! | `draft` | the plan's last form, and what becomes of the evaluation |
-//! | [`volumes`] | on which node a volume is made |
-//! | [`preview`] | what would be decided if a job were registered |
-//! | [`capacity`] | how many more nodes blocked work needs, and which nodes can be spared |
-//! | [`explain`], [`explanation`] | words |
+//! | `proposed` | the state with the plan so far applied on top |
+//! | `place`, `rank`, `ports`, `devices`, `cores`, `resources` | picks the best of the first feasible nodes and assigns resources there |
+//! | `draft` | builds the final plan and the evaluation's outcome |
+//! | [`volumes`] | chooses the node for a new volume |
+//! | [`preview`] | dry run of a job registration |
+//! | [`capacity`] | how many more nodes blocked work needs, and which nodes can be removed |
+//! | [`explain`], [`explanation`] | human-readable descriptions of decisions |
 #![forbid(unsafe_code)]
 
 mod ask;
@@ -63,16 +63,16 @@ use place::Placer;
 use reconcile::rollout;
 use roster::Roster;
 
-/// How many plans for one evaluation of a service job may meet a changed cluster.
+/// Maximum plan attempts for one evaluation of a service job.
 pub const SERVICE_PLAN_ATTEMPTS: u32 = 5;
-/// The same for a batch job.
+/// Maximum plan attempts for one evaluation of a batch job.
 pub const BATCH_PLAN_ATTEMPTS: u32 = 2;
-/// The same for a system job.
+/// Maximum plan attempts for one evaluation of a system job.
 pub const SYSTEM_PLAN_ATTEMPTS: u32 = 5;
-/// The same for a sysbatch job.
+/// Maximum plan attempts for one evaluation of a sysbatch job.
 pub const SYSBATCH_PLAN_ATTEMPTS: u32 = 2;
 
-/// How many plans for one evaluation may meet a changed cluster before [`give_up`].
+/// How many plans for one evaluation may conflict with state changes before [`give_up`] is called.
 pub fn plan_attempts(job_type: JobType) -> u32 {
     match job_type {
         JobType::Service => SERVICE_PLAN_ATTEMPTS,
@@ -82,40 +82,40 @@ pub fn plan_attempts(job_type: JobType) -> u32 {
     }
 }
 
-/// What is to be decided.
+/// The input of one scheduling run.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// The state that the decision is made from.
+    /// The state snapshot to schedule against.
     pub view: &'a State,
-    /// The evaluation to answer.
+    /// The evaluation to process.
     pub eval: &'a Evaluation,
-    /// The present time.
+    /// The current time.
     pub now: Timestamp,
-    /// Random bits, for ids and for the order of nodes. Never the same twice: a second attempt for the same evaluation needs its own, or
-    /// its allocations would get the ids of the first.
+    /// Random seed for IDs and node order. Must never repeat: a second attempt at the same evaluation needs a new seed, or its allocations
+    /// would reuse the IDs of the first.
     pub seed: (u64, u64),
 }
 
-/// What was decided.
+/// The result of one scheduling run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decision {
-    /// For the state: changes, follow-up evaluations, and in `on_commit` what becomes of the evaluation itself.
+    /// The state changes and follow-up evaluations. `on_commit` holds the outcome of the evaluation itself.
     pub plan: Plan,
-    /// For people.
+    /// A human-readable summary.
     pub explanation: Explanation,
 }
 
-/// A scheduler that remembers which nodes there are, and which of the constraints that jobs had so far hold on each, so that an evaluation
-/// costs no look at each. Its decisions do not depend on it.
+/// A scheduler that caches the node list and per-node constraint results, so that an evaluation need not examine every node. The cache does
+/// not affect decisions.
 ///
-/// Keep one per worker and per cluster: it takes two states with the same index of the node table for states with the same nodes.
+/// Keep one per worker and cluster: it assumes that two states with the same node table index have the same nodes.
 #[derive(Debug, Default)]
 pub struct Scheduler {
     roster: Option<Roster>,
 }
 
 impl Scheduler {
-    /// Decides what to do about an evaluation.
+    /// Schedules an evaluation.
     pub fn schedule(&mut self, request: Request<'_>) -> Decision {
         let roster = match self.roster.take() {
             Some(roster) if roster.is_current(request.view) => roster,
@@ -125,15 +125,15 @@ impl Scheduler {
     }
 }
 
-/// Decides what to do about an evaluation. See [`Scheduler`] for many in a row.
+/// Schedules one evaluation. Use [`Scheduler`] for many in a row.
 pub fn schedule(request: Request<'_>) -> Decision {
     Scheduler::default().schedule(request)
 }
 
-/// What becomes of an evaluation whose plans met a changed cluster too often: it fails, and a blocked one goes on when things calm down.
+/// Fails an evaluation whose plans conflicted too often, and creates a blocked evaluation that retries later.
 ///
-/// `wanted` is what would be decided now; it is not applied. All that it would place is queued, and the blocked one waits for a change
-/// after the state that it was made from. The seed is for the new one's id.
+/// `pending` is the plan that would be submitted now; it is not applied. Its placements count as queued, and the blocked evaluation waits
+/// for a change after the state that the plan was based on. `seed` generates the new evaluation's ID.
 pub fn give_up(eval: &Evaluation, wanted: &Plan, seed: (u64, u64)) -> Vec<Evaluation> {
     draft::give_up(eval, wanted, seed, plan_attempts(eval.job_type))
 }
@@ -143,7 +143,7 @@ fn decide(request: &Request<'_>, roster: &mut Roster) -> Decision {
     let job = request.view.job(&request.eval.job_key()).map(|j| &**j);
     let draft = match job.filter(|j| !j.stop) {
         None => stop_all(request, job),
-        // Its children have evaluations of their own.
+        // Periodic and parameterized jobs run only through their children, which have their own evaluations.
         Some(job) if job.is_template() => stop_all(request, Some(job)),
         Some(job) => {
             let placer = Placer::new(request.view, job, request.eval, roster.candidates(job), request.seed);
@@ -159,12 +159,12 @@ fn decide(request: &Request<'_>, roster: &mut Roster) -> Decision {
     draft::finish(request, job, draft, &mut ids)
 }
 
-/// The job is stopped or gone: so are its allocations.
+/// Stops all allocations of a stopped or purged job.
 fn stop_all(request: &Request<'_>, job: Option<&Job>) -> Draft {
     let key = request.eval.job_key();
     let mut draft = Draft { deployment_updates: rollout::outdated(request.view, &key, job), ..Draft::default() };
     for alloc in request.view.allocs_of_job(&key) {
-        // A failed one that the job may still want replaced is stopped too, so that it stays over when the job starts again.
+        // A failed allocation that could still be rescheduled is stopped too, so that it stays terminal when the job is restarted.
         let waits = alloc.client_status == AllocClientStatus::Failed && !alloc.is_server_terminal();
         if alloc.is_terminal() && (!waits || request.eval.job_type.is_batch()) {
             continue;

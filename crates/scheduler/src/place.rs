@@ -1,4 +1,4 @@
-//! Finds a node for an allocation: walks the candidates in the seed's order, scores the first few that can take it, takes the best.
+//! Node selection: visits the candidates in seeded order, scores the first few that fit, and picks the best.
 
 mod claims;
 mod overlap;
@@ -34,9 +34,9 @@ use std::{
     sync::Arc,
 };
 
-/// Offers without merit (score of zero or less) that are put aside while better ones may come.
+/// How many nodes scoring zero or less are set aside in the hope of better ones.
 const MAX_SKIPPED: usize = 3;
-/// How many nodes' scores an allocation keeps.
+/// How many node scores an allocation's metrics keep.
 const KEPT_SCORES: usize = 5;
 
 /// Places allocations of one job.
@@ -48,7 +48,7 @@ pub(crate) struct Placer<'a> {
     walk: Walk,
     chance: Chance,
     pub(crate) board: Board<'a>,
-    /// By the group's position in the job.
+    /// Indexed by the group's position in the job.
     rules: Vec<Rules<'a>>,
     /// See [`Placer::discount`].
     discounted: BTreeSet<AllocId>,
@@ -57,13 +57,13 @@ pub(crate) struct Placer<'a> {
     failed_preemption: Option<(usize, usize, Option<NodeId>)>,
 }
 
-/// An allocation that is wanted.
+/// A request to place one allocation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Want {
     /// An earlier job version to run instead of the current one.
     pub(crate) version: Option<Arc<Job>>,
     pub(crate) is_canary: bool,
-    /// It uses only free capacity, and preempts nothing.
+    /// Use only free capacity; never preempt.
     pub(crate) is_optional: bool,
     /// The position of the group in the job.
     pub(crate) group: usize,
@@ -78,24 +78,24 @@ pub(crate) struct Want {
     pub(crate) prefer: Option<NodeId>,
 }
 
-/// A node that can take the allocation.
+/// A scored node that can take the allocation.
 struct Offer<'a> {
     node: &'a Arc<Node>,
     ports: Vec<u16>,
     devices: Given<'a>,
-    /// By task.
+    /// Task name and reserved cores.
     cores: Vec<(&'a str, Vec<u16>)>,
     scores: Scores,
     mean: f64,
 }
 
-/// What was seen on the way.
+/// Counters collected while searching for a node.
 #[derive(Default)]
 struct Seen {
     evaluated: u64,
-    /// By the index of the reason.
+    /// Keyed by reason index.
     infeasible: BTreeMap<u16, u64>,
-    /// Kept off by siblings, or for want of a volume that it may have.
+    /// Nodes filtered by checks specific to this allocation: `distinct_*` constraints and volume claims.
     own: BTreeMap<Cow<'static, str>, u64>,
     exhausted: BTreeMap<Cow<'static, str>, u64>,
     classes_filtered: BTreeMap<String, u64>,
@@ -170,7 +170,7 @@ impl<'a> Placer<'a> {
         self.board.stop(alloc, stop);
     }
 
-    /// Takes the last stop back.
+    /// Reverts the last stop.
     pub(crate) fn undo_stop(&mut self, alloc: &Allocation) {
         self.board.undo_stop(alloc);
         let freed = self.board.freed().len();
@@ -182,13 +182,13 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// True when the rules of the group leave `node` out.
+    /// Whether `node` is infeasible for the group.
     pub(crate) fn is_left_out(&mut self, group: usize, node: &Node) -> bool {
         let facts = &mut self.candidates.facts;
         self.rules.get(group).is_none_or(|r| r.requirements.obstacle(node, None, facts).is_some())
     }
 
-    /// Why an allocation that runs on `node` could not stay there under the present version of the job; `None` when it can.
+    /// Why an allocation cannot stay on `node` under the current job version; `None` if it can.
     pub(crate) fn obstacle_to_stay(&mut self, group: usize, alloc: &Allocation, node: &Node) -> Option<String> {
         let rules = self.rules.get(group)?;
         if !feasible::covers_datacenter(self.job, &node.datacenter) || !feasible::covers_pool(self.job, feasible::pool_of(node)) {
@@ -201,15 +201,15 @@ impl<'a> Placer<'a> {
         if let Some(reason) = of_any.or_else(own) {
             return Some(format!("its node does not fit any more: {reason}"));
         }
-        // Apply checks the whole node again, so an update in place must leave it within its bounds.
+        // The state machine rechecks the whole node, so an in-place update must leave it within its capacity.
         let load = self.board.load(node);
         load.usage.check(node).err().map(|misfit| format!("its node is too small: {misfit}"))
     }
 
-    /// Places an allocation on the best node that is found.
+    /// Places an allocation on the best node found.
     ///
     /// # Errors
-    /// Says what was found instead.
+    /// The search metrics, if no node fits.
     pub(crate) fn place(&mut self, want: &Want) -> Result<(), Box<AllocationMetric>> {
         let data = self.data_locations(want);
         let binding: Vec<_> = data.iter().filter(|data| data.is_binding).collect();
@@ -228,7 +228,7 @@ impl<'a> Placer<'a> {
         if offers.is_empty() && !want.is_optional && self.preempt_anywhere(want) {
             return Ok(());
         }
-        // The first of equals wins: the order is the seed's.
+        // The first node in seeded order wins ties.
         let best = (0..offers.len()).reduce(|best, i| if mean(&offers, i) > mean(&offers, best) { i } else { best });
         let mut metric = self.metric(want.group, seen);
         let Some(best) = best.map(|i| offers.swap_remove(i)) else {
@@ -242,10 +242,10 @@ impl<'a> Placer<'a> {
         Ok(())
     }
 
-    /// Places an allocation on this very candidate, as system jobs do.
+    /// Places an allocation on one specific candidate, for system jobs.
     ///
     /// # Errors
-    /// Says whether the node is not meant for the group, or has no room.
+    /// If the node is infeasible for the group, or lacks capacity.
     pub(crate) fn place_on(&mut self, position: usize, want: &Want) -> Result<(), Rejection> {
         let Some(node) = self.candidates.get(position) else { return Err(Rejection::NotMeant("node".to_owned())) };
         let mut seen = Seen::default();
@@ -265,7 +265,7 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// The node that holds the predecessor's data, when it can take the successor.
+    /// Ranks the node that holds the predecessor's data, if the allocation fits there.
     fn preferred(&mut self, node: Option<&NodeId>, want: &Want, seen: &mut Seen) -> Vec<Offer<'a>> {
         let Some(position) = node.and_then(|id| self.candidates.position(id)) else { return Vec::new() };
         self.candidates.get(position).and_then(|node| self.offer(position, node, want, seen)).into_iter().collect()
@@ -297,7 +297,7 @@ impl<'a> Placer<'a> {
         found
     }
 
-    /// Looks only at the nodes where stops made room since all were found to be full.
+    /// Searches only the nodes where capacity was freed since a full search failed.
     fn search_freed(&mut self, mark: usize, want: &Want, seen: &mut Seen) -> Vec<Offer<'a>> {
         let freed: BTreeSet<NodeId> = self.board.freed().iter().skip(mark).cloned().collect();
         let positions: Vec<usize> = freed.iter().filter_map(|id| self.candidates.position(id)).collect();
@@ -306,7 +306,7 @@ impl<'a> Placer<'a> {
         nodes.into_iter().filter_map(|(p, node)| self.offer(p, node, want, seen)).collect()
     }
 
-    /// What the node at `position` offers; `None` when it cannot take the allocation.
+    /// Checks and scores the node at `position`; `None` if the allocation does not fit.
     fn offer(&mut self, position: usize, node: &'a Arc<Node>, want: &Want, seen: &mut Seen) -> Option<Offer<'a>> {
         seen.evaluated += 1;
         let rules = self.rules.get_mut(want.group)?;
@@ -413,16 +413,16 @@ impl<'a> Placer<'a> {
     }
 }
 
-/// Why a system job has nothing on a node.
+/// Why a system job's allocation was not placed on a node.
 #[derive(Debug)]
 pub(crate) enum Rejection {
-    /// The job's own rules leave the node out, for this reason.
+    /// The node is infeasible for this reason.
     NotMeant(String),
-    /// The node is meant, but full.
+    /// The node is feasible but full.
     NoRoom(Box<AllocationMetric>),
 }
 
-/// The ports for one more allocation, when it fits into what is left of the node. The same question as [`floe_state::fit::Usage::check`] answers.
+/// Checks that one more allocation fits on the node, and assigns its ports. Mirrors [`floe_state::fit::Usage::check`].
 fn room(
     node: &Node,
     load: Load<'_>,
@@ -449,7 +449,7 @@ fn mean(offers: &[Offer<'_>], i: usize) -> f64 {
     offers.get(i).map_or(f64::NEG_INFINITY, |o| o.mean)
 }
 
-/// The scores of the chosen node and of the best others.
+/// The scores of the chosen node and of the runners-up.
 fn score_meta(best: &Offer<'_>, others: &[Offer<'_>]) -> Vec<floe_model::alloc::NodeScoreMeta> {
     let mut rest: Vec<&Offer<'_>> = others.iter().collect();
     rest.sort_by(|a, b| b.mean.total_cmp(&a.mean).then_with(|| a.node.id.cmp(&b.node.id)));

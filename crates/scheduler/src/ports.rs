@@ -1,4 +1,4 @@
-//! Host ports: fixed ones are checked, dynamic ones are drawn from the node's range.
+//! Host port assignment: checks static ports and picks dynamic ones from the node's range.
 
 use crate::{chance::Chance, host_networks};
 use floe_model::{
@@ -7,14 +7,14 @@ use floe_model::{
 };
 use floe_state::fit::Usage;
 
-/// How many ports are drawn at random before the range is searched one by one.
+/// How many random ports are tried before the range is scanned linearly.
 const RANDOM_TRIES: usize = 20;
 
-/// Why a group's ports cannot be had on a node: the words of the explanation.
+/// Why a group's ports cannot be assigned on a node, as shown in placement metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PortConflict(pub(crate) String);
 
-/// The address under which the node's ports are reached by default; empty when it is not known, which stands for all addresses.
+/// The node's default address for ports. Empty if unknown, which means all addresses.
 pub(crate) fn default_ip(node: &Node) -> &str {
     host_network::address(node, DEFAULT_HOST_NETWORK).unwrap_or_default()
 }
@@ -23,10 +23,10 @@ fn ip_of<'a>(port: &Port, node: &'a Node) -> &'a str {
     host_networks::address(port, node).unwrap_or_default()
 }
 
-/// A number for each port of `network`, in the order of [`NetworkResource::ports`].
+/// Assigns a number to each port of `network`, in the order of [`NetworkResource::ports`].
 ///
 /// # Errors
-/// Names the port that cannot be had.
+/// Names the port that cannot be assigned.
 pub(crate) fn assign(network: &NetworkResource, node: &Node, usage: &Usage, chance: &mut Chance) -> Result<Vec<u16>, PortConflict> {
     let mut chosen: Vec<(u16, &str)> = Vec::new();
     for port in &network.reserved_ports {
@@ -70,14 +70,14 @@ fn draw((first, last): (u16, u16), free: impl Fn(u16) -> bool, chance: &mut Chan
     (first..=last).find(|p| free(*p))
 }
 
-/// The mappings of an allocation that was given `numbers` by [`assign`], and the network that says so in the group's words.
+/// The port mappings for the `numbers` from [`assign`], and the group's network with those numbers filled in.
 pub(crate) fn mappings(network: &NetworkResource, node: &Node, numbers: &[u16]) -> (Vec<PortMapping>, NetworkResource) {
     let mut given = network.clone();
     default_ip(node).clone_into(&mut given.ip);
     let mut mappings = Vec::with_capacity(numbers.len());
     for (port, number) in given.reserved_ports.iter_mut().chain(&mut given.dynamic_ports).zip(numbers) {
         port.value = i64::from(*number);
-        // Zero and -1 both stand for the number on the host.
+        // Both 0 and -1 mean the host port.
         if port.to <= 0 {
             port.to = port.value;
         }

@@ -1,7 +1,7 @@
-//! What would be decided if a job were registered: the entry is applied to a copy of the state, and its evaluation is answered there.
+//! Dry run of a job registration: applies the entry to a copy of the state and schedules its evaluation there.
 //!
-//! There is no second set of rules: apply and the scheduler are the real ones, and what they make of the copy is thrown away. So a preview says what a
-//! registration at the same state would come to, and an evaluation that another entry makes first may come to something else.
+//! The real state machine and scheduler are used, and the copy is discarded. A preview therefore matches a registration against the same
+//! state; the result may differ if another entry is applied first.
 
 use crate::{
     Decision, Request,
@@ -19,18 +19,18 @@ use floe_state::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// What would come of registering a job.
+/// The predicted result of registering a job.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Preview {
-    /// The job that is there now.
+    /// The currently registered job.
     pub present: Option<Arc<Job>>,
-    /// The job that would be there: counts that were scaled stay.
+    /// The job after registration, with scaled counts preserved.
     pub registered: Option<Arc<Job>>,
     /// What the scheduler would do, by group.
     pub explanation: Explanation,
-    /// Why groups would find no node.
+    /// Placement failure metrics by group.
     pub failed: BTreeMap<String, AllocationMetric>,
-    /// Evaluations that would be left for later: delayed ones, and the one that waits for room. Their ids are of this preview alone.
+    /// The delayed and blocked evaluations that would be created. Their IDs are valid only in this preview.
     pub evals: Vec<Evaluation>,
     /// The allocations that would be evicted, by the group that needs their resources.
     pub preempted: BTreeMap<String, Vec<floe_model::AllocId>>,
@@ -38,15 +38,15 @@ pub struct Preview {
     pub placed: Vec<floe_model::Allocation>,
 }
 
-/// Decides what registering `job` (canonical) would come to in `view`. The seed is as in [`Request::seed`].
+/// Predicts the result of registering the canonicalized `job` in `view`. For the seed, see [`Request::seed`].
 ///
 /// # Errors
-/// When the state would refuse it.
+/// If the state would refuse the registration.
 pub fn preview(view: &State, job: &Job, now: Timestamp, seed: (u64, u64)) -> Result<Preview, Refusal> {
     let present = view.job(&job.key()).cloned();
     let mut copy = view.clone();
     let request = RegisterJob { job: Box::new(job.clone()), submission: None, enforce_index: None, eval_priority: None };
-    // Ids are drawn from a seed of its own: the scheduler draws from the other.
+    // The entry gets a different seed than the scheduler, so that their IDs differ.
     let entry = Entry { stamp: Stamp { now, seed: (!seed.0, seed.1) }, command: Command::RegisterJob(request) };
     let eval_id = match copy.apply(view.log_index().saturating_add(1), &entry).outcome {
         Outcome::Refused(why) => return Err(why),
@@ -55,7 +55,7 @@ pub fn preview(view: &State, job: &Job, now: Timestamp, seed: (u64, u64)) -> Res
     };
     let registered = copy.job(&job.key()).cloned();
     let jobs = Preview { present, registered, ..Preview::default() };
-    // A template has no evaluation: its children have.
+    // Periodic and parameterized jobs get no evaluation; only their children do.
     let Some(eval) = copy.eval(&eval_id) else { return Ok(jobs) };
     Ok(jobs.with(eval, schedule(Request { view: &copy, eval, now, seed })))
 }
@@ -73,7 +73,7 @@ impl Preview {
         Preview { preempted, placed, explanation, failed, evals: plan.evals.into_iter().chain(others).collect(), ..self }
     }
 
-    /// What the scheduler wants for each group, as clients of the API read it.
+    /// The desired changes for each group, in API form.
     pub fn desired(&self) -> BTreeMap<String, DesiredUpdates> {
         let evicted = |group: &String| self.preempted.get(group).map_or(0, |ids| ids.len() as u64);
         self.explanation
@@ -83,7 +83,7 @@ impl Preview {
             .collect()
     }
 
-    /// What differs between the job that is there and the one that would be, with what comes of it.
+    /// The diff from the current job to the new one, annotated with the scheduling effects.
     pub fn diff(&self) -> JobDiff {
         let mut found = diff(self.present.as_deref(), self.registered.as_deref());
         if let Some(job) = &self.registered {

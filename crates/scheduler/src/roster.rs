@@ -1,14 +1,14 @@
-//! Which nodes may take new work, by datacenter and pool. Built once per version of the node table, not per evaluation.
+//! The schedulable nodes by datacenter and pool. Built once per version of the node table, not per evaluation.
 
 use crate::feasible::{self, facts::Facts};
 use floe_model::{Job, Node, NodeId, NodeStatus, alloc::AllocationMetric};
 use floe_state::{State, Table};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The schedulable nodes of a state, and what is known of each of them.
+/// A state's schedulable nodes and their cached feasibility results.
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
-    /// The index of the node table that it was made from.
+    /// The node table index that the cache was built from.
     index: u64,
     sites: BTreeMap<(String, String), Site>,
     facts: Facts,
@@ -18,11 +18,11 @@ pub(crate) struct Roster {
 #[derive(Debug, Default)]
 struct Site {
     schedulable: Vec<Arc<Node>>,
-    /// The seat of the first of them among the facts.
+    /// The feasibility cache index of the first node.
     first_seat: usize,
-    /// All nodes, also those that take no new work.
+    /// Number of nodes, including unschedulable ones.
     total: u64,
-    /// Ready nodes that take no new work because of a storage problem.
+    /// Number of ready nodes that are unschedulable because of a storage problem.
     unhealthy: u64,
 }
 
@@ -46,14 +46,14 @@ impl Roster {
         Self { index: view.table_index(Table::Nodes), sites, facts: Facts::new(seats) }
     }
 
-    /// True when it was made from the same version of the node table.
+    /// Whether the node table is unchanged since the cache was built.
     pub(crate) fn is_current(&self, view: &State) -> bool {
         self.index == view.table_index(Table::Nodes)
     }
 
-    /// The nodes that `job` may use, as far as datacenters and pool go.
+    /// The nodes in the job's datacenters and pool.
     pub(crate) fn candidates(&mut self, job: &Job) -> Candidates<'_> {
-        // Else the questions of jobs that are gone would keep out those that are asked now.
+        // Otherwise the checks of deleted jobs would crowd out those of current jobs.
         if self.facts.is_full() {
             self.facts = self.facts.forgotten();
         }
@@ -84,22 +84,22 @@ impl Roster {
 #[derive(Debug)]
 pub(crate) struct Candidates<'a> {
     segments: Vec<Segment<'a>>,
-    /// How many nodes.
+    /// Number of candidates.
     pub(crate) len: usize,
-    /// How many more there would be without storage problems.
+    /// Number of nodes excluded by storage problems.
     pub(crate) unhealthy: u64,
-    /// What every explanation begins with: how many nodes there are, by pool and datacenter.
+    /// The base for all placement metrics: node counts by pool and datacenter.
     pub(crate) metric: AllocationMetric,
-    /// What is known of all nodes, by their seats.
+    /// Cached feasibility results for all nodes.
     pub(crate) facts: &'a mut Facts,
 }
 
-/// A run of candidates.
+/// A contiguous range of candidates.
 #[derive(Debug)]
 struct Segment<'a> {
-    /// The number of candidates before it.
+    /// The position of the segment's first candidate.
     before: usize,
-    /// The seat of the first.
+    /// The feasibility cache index of the first node.
     first_seat: usize,
     nodes: &'a [Arc<Node>],
 }
@@ -111,7 +111,7 @@ impl<'a> Candidates<'a> {
         segment.nodes.get(i - segment.before)
     }
 
-    /// The seat of the node at `i` among the facts.
+    /// The feasibility cache index of the node at `i`.
     pub(crate) fn seat(&self, i: usize) -> Option<usize> {
         let segment = self.segment(i)?;
         Some(segment.first_seat + (i - segment.before))
@@ -121,13 +121,13 @@ impl<'a> Candidates<'a> {
         self.segments.get(self.segments.partition_point(|s| s.before <= i).checked_sub(1)?)
     }
 
-    /// Where a node stands among them.
+    /// The position of a node among the candidates.
     pub(crate) fn position(&self, id: &NodeId) -> Option<usize> {
-        // Each run is in the order of the node table, which is the order of ids.
+        // Each segment is in node table order, which is sorted by ID.
         self.segments.iter().find_map(|s| s.nodes.binary_search_by(|n| n.id.cmp(id)).ok().map(|at| s.before + at))
     }
 
-    /// A datacenter that a job names and no node is in stands in the explanation with zero nodes. `*` names none.
+    /// Lists the job's datacenters that have no nodes in the metrics, with a count of zero. `*` is skipped.
     fn name_missing_datacenters(&mut self, job: &Job) {
         for pattern in job.datacenters.iter().filter(|p| *p != "*") {
             if !self.metric.nodes_available.keys().any(|dc| feasible::glob(pattern, dc)) {

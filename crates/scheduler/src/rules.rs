@@ -1,4 +1,4 @@
-//! Everything that placing one group needs to know, compiled once per evaluation.
+//! The placement rules of one group, compiled once per evaluation.
 
 use crate::{
     ask,
@@ -10,26 +10,26 @@ use crate::{
 use floe_model::{Allocation, Job, JobType, Node, TaskGroup, group::Constraint, resources::Amounts};
 use std::borrow::Cow;
 
-/// Candidates that are scored for a batch, and the least for anything else.
+/// Number of nodes scored for batch jobs, and the minimum for other jobs.
 const MIN_CANDIDATES: usize = 2;
-/// The least number of candidates where affinities or spreads want a wide view.
+/// Minimum number of nodes scored for a group with affinities or spreads.
 const WIDE_CANDIDATES: usize = 100;
 
-/// The rules of one group.
+/// The placement rules of one group.
 pub(crate) struct Rules<'a> {
     pub(crate) spec: &'a TaskGroup,
     pub(crate) requirements: Requirements<'a>,
-    /// What one allocation takes.
+    /// The resources that one allocation requests.
     pub(crate) ask: Amounts,
     distinct_hosts: DistinctHosts,
     properties: Vec<Property<'a>>,
     affinities: Vec<(Condition<'a>, f64)>,
     pub(crate) spreads: Spreads<'a>,
-    /// What is known of each candidate's feasibility, by its position.
+    /// Each candidate's feasibility, by position.
     verdicts: Vec<Verdict>,
     /// Why candidates are infeasible.
     reasons: Vec<String>,
-    /// Set once a look at all candidates found none: only those where stops made room since then (from this one on) can have any.
+    /// Set when a search of all candidates fails: the length of the freed-node list at that time. Only nodes freed since then can fit.
     pub(crate) exhausted_since: Option<usize>,
 }
 
@@ -37,9 +37,9 @@ pub(crate) struct Rules<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DistinctHosts {
     No,
-    /// No two of the group.
+    /// At most one allocation of the group per node.
     Group,
-    /// No two of the job.
+    /// At most one allocation of the job per node.
     Job,
 }
 
@@ -51,7 +51,7 @@ struct Property<'a> {
     max: u64,
 }
 
-/// What is known of a candidate.
+/// The cached feasibility of a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Unknown,
@@ -78,7 +78,7 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// How many nodes are scored before the best is taken.
+    /// How many nodes are scored before the best is picked.
     pub(crate) fn candidate_limit(&self, job_type: JobType, nodes: usize, configured: usize) -> usize {
         if !self.affinities.is_empty() || !self.spreads.rules.is_empty() || self.requirements.devices.have_affinities() {
             return if configured > 0 { configured } else { WIDE_CANDIDATES.max(self.spec.count() as usize) };
@@ -89,7 +89,7 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// Whether candidate number `i` is feasible; asked once, then remembered.
+    /// The feasibility of candidate `i`, computed once and cached.
     pub(crate) fn verdict(&mut self, i: usize, node: &Node, candidates: &mut Candidates<'_>) -> Verdict {
         match self.verdicts.get(i) {
             Some(Verdict::Unknown) | None => {}
@@ -114,12 +114,12 @@ impl<'a> Rules<'a> {
         u16::try_from(known).unwrap_or(u16::MAX)
     }
 
-    /// The words of a reason.
+    /// The text of the reason at `index`.
     pub(crate) fn reason(&self, index: u16) -> &str {
         self.reasons.get(usize::from(index)).map_or("constraint", String::as_str)
     }
 
-    /// Why siblings keep one more allocation off `node`; `None` when they do not.
+    /// Why a `distinct_*` constraint forbids another allocation on `node`; `None` if none does.
     pub(crate) fn sibling_obstacle(&self, node: &Node, load: Load<'_>) -> Option<Cow<'static, str>> {
         let taken = match self.distinct_hosts {
             DistinctHosts::No => false,
@@ -132,24 +132,24 @@ impl<'a> Rules<'a> {
         self.properties.iter().find_map(|p| p.obstacle(node)).map(Cow::Owned)
     }
 
-    /// From -1 to 1: how much the group likes `node`; `None` when it has no opinion.
+    /// The group's affinity score for `node`, from -1 to 1; `None` if the matching weights sum to zero.
     pub(crate) fn affinity(&self, node: &Node) -> Option<f64> {
         let total: f64 = self.affinities.iter().map(|(_, w)| w.abs()).sum();
         let matched: f64 = self.affinities.iter().filter(|(c, _)| c.holds(node)).map(|(_, w)| w).sum();
         (matched != 0.0).then(|| matched / total)
     }
 
-    /// True when a stop makes room on other nodes than its own: it frees a value that siblings may not share.
+    /// Whether the group has a `distinct_property` constraint. A stop then frees a value, and with it other nodes than its own.
     pub(crate) fn has_properties(&self) -> bool {
         !self.properties.is_empty()
     }
 
-    /// True when some rule counts where siblings are.
+    /// Whether any rule counts allocations by attribute value.
     pub(crate) fn has_tallies(&self) -> bool {
         !self.properties.is_empty() || !self.spreads.rules.is_empty()
     }
 
-    /// An allocation of the job comes to a node (`Come`) or leaves it.
+    /// Adds an allocation of the job to the tallies, or removes it.
     pub(crate) fn note(&mut self, motion: Motion, alloc: &Allocation, node: &Node) {
         let tallies = self.properties.iter_mut().map(|p| &mut p.tally).chain(self.spreads.rules.iter_mut().map(|r| &mut r.tally));
         for tally in tallies {
@@ -161,7 +161,7 @@ impl<'a> Rules<'a> {
     }
 }
 
-/// Whether an allocation comes or leaves.
+/// Whether an allocation is added to or removed from a node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Motion {
     Come,
@@ -193,7 +193,7 @@ fn distinct_hosts(job: &Job, group: &TaskGroup) -> DistinctHosts {
 
 fn properties<'a>(job: &'a Job, group: &'a TaskGroup) -> Vec<Property<'a>> {
     let property = |c: &'a Constraint, scope: Option<&'a str>| {
-        // An empty value means one; one that is no number lets nothing through, and jobs with it are refused.
+        // An empty value means one. A non-numeric value allows nothing; registration refuses such jobs.
         let max = if c.r_target.is_empty() { 1 } else { c.r_target.parse().unwrap_or(0) };
         Property { tally: Tally::new(&c.l_target, scope), name: &c.l_target, max }
     };

@@ -1,4 +1,4 @@
-//! System and sysbatch jobs: one allocation of each group on every node that is meant for it.
+//! The scheduler for system and sysbatch jobs: one allocation of each group on every feasible node.
 
 mod pace;
 mod rollout;
@@ -28,25 +28,25 @@ struct Run<'a, 'i> {
     draft: Draft,
     /// How many allocations may still be replaced by this evaluation.
     room: usize,
-    /// True when some had to wait for the next batch.
+    /// Whether any replacement has to wait for the next batch.
     held_back: bool,
-    /// Whether the `depends_on` of the group at hand is unmet.
+    /// Whether the current group's `depends_on` is unmet.
     waits_for_dependency: bool,
-    /// Without one, batches follow each other after `stagger` whatever their health.
+    /// Without a rollout, batches follow each other after `stagger`, regardless of health.
     rollout: Option<Rollout<'a>>,
 }
 
-/// What the allocations of a group on one node come to.
+/// The state of a group on one node.
 enum Present<'a> {
-    /// One that runs, or ran and is not to run again.
+    /// The allocation is running, or has finished and must not run again.
     Stays,
-    /// One to be replaced, with the reason; it is stopped only when its successor fits.
+    /// The allocation must be replaced for this reason. It is stopped only if its replacement fits.
     Replace(&'a Allocation, String),
-    /// One that was stopped or ended, whose place is free.
+    /// The allocation was stopped or has ended, so a new one can be placed.
     Gone(AllocId),
 }
 
-/// Decides for a system or sysbatch job that is to run.
+/// Schedules a system or sysbatch job that is not stopped.
 pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>, ids: &mut IdSource) -> Draft {
     let room = batch_room(request, job);
     let mut run = Run {
@@ -83,7 +83,7 @@ fn batch_room(request: &Request<'_>, job: &Job) -> usize {
     if request.view.evals_of_job(&job.key()).any(|e| waits(&e)) { 0 } else { parallel }
 }
 
-/// The size of a batch and the time between two, when the job is updated in batches.
+/// The batch size and the interval between batches, if the job is updated in batches.
 fn batches(job: &Job) -> Option<(usize, floe_model::Nanos)> {
     let update = job.update.as_ref().filter(|_| job.job_type == JobType::System)?;
     let parallel = usize::try_from(update.max_parallel?).ok().filter(|n| *n > 0)?;
@@ -138,12 +138,12 @@ impl<'a> Run<'a, '_> {
                 rollout.defer(group);
             }
         }
-        // What is to be replaced on a node that takes no new work is left alone.
+        // Outdated allocations on unschedulable nodes are left alone.
         let left = present.values().filter(|p| matches!(p, Present::Replace(..))).count();
         self.draft.explanation.count(&group.name, Step::Ignore, left as u64);
     }
 
-    /// Sorts out what the group has on one node, and stops what must be stopped at once.
+    /// Reconciles the group's allocations on one node, and stops those that must stop immediately.
     fn on_node(&mut self, position: usize, group: &TaskGroup, allocs: &[&'a Allocation]) -> Option<Present<'a>> {
         let mut live: Vec<&Allocation> = allocs.iter().filter(|a| !a.is_terminal()).copied().collect();
         live.sort_by_key(|a| (is_current(a, self.job), a.create_index, a.id.clone()));
@@ -167,12 +167,12 @@ impl<'a> Run<'a, '_> {
         self.running(position, group, alloc)
     }
 
-    /// What allocations that are over come to.
+    /// Reconciles a node on which all of the group's allocations are terminal.
     fn ended(&mut self, group: &TaskGroup, allocs: &[&'a Allocation]) -> Option<Present<'a>> {
         let newest = allocs.iter().filter(|a| a.next_allocation.is_empty()).max_by_key(|a| (a.create_index, a.id.clone()))?;
         let current = is_current(newest, self.job);
-        // A sysbatch runs once per node and version. What failed in a system job is tried again when something else calls for a look,
-        // not at once: its own restart policy has given up just now.
+        // A sysbatch job runs once per node and version. A failed system allocation is retried by the next unrelated evaluation, not
+        // immediately, because its restart policy has just given up.
         let rests = match self.job.job_type {
             JobType::Sysbatch => match newest.batch_outcome() {
                 Some(outcome) => outcome != BatchOutcome::Interrupted,
@@ -279,7 +279,7 @@ impl<'a> Run<'a, '_> {
         }
     }
 
-    /// Places one allocation on one node; says whether it found room.
+    /// Places one allocation on one node. Returns whether it succeeded.
     fn place(&mut self, candidate: usize, position: usize, group: &TaskGroup, previous: AllocId, step: Step) -> bool {
         let name = alloc_name(&self.job.id, &group.name, 0);
         let want = Want { group: position, id: self.ids.next_uuid().into(), name, previous, ..Want::default() };

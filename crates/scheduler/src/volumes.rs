@@ -1,4 +1,4 @@
-//! Where a volume is made that names no node.
+//! Chooses the node for a new host volume.
 
 mod changes;
 
@@ -13,10 +13,10 @@ use floe_model::{
 use floe_state::State;
 use std::collections::BTreeMap;
 
-/// The node that a volume is made on: of those that it may be made on, the one that has the fewest.
+/// Picks the feasible node with the fewest host volumes.
 ///
 /// # Errors
-/// What keeps it off the nodes, and how many.
+/// If no node is feasible; the message lists each reason with its node count.
 pub fn node_for(view: &State, volume: &HostVolume) -> Result<NodeId, String> {
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
     let mut best: Option<(usize, &NodeId)> = None;
@@ -44,7 +44,7 @@ fn obstacle(view: &State, volume: &HostVolume, node: &Node) -> Option<String> {
     if !wanted_pool.is_empty() && wanted_pool != ALL_NODE_POOL && wanted_pool != pool_of(node) {
         return Some(format!("is not in node pool {wanted_pool:?}"));
     }
-    // Which every node has that knows of volumes at all.
+    // Every node that supports dynamic volumes has the default plugin.
     let plugin = if volume.plugin_id.is_empty() { MKDIR } else { &volume.plugin_id };
     if !node.attributes.contains_key(&plugin_attribute(plugin)) {
         return Some(format!("has no plugin {plugin:?}"));
@@ -52,7 +52,7 @@ fn obstacle(view: &State, volume: &HostVolume, node: &Node) -> Option<String> {
     if let Some(condition) = volume.constraints.iter().filter_map(Condition::of_constraint).find(|c| !c.holds(node)) {
         return Some(format!("does not meet {condition}"));
     }
-    // One that is made again is there already, and one that nobody knows any more is in nobody's way.
+    // Neither the volume itself, when it is recreated, nor a volume that the state no longer knows is a conflict.
     let is_other = |id: &str| id.is_empty() || (volume.id != *id && view.host_volume(&id.into()).is_some());
     node.host_volumes.get(&volume.name).filter(|info| is_other(&info.id)).map(|_| format!("has another volume {:?}", volume.name))
 }

@@ -1,48 +1,48 @@
-//! The sentences that allocations, evaluations and deployments carry. One place, so that API, CLI and UI print the same.
+//! Status descriptions of allocations, evaluations and deployments. They are defined here so that the API, CLI and UI agree.
 
-/// A stop: the job wants fewer, or nothing of this group.
+/// Stop reason: the count was lowered, or the group was removed.
 pub(crate) const NOT_NEEDED: &str = "no longer needed by the job";
-/// A stop: the whole job is stopped.
+/// Stop reason: the whole job is stopped.
 pub(crate) const JOB_STOPPED: &str = "its job is stopped";
-/// A stop: a user or a drain moves it.
+/// Stop reason: an operator or a drain migrates the allocation.
 pub(crate) const MOVED: &str = "migrated to another node";
-/// A stop: a new version takes its place.
+/// Stop reason: a destructive update.
 pub(crate) const REPLACED: &str = "replaced by a newer version of its job";
-/// A stop: the node does not answer any more.
+/// Stop reason: the node missed its heartbeats.
 pub(crate) const NODE_DOWN: &str = "lost since its node is down";
-/// A wait: the node does not answer any more, and is to end the allocation by itself before another one takes its place.
+/// Wait reason: the node is down, and must stop the allocation itself before it is replaced.
 pub(crate) const NODE_CUT_OFF: &str = "its node is down and will stop it first (stop_on_client_after)";
-/// An evaluation that looks again when such a node has done so.
+/// An evaluation that runs once such a node has stopped its allocations.
 pub(crate) const AFTER_CUT_OFF: &str = "replaces allocations on down nodes after stop_on_client_after";
-/// A stop: the node was removed.
+/// Stop reason: the node was removed.
 pub(crate) const NODE_GONE: &str = "lost since its node is gone";
-/// A stop: it failed, and another takes its place.
+/// Stop reason: the allocation failed and was rescheduled.
 pub(crate) const RESCHEDULED: &str = "failed and was replaced";
-/// A stop: it failed, and another will take its place.
+/// Stop reason: the allocation failed and will be rescheduled later.
 pub(crate) const WAITS: &str = "failed and will be replaced after a delay";
-/// A stop: the node is not among those of a system job any more.
+/// Stop reason: the node is no longer feasible for a system job.
 pub(crate) const NODE_LEFT_OUT: &str = "its node no longer matches the job";
-/// A stop: a replacement that started first is given up.
+/// Stop reason: a start-first replacement was abandoned.
 pub(crate) const ABANDONED: &str = "its update or drain ended before it became healthy";
 /// A replacement that runs beside the old allocation.
 pub(crate) const STARTS_FIRST: &str = "starts before the old allocation stops";
 /// An evaluation that waits for `depends_on`.
 pub(crate) const BLOCKED_BY_DEPENDENCIES: &str = "waiting for dependencies";
-/// An update in place.
+/// An in-place update.
 pub(crate) const UPDATED: &str = "updated in place";
 
-/// An evaluation that waits for room.
+/// An evaluation that waits for capacity.
 pub(crate) const BLOCKED: &str = "waiting for capacity to place the remaining allocations";
-/// An evaluation after too many plans met a changed cluster.
+/// An evaluation created after too many plan conflicts.
 pub(crate) const BLOCKED_BY_CONFLICTS: &str = "blocked after too many plan conflicts";
-/// An evaluation that will replace failed allocations.
+/// An evaluation that reschedules failed allocations.
 pub(crate) const DELAYED: &str = "replaces failed allocations after their delay";
-/// An evaluation that goes on with the update of a system job.
+/// An evaluation that continues a system job's rolling update.
 pub(crate) const NEXT_BATCH: &str = "continues the rolling update";
 
-/// A deployment that begins.
+/// A new deployment.
 pub(crate) const DEPLOYMENT_RUNS: &str = "Deployment is running";
 /// A deployment of an older version.
 pub(crate) const DEPLOYMENT_OUTDATED: &str = "Cancelled due to newer version of job";
-/// A deployment of a job that is stopped.
+/// A deployment of a stopped job.
 pub(crate) const DEPLOYMENT_STOPPED: &str = "Cancelled because job is stopped";

@@ -1,8 +1,8 @@
-//! Why `floe cluster apply` does not start. Each message names the host and the remedy.
+//! Reasons why `floe cluster apply` refuses to start. Each message names the host and the remedy.
 
 use crate::{PlanError, Role};
 
-/// Why there is no deployment.
+/// Why a deployment cannot be planned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants and their fields")]
 pub enum DeployError {

@@ -1,4 +1,4 @@
-//! What is known about a machine and about the system that was built for it.
+//! The observed state of a machine, and the system that was built for it.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,7 @@ impl Facts {
         self.current.path == *path && self.default.path == *path && !self.needs_reboot(target) && self.on_trial.is_none()
     }
 
-    /// Whether only a reboot can bring it to `target`.
+    /// Whether activating `target` requires a reboot.
     pub fn needs_reboot(&self, target: &Target) -> bool {
         let inhibits = |(name, new)| self.current.inhibitors.get::<String>(name).is_some_and(|old| old != new);
         self.booted.boot_parts != target.system.boot_parts || target.system.inhibitors.iter().any(inhibits)

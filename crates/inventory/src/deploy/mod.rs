@@ -1,8 +1,8 @@
-//! What `floe cluster apply` does, given the inventory, the cluster, the machines and the systems that were built.
+//! Plans `floe cluster apply` from the inventory, the cluster, the machines and the built systems.
 //!
-//! Nothing is remembered between runs: the steps follow from what is observed, so an interrupted run is continued by planning again. The order:
+//! No state is kept between runs: the steps follow from observations, so an interrupted run is resumed by planning again. The order:
 //!
-//! 1. Dead servers are removed, because each makes the others more necessary. If no host joins, so are all other undeclared members.
+//! 1. Dead servers are removed, because they count towards the quorum size. If no host joins, so are all other undeclared members.
 //! 2. New machines are installed or switched, and wait to be admitted.
 //! 3. Members are switched one at a time: unhealthy ones, clients, followers, the leader.
 //! 4. New hosts join, and then the hosts that they replace are removed.
@@ -28,13 +28,13 @@ use std::collections::BTreeMap;
 /// A declared host that takes part in a deployment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
-    /// Its state.
+    /// The observed state.
     pub facts: Facts,
-    /// What it should run.
+    /// The system that it should run.
     pub target: Target,
 }
 
-/// The steps, in order.
+/// An ordered list of deployment steps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deployment {
     /// Empty if all hosts are as declared.
@@ -80,7 +80,7 @@ pub fn deploy(declared: &Declared, running: Option<&Running>, machines: &BTreeMa
     Ok(Deployment { steps: planner.steps, keep_open })
 }
 
-/// Whether the server with this ID can stop for a moment. A cluster of one or two healthy voters has no choice.
+/// Whether the server with this ID can stop briefly. Also true in a healthy cluster of one or two voters, which has no alternative.
 pub fn may_stop(running: &Running, id: &str) -> bool {
     let voters = running.voters().count();
     let healthy = running.voters().filter(|server| server.is_healthy).count();
@@ -151,7 +151,7 @@ struct Leaver<'a> {
     is_alive: bool,
 }
 
-/// Dead ones first, then clients, which still need the servers, and the leader last.
+/// The members to remove, in order: dead ones, then clients, which still need the servers, and the leader last.
 fn leavers<'a>(running: &'a Running, matched: &Matched<'a>, machines: &BTreeMap<String, Machine>) -> Vec<Leaver<'a>> {
     let stays = |pair: &&Pair<'_>| machines.get(&pair.host.name).is_none_or(|machine| machine.facts.has_joined);
     let ids = |pair: &Pair<'a>| pair.server.map(|s| s.id.as_str()).into_iter().chain(pair.node.map(|n| n.id.as_str()));
@@ -180,13 +180,13 @@ fn keep_open(declared: &Declared, late: &[Leaver<'_>]) -> Result<Vec<String>, De
     }
 }
 
-/// The steps so far, and the voters after them.
+/// The steps planned so far, and the voter counts after them.
 struct Planner<'a> {
     running: &'a Running,
     steps: Vec<Step>,
     voters: usize,
     healthy: usize,
-    /// Whether the cluster has, or is to have, too few servers to survive a restart.
+    /// Whether the cluster has, or will have, too few servers to keep quorum during a restart.
     is_small: bool,
 }
 
@@ -196,7 +196,7 @@ impl<'a> Planner<'a> {
         Self { running, steps: Vec::new(), voters, healthy, is_small: voters.min(declared.servers().count()) <= 2 }
     }
 
-    /// Whether the node runs, and its allocations have somewhere to go.
+    /// Whether the node is up and another node can take its allocations.
     fn can_drain(&self, id: &str) -> bool {
         let ready = || self.running.nodes.iter().filter(|node| node.answers());
         ready().any(|node| node.id == id) && ready().any(|node| node.id != id)

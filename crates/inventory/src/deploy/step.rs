@@ -16,7 +16,7 @@ pub struct Activation {
     pub drain: bool,
     /// Whether it reboots instead of switching.
     pub reboot: bool,
-    /// Whether its agent stops for a moment.
+    /// Whether its agent restarts.
     pub restarts_agent: bool,
 }
 
@@ -40,11 +40,11 @@ pub enum Step {
     Undrain {
         /// The host.
         host: String,
-        /// Its node.
+        /// The node ID.
         #[serde(rename = "ID")]
         id: String,
     },
-    /// Remove a member for good.
+    /// Remove a member permanently.
     Remove {
         /// Its agent's name.
         host: String,
@@ -61,7 +61,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// The host that it is about.
+    /// The host that the step affects.
     pub fn host(&self) -> Option<&str> {
         match self {
             Step::Activate(Activation { host, .. })

@@ -1,9 +1,9 @@
-//! From nothing to what is declared: the order of a cluster's first start.
+//! The plan for bootstrapping a new cluster.
 
 use super::{Action, Plan, Step, words};
 use crate::declared::Declared;
 
-/// The steps of the first start: what servers share, the servers together, then each client by a token of its own.
+/// Plans a bootstrap: distribute the shared secrets, start the servers together, then join each client with its own token.
 pub fn first_start(declared: &Declared) -> Plan {
     let servers: Vec<_> = declared.servers().collect();
     let names: Vec<String> = servers.iter().map(|h| h.name.clone()).collect();

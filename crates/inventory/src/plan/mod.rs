@@ -1,13 +1,20 @@
-//! The steps from what runs to what is declared.
+//! Plans the steps that bring a running cluster in line with its inventory.
 //!
-//! What always holds, and `tests/plans.rs` tries on arbitrary clusters:
-//! - after each step a majority of the voters is well, and no fewer are well than before or than are declared;
-//! - a step changes the voters by one at most; only the first start of a cluster makes several;
-//! - a server that leads is neither removed nor restarted while another one that stays could lead;
-//! - after the last step nothing differs, and where nothing differs there is no step.
+//! Invariants, which `tests/it/plans.rs` checks on arbitrary clusters:
+//! - after each step a quorum of voters is healthy, and the healthy count is at least the initial or the declared count, whichever is
+//!   lower;
+//! - a step adds or removes at most one voter; only bootstrap creates several;
+//! - the leader is neither removed nor restarted while another remaining server could take over;
+//! - after the last step there are no differences, and without differences there are no steps.
 //!
-//! The order: firewalls are opened, where a switch would shut out somebody who is still needed; who is declared comes back; dead members that are not declared go, for as long as they count each of the others is needed; who has
-//! joined gets its vote; servers that stay are switched, so that they know and let in the others; servers join and go in turns; then the clients.
+//! The order:
+//! 1. Firewalls are opened where a switch would lock out a host that is still needed.
+//! 2. Declared hosts that are unreachable are brought back.
+//! 3. Dead undeclared members are removed, because they count towards the quorum size.
+//! 4. Servers that have joined become voters.
+//! 5. The remaining servers are switched, so that they know and admit the new ones.
+//! 6. Servers are added and removed alternately.
+//! 7. Clients are changed.
 
 mod first;
 mod servers;
@@ -28,59 +35,59 @@ use serde::Serialize;
 use servers::Members;
 use std::collections::BTreeSet;
 
-/// Steps, and where they begin and end.
+/// The steps, with the servers before and after them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Plan {
-    /// The voters now, by name.
+    /// Names of the current voters.
     pub voters: Vec<String>,
-    /// Who leads now.
+    /// The current leader.
     pub leader: Option<String>,
-    /// The servers at the end, by name.
+    /// Names of the servers after the last step.
     pub servers: Vec<String>,
-    /// The steps, in order. None where nothing differs.
+    /// The steps, in order. Empty if there are no differences.
     pub steps: Vec<Step>,
 }
 
-/// Why there is no plan.
+/// Why no plan can be made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// It is another cluster.
+    /// The cluster is in a different region than the inventory.
     #[error(
         "the queried cluster is in region {running:?}, but the inventory declares {declared:?}: select another cluster with -address, or \
          correct cluster.region"
     )]
     Region {
-        /// The inventory's.
+        /// The inventory's region.
         declared: String,
-        /// The cluster's.
+        /// The cluster's region.
         running: String,
     },
-    /// Nothing can be changed.
+    /// The cluster has lost quorum.
     #[error(
         "{healthy} of {voters} voting servers are healthy, and quorum needs {needed}: nothing can be changed until {} respond again. If \
          they are permanently lost: floe operator recover",
         .missing.join(", ")
     )]
     NoMajority {
-        /// How many are well.
+        /// Number of healthy voters.
         healthy: usize,
-        /// How many vote.
+        /// Number of voters.
         voters: usize,
-        /// How many must be well.
+        /// Quorum size.
         needed: usize,
-        /// Those that are not, by name.
+        /// Names of the unhealthy voters.
         missing: Vec<String>,
     },
-    /// They are about to elect one.
+    /// The servers have not elected a leader yet.
     #[error("the servers have no leader at the moment; try again in a few seconds (floe operator autopilot health)")]
     NoLeader,
 }
 
-/// The steps from `running` to `declared`. A cluster without servers is one that has to begin: see [`first_start`].
+/// Plans the steps from `running` to `declared`. A cluster without servers is bootstrapped: see [`first_start`].
 ///
 /// # Errors
-/// Where the cluster cannot be changed now, or is another one.
+/// If the cluster has no quorum or no leader, or is in a different region.
 pub fn plan(declared: &Declared, running: &Running) -> Result<Plan, PlanError> {
     if running.servers.is_empty() {
         return Ok(first_start(declared));
@@ -126,19 +133,19 @@ pub(crate) fn check(declared: &Declared, running: &Running) -> Result<(), PlanEr
     Ok(())
 }
 
-/// Whether a host has to be let in by a token: it is not there, or as something that it cannot change in place.
+/// Whether a host must join with a token: it is absent, or has a role that cannot change in place.
 fn joins(pair: &Pair<'_>) -> bool {
     if pair.host.role.is_server() { pair.server.is_none() } else { pair.node.is_none() || pair.server.is_some() }
 }
 
-/// What is planned so far, and how the servers stand after it.
+/// The steps planned so far, and the Raft membership after them.
 struct Planner<'a> {
     declared: &'a Declared,
     running: &'a Running,
     matched: Matched<'a>,
     members: Members,
     steps: Vec<Step>,
-    /// Hosts that have been switched, started or let in by a step.
+    /// Hosts that a step has already switched, started or joined.
     done: BTreeSet<&'a str>,
 }
 
@@ -150,7 +157,7 @@ impl<'a> Planner<'a> {
         self.steps.push(Step { action, title, why, commands, wait, voters, may_fail: may_fail(voters, healthy) });
     }
 
-    /// The attributes of each host that answers which a switch can put right, with the host's place among the pairs.
+    /// For each host that is not unreachable: its index in `pairs`, and the differing attributes that a switch can fix.
     fn changes(&self) -> Vec<(usize, Vec<String>)> {
         let in_place = |what: &str| !["host", "vote"].contains(&what);
         let pairs = self.matched.pairs.iter().enumerate().filter(|(_, p)| !is_away(p));
@@ -163,7 +170,7 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Whether a host that is there as what it should be does not answer at all: then nothing is lost by a switch, and nothing else helps.
+/// Whether a host is a member in its declared role but does not respond. A switch then loses nothing, and is the only remedy.
 fn is_away(pair: &Pair<'_>) -> bool {
     match pair.server {
         Some(server) => pair.host.role.is_server() && !server.is_healthy,
@@ -171,18 +178,18 @@ fn is_away(pair: &Pair<'_>) -> bool {
     }
 }
 
-/// Where a host's agent is, or was when it was heard last.
+/// The last known endpoint of a host's agent.
 fn last_place<'a>(pair: &Pair<'a>) -> Option<&'a str> {
     pair.server.map(|s| s.address.as_str()).or_else(|| pair.node.and_then(|n| n.address.as_deref()))
 }
 
-/// What the cluster knows a host by.
+/// The IDs of a host's server and node.
 fn ids_of(pair: &Pair<'_>) -> Vec<String> {
     pair.server.map(|s| s.id.clone()).into_iter().chain(pair.node.map(|n| n.id.clone())).collect()
 }
 
 impl Planner<'_> {
-    /// Hosts that are declared and there, and do not answer. They come back as they are declared, so nothing else is left to do for them.
+    /// Restarts declared members that do not respond. They come back with their declared configuration, so they need no further step.
     fn start(&mut self) {
         for n in 0..self.matched.pairs.len() {
             let Some(pair) = self.matched.pairs.get(n).filter(|p| is_away(p)) else { continue };
@@ -194,23 +201,23 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether the hosts' lists of each other change: somebody joins, goes, or moves.
+    /// Whether the hosts' peer lists change because a host joins, leaves or moves.
     fn lists_change(&self) -> bool {
         let goes = !self.matched.nodes.is_empty() || !self.matched.servers.is_empty();
         goes || self.matched.pairs.iter().any(joins) || self.changes().iter().any(|(n, changes)| self.moves(*n, changes))
     }
 
-    /// Whether a host goes from its outer address into the tunnels. The others know both.
+    /// Whether a host moves from its outer address to its tunnel address. The other hosts know both.
     fn enters_tunnels(&self, pair: &Pair<'_>) -> bool {
         last_place(pair).is_some_and(|place| self.declared.enters_tunnels(pair.host, place))
     }
 
-    /// Whether the host of this pair gets an address that the others do not know.
+    /// Whether host `n` gets an address that the other hosts do not know.
     fn moves(&self, n: usize, changes: &[String]) -> bool {
         changes.iter().any(|c| c == "address") && self.matched.pairs.get(n).is_some_and(|p| !self.enters_tunnels(p))
     }
 
-    /// The tunnels are there before the first host goes into them.
+    /// Creates the tunnels before the first host moves into them.
     fn tunnels(&mut self) {
         let there: Vec<&Pair<'_>> = self.matched.pairs.iter().filter(|p| !joins(p)).collect();
         if there.is_empty() || !there.iter().all(|p| self.enters_tunnels(p)) {
@@ -221,8 +228,8 @@ impl Planner<'_> {
         self.push(Action::Tunnels { hosts: hosts.iter().map(|h| h.name.clone()).collect() }, words);
     }
 
-    /// While hosts that stay are switched to the new lists, those that go and those that move are still at addresses that the lists do not have.
-    /// Members go after the servers were switched and before clients are let in; clients go last.
+    /// Keeps firewalls open for departing and moving hosts, whose addresses are missing from the new peer lists that the other hosts switch
+    /// to. Raft members leave after the servers are switched and before clients are admitted; clients leave last.
     fn keep_open(&mut self) {
         let changes = self.changes();
         let pairs = &self.matched.pairs;
@@ -231,7 +238,7 @@ impl Planner<'_> {
         let switches_servers = starts || changes.iter().any(|(n, changes)| of(*n, true).is_some_and(|p| joins(p) || !changes.is_empty()));
         let opens_for_clients = changes.iter().any(|(n, changes)| of(*n, false).is_some_and(|p| joins(p) || self.moves(*n, changes)));
         let declared: BTreeSet<String> = self.declared.hosts.values().flat_map(|h| [&h.address, &h.outer_address]).cloned().collect();
-        // Who moves, or comes back elsewhere, is where it was and where it will be.
+        // A host that moves, or comes back at another address, needs both its old and its new address.
         let moved = changes.iter().filter(|(n, changes)| self.moves(*n, changes)).filter_map(|(n, _)| pairs.get(*n));
         let is_elsewhere = |p: &Pair<'_>| last_place(p).is_some_and(|a| !is_same_place(a, &self.declared.place(p.host)));
         let comes_back = |p: &&Pair<'_>| is_away(p) && is_elsewhere(p) && !self.enters_tunnels(p);
@@ -251,7 +258,7 @@ impl Planner<'_> {
         self.push(Action::KeepOpen { addresses }, words);
     }
 
-    /// Servers that have not been switched, and must let in clients that come or move. Their agents know of clients by no list, so none restarts.
+    /// Switches the servers not yet switched, so that they admit new and moving clients. Agents keep no list of clients, so none restarts.
     fn open_for_clients(&mut self) {
         let comes = |(n, changes): (usize, Vec<String>)| {
             self.matched.pairs.get(n).is_some_and(|p| !p.host.role.is_server() && (joins(p) || self.moves(n, &changes)))
@@ -267,7 +274,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Clients: those that change, those that come, those that go.
+    /// Changes, adds and removes clients.
     fn clients(&mut self) {
         for (n, changes) in self.changes() {
             let Some(pair) = self.matched.pairs.get(n).filter(|p| !p.host.role.is_server()) else { continue };
@@ -291,7 +298,7 @@ impl Planner<'_> {
         }
     }
 
-    /// The hosts that stay and have not been touched: their lists name who is gone, or miss who came.
+    /// Switches the remaining hosts, whose peer lists name departed hosts or lack new ones.
     fn refresh(&mut self) {
         if !self.lists_change() {
             return;

@@ -3,21 +3,21 @@
 use super::{Action, Planner, ids_of, joins, words};
 use crate::{declared::Host, matching::Matched, running::Running};
 
-/// A member of the agreement, as it stands after the steps so far.
+/// A Raft member, in its state after the steps planned so far.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
-    /// Its id; `None` for one that joins by a step of this plan.
+    /// `None` for a server that joins as part of this plan.
     pub(super) id: Option<String>,
     pub(super) name: String,
     pub(super) address: String,
     pub(super) is_voter: bool,
     pub(super) is_leader: bool,
     pub(super) is_healthy: bool,
-    /// The host of the inventory that it is and stays a server as.
+    /// The inventory host that this member matches, if that host remains a server.
     pub(super) host: Option<String>,
 }
 
-/// The members after the steps so far.
+/// The Raft membership after the steps planned so far.
 pub(super) struct Members {
     all: Vec<Member>,
 }
@@ -50,12 +50,12 @@ impl Members {
         self.all.iter().find(|m| m.is_leader)
     }
 
-    /// Those that are no server of the inventory.
+    /// Members that the inventory does not declare as servers.
     pub(super) fn leavers(&self) -> impl Iterator<Item = &Member> {
         self.all.iter().filter(|m| m.host.is_none())
     }
 
-    /// A host's agent is now where and what it is declared to be, and well.
+    /// Marks a host's member as healthy, with its declared name and endpoint.
     pub(super) fn settle(&mut self, host: &Host, place: &str) {
         self.change(&host.name, |m| (m.name, m.address, m.is_healthy) = (host.name.clone(), place.to_owned(), true));
     }
@@ -68,7 +68,7 @@ impl Members {
         self.all.retain(|m| m.id != member.id || m.host != member.host);
     }
 
-    /// Has the first voter that stays and satisfies `is_good` lead; says who, unless there is none.
+    /// Transfers leadership to the first remaining healthy voter that satisfies `is_preferred`, and returns that voter.
     fn hand_over(&mut self, is_good: impl Fn(&Member) -> bool) -> Option<Member> {
         let can = |m: &&Member| m.is_voter && m.is_healthy && !m.is_leader && m.host.is_some() && is_good(m);
         let to = self.all.iter().find(can)?.clone();
@@ -80,7 +80,7 @@ impl Members {
 }
 
 impl Planner<'_> {
-    /// Members that do not answer and are not declared. They go first: each of them makes the others more needed.
+    /// Removes undeclared members that do not respond. They go first, because they count towards the quorum size.
     pub(super) fn remove_dead(&mut self) {
         let dead: Vec<Member> = self.members.leavers().filter(|m| !m.is_healthy).cloned().collect();
         for member in dead {
@@ -88,7 +88,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Servers that have joined and do not vote yet.
+    /// Waits for joined servers to become voters.
     pub(super) fn await_votes(&mut self) {
         for server in self.declared.servers() {
             let waits = |m: &&Member| m.host.as_deref() == Some(&server.name) && !m.is_voter;
@@ -99,8 +99,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Servers that stay and change, or whose lists do because another one joins or moves: first those that stay where they are, for they
-    /// must know where the others come to; among them the leader last.
+    /// Switches remaining servers that change, or whose peer lists change because another server joins or moves. Servers that keep their
+    /// address go first, because they must learn the others' new addresses; among them, the leader goes last.
     pub(super) fn switch_servers(&mut self) {
         let is_server = |n: usize| self.matched.pairs.get(n).is_some_and(|p| p.host.role.is_server());
         let comes = self.matched.pairs.iter().any(|p| p.host.role.is_server() && joins(p));
@@ -114,7 +114,7 @@ impl Planner<'_> {
             let Some(pair) = self.matched.pairs.get(n) else { continue };
             let (host, ids, old) = (pair.host, ids_of(pair), pair.server.map(|s| s.address.as_str()));
             if self.members.leader().is_some_and(|m| m.host.as_deref() == Some(&host.name)) {
-                // Rather to one that has been switched: it leads on for longer.
+                // Prefer a server that is already switched, so that it can stay leader.
                 let done = self.done.clone();
                 let has_been = |m: &Member| m.host.as_deref().is_some_and(|h| done.contains(h));
                 if let Some(to) = self.members.hand_over(has_been).or_else(|| self.members.hand_over(|_| true)) {
@@ -128,12 +128,13 @@ impl Planner<'_> {
         }
     }
 
-    /// Servers join and go in turns, so that there are never fewer than declared, nor more than one beyond what is needed for that.
+    /// Alternates joins and removals, so that a removal never leaves fewer servers than declared and a join exceeds that count by at most
+    /// one.
     pub(super) fn grow_and_shrink(&mut self) {
         let target = self.declared.servers().count();
         let mut joining: Vec<usize> = (0..self.matched.pairs.len()).collect();
         joining.retain(|n| self.matched.pairs.get(*n).is_some_and(|p| p.host.role.is_server() && joins(p)));
-        // New machines first: those that are clients have work to lose.
+        // New machines join first: existing clients would lose their allocations.
         joining.sort_by_key(|n| self.matched.pairs.get(*n).is_some_and(|p| p.node.is_some()));
         let mut joining = joining.into_iter().peekable();
         loop {
@@ -168,7 +169,7 @@ impl Planner<'_> {
         self.push(Action::Join { host: host.name.clone(), role: host.role, forgets }, words);
     }
 
-    /// Removes a member for good, after it has handed over.
+    /// Removes a member permanently, after transferring leadership away from it.
     fn remove(&mut self, member: &Member) {
         let Some(id) = member.id.clone() else { return };
         if member.is_leader

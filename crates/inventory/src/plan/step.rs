@@ -1,113 +1,113 @@
-//! One step of a plan: what is done, why, by which commands, what to wait for, and how the servers stand after it.
+//! One step of a plan: its action, reason, commands and wait condition, and the voter counts after it.
 
 use crate::declared::Role;
 use serde::Serialize;
 
-/// What a step does. It carries all that somebody needs who does it.
+/// The action of a step, with everything needed to perform it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "Do", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
 pub enum Action {
-    /// Make what servers share that begin a cluster, and bring it to them.
+    /// Generate the secrets that the initial servers share, and copy them to each server.
     Secrets {
         /// The servers.
         hosts: Vec<String>,
     },
-    /// Switch all servers, which begin the cluster together.
+    /// Switch all servers, which bootstrap the cluster together.
     Begin {
         /// The servers.
         hosts: Vec<String>,
     },
-    /// Bring back an agent that is declared and does not answer, as it is declared.
+    /// Bring back an unresponsive declared agent, with its declared configuration.
     Start {
         /// The host.
         host: String,
-        /// The ids of its server and its node, as far as it has them.
+        /// The IDs of its server and node, where present.
         #[serde(rename = "IDs")]
         ids: Vec<String>,
     },
-    /// Make the tunnels between the hosts that are there, which do not go through them yet.
+    /// Create the WireGuard tunnels between the existing hosts, without using them yet.
     Tunnels {
         /// The hosts.
         hosts: Vec<String>,
     },
-    /// Open the firewalls of the hosts that are there for addresses that the inventory does not have any more, with the inventory as it was.
+    /// Using the previous inventory, open the existing hosts' firewalls for addresses that the new inventory lacks.
     KeepOpen {
-        /// All addresses that must be let in.
+        /// All addresses that must be admitted.
         addresses: Vec<String>,
     },
     /// Switch a host, whose agent restarts.
     Switch {
         /// The host.
         host: String,
-        /// The ids of its server and its node, as far as it has them.
+        /// The IDs of its server and node, where present.
         #[serde(rename = "IDs")]
         ids: Vec<String>,
-        /// The attributes that change by it; none where only lists of others do.
+        /// The attributes that change; empty if only its peer lists do.
         changes: Vec<String>,
     },
-    /// Let a machine in by a token, and switch it. A server votes at the end of it.
+    /// Admit a machine with a join token, and switch it. A server is a voter when the step ends.
     Join {
         /// The host.
         host: String,
-        /// As what.
+        /// The role that it joins in.
         role: Role,
-        /// The ids under which it is known and which it cannot keep: its folder is emptied first. None of a new machine.
+        /// Previous IDs that it cannot keep: its data directory is wiped first. Empty for a new machine.
         #[serde(rename = "Forgets")]
         forgets: Vec<String>,
     },
-    /// Wait until a server that joined has its vote.
+    /// Wait until a joined server becomes a voter.
     AwaitVote {
         /// The host.
         host: String,
-        /// Its id.
+        /// The server ID.
         #[serde(rename = "ID")]
         id: String,
     },
-    /// Have another server lead.
+    /// Transfer leadership.
     HandOver {
-        /// Its name.
+        /// Name of the new leader.
         to: String,
     },
-    /// Remove a member for good.
+    /// Remove a Raft member permanently.
     RemoveServer {
-        /// Its id.
+        /// The server ID.
         #[serde(rename = "ID")]
         id: String,
-        /// Its name.
+        /// The server name.
         name: String,
     },
-    /// Refuse a client for good, after its work is gone from it.
+    /// Drain a client, then revoke it permanently.
     RemoveClient {
-        /// Its id.
+        /// The node ID.
         #[serde(rename = "ID")]
         id: String,
-        /// Its name.
+        /// The node name.
         name: String,
     },
-    /// Switch hosts for nothing but their lists of other hosts.
+    /// Switch hosts only to update their peer lists.
     Refresh {
-        /// The hosts, one after the other.
+        /// The hosts, in order.
         hosts: Vec<String>,
     },
 }
 
-/// A step.
+/// One step of a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Step {
-    /// What is done.
+    /// The action.
     #[serde(flatten)]
     pub action: Action,
-    /// The same in words.
+    /// A description of the action.
     pub title: String,
-    /// Why, or what to know; may be empty.
+    /// The reason or a remark; may be empty.
     pub why: String,
-    /// The commands, in order, each on a line of its own; what begins with `#` is for the reader.
+    /// The commands, in order, one per line. Lines that start with `#` are comments.
     pub commands: Vec<String>,
-    /// What must be so before the next step; empty for nothing.
+    /// The condition to wait for before the next step; may be empty.
     pub wait: String,
-    /// How many servers vote after it.
+    /// Number of voters after the step.
     pub voters: usize,
-    /// How many of them may fail then.
+    /// How many voters can fail after the step without losing quorum.
     pub may_fail: usize,
 }

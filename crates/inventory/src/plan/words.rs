@@ -1,4 +1,4 @@
-//! The words of each step: what people read and type.
+//! The descriptions and shell commands of each step.
 
 use super::servers::Member;
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// What a step says.
+/// The operator-facing text of a step.
 #[derive(Default)]
 pub(super) struct Words {
     pub(super) title: String,
@@ -19,7 +19,7 @@ pub(super) struct Words {
 const HEALTHY: &str = "`floe operator autopilot health` reports that all servers are healthy";
 const MEMBERS: &str = "floe operator raft list-peers";
 
-/// The address of a `host:port`, without brackets.
+/// The host part of a `host:port`, without brackets.
 pub(crate) fn host_of(place: &str) -> String {
     place.rsplit_once(':').map_or(place, |(host, _)| host).trim_matches(['[', ']']).to_owned()
 }
@@ -28,7 +28,7 @@ fn rebuild(host: &Host) -> String {
     rebuild_at(host, None)
 }
 
-/// A host that moves is where it was until it is switched, unless the inventory says otherwise.
+/// A moving host is reached at its `old` address until it is switched, unless the inventory sets a separate target host.
 fn rebuild_at(host: &Host, old: Option<&str>) -> String {
     let target = match old.filter(|_| host.target_host == host.address) {
         Some(place) => format!("{}@{}", host.target_user, host_of(place)),
@@ -37,7 +37,7 @@ fn rebuild_at(host: &Host, old: Option<&str>) -> String {
     format!("nixos-rebuild switch --flake .#{} --target-host {target}", host.name)
 }
 
-/// The command that brings a file of secrets to a host: nobody else can read it there, and its folder need not be there yet.
+/// The command that copies a secret file to a host, readable only by its owner, creating the directory if needed.
 fn bring(file: &str, host: &Host, path: &str) -> String {
     let folder = path.rsplit_once('/').map_or("/", |(folder, _)| folder);
     format!("ssh {} 'mkdir -p {folder}; umask 077; cat > {path}' < {file}", host.target())
@@ -131,7 +131,7 @@ pub(super) fn tunnels(declared: &Declared, there: &[&Host]) -> Words {
     }
 }
 
-/// `there` are the hosts that run and stay, each with where it is.
+/// `existing` lists the running hosts that remain, each with its current endpoint.
 pub(super) fn keep_open(addresses: &[String], others: &BTreeSet<String>, there: &[(&Host, Option<&str>)]) -> Words {
     let list: Vec<String> = addresses.iter().map(|a| format!("\"{a}\"")).collect();
     let others: Vec<&str> = others.iter().map(String::as_str).collect();
@@ -154,7 +154,7 @@ fn restart(host: &Host) -> String {
     format!("ssh {} systemctl restart floe    # then check: systemctl status floe", host.target())
 }
 
-/// `old` is where the host's agent is now.
+/// `old` is the agent's current endpoint.
 pub(super) fn switch(declared: &Declared, host: &Host, changes: &[String], old: Option<&str>) -> Words {
     let has = |what: &str| changes.iter().any(|c| c == what);
     let title = match changes {
@@ -207,7 +207,7 @@ pub(super) fn remove_server(member: &Member, comes_back: Option<&Host>) -> Words
     }
 }
 
-/// The commands that let a machine in, with its token at the place where its agent looks for it.
+/// The commands that create a join token and copy it to the path that the host's agent reads.
 fn token(declared: &Declared, host: &Host, flags: &str) -> Vec<String> {
     let file = format!("{}/{}.token", secrets_directory(declared), host.name);
     let make = format!("(umask 077; floe server token{flags} > {file})    # on a server; valid for one hour");
@@ -215,15 +215,15 @@ fn token(declared: &Declared, host: &Host, flags: &str) -> Vec<String> {
     [create_secrets_directory(declared), make, bring(&file, host, path)].into_iter().chain(tunnel_key(declared, host)).collect()
 }
 
-/// How a host gets its end of the tunnels, whose public key the inventory has.
+/// The command that copies a host's WireGuard private key. The inventory has the public key.
 fn tunnel_key(declared: &Declared, host: &Host) -> Option<String> {
     let path = &host.wireguard.as_ref()?.private_key_file;
     let file = format!("{}/{}.wireguard-key", secrets_directory(declared), host.name);
     Some(format!("{}    # its private key (wg genkey), if it is not there yet", bring(&file, host, path)))
 }
 
-/// The commands by which a machine becomes another one: who it was and what it ran goes, and with the reboot its tasks. What it is next is there before
-/// that, for a server that forgot who it was and is told nothing new begins a cluster of its own.
+/// The commands that give a machine a new identity: they delete its identity and state, and the reboot ends its tasks. The new
+/// configuration is installed first, because a wiped server with its old configuration would bootstrap a cluster of its own.
 fn become_another(declared: &Declared, host: &Host, flags: &str) -> Vec<String> {
     let target = host.target();
     let mut commands = token(declared, host, flags);
@@ -239,7 +239,7 @@ pub(super) fn join_server(declared: &Declared, host: &Host, was_client: Option<&
     let (why, commands) = match was_client {
         Some(node) => {
             let mut commands = become_another(declared, host, flags);
-            // Only now: what is placed elsewhere must not run here any more.
+            // Revoke only after the reboot, so that rescheduled allocations no longer run here.
             commands.push(format!("floe node revoke {}    # its old identity; its allocations are rescheduled", node.id));
             ("a client cannot become a server in place: it joins as a new machine, and its tasks end".to_owned(), commands)
         }

@@ -1,4 +1,4 @@
-//! The steps of `floe cluster apply`.
+//! Tests the steps of `floe cluster apply`.
 
 use crate::support::{declared, host, node, server};
 use floe_inventory::{

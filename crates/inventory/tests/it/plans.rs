@@ -1,4 +1,4 @@
-//! Plans for arbitrary clusters and inventories, carried out on a model of a cluster that says what each step does to it.
+//! Property tests that run plans for arbitrary clusters and inventories against a cluster model.
 
 use crate::support::{Machine, declared, host, node, running, server};
 use floe_inventory::{
@@ -9,7 +9,7 @@ use floe_model::NodeStatus;
 use proptest::{collection::vec, prelude::*, sample::select};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Does to a cluster what a step says. `leavers` are the ids of members that other steps remove.
+/// Applies a step to the cluster model. `departing` holds the IDs of the members that the plan removes.
 fn carry_out(cluster: &mut Running, declared: &Declared, newest: &str, step: &Step, leavers: &[&str]) {
     match &step.action {
         Action::Secrets { .. } | Action::Tunnels { .. } | Action::KeepOpen { .. } | Action::Refresh { .. } => {}
@@ -49,7 +49,7 @@ fn member<'a>(cluster: &'a mut Running, id: &str) -> &'a mut Server {
     cluster.servers.iter_mut().find(|s| s.id == id).unwrap()
 }
 
-/// A new machine.
+/// Adds a new machine.
 fn add(cluster: &mut Running, declared: &Declared, version: &str, name: &str) {
     let (host, id) = (&declared.hosts[name], format!("new-{name}"));
     if host.role.is_server() {
@@ -76,7 +76,8 @@ fn become_declared(cluster: &mut Running, declared: &Declared, version: &str, na
     }
 }
 
-/// Whom the hosts' firewalls let in: before a switch those that ran, after it those that are declared; with a list of one's own, that one in both.
+/// Models the hosts' firewalls. A host admits the old members before its switch and the declared hosts after it; `opened` is admitted
+/// throughout.
 struct Firewalls {
     before: BTreeSet<String>,
     declared: BTreeSet<String>,
@@ -99,13 +100,13 @@ impl Firewalls {
             Action::Refresh { hosts } => self.switched.extend(hosts.iter().cloned()),
             _ => {}
         }
-        // The last one closes them again.
+        // The final refresh closes the extra addresses again.
         if matches!(step.action, Action::Refresh { .. }) && step.title.contains("Remove services.floe.firewallPeers") {
             self.opened.clear();
         }
     }
 
-    /// Every server that stays hears every other agent that counts.
+    /// Asserts that every remaining healthy server admits every other healthy agent.
     fn check(&self, cluster: &Running, leavers: &[&str], step: &Step) {
         let servers = cluster.servers.iter().filter(|s| s.is_healthy).map(|s| (&s.id, ip(&s.address)));
         let nodes = cluster.nodes.iter().filter(|n| n.status == NodeStatus::Ready).filter_map(|n| Some((&n.id, ip(n.address.as_ref()?))));
@@ -127,7 +128,7 @@ fn ip(place: &str) -> String {
     place.rsplit_once(':').unwrap().0.to_owned()
 }
 
-/// How many vote, and how many of them are well.
+/// The number of voters and of healthy voters.
 fn standing(cluster: &Running) -> (usize, usize) {
     (cluster.voters().count(), cluster.voters().filter(|s| s.is_healthy).count())
 }
@@ -140,7 +141,7 @@ fn newest(cluster: &Running) -> &'static str {
     VERSIONS.iter().rfind(is_there).unwrap_or(&VERSIONS[0])
 }
 
-/// Carries a plan out, and looks after each step.
+/// Plans, applies each step, and checks the invariants after it.
 fn carry_out_all(declared: &Declared, before: &Running) {
     let plan = plan(declared, before).unwrap();
     assert_eq!(plan.steps.is_empty(), diff(declared, before).is_empty(), "{plan:#?}");
@@ -174,17 +175,17 @@ fn plan_again(declared: &Declared, cluster: &Running) -> Vec<Step> {
     plan(declared, cluster).unwrap().steps
 }
 
-/// The older first.
+/// Oldest first.
 const VERSIONS: [&str; 3] = ["0.1.0", "0.2.0", "0.10.0"];
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "x", "y"];
 
-/// Addresses of their own, mostly in order.
+/// Distinct addresses, usually in order.
 fn addresses(most: u8) -> impl Strategy<Value = Vec<u8>> {
     let all: Vec<u8> = (1..=most).collect();
     prop_oneof![2 => Just(all.clone()), 1 => Just(all).prop_shuffle()]
 }
 
-/// Up to six hosts, one of them a server at least.
+/// Up to six hosts, including at least one server.
 fn any_declared() -> impl Strategy<Value = Declared> {
     let roles = vec(select(vec![None, Some(Role::Server), Some(Role::Client), Some(Role::Both)]), 6);
     let addresses = addresses(9);
@@ -198,7 +199,7 @@ fn any_declared() -> impl Strategy<Value = Declared> {
     })
 }
 
-/// Any cluster that works: machines with names that may be anybody's, at addresses of their own.
+/// Any cluster with quorum and a leader. Names may repeat; addresses are distinct.
 fn any_running() -> impl Strategy<Value = Running> {
     let statuses = vec![NodeStatus::Ready, NodeStatus::Ready, NodeStatus::Initializing, NodeStatus::Down, NodeStatus::Disconnected];
     let machine = (
@@ -209,7 +210,7 @@ fn any_running() -> impl Strategy<Value = Running> {
     let all = (vec(machine, 1..9), addresses(12), any::<bool>(), any::<prop::sample::Index>());
     all.prop_filter_map("no majority", |(mut machines, addresses, is_orderly, leader)| {
         if is_orderly {
-            // One machine of each name, where the inventory may well have it.
+            // One machine per name, at an address that the inventory is likely to use too.
             machines.sort_by_key(|m| m.0);
             machines.dedup_by_key(|m| m.0);
         }

@@ -1,11 +1,11 @@
-//! Inventories as floe reads them without Nix: those that come along, those that are refused, and what only Nix can evaluate.
+//! Tests reading inventories without Nix: the shipped ones, invalid ones, and those that only Nix can evaluate.
 
 use crate::support::compare;
 use floe_inventory::{Checked, Declared, Kind, ReadError, Role, check_data, check_file, kind_of};
 use floe_nixlang::{Limits, MemoryFiles, eval_file};
 use std::fmt::Write;
 
-/// Every inventory that comes along.
+/// Every inventory in the repository.
 const SHIPPED: [(&str, &str, &str); 6] = [
     ("hosts/single.nix", "single", include_str!("../../../../hosts/single.nix")),
     ("hosts/trio.nix", "trio", include_str!("../../../../hosts/trio.nix")),
@@ -15,7 +15,7 @@ const SHIPPED: [(&str, &str, &str); 6] = [
     ("templates/hetzner/hosts.nix", "mine", include_str!("../../../../templates/hetzner/hosts.nix")),
 ];
 
-/// The table that the modules' tests put to Nix.
+/// The invalid inventories that the Nix module tests also use.
 const REFUSED: &str = include_str!("../../../../nix/tests/refused-inventories.nix");
 
 fn check(text: &str) -> Result<Checked, ReadError> {
@@ -113,7 +113,7 @@ fn an_even_number_is_warned_of_and_a_whole_inventory_is_declared() {
     assert_eq!(b.node_meta(), [("rack", "r1".to_owned()), ("tags", "t,u".to_owned())].into());
 }
 
-/// A hundred hosts, made by the library.
+/// A hundred hosts, generated with `lib`.
 const MADE: &str = "{ lib, ... }: {
   cluster.name = \"many\";
   hosts = lib.listToAttrs (lib.genList (n: lib.nameValuePair \"host-${toString n}\" {

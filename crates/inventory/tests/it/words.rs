@@ -1,11 +1,11 @@
-//! Plans as people read them: what is said for each kind of change, written down in `golden/plans.txt`.
+//! Tests the operator-facing text of plans for each kind of change against `golden/plans.txt`.
 
 use crate::support::{Machine, compare, declared, host, running};
 use floe_inventory::{Declared, Plan, Role, Running, Tunnel, diff, first_start, plan};
 use floe_model::NodeStatus::{Disconnected, Ready};
 use std::fmt::Write;
 
-/// A machine that is both, well, and at the address of its number.
+/// A healthy machine that is both server and client.
 fn both(name: &'static str, address: u8) -> Machine {
     Machine { name, address, server: Some((true, true, Some("0.2.0"))), node: Some((Ready, "dc1", "0.2.0")) }
 }
@@ -18,7 +18,7 @@ fn client(name: &'static str, address: u8) -> Machine {
     Machine { server: None, ..both(name, address) }
 }
 
-/// The cluster of these machines; the first server leads.
+/// A cluster of these machines, led by the first server.
 fn led(machines: impl IntoIterator<Item = Machine>) -> Running {
     let mut cluster = running(machines);
     cluster.servers[0].is_leader = true;
@@ -29,7 +29,7 @@ fn hosts(of: &[(&str, u8, Role)]) -> Declared {
     declared(of.iter().map(|(name, number, role)| host(name, *number, *role, "dc1")))
 }
 
-/// The same hosts, which speak through tunnels.
+/// Like `hosts`, with WireGuard tunnels.
 fn tunnelled(of: &[(&str, u8, Role)]) -> Declared {
     let mut declared = hosts(of);
     for host in declared.hosts.values_mut() {
@@ -127,7 +127,7 @@ fn secrets_stay_out_of_the_flake_and_server_keys_stay_off_clients() {
     let directory = format!("~/.floe-secrets/{}/", cluster.cluster.name);
     let mut on_client = Vec::new();
     for command in first_start(&cluster).steps.iter().flat_map(|step| &step.commands) {
-        // What is quoted runs on the remote host.
+        // The quoted part runs on the remote host.
         let words: Vec<&str> = command.rsplit('\'').next().unwrap().split(' ').collect();
         for pair in words.windows(2).filter(|pair| [">", "<", "-out"].contains(&pair[0])) {
             let file = pair[1].strip_prefix(&directory).unwrap_or_else(|| panic!("{command}"));

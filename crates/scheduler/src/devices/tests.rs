@@ -1,4 +1,4 @@
-//! Which instances are given for which asks.
+//! Tests of device assignment.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 use super::*;
 use floe_model::{
@@ -44,7 +44,7 @@ fn tasks(asks: &[RequestedDevice]) -> TaskGroup {
     TaskGroup { tasks: asks.iter().enumerate().map(task).collect(), ..TaskGroup::default() }
 }
 
-/// The ids that are given, by task.
+/// The assigned instance IDs, by task.
 fn given(asks: &[RequestedDevice], usage: &Usage) -> Result<Vec<(String, Vec<String>)>, String> {
     let group = tasks(asks);
     let asks = Asks::new(&group);

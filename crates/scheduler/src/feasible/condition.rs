@@ -1,4 +1,4 @@
-//! A constraint (or affinity) made ready to be asked of many nodes.
+//! Constraints and affinities, compiled for evaluation against many nodes.
 
 use super::{facts::Question, target, units, version::Requirement};
 use floe_model::{
@@ -8,7 +8,7 @@ use floe_model::{
 use regex::{Regex, RegexBuilder};
 use std::cmp::Ordering;
 
-/// Bytes that a compiled pattern may take. Jobs are held to the same bound when they are registered.
+/// Maximum size of a compiled regex, in bytes. Job registration enforces the same limit.
 const MAX_PATTERN_BYTES: usize = 1 << 20;
 
 /// A comparison of two targets.
@@ -20,7 +20,7 @@ pub(crate) struct Condition<'a> {
     test: Test,
 }
 
-/// How the two are compared. What can be compiled once is, unless the right side differs from node to node.
+/// The comparison operator. Regexes and version requirements are compiled once, unless the right side depends on the node.
 #[derive(Debug)]
 enum Test {
     Equal,
@@ -45,12 +45,12 @@ enum Late {
 }
 
 impl<'a> Condition<'a> {
-    /// The condition of a constraint; `None` for those that are about siblings (`distinct_*`) and not about the node alone.
+    /// Compiles a constraint; `None` for `distinct_*` constraints, which depend on other allocations and not only on the node.
     pub(crate) fn of_constraint(c: &'a Constraint) -> Option<Self> {
         (!c.operand.starts_with("distinct_")).then(|| Self::new(&c.l_target, &c.operand, &c.r_target))
     }
 
-    /// The condition of an affinity.
+    /// Compiles an affinity.
     pub(crate) fn of_affinity(a: &'a Affinity) -> Self {
         Self::new(&a.l_target, &a.operand, &a.r_target)
     }
@@ -59,17 +59,17 @@ impl<'a> Condition<'a> {
         Self { left, right, operand, test: Test::new(operand, right) }
     }
 
-    /// What it asks of a node.
+    /// The condition's key in the feasibility cache.
     pub(crate) fn question(&self) -> Question {
         Question::Condition { left: self.left.to_owned(), operand: self.operand.to_owned(), right: self.right.to_owned() }
     }
 
-    /// Whether it holds on `node`.
+    /// Whether the condition holds on `node`.
     pub(crate) fn holds(&self, node: &Node) -> bool {
         self.test.holds(target::resolve(self.left, node), target::resolve(self.right, node))
     }
 
-    /// Whether it holds where `resolve` says what targets stand for. Amounts with units are compared as amounts.
+    /// Whether the condition holds with targets resolved by `resolve`. Values with units are compared as quantities.
     pub(crate) fn holds_of(&self, resolve: impl Fn(&str) -> Option<String>) -> bool {
         let (left, right) = (resolve(self.left), resolve(self.right));
         match left.as_deref().zip(right.as_deref()).and_then(|(l, r)| units::comparable(l, r)).filter(|_| self.test.is_comparison()) {
@@ -78,7 +78,7 @@ impl<'a> Condition<'a> {
         }
     }
 
-    /// Whether one instance may be taken by a condition on a list of ids: it is among those that are named, or by itself as is wanted.
+    /// Whether a condition on an ID list allows one instance: its ID is listed or, for other operators, satisfies the condition on its own.
     pub(crate) fn allows_one(&self, ids: &str, resolve: impl Fn(&str) -> Option<String>) -> bool {
         let (left, right) = (resolve(self.left), resolve(self.right));
         match self.test {
@@ -90,13 +90,13 @@ impl<'a> Condition<'a> {
         }
     }
 
-    /// True when one of its sides is `target`.
+    /// Whether either side is `target`.
     pub(crate) fn speaks_of(&self, target: &str) -> bool {
         self.left == target || self.right == target
     }
 }
 
-/// The words that explanations show, as the user wrote them.
+/// Formats the condition as the user wrote it, for explanations.
 impl std::fmt::Display for Condition<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let operand = if self.operand.is_empty() { "=" } else { self.operand };
@@ -169,7 +169,7 @@ fn members(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim)
 }
 
-/// As whole numbers when both are, else as numbers, else as text.
+/// Compares as integers if both sides parse as such, else as floats, else as strings.
 fn order(left: &str, right: &str) -> Ordering {
     if let (Ok(l), Ok(r)) = (left.parse::<i64>(), right.parse::<i64>()) {
         return l.cmp(&r);

@@ -39,7 +39,7 @@ pub(super) fn of(group: &TaskGroup) -> Vec<Need<'_>> {
 }
 
 impl Need<'_> {
-    /// Why the node does not meet it.
+    /// Why the node does not meet the requirement.
     pub(super) fn obstacle(&self, node: &Node) -> Option<String> {
         let attribute = |name: &str| node.attributes.get(name).map(String::as_str);
         let resources = &node.node_resources;

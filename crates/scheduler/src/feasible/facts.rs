@@ -1,17 +1,17 @@
-//! What is known of nodes alone: answers to the yes-or-no questions that jobs ask of them. Most jobs ask the same few, and to look an
-//! answer up in a node's attributes costs more than all the rest of considering it. Kept as long as the nodes are the same.
+//! Caches the results of feasibility checks that depend only on the node. Most jobs use the same few checks, and looking up a node's
+//! attributes costs more than all the rest of considering it. The cache is valid until the node table changes.
 
 use std::collections::BTreeMap;
 
-/// How many questions are remembered. Each takes a byte a node; those that come later are answered anew each time.
+/// Maximum number of cached checks, at one byte per node each. Further checks are recomputed every time.
 const MAX_QUESTIONS: usize = 256;
 
-/// A question whose answer depends on nothing but the node.
+/// A check whose result depends only on the node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Question {
     /// Whether a comparison holds.
     Condition { left: String, operand: String, right: String },
-    /// Whether the node has the driver and it works.
+    /// Whether the driver is detected and healthy.
     Driver(String),
     /// Whether the node offers the network mode.
     Network(String),
@@ -24,10 +24,10 @@ enum Answer {
     No,
 }
 
-/// Where the answers to a question stand; `None` when they are not remembered.
+/// The index of a check's results in the cache; `None` if the check is not cached.
 pub(crate) type Place = Option<usize>;
 
-/// Questions and answers, by the node's seat in the roster.
+/// Check results, by check and node index.
 #[derive(Debug, Default)]
 pub(crate) struct Facts {
     seats: usize,
@@ -36,22 +36,22 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    /// Nothing is known of any of the nodes.
+    /// An empty cache for `node_count` nodes.
     pub(crate) fn new(seats: usize) -> Self {
         Self { seats, ..Self::default() }
     }
 
-    /// The same nodes, with nothing known of them.
+    /// An empty cache for the same nodes.
     pub(crate) fn forgotten(&self) -> Self {
         Self::new(self.seats)
     }
 
-    /// True when no further question is remembered.
+    /// Whether no further check can be cached.
     pub(crate) fn is_full(&self) -> bool {
         self.answers.len() >= MAX_QUESTIONS
     }
 
-    /// Where the answers to a question stand.
+    /// Finds or allocates the slot for a check.
     pub(crate) fn place(&mut self, question: Question) -> Place {
         if let Some(known) = self.places.get(&question) {
             return Some(*known);
@@ -64,7 +64,7 @@ impl Facts {
         Some(self.answers.len() - 1)
     }
 
-    /// The answer of the node on `seat`, which is looked up when it is not known. A node without a seat is always looked up.
+    /// The cached result for a node, calling `compute` on a miss. Without a slot or a node index the result is always computed.
     pub(crate) fn ask(&mut self, place: Place, seat: Option<usize>, look: impl FnOnce() -> bool) -> bool {
         let slot = place.and_then(|p| self.answers.get_mut(p)).zip(seat).and_then(|(column, seat)| column.get_mut(seat));
         let Some(slot) = slot else { return look() };

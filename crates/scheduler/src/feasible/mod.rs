@@ -1,7 +1,7 @@
-//! Whether a group may run on a node at all, whatever runs there already; and why not.
+//! Feasibility checks: whether a node can run a group regardless of its current load, and if not, why.
 //!
-//! Order of the checks: constraints of the job, drivers, constraints of the group and its tasks, network, volumes, devices, processors.
-//! The first that fails gives the reason.
+//! The checks run in this order: job constraints, drivers, group and task constraints, network, volumes, devices, cores. The first failure
+//! is the reported reason.
 
 pub(crate) mod condition;
 mod container;
@@ -23,10 +23,10 @@ use floe_model::{
     task::ChangeMode,
 };
 
-/// The attribute by which a client says that it can connect allocations to its bridge: `1` or `true`.
+/// The node attribute that a client sets to `1` or `true` if it can connect allocations to its bridge.
 pub const BRIDGE_ATTRIBUTE: &str = "network.bridge";
 
-/// The pool that a node is in.
+/// The node's pool name.
 pub(crate) fn pool_of(node: &Node) -> &str {
     if node.node_pool.is_empty() { DEFAULT_NODE_POOL } else { &node.node_pool }
 }
@@ -50,7 +50,7 @@ pub(crate) fn covers_pool(job: &Job, pool: &str) -> bool {
     }
 }
 
-/// Matches `text` against a pattern in which `*` stands for any run of characters. Linear in the product of the lengths at worst.
+/// Matches `text` against a pattern in which `*` matches any sequence of characters. At worst linear in the product of the lengths.
 pub(crate) fn glob(pattern: &str, text: &str) -> bool {
     let Some((head, rest)) = pattern.split_once('*') else { return pattern == text };
     let Some(mut text) = text.strip_prefix(head) else { return false };
@@ -63,7 +63,7 @@ pub(crate) fn glob(pattern: &str, text: &str) -> bool {
     text.ends_with(tail)
 }
 
-/// The requirements of one group, compiled. Each with the place of its answers among the facts.
+/// The compiled requirements of one group. Cached checks are paired with their slot in the feasibility cache.
 #[derive(Debug)]
 pub(crate) struct Requirements<'a> {
     job: Vec<(Condition<'a>, Place)>,
@@ -72,15 +72,15 @@ pub(crate) struct Requirements<'a> {
     network: Option<(&'a NetworkResource, Place)>,
     pub(crate) devices: Asks<'a>,
     pub(crate) cores: Cores<'a>,
-    /// What its node must say of scripts at least, where a template of it asks for one.
+    /// The minimum script support that the node must advertise, if a template runs a change script.
     scripts: Option<&'static str>,
-    /// The driver of a task that wants the rights of the node's root.
+    /// The driver of a privileged task.
     privileged: Option<&'a str>,
-    /// The driver of a task that wants paths of its node.
+    /// The driver of a task that mounts host paths.
     host_paths: Option<&'a str>,
-    /// A task of it wants to be in a namespace of its node.
+    /// Whether a task uses a host namespace.
     host_namespaces: bool,
-    /// It asks for something that clients pass over which do not speak of namespaces yet.
+    /// Whether the group uses a feature that clients ignore if they predate the host namespaces attribute.
     newer: bool,
     is_child: bool,
     container: Vec<container::Need<'a>>,
@@ -130,7 +130,7 @@ impl<'a> Requirements<'a> {
         }
     }
 
-    /// Why the group cannot run on `node`, which has that seat among the facts; `None` when it can.
+    /// Why the group cannot run on `node`; `None` if it can. `node_index` is the node's index in the feasibility cache.
     pub(crate) fn obstacle(&self, node: &Node, seat: Option<usize>, facts: &mut Facts) -> Option<String> {
         if let Some(why) = failing(&self.job, node, seat, facts) {
             return Some(why);
@@ -162,7 +162,7 @@ impl<'a> Requirements<'a> {
         if self.is_child && !node.attributes.contains_key(floe_model::child_job::CHILD_JOBS_ATTRIBUTE) {
             return Some("missing support for periodic and dispatched jobs (needs a newer floe)".to_owned());
         }
-        // Older clients do not say it.
+        // Older clients do not set this attribute.
         if let Some(driver) = self.host_paths.filter(|d| node.attributes.get(&allows_host_paths(d)).is_some_and(|v| !is_true(v))) {
             return Some(format!("missing host path access for driver {driver:?} (client.images.host_paths)"));
         }
@@ -178,12 +178,12 @@ fn restarts_all(service: &Service) -> bool {
     service.checks.iter().any(|check| names_none(check) && check.check_restart.as_ref().is_some_and(|restart| restart.limit > 0))
 }
 
-/// The first condition that does not hold, in words.
+/// Describes the first condition that does not hold.
 fn failing(list: &[(Condition<'_>, Place)], node: &Node, seat: Option<usize>, facts: &mut Facts) -> Option<String> {
     list.iter().find(|(c, place)| !facts.ask(*place, seat, || c.holds(node))).map(|(c, _)| c.to_string())
 }
 
-/// True when the node has the driver and it works.
+/// Whether the driver is detected and healthy on the node.
 fn has_driver(node: &Node, driver: &str) -> bool {
     match node.drivers.get(driver) {
         Some(info) => info.detected && info.healthy,
@@ -204,8 +204,8 @@ fn offers_network(network: &NetworkResource, node: &Node) -> bool {
     }
 }
 
-/// What the scheduler does not place yet. Such jobs are refused when they are registered; this keeps one that came in all the same
-/// (from a newer server) from being placed as if it had not asked.
+/// Filters groups that use unsupported features. Registration refuses such jobs; this keeps one accepted by a newer server from being
+/// placed with the feature ignored.
 fn unsupported(group: &TaskGroup) -> Option<String> {
     let is_unknown = group.volumes.values().any(|v| !["host", "csi"].contains(&v.volume_type.as_str()));
     is_unknown.then(|| "not supported yet: volumes other than host and CSI volumes".to_owned())

@@ -1,8 +1,8 @@
-//! What a constraint speaks of: a literal, or something of a node.
+//! Constraint targets: literals and `${...}` node properties.
 
 use floe_model::Node;
 
-/// The value of `target` on `node`: itself when it is a literal; `None` when the node has nothing of that name.
+/// Resolves `target` on `node`. A literal resolves to itself, and an unknown property to `None`.
 pub(crate) fn resolve<'a>(target: &'a str, node: &'a Node) -> Option<&'a str> {
     let Some(name) = target.strip_prefix("${").and_then(|t| t.strip_suffix('}')) else {
         return Some(target);
@@ -21,7 +21,7 @@ pub(crate) fn resolve<'a>(target: &'a str, node: &'a Node) -> Option<&'a str> {
     }
 }
 
-/// True when `target` stands for something of a node.
+/// Whether `target` refers to a node property.
 pub(crate) fn is_interpolated(target: &str) -> bool {
     target.starts_with("${")
 }

@@ -1,6 +1,6 @@
-//! Amounts with a unit, as attributes of devices have them: `80 GiB`, `1.5 GHz`, `300 W`.
+//! Quantities with units, as used in device attributes: `80 GiB`, `1.5 GHz`, `300 W`.
 
-/// Units by dimension, each with how many of the dimension's least unit it is.
+/// Each unit with its dimension and its size in the dimension's smallest unit.
 const UNITS: &[(&str, Dimension, f64)] = &[
     ("B", Dimension::Bytes, 1.0),
     ("kB", Dimension::Bytes, 1e3),
@@ -25,7 +25,7 @@ const UNITS: &[(&str, Dimension, f64)] = &[
     ("GW", Dimension::Watts, 1e12),
 ];
 const KIB: f64 = 1024.0;
-/// Written after a unit of bytes.
+/// Suffix that turns a byte unit into a rate.
 const PER_SECOND: &str = "/s";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ enum Dimension {
     Watts,
 }
 
-/// Both as plain numbers of the same unit; `None` when one of them is no amount with a unit, or they are of different dimensions.
+/// Converts both quantities to plain numbers in the same unit; `None` if either has no known unit or their dimensions differ.
 pub(crate) fn comparable(left: &str, right: &str) -> Option<(String, String)> {
     let ((left, of_left), (right, of_right)) = (amount(left)?, amount(right)?);
     (of_left == of_right).then(|| (left.to_string(), right.to_string()))

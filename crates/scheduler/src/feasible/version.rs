@@ -1,11 +1,11 @@
-//! Versions and conditions on them.
+//! Versions and version constraints.
 //!
-//! Two readings: `version` is lenient (`1.2`, `v1.2.3`, `1.2beta`) and keeps pre-releases out unless the condition names one of the
-//! same numbers; `semver` is strict Semantic Versioning 2.0, where a pre-release is simply older than its release.
+//! There are two modes. `version` is lenient (`1.2`, `v1.2.3`, `1.2beta`) and excludes pre-releases unless the constraint names a
+//! pre-release of the same version. `semver` is strict Semantic Versioning 2.0, where a pre-release is simply older than its release.
 
 use std::cmp::Ordering;
 
-/// A version: numbers, and the parts of a pre-release.
+/// A version's numeric components and pre-release identifiers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Version {
     numbers: Vec<u64>,
@@ -13,7 +13,7 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    /// Reads a lenient version; build metadata does not count.
+    /// Parses a version leniently, ignoring build metadata.
     pub(crate) fn lenient(text: &str) -> Option<Self> {
         let text = text.trim();
         let text = text.strip_prefix('v').unwrap_or(text);
@@ -28,7 +28,7 @@ impl Version {
         Some(Self { numbers: numbers?, pre: pre_parts }).filter(|v| v.pre.iter().all(is_word))
     }
 
-    /// Reads a semantic version.
+    /// Parses a semantic version.
     pub(crate) fn strict(text: &str) -> Option<Self> {
         let version = semver::Version::parse(text.trim()).ok()?;
         let pre = if version.pre.is_empty() { Vec::new() } else { version.pre.split('.').map(str::to_owned).collect() };
@@ -62,7 +62,7 @@ impl Ord for Version {
     }
 }
 
-/// Numbers before words, numbers by value, words by bytes; the shorter first when one begins the other.
+/// Numeric identifiers sort by value and before alphanumeric ones, which sort by bytes. A prefix sorts before the longer list.
 fn compare_pre(a: &[String], b: &[String]) -> Ordering {
     let part = |x: &String, y: &String| match (x.parse::<u64>(), y.parse::<u64>()) {
         (Ok(m), Ok(n)) => m.cmp(&n),
@@ -84,7 +84,7 @@ enum Relation {
     Pessimistic,
 }
 
-/// Longer words first, so that `>=` is not read as `>`.
+/// Longer operators first, so that `>=` is not parsed as `>`.
 const RELATIONS: &[(&str, Relation)] = &[
     ("!=", Relation::NotEqual),
     (">=", Relation::GreaterOrEqual),
@@ -103,13 +103,13 @@ pub(crate) struct Requirement {
 }
 
 impl Requirement {
-    /// Reads conditions; `None` when one of them is none.
+    /// Parses a comma-separated list of conditions; `None` if any is invalid.
     pub(crate) fn parse(text: &str, strict: bool) -> Option<Self> {
         let parts: Option<Vec<_>> = text.split(',').map(|part| parse_part(part.trim(), strict)).collect();
         parts.map(|parts| Self { strict, parts })
     }
 
-    /// Whether the version in `text` meets all conditions; never when it is no version.
+    /// Whether the version in `text` meets all conditions. An invalid version never does.
     pub(crate) fn holds(&self, text: &str) -> bool {
         let version = if self.strict { Version::strict(text) } else { Version::lenient(text) };
         version.is_some_and(|v| self.parts.iter().all(|(relation, wanted)| relation.holds(&v, wanted, self.strict)))

@@ -1,6 +1,6 @@
-//! Whether a node offers the volumes of a group. A volume that each allocation has of its own is asked for by the allocation's index.
+//! Checks that a node offers a group's host volumes. A `per_alloc` volume is looked up by the allocation's index.
 //!
-//! Whether an allocation may have one that is offered is a question to the state, which knows those that were made through the API.
+//! The state decides whether an allocation may claim an offered volume, because it tracks the volumes created through the API.
 
 use floe_model::{
     Node, TaskGroup,
@@ -8,17 +8,17 @@ use floe_model::{
     volume::{HOST_VOLUME, VolumeRequest},
 };
 
-/// Why no allocation of the group can run on `node`, as far as the volumes go that all of them want.
+/// Why `node` cannot provide the volumes that all allocations of the group share.
 pub(super) fn obstacle(group: &TaskGroup, node: &Node) -> Option<String> {
     group.volumes.values().filter(|v| !v.per_alloc).find_map(|v| missing(v, &v.source, node))
 }
 
-/// Why the allocation of this name cannot run on `node`, as far as the volumes go that are its own.
+/// Why `node` cannot provide the `per_alloc` volumes of the allocation with this name.
 pub(crate) fn own_obstacle(group: &TaskGroup, alloc: &str, node: &Node) -> Option<String> {
     group.volumes.values().filter(|v| v.per_alloc).find_map(|v| missing(v, &v.source_of(alloc_index(alloc)), node))
 }
 
-/// True when what keeps one allocation of the group off a node may let another one in.
+/// Whether a node that is infeasible for one allocation of the group may be feasible for another.
 pub(crate) fn are_own(group: &TaskGroup) -> bool {
     group.volumes.values().any(|v| v.per_alloc || v.sticky) || group.has_csi_volumes()
 }

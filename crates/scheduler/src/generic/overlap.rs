@@ -11,7 +11,7 @@ use floe_model::{AllocClientStatus, AllocId, Allocation, DeploymentId, TaskGroup
 use floe_state::plan::Stop;
 
 impl<'a> Run<'a, '_> {
-    /// Ends the overlaps that are decided.
+    /// Stops the losing allocation of each overlap that the reconciler resolved.
     pub(super) fn hand_over(&mut self, group: &TaskGroup, needs: &Needs<'a>) {
         for handover in &needs.handovers {
             let (id, successor) = (handover.from.id.clone(), handover.to.id.clone());
@@ -22,7 +22,7 @@ impl<'a> Run<'a, '_> {
         needs.outgoing.values().for_each(|old| self.placer.discount(old));
     }
 
-    /// Places a successor without stopping its predecessor, if that is safe and fits. Returns whether it did.
+    /// Places a replacement without stopping its predecessor, if that is safe and fits. Returns whether it did.
     pub(super) fn start_first(&mut self, group: &TaskGroup, successor: &mut Successor<'_>) -> bool {
         let (old, is_drain) = (successor.alloc, successor.step == Step::Migrate);
         let is_serving = old.client_status == AllocClientStatus::Running && !old.is_unhealthy();
@@ -58,7 +58,8 @@ impl<'a> Run<'a, '_> {
         }
     }
 
-    /// An allocation of the group's fallback version, if it has one and `previous` was not updated already.
+    /// A placement request for the group's fallback version, if it has one and `previous` was not updated already; otherwise for the
+    /// current version.
     pub(super) fn want_in_place_of(&mut self, position: usize, group: &TaskGroup, previous: Option<&Allocation>) -> Want {
         let want = self.want(position, group);
         match self.fallbacks.get(&position).filter(|_| previous.is_none_or(|alloc| !is_current(alloc, self.job))) {

@@ -11,7 +11,7 @@ impl<'a> Placer<'a> {
         who.map(|who| self.view.data_locations(who)).unwrap_or_default()
     }
 
-    /// Places `want` on the node of `first`, or nowhere. `all` are its binding claims.
+    /// Places `request` on the node of `first`, or not at all. `all` are its binding claims.
     pub(super) fn place_with_data(
         &mut self,
         want: &Want,

@@ -1,4 +1,4 @@
-//! Preemption: makes capacity by evicting allocations of lower priority.
+//! Preemption: frees capacity by evicting lower-priority allocations.
 //!
 //! The ordinary fit check decides when enough is evicted, so ports, devices and cores count like CPU and memory.
 
@@ -12,7 +12,7 @@ const PRIORITY_GAP: i64 = 10;
 const COMPARED_NODES: usize = 16;
 
 impl<'a> Placer<'a> {
-    /// Places `want` on the candidate among `positions` with the cheapest eviction. Returns whether there was one.
+    /// Places `request` on the candidate among `positions` with the cheapest eviction. Returns whether there was one.
     pub(super) fn preempt(&mut self, positions: Range<usize>, want: &Want) -> bool {
         if !self.config.preemption.allows(self.job.job_type) {
             return false;
@@ -47,7 +47,7 @@ impl<'a> Placer<'a> {
         self.view.job(&alloc.job_key()).or(alloc.job.as_ref()).map_or(i64::MAX, |job| job.priority())
     }
 
-    /// A minimal set of allocations whose eviction lets `want` fit on a candidate. Leaves the board unchanged.
+    /// A minimal set of allocations whose eviction lets `request` fit on a candidate. Leaves the proposed state unchanged.
     fn victims(&mut self, position: usize, want: &Want) -> Option<Vec<&'a Allocation>> {
         let (view, node) = (self.view, self.candidates.get(position)?);
         let mut seen = Seen::default();

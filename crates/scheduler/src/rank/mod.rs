@@ -1,4 +1,4 @@
-//! Which of the feasible nodes is best.
+//! Scores feasible nodes.
 
 pub(crate) mod score;
 pub(crate) mod spread;

@@ -1,8 +1,8 @@
-//! How good a feasible node is. The final score is the mean of the components that say something.
+//! Node scores. The final score is the mean of the components that apply.
 
 use floe_model::{NodeId, alloc::NodeScoreMeta, resources::Amounts};
 
-/// The most that the bin-packing formula yields, by which it is divided.
+/// The maximum of the bin-packing formula, used to normalize it.
 const BINPACK_MAX: f64 = 18.0;
 
 /// The components of a node's score.
@@ -16,21 +16,21 @@ pub(crate) struct Scores {
     pub(crate) reschedule_penalty: Option<f64>,
     /// -1 to 1.
     pub(crate) affinity: Option<f64>,
-    /// -1 to 1: how much the devices are liked that it gives.
+    /// -1 to 1: the affinity score of the assigned devices.
     pub(crate) devices: Option<f64>,
     /// See `spread`.
     pub(crate) spread: Option<f64>,
 }
 
 impl Scores {
-    /// The mean of what was said.
+    /// The mean of the components that apply.
     pub(crate) fn mean(&self) -> f64 {
         let said = [Some(self.binpack), self.anti_affinity, self.reschedule_penalty, self.affinity, self.devices, self.spread];
         let (sum, n) = said.into_iter().flatten().fold((0.0, 0.0), |(sum, n), s| (sum + s, n + 1.0));
         sum / n
     }
 
-    /// The form in which the API shows them.
+    /// The scores in API form.
     pub(crate) fn meta(&self, node: &NodeId) -> NodeScoreMeta {
         let named = [
             ("binpack", Some(self.binpack)),
@@ -52,7 +52,7 @@ pub(crate) fn binpack(used: Amounts, capacity: Amounts) -> f64 {
     (20.0 - total).clamp(0.0, BINPACK_MAX) / BINPACK_MAX
 }
 
-/// The penalty for a node that already runs `collisions` allocations of the group, of which `count` are wanted in all.
+/// The penalty for a node that already runs `collisions` of the group's `count` allocations.
 pub(crate) fn anti_affinity(collisions: u32, count: u32) -> Option<f64> {
     (collisions > 0).then(|| -f64::from(collisions.saturating_add(1)) / f64::from(count.max(1)))
 }

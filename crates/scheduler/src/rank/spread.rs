@@ -1,4 +1,4 @@
-//! Spreading a group over the values of an attribute.
+//! Spread scoring: distributes a group over the values of a node attribute.
 
 use super::tally::Tally;
 use floe_model::{
@@ -6,9 +6,9 @@ use floe_model::{
     group::{Spread, SpreadTarget},
 };
 
-/// The weight of a spread that names none.
+/// The weight of a spread that sets none.
 const DEFAULT_WEIGHT: i8 = 50;
-/// What a value scores where nothing of the group should be.
+/// The score of a value that should get no allocations.
 const WORST: f64 = -1.0;
 
 /// One `spread` block of a group (or of its job).
@@ -41,7 +41,7 @@ impl<'a> Spreads<'a> {
         Self { rules, total_weight, count: f64::from(group.count()), lowest: WORST }
     }
 
-    /// The score of one more allocation on `node`; `None` when there is nothing to say.
+    /// The score for one more allocation on `node`; `None` if it is zero.
     pub(crate) fn score(&mut self, node: &Node) -> Option<f64> {
         let (count, total_weight) = (self.count, self.total_weight);
         let mut sum = 0.0;
@@ -65,7 +65,7 @@ impl<'a> Spreads<'a> {
 }
 
 impl SpreadRule<'_> {
-    /// How many allocations the value should have; `None` when neither it nor a remainder is named.
+    /// The desired allocation count for `value`; `None` if it has no target and the targets leave no remainder.
     fn desired(&self, value: &str, count: f64) -> Option<f64> {
         let share = |percent: u8| f64::from(percent) / 100.0 * count;
         if let Some(target) = self.targets.iter().find(|t| t.value == value) {
@@ -75,12 +75,12 @@ impl SpreadRule<'_> {
         (named < count).then_some(count - named)
     }
 
-    /// Favours the value that has least.
+    /// Scores an even spread, favouring the least used value.
     fn even(&self, value: &str) -> f64 {
         let Some((least, most)) = self.tally.extremes() else { return 0.0 };
         let current = self.tally.count(value);
         if current == 0 {
-            // Values that have none are not in the tally: this one is below the least.
+            // Unused values are not in the tally, so this one is below the minimum.
             return 1.0;
         }
         let (least_f, most_f) = (as_f64(least), as_f64(most));

@@ -1,4 +1,4 @@
-//! How many allocations stand on each value of an attribute: for `distinct_property` and `spread`.
+//! Allocation counts per attribute value, for `distinct_property` and `spread`.
 
 use crate::feasible::target;
 use floe_model::Node;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub(crate) struct Tally<'a> {
     attribute: &'a str,
-    /// Only allocations of this group count; `None` counts all of the job.
+    /// Counts only this group's allocations; `None` counts the whole job.
     group: Option<&'a str>,
     counts: BTreeMap<String, u64>,
 }
@@ -18,7 +18,7 @@ impl<'a> Tally<'a> {
         Self { attribute, group, counts: BTreeMap::new() }
     }
 
-    /// The value that counts on `node`.
+    /// The attribute's value on `node`.
     pub(crate) fn value<'n>(&self, node: &'n Node) -> Option<&'n str>
     where
         'a: 'n,
@@ -26,18 +26,18 @@ impl<'a> Tally<'a> {
         target::resolve(self.attribute, node)
     }
 
-    /// How many stand on `value`.
+    /// Number of allocations on nodes with this value.
     pub(crate) fn count(&self, value: &str) -> u64 {
         self.counts.get(value).copied().unwrap_or(0)
     }
 
-    /// The least and the largest count among values that have any.
+    /// The minimum and maximum of the non-zero counts.
     pub(crate) fn extremes(&self) -> Option<(u64, u64)> {
         let least = self.counts.values().min()?;
         self.counts.values().max().map(|most| (*least, *most))
     }
 
-    /// An allocation of `group` comes to `node`.
+    /// Counts an allocation of `group` on `node`.
     pub(crate) fn add(&mut self, group: &str, node: &Node) {
         if let Some(value) = self.counted(group, node) {
             match self.counts.get_mut(value) {
@@ -47,7 +47,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// An allocation of `group` leaves `node`.
+    /// Reverts [`Tally::add`].
     pub(crate) fn remove(&mut self, group: &str, node: &Node) {
         if let Some(value) = self.counted(group, node)
             && let Some(n) = self.counts.get_mut(value)

@@ -17,9 +17,9 @@ use std::{
 /// A canary to place.
 #[derive(Debug)]
 pub(crate) enum Canary<'a> {
-    /// With its index, and the allocation that it replaces after promotion.
+    /// A new canary with its index, and the allocation that it replaces after promotion.
     New(u32, Option<&'a Allocation>),
-    /// In place of one that failed, after this delay.
+    /// Reschedules a failed canary, with the delay to record.
     Retry(&'a Allocation, Nanos),
 }
 
@@ -79,7 +79,7 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, canaries: &[&'a Arc<Allocation>], sl
     }
     let outdated: BTreeMap<_, _> =
         slots.live.iter().filter(|a| !is_current(a, inputs.job)).filter_map(|a| Some((a.index()?, *a))).collect();
-    // Those that can be updated in place come last, because a promoted canary replaces its namesake.
+    // Allocations that can be updated in place come last, because a promoted canary replaces the allocation with the same name.
     let mut known = BTreeMap::new();
     let mut order: Vec<_> = outdated.iter().map(|(index, a)| (updates::change(inputs, a, &mut known).is_none(), *index)).collect();
     order.sort_unstable();

@@ -1,4 +1,4 @@
-//! What each allocation of a group is, as far as its group is concerned.
+//! Classifies a group's allocations for the reconciler.
 
 use super::{
     Inputs, is_current,
@@ -11,7 +11,7 @@ use floe_model::{
     disconnect::{Policy, Replace},
 };
 
-/// See the table of the module above.
+/// See the table in the parent module.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Class {
     Gone,
@@ -19,7 +19,7 @@ pub(super) enum Class {
     Live,
     Moving,
     Lost(&'static str),
-    /// Its node is down, and ends it by itself before then.
+    /// The node is down, and will have stopped the allocation by this time.
     LostLater(Timestamp),
     Disconnected,
     Awaited,
@@ -31,11 +31,11 @@ pub(super) enum Class {
 pub(super) fn classify(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
     let is_batch = inputs.job.job_type == JobType::Batch;
     let current = is_current(alloc, inputs.job);
-    // A batch that ended is not run again, unless the job changed since.
+    // A finished batch allocation is not run again unless the job has changed.
     if alloc.is_terminal() && (!alloc.next_allocation.is_empty() || (is_batch && !current)) {
         return Class::Gone;
     }
-    // A newer version does not wait for the successor of what failed under the old one, unless it may not place anything itself.
+    // A newer version does not wait for the old version's pending reschedule, unless it may not place anything itself.
     let waits = !alloc.followup_eval_id.is_empty() && (current || !inputs.may_update() && !was_restarted(inputs, alloc));
     match alloc.client_status {
         _ if alloc.desired_status == floe_model::AllocDesiredStatus::Evict => Class::Gone,
@@ -70,7 +70,7 @@ fn classify_running(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
     }
 }
 
-/// Why nobody can say what became of the allocation; `None` when its node answers, or it is kept as `unknown` and no operator stopped it.
+/// Why the allocation is lost; `None` if its node is reachable, or it is kept as `unknown` and no operator stopped it.
 pub(crate) fn lost(view: &floe_state::State, alloc: &Allocation) -> Option<&'static str> {
     match view.node(&alloc.node_id).map(|n| n.status) {
         None => Some(words::NODE_GONE),
@@ -80,23 +80,23 @@ pub(crate) fn lost(view: &floe_state::State, alloc: &Allocation) -> Option<&'sta
     }
 }
 
-/// When the node, cut off from the servers, has ended the allocation by itself; `None` where nobody asked it to. Nodes count from the end of their
-/// lease, and count as down here only after that.
+/// The time by which a disconnected node has stopped the allocation itself; `None` without `stop_on_client_after`. The node counts from the
+/// end of its lease, and is marked down only after that.
 fn ended_by_node(view: &floe_state::State, alloc: &Allocation) -> Option<Timestamp> {
     let group = alloc.job.as_deref()?.group(&alloc.task_group)?;
     let span = group.stop_on_client_after()?;
     let node = view.node(&alloc.node_id)?;
-    // The moment is kept in whole seconds, rounded down.
+    // The timestamp is stored in whole seconds, rounded down.
     let down = Timestamp(node.status_updated_at.saturating_add(1).saturating_mul(1_000_000_000));
     Some(down.plus(span).plus(group.longest_stop()))
 }
 
 fn classify_failed(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
-    // A newer version replaces what failed under the old one, as part of the update.
+    // A newer version replaces the old version's failed allocations as part of the update.
     if !is_current(alloc, inputs.job) && inputs.may_update() {
         return Class::FailedKept;
     }
-    // What failed in a deployment that failed stays for people to look at.
+    // Failed allocations of a failed deployment are kept for inspection.
     if inputs.standing.failed().is_some_and(|d| d.id == alloc.deployment_id) {
         return Class::FailedKept;
     }
@@ -111,7 +111,7 @@ fn classify_failed(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
     }
 }
 
-/// Order of removal when a group shrinks: the least worth goes first.
+/// Order of removal when a group shrinks: the lowest value goes first.
 pub(super) fn worth(alloc: &Allocation) -> u8 {
     match alloc.client_status {
         AllocClientStatus::Failed => 0,

@@ -1,16 +1,16 @@
-//! What a group of a service or batch job needs: a comparison of what it has with what it wants. Decides nothing about nodes.
+//! The reconciler: compares the actual and desired allocations of a service or batch group. It does not choose nodes.
 //!
-//! | an allocation is | when | then |
+//! | class | condition | action |
 //! |---|---|---|
-//! | gone | it is over and needs no successor (or has one) | its index is free |
-//! | done | a batch ran to its end, or to its `max_run_duration`, under the present version | it keeps its index, nothing is placed |
-//! | live | it runs or will run on a node that answers | kept, updated in place or replaced |
-//! | moving | a user (or a drain) wants it elsewhere | stopped and placed again |
+//! | gone | terminal, and needs no replacement or has one | its index is free |
+//! | done | a batch allocation of the current version completed or reached `max_run_duration` | keeps its index; nothing is placed |
+//! | live | running or pending on a reachable node | kept, updated in place or replaced |
+//! | migrating | an operator or a drain moves it | stopped and placed again |
 //! | lost | its node is down or gone | stopped as lost and placed again |
-//! | lost later | as above, but the node ends it by itself (`stop_on_client_after`) | waited for, then lost |
-//! | disconnected | it is `unknown`, and may be replaced meanwhile | placed again without being stopped; then it counts as gone |
-//! | awaited | it is `unknown`, and may not | it keeps its index |
-//! | failed | the client gave up | replaced now, later, or never, by the group's policy |
+//! | lost later | as above, but the node stops it by itself (`stop_on_client_after`) | waited for, then lost |
+//! | disconnected | `unknown`, and may be replaced meanwhile | placed again without being stopped; then counts as gone |
+//! | awaiting reconnect | `unknown`, and may not be replaced | keeps its index |
+//! | failed | the client gave up on it | rescheduled now, later or never, by the group's policy |
 
 mod canary;
 mod class;
@@ -33,7 +33,7 @@ use std::{
     sync::Arc,
 };
 
-/// What the comparison looks at.
+/// The reconciler's inputs.
 pub(crate) struct Inputs<'a> {
     pub(crate) view: &'a State,
     pub(crate) job: &'a Job,
@@ -58,30 +58,30 @@ pub(crate) fn has_rollouts(view: &State, job: &Job) -> bool {
     job.job_type == JobType::Service && view.cluster_version() >= floe_state::rollout::ROLLOUTS
 }
 
-/// What a group needs.
+/// The changes that a group needs.
 #[derive(Debug, Default)]
 pub(crate) struct Needs<'a> {
-    /// To be stopped whatever else happens.
+    /// To stop unconditionally.
     pub(crate) surplus: Vec<&'a Allocation>,
-    /// To be stopped as lost, with the reason.
+    /// To stop as lost, with the reason.
     pub(crate) lost: Vec<(&'a Allocation, &'static str)>,
-    /// To be looked at again at that time: until then their nodes may still run them.
+    /// To re-evaluate at the given time; until then their nodes may still run them.
     pub(crate) lost_later: Vec<(&'a Allocation, Timestamp)>,
-    /// To be stopped and placed again.
+    /// To stop and place again.
     pub(crate) moving: Vec<&'a Allocation>,
-    /// To be changed in place.
+    /// To update in place.
     pub(crate) in_place: Vec<&'a Allocation>,
-    /// To be stopped when (and only when) its successor has a node; with the reason.
+    /// To stop if and only if a replacement is placed, with the reason.
     pub(crate) replace: Vec<(&'a Allocation, String)>,
-    /// Failed, to be replaced now after this delay.
+    /// Failed allocations to reschedule now, with the delay to record.
     pub(crate) failed_now: Vec<(&'a Allocation, Nanos)>,
-    /// Failed, to be replaced at that time.
+    /// Failed allocations to reschedule at the given time.
     pub(crate) failed_later: Vec<(&'a Allocation, Timestamp)>,
-    /// New allocations: the index, and whom it succeeds.
+    /// New allocations: the index and the predecessor, if any.
     pub(crate) place: Vec<(u32, Option<&'a Allocation>)>,
     /// To be stopped in favour of an allocation with the same name.
     pub(crate) handovers: Vec<overlap::Handover<'a>>,
-    /// By name: those that run until their replacements are healthy.
+    /// Allocations that run until their replacements are healthy, by name.
     pub(crate) outgoing: BTreeMap<&'a str, &'a Allocation>,
     /// How many canaries must be promoted before the update continues.
     pub(crate) desired_canaries: usize,
@@ -89,11 +89,11 @@ pub(crate) struct Needs<'a> {
     pub(crate) canaries: Vec<Canary<'a>>,
     /// The earlier job version that other placements run.
     pub(crate) fallback: Option<&'a Arc<Job>>,
-    /// How many stay as they are.
+    /// Number of unchanged allocations.
     pub(crate) ignored: u64,
-    /// How many would be replaced if the update might go on.
+    /// Number of updates and placements that wait because the deployment cannot proceed.
     pub(crate) held_back: u64,
-    /// True when some allocation, past ones included, has run the present version.
+    /// Whether any allocation, including terminal ones, has the current version.
     pub(crate) had_current: bool,
 }
 
@@ -107,7 +107,7 @@ struct Slots<'a> {
     lost_later: Vec<(&'a Allocation, Timestamp)>,
     failed_now: Vec<(&'a Allocation, Nanos)>,
     failed_later: Vec<(&'a Allocation, Timestamp)>,
-    /// Failed and not replaced, or replaced by an evaluation that is under way.
+    /// Failed and either not rescheduled, or left to a pending evaluation.
     failed_kept: Vec<&'a Allocation>,
 }
 
@@ -134,8 +134,8 @@ impl<'a> Slots<'a> {
     }
 }
 
-/// Compares what the group has with what it wants. `stays` says why an allocation could not stay on its node under the present
-/// version of the job.
+/// Compares the group's allocations with its desired state. `blocker` returns why an allocation cannot stay on its node under the current
+/// job version.
 pub(crate) fn reconcile<'a>(
     inputs: &Inputs<'a>,
     allocs: &[&'a Arc<Allocation>],
@@ -190,12 +190,12 @@ pub(crate) fn reconcile<'a>(
     needs
 }
 
-/// True when the allocation runs the present version of the job (and not one of an earlier job with the same id).
+/// Whether the allocation runs the job's current version, and not that of a purged job with the same ID.
 pub(crate) fn is_current(alloc: &Allocation, job: &Job) -> bool {
     alloc.job.as_ref().is_some_and(|j| j.version == job.version && j.create_index == job.create_index)
 }
 
-/// Failed allocations that wait for a successor although a later allocation took their index: the job grew and shrank in between.
+/// Failed allocations that await rescheduling although a later allocation took their index, because the job was scaled in between.
 fn superseded<'a>(allocs: &[&'a Arc<Allocation>]) -> BTreeSet<&'a AllocId> {
     let waiting: Vec<_> = allocs.iter().filter(|a| a.is_server_terminal() && !a.followup_eval_id.is_empty()).collect();
     if waiting.is_empty() {
@@ -219,7 +219,7 @@ fn is_displaced(alloc: &Allocation) -> bool {
         || (alloc.is_server_terminal() && alloc.desired_description == crate::words::MOVED)
 }
 
-/// Remembers allocations that were displaced and found no successor yet, so that the one that comes carries their history.
+/// Records a displaced allocation that has no replacement yet, so that its eventual replacement inherits its history.
 fn note_orphan<'a>(orphans: &mut BTreeMap<u32, &'a Allocation>, alloc: &'a Allocation, job: &Job) {
     let of_job = alloc.job.as_ref().is_some_and(|j| j.create_index == job.create_index);
     if let Some(index) = alloc.index().filter(|_| is_displaced(alloc) && of_job && alloc.next_allocation.is_empty()) {
@@ -230,7 +230,7 @@ fn note_orphan<'a>(orphans: &mut BTreeMap<u32, &'a Allocation>, alloc: &'a Alloc
     }
 }
 
-/// Takes out as many as are too many: those that do not run first, then those of earlier versions, then the highest indexes.
+/// Removes allocations beyond `count`: those not running first, then older versions, then the highest indexes.
 fn remove_surplus<'a>(inputs: &Inputs<'a>, count: u32, slots: &mut Slots<'a>, needs: &mut Needs<'a>) {
     let surplus = slots.len().saturating_sub(count as usize);
     if surplus == 0 {
@@ -241,11 +241,11 @@ fn remove_surplus<'a>(inputs: &Inputs<'a>, count: u32, slots: &mut Slots<'a>, ne
     order.sort_by_key(|a| (class::worth(a), is_current(a, inputs.job), std::cmp::Reverse(a.index()), a.id.clone()));
     order.truncate(surplus);
     slots.remove(&order.iter().map(|a| &a.id).collect());
-    // One that waits for its successor is stopped already.
+    // An allocation that awaits rescheduling is already stopped.
     needs.surplus = order.into_iter().filter(|a| !a.is_server_terminal()).collect();
 }
 
-/// Finds indexes for what is missing: successors of the lost and disconnected (`vacant`) first, then new ones.
+/// Assigns indexes to missing allocations: first replacements for lost and disconnected ones (`vacant`), then new ones.
 fn fill<'a>(
     inputs: &Inputs<'a>,
     count: u32,

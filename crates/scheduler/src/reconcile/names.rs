@@ -1,8 +1,8 @@
-//! The indexes of a group's allocations: every one once, the lowest first.
+//! Assigns unique allocation indexes within a group, lowest first.
 
 use std::collections::BTreeSet;
 
-/// Which indexes are in use.
+/// The indexes in use.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     used: BTreeSet<u32>,
@@ -15,7 +15,7 @@ impl Names {
         Self { used: used.into_iter().collect(), lowest: 0 }
     }
 
-    /// Takes `wanted` when it is free and below `count`, else the lowest that is free.
+    /// Takes `preferred` if it is free and below `count`, otherwise the lowest free index.
     pub(crate) fn take(&mut self, wanted: Option<u32>, count: u32) -> u32 {
         match wanted.filter(|w| *w < count && !self.used.contains(w)) {
             Some(index) => {

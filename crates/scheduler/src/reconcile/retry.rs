@@ -1,4 +1,4 @@
-//! Whether and when a failed allocation is replaced.
+//! Decides whether and when a failed allocation is rescheduled.
 
 use floe_model::{
     Allocation, Nanos, Timestamp,
@@ -6,29 +6,29 @@ use floe_model::{
     group::{DelayFunction, ReschedulePolicy},
 };
 
-/// The delay of a policy that names none.
+/// The delay of a policy that sets none.
 const DEFAULT_DELAY: Nanos = Nanos::from_secs(30);
-/// Failures whose time comes within this span are replaced together.
+/// Reschedules due within this window share one evaluation.
 pub(crate) const BATCH_WINDOW: Nanos = Nanos::from_secs(5);
-/// What is due this soon is done now.
+/// A reschedule due within this window happens immediately.
 const DUE_WINDOW: Nanos = Nanos::from_secs(1);
-/// Past replacements that an allocation without a limit on attempts remembers.
+/// How many reschedule events are kept under an unlimited policy.
 pub(crate) const KEPT_EVENTS: usize = 5;
-/// Steps of growth that are looked at to find where a delay stands; longer growth has reached any maximum.
+/// How many backoff steps are searched for the last delay. Any longer backoff has reached its maximum.
 const MAX_STEPS: u32 = 128;
 
-/// What becomes of a failed allocation.
+/// The reschedule decision for a failed allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retry {
-    /// It stays failed: the policy allows no (more) attempt.
+    /// The policy allows no further attempt.
     Never,
-    /// It is replaced now, after this delay.
+    /// Reschedule now, recording this delay.
     Now(Nanos),
-    /// It is replaced at that time.
+    /// Reschedule at this time.
     At(Timestamp),
 }
 
-/// What the policy says of an allocation that failed. `is_due` when the evaluation is the one that was to replace it.
+/// Applies the reschedule policy to a failed allocation. `is_due` is true if the current evaluation is the allocation's follow-up.
 pub(crate) fn retry(alloc: &Allocation, policy: Option<&ReschedulePolicy>, now: Timestamp, is_due: bool) -> Retry {
     if alloc.desired_transition.force_reschedule == Some(true) {
         return Retry::Now(Nanos::ZERO);
@@ -42,7 +42,7 @@ pub(crate) fn retry(alloc: &Allocation, policy: Option<&ReschedulePolicy>, now: 
     if is_due || at <= now.plus(DUE_WINDOW) { Retry::Now(delay) } else { Retry::At(at) }
 }
 
-/// When it failed: when its last task ended, or when the report came.
+/// The failure time: when the last task finished, or else when the allocation was last updated.
 fn failed_at(alloc: &Allocation) -> Timestamp {
     alloc.finished_at().unwrap_or(Timestamp(alloc.modify_time))
 }
@@ -60,14 +60,14 @@ fn is_recent(event: &RescheduleEvent, policy: &ReschedulePolicy, failed_at: Time
     failed_at.since(Timestamp(event.reschedule_time)) < policy.interval.unwrap_or(Nanos::MAX)
 }
 
-/// The delay before the next replacement: grows from the last one, and begins again once an allocation ran longer than its delay.
+/// The delay before the next reschedule. It grows from the last delay, and resets once an allocation has run longer than the next delay.
 fn delay(policy: &ReschedulePolicy, tracker: Option<&RescheduleTracker>, failed_at: Timestamp) -> Nanos {
     let (base, max) = (policy.delay.unwrap_or(DEFAULT_DELAY), policy.max_delay.unwrap_or(Nanos::ZERO));
     let function = policy.delay_function.unwrap_or(DelayFunction::Exponential);
     let of = |attempts| reschedule_delay(function, base, max, attempts);
     let Some((last, before)) = tracker.and_then(|t| t.events.split_last()) else { return of(0) };
     let Some(mut step) = (0..MAX_STEPS).find(|n| of(*n) == last.delay) else { return of(0) };
-    // The first two numbers of the Fibonacci sequence are equal: the one before tells which it was.
+    // The first two Fibonacci numbers are equal, so the preceding event determines the step.
     if step == 0 && of(1) == of(0) && before.last().is_some_and(|e| e.delay == of(0)) {
         step = 1;
     }
@@ -75,7 +75,7 @@ fn delay(policy: &ReschedulePolicy, tracker: Option<&RescheduleTracker>, failed_
     if failed_at.since(Timestamp(last.reschedule_time)) > next { of(0) } else { next }
 }
 
-/// The history that the replacement of `failed` carries.
+/// The reschedule history for the replacement of `failed`.
 pub(crate) fn history(failed: &Allocation, policy: Option<&ReschedulePolicy>, delay: Nanos, now: Timestamp) -> RescheduleTracker {
     let mut events = failed.reschedule_tracker.as_ref().map(|t| t.events.clone()).unwrap_or_default();
     match policy {

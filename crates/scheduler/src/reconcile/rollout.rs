@@ -1,4 +1,4 @@
-//! Deployments: how far a new version has come, and how far it may go now.
+//! Deployments: the progress of a new version, and how many allocations may be updated now.
 
 use crate::words;
 use floe_model::{
@@ -7,10 +7,10 @@ use floe_model::{
 };
 use floe_state::{State, plan::DeploymentUpdate};
 
-/// The deployment of the job's present version.
+/// The deployment of the job's current version.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Standing<'a> {
-    /// There is none, or it is over and all went well.
+    /// There is no deployment, or it succeeded or was cancelled.
     None,
     Active(&'a Deployment),
     Paused(&'a Deployment),
@@ -18,7 +18,7 @@ pub(crate) enum Standing<'a> {
 }
 
 impl<'a> Standing<'a> {
-    /// Where the newest deployment of the job's present version stands.
+    /// Finds the newest deployment of the job's current version.
     pub(crate) fn of(view: &'a State, job: &Job) -> Self {
         let newest = view.deployments_of_job(&job.key()).filter(|d| is_of(d, job)).max_by_key(|d| d.create_index);
         match newest {
@@ -37,12 +37,12 @@ impl<'a> Standing<'a> {
         matches!(self, Standing::None | Standing::Active(_))
     }
 
-    /// The deployment, when it failed.
+    /// The deployment, if it failed.
     pub(crate) fn failed(&self) -> Option<&'a Deployment> {
         if let Standing::Failed(d) = self { Some(d) } else { None }
     }
 
-    /// The deployment that placements count for.
+    /// The running or paused deployment, which new placements belong to.
     pub(crate) fn active(&self) -> Option<&'a Deployment> {
         match self {
             Standing::Active(d) | Standing::Paused(d) => Some(d),
@@ -55,7 +55,7 @@ fn is_of(deployment: &Deployment, job: &Job) -> bool {
     deployment.job_version == job.version && deployment.job_create_index == job.create_index
 }
 
-/// How many allocations of the group may be replaced at a time; `None` when all at once (and then there is no deployment).
+/// How many of the group's allocations may be replaced at a time; `None` means all at once, without a deployment.
 pub(crate) fn max_parallel(job: &Job, group: &TaskGroup) -> Option<usize> {
     if job.job_type != JobType::Service {
         return None;
@@ -64,7 +64,7 @@ pub(crate) fn max_parallel(job: &Job, group: &TaskGroup) -> Option<usize> {
     usize::try_from(parallel).ok().filter(|n| *n > 0)
 }
 
-/// How many more may be replaced now, given what runs. One that is unhealthy stops the update until it is dealt with.
+/// How many more allocations may be replaced now. An unhealthy allocation halts the update until it is dealt with.
 pub(crate) fn room<'b>(standing: &Standing<'_>, max_parallel: usize, running: impl Iterator<Item = &'b Allocation>) -> usize {
     let deployment = match standing {
         Standing::None => return max_parallel,
@@ -81,7 +81,7 @@ pub(crate) fn room<'b>(standing: &Standing<'_>, max_parallel: usize, running: im
     max_parallel.saturating_sub(unsettled)
 }
 
-/// Ends deployments of other versions, or all of them when the job is stopped.
+/// Cancels the deployments of other versions, or all deployments if the job is stopped.
 pub(crate) fn outdated(view: &State, key: &floe_model::JobKey, job: Option<&Job>) -> Vec<DeploymentUpdate> {
     let running = job.filter(|j| !j.stop);
     let over = view.deployments_of_job(key).filter(|d| d.is_active() && running.is_none_or(|j| !is_of(d, j)));
@@ -89,7 +89,7 @@ pub(crate) fn outdated(view: &State, key: &floe_model::JobKey, job: Option<&Job>
     over.map(|d| DeploymentUpdate { id: d.id.clone(), status: DeploymentStatus::Cancelled, description: why.to_owned() }).collect()
 }
 
-/// A deployment of the job's present version, without groups.
+/// Creates a deployment of the job's current version, without groups.
 pub(crate) fn begin(id: DeploymentId, job: &Job, eval_priority: i64) -> Deployment {
     Deployment {
         id,
@@ -106,7 +106,7 @@ pub(crate) fn begin(id: DeploymentId, job: &Job, eval_priority: i64) -> Deployme
     }
 }
 
-/// A group at the beginning of its deployment.
+/// A group's initial deployment state.
 pub(crate) fn group_state(group: &TaskGroup, canaries: usize) -> DeploymentState {
     DeploymentState {
         auto_revert: group.update.as_ref().is_some_and(|u| u.auto_revert == Some(true)),

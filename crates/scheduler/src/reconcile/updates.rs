@@ -1,4 +1,4 @@
-//! What a new version of the job means for allocations that run an older one.
+//! Decides how allocations of older job versions are updated.
 
 use super::{Inputs, Needs, Slots, is_current, rollout};
 use floe_model::{
@@ -7,7 +7,7 @@ use floe_model::{
 };
 use std::collections::BTreeMap;
 
-/// Sorts what holds an index into what stays, what is changed in place and what is replaced (as many as may be now).
+/// Sorts the index holders into unchanged, updated in place and replaced, limiting replacements to the update budget.
 pub(super) fn plan<'a>(inputs: &Inputs<'a>, slots: Slots<'a>, stays: &mut dyn FnMut(&Allocation) -> Option<String>, needs: &mut Needs<'a>) {
     let room = room(inputs, &slots, needs);
     let mut replace = Vec::new();
@@ -57,7 +57,7 @@ fn is_uncounted(inputs: &Inputs<'_>, alloc: &Allocation) -> bool {
     !alloc.deployment_id.is_empty() && active.is_some_and(|deployment| deployment.id != alloc.deployment_id)
 }
 
-/// How many may be replaced: missing ones are placed first and count.
+/// How many allocations may be replaced. Missing allocations are placed first and count against the limit.
 fn room(inputs: &Inputs<'_>, slots: &Slots<'_>, needs: &Needs<'_>) -> usize {
     match rollout::max_parallel(inputs.job, inputs.group) {
         _ if inputs.is_held => 0,
@@ -69,7 +69,7 @@ fn room(inputs: &Inputs<'_>, slots: &Slots<'_>, needs: &Needs<'_>) -> usize {
     }
 }
 
-/// Why the allocation's version of the job cannot become the present one in place. Asked once per version.
+/// Why the allocation cannot be updated to the current version in place. Computed once per version.
 pub(super) fn change(inputs: &Inputs<'_>, alloc: &Allocation, known: &mut BTreeMap<(u64, u64), Option<String>>) -> Option<String> {
     let Some(old) = alloc.job.as_deref() else { return Some("its version of the job is not known".to_owned()) };
     if old.create_index != inputs.job.create_index {

@@ -1,4 +1,4 @@
-//! What holds back the next batch of a system job besides `max_parallel`: canaries and `stagger`.
+//! Limits on a system job's next batch besides `max_parallel`: canaries and `stagger`.
 
 use super::{Run, rollout::counts};
 use crate::{draft, words};
@@ -52,7 +52,8 @@ fn desired_canaries(deployment: Option<&Deployment>, group: &TaskGroup, outdated
     }
 }
 
-/// Every client fills in the default, so only another value is a request. The wait must not use up the progress deadline.
+/// Every API client fills in the default `stagger`, so only a different value counts as set. The wait must not use up the progress
+/// deadline.
 fn stagger(group: &TaskGroup) -> Option<Nanos> {
     let update = group.update.as_ref().filter(|update| update.stagger != default_update().stagger)?;
     let longest = update.progress_deadline.filter(|deadline| deadline.0 > 0).map_or(Nanos::MAX, |deadline| Nanos(deadline.0 / 2));

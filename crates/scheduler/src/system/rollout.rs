@@ -77,12 +77,12 @@ impl<'a> Rollout<'a> {
         max_parallel(group).map_or(usize::MAX, |most| rollout::room(&self.standing, most, allocs.filter(|a| counts(a))))
     }
 
-    /// Notes an outdated allocation that the deployment still has to replace.
+    /// Records an outdated allocation that the deployment still has to replace.
     pub(super) fn defer(&mut self, group: &TaskGroup) {
         *self.remaining.entry(group.name.clone()).or_default() += 1;
     }
 
-    /// Begins, resizes or fails the deployment, and adds the plan's placements to it.
+    /// Creates, resizes or fails the deployment, and adds the plan's placements to it.
     pub(super) fn finish(self, draft: &mut Draft, eval_priority: i64, ids: &mut IdSource) {
         draft.deployment_updates = rollout::outdated(self.view, &self.job.key(), Some(self.job));
         let mut deployment = match self.standing {
@@ -119,7 +119,7 @@ impl<'a> Rollout<'a> {
         draft.deployment = Some(deployment).filter(|deployment| self.standing.active() != Some(deployment));
     }
 
-    /// A deployment begins with a version's first placement and with each update; not when a node joins a job that is up to date.
+    /// A version's first placement and each update need a deployment; a node that joins an up-to-date job does not.
     fn begins(&self, draft: &Draft) -> bool {
         let is_current = |alloc: &Allocation| crate::reconcile::is_current(alloc, self.job);
         let is_first = self.is_retry || !self.view.allocs_of_job(&self.job.key()).any(|alloc| is_current(alloc));

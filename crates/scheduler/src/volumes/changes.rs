@@ -7,7 +7,7 @@ use floe_model::{
 };
 use floe_state::{State, host_volumes::Seeker};
 
-/// How many allocations are named.
+/// How many allocations the warnings list by name.
 const MAX_NAMED: usize = 5;
 
 /// One line for each volume that registering the canonical `job` would leave behind. It may run the scheduler.
@@ -45,7 +45,7 @@ fn may_move(view: &State, job: &Job, group: &TaskGroup) -> bool {
     names.any(|name| view.data_locations(Seeker { job, group, name: &name }).iter().any(|data| !data.is_binding))
 }
 
-/// The group's `disconnect` block replaces it on another node, although its data is local.
+/// Warns if the group's `disconnect` block replaces it on another node although its data is local.
 fn fails_over(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
     let is_shared = |volume: &DataVolume| {
         let reports: Vec<bool> = view.nodes().filter_map(|node| is_local(node, &volume.name)).collect();
@@ -60,7 +60,7 @@ fn fails_over(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
     ))
 }
 
-/// The group writes a new volume in place of one that it wrote before.
+/// Warns if the group writes to a new volume in place of one that it wrote before.
 fn other_source(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
     let (stored, name) = (view.job(&job.key())?, alloc_name(&job.id, &group.name, 0));
     let (old, new) = (DataVolume::all(stored, stored.group(&group.name)?, &name), DataVolume::all(job, group, &name));

@@ -1,4 +1,4 @@
-//! Batch work that is interrupted or runs out of time.
+//! Batch allocations that are interrupted or time out.
 
 use crate::{
     dependencies::stages,

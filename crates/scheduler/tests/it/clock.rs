@@ -1,4 +1,4 @@
-//! Steps of the leader's clock, with the real state, scheduler and leader logic.
+//! Tests jumps of the leader's clock, with the real state, scheduler and leader logic.
 
 use crate::support::{World, job, key, service};
 use floe_control::{
@@ -21,7 +21,7 @@ use floe_state::{
 
 const HOUR: i64 = 3600;
 
-/// Steps the clock under a leader that notices it.
+/// Steps the clock, and applies the leader's timer adjustment.
 fn step(w: &mut World, seconds: i64) {
     let mut watch = ClockWatch::default();
     watch.tick(&w.state, w.now, Nanos::ZERO);

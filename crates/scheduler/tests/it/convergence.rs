@@ -1,4 +1,4 @@
-//! Random histories of several jobs with clients that start, fail and get healthy: in the end everything is as wanted.
+//! Checks that random histories of several jobs, with tasks that start, fail and become healthy, converge to the desired state.
 
 use crate::support::{World, changed, job, key, node, parallel};
 use floe_model::{AllocClientStatus, AllocDesiredStatus, EvalStatus, Job, JobType, NodeStatus};
@@ -19,7 +19,7 @@ enum Event {
         job: usize,
         nth: usize,
     },
-    /// Clients work: each byte decides what one allocation does.
+    /// Client reports: each byte decides the outcome of one allocation.
     Clients(Vec<u8>),
     Wait(i64),
 }
@@ -46,7 +46,7 @@ fn describe(which: usize, count: i64, version: u8) -> Job {
     if job_type.is_batch() { j } else { parallel(j, i64::from(version % 3)) }
 }
 
-/// What clients report: they end what is to be stopped, start what is new; `whims` decides who fails and who ends.
+/// Simulates client reports: stopped allocations complete and new ones start. `rolls` decides which fail, finish or are unhealthy.
 fn clients(w: &mut World, whims: &[u8]) {
     let up = |id: &floe_model::NodeId| w.state.node(id).is_some_and(|n| n.status == NodeStatus::Ready);
     let allocs: Vec<_> = w.state.allocs().filter(|a| !a.client_status.is_terminal() && up(&a.node_id)).cloned().collect();
@@ -88,7 +88,7 @@ fn blocked(w: &World) -> bool {
     w.state.evals().any(|e| e.status == EvalStatus::Blocked)
 }
 
-/// Everybody behaves from here on: evaluations are answered, clients start what they should, time passes.
+/// Runs without further faults until the cluster converges: processes evaluations, starts allocations and advances time.
 fn calm_down(w: &mut World) {
     for _ in 0..60 {
         w.settle();
@@ -106,7 +106,7 @@ fn calm_down(w: &mut World) {
     panic!("the cluster does not converge:\n{}", w.log);
 }
 
-/// True when nothing but the clients' repeated reports happened after `index`.
+/// Whether no evaluation changed after `index`, and no evaluation or deployment is still active.
 fn quiet_since(w: &World, index: u64) -> bool {
     w.state.evals().all(|e| e.modify_index <= index && e.is_terminal()) && w.state.deployments().all(|d| !d.is_active())
 }
@@ -138,7 +138,7 @@ proptest! {
     #[test]
     fn random_histories_converge(seed in any::<u64>(), events in prop::collection::vec(any_event(), 1..50), last in 10..14u8) {
         let mut w = World::with_nodes(3).seeded(seed);
-        // System jobs have deployments only when all servers are current.
+        // System jobs have deployments only when all servers are upgraded.
         if seed.is_multiple_of(2) {
             w = w.of_today();
         }

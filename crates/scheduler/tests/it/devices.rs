@@ -1,4 +1,4 @@
-//! Devices: given to one allocation at a time, whatever jobs, nodes and plans come and go; and words for what cannot be had.
+//! Each device is assigned to one allocation at a time as jobs, nodes and plans change, and unsatisfiable requests are explained.
 
 use crate::support::{World, asking, constraint, gpus, job, key, node};
 use floe_model::{AllocClientStatus, JobType, Node};
@@ -41,7 +41,7 @@ fn each_gets_its_own_and_the_last_ones_wait() {
     let ids: Vec<_> = held(&w).into_iter().map(|(_, id)| id).collect();
     assert_eq!(ids, ["gpu0", "gpu1", "gpu2"]);
     assert!(w.log.contains("Dimension \"device nvidia/gpu\" exhausted on 1 node"), "{}", w.log);
-    // One ends, and the one that waited has its device.
+    // One allocation completes, and the queued one gets its device.
     w.report("web.g[1]", AllocClientStatus::Complete);
     w.settle();
     w.wake();
@@ -114,7 +114,7 @@ fn who_has_a_device_keeps_it_when_it_is_not_shown_any_more_and_others_still_come
     w.register(&job("other", JobType::Service, 1));
     w.settle();
     assert_eq!((held(&w).len(), w.live("other").len()), (1, 1));
-    // It comes back, and is still held.
+    // The device reappears, and is still in use.
     w.add(with_gpus(1, 1));
     w.register(&training("more", 1, 1));
     w.settle();
@@ -145,7 +145,7 @@ fn a_system_job_comes_to_a_node_whose_device_appears() {
     assert_eq!(held(&w).len(), 1);
 }
 
-/// What happens in a random history: a job comes with that many allocations and devices each, goes, or a node says that it has so many.
+/// An event in a random history: a job is registered or stopped, a node reports its GPUs, or an allocation completes.
 #[derive(Clone, Debug)]
 enum Event {
     Job { id: u8, count: i64, gpus: u64 },
@@ -164,7 +164,7 @@ fn any_event() -> impl Strategy<Value = Event> {
 }
 
 proptest! {
-    /// All evaluations that are due are answered from the same view, as by workers side by side.
+    /// All due evaluations are scheduled against the same snapshot, as concurrent workers would.
     #[test]
     fn no_device_is_held_twice_when_plans_meet(seed in any::<u64>(), events in prop::collection::vec((any_event(), any::<bool>()), 1..30)) {
         let mut w = World::default().seeded(seed).of_today();

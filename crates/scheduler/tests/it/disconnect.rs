@@ -33,7 +33,7 @@ fn preferring(mut job: Job, node: &str) -> Job {
     job
 }
 
-/// Schedules, and lets the reachable nodes start and stop what they are told to. Tasks start when their allocation is created.
+/// Schedules, and simulates reachable nodes starting and stopping their allocations. Tasks start when their allocation is created.
 fn converge(w: &mut World) {
     for _ in 0..8 {
         w.settle();
@@ -94,7 +94,7 @@ fn after(w: &mut World, seconds: i64) -> String {
 }
 
 fn reconnected(w: &mut World) -> String {
-    // A server that starts from a snapshot knows as much.
+    // Restoring from a snapshot must lose nothing.
     w.state = State::decode(&w.state.encode()).unwrap();
     w.add(machine(1));
     converge(w);

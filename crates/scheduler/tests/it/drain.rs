@@ -1,4 +1,4 @@
-//! Drains, with the leader's steps, the scheduler and the state together: what leaves when, and what stays until then.
+//! Tests drains with the leader logic, scheduler and state together: which allocations migrate when, and which stay until then.
 
 use crate::support::{World, changed, job, node, service};
 use floe_control::drain;
@@ -23,8 +23,7 @@ fn begin(w: &mut World, id: &str, deadline: Nanos) {
     assert_eq!(begun, Outcome::Evals(Vec::new()));
 }
 
-/// What the leader, the scheduler and the clients do until nobody has anything to do. Clients end what is stopped; `healthy` is what becomes of what is
-/// started.
+/// Runs the leader, scheduler and clients until idle. Clients complete stopped allocations, and report `healthy` for new ones.
 fn go_on(w: &mut World, healthy: Option<bool>) {
     for _ in 0..100 {
         let stopped: Vec<_> = w.state.allocs().filter(|a| a.is_server_terminal() && !a.client_status.is_terminal()).cloned().collect();
@@ -42,7 +41,7 @@ fn go_on(w: &mut World, healthy: Option<bool>) {
     panic!("the cluster does not come to rest:\n{}", w.log);
 }
 
-/// Where the live allocations of a job are.
+/// The nodes of a job's live allocations.
 fn places(w: &World, id: &str) -> Vec<String> {
     let mut places: Vec<String> = w.live(id).iter().map(|a| a.node_id.to_string()).collect();
     places.sort();
@@ -54,7 +53,7 @@ fn status(w: &World, id: &str) -> (bool, SchedulingEligibility, Option<DrainStat
     (node.drain, node.scheduling_eligibility, node.last_drain.as_ref().map(|last| last.status))
 }
 
-/// A node with these jobs, and then another one.
+/// Runs these jobs on one node, then adds a second node.
 fn then_another(jobs: &[floe_model::Job]) -> World {
     let mut w = World::with_nodes(1).of_today();
     for job in jobs {
@@ -109,7 +108,7 @@ fn what_finds_no_other_place_stays_until_the_time_is_up() {
     go_on(&mut w, Some(true));
     assert!(places(&w, "web").is_empty());
     assert_eq!(status(&w, "n1").2, Some(DrainStatus::Complete));
-    // Where there is room later, it comes back.
+    // The service is placed again once there is capacity.
     w.add(node(2));
     w.wake();
     assert_eq!(places(&w, "web"), ["n2", "n2"]);
@@ -127,7 +126,7 @@ fn batches_end_first_and_system_jobs_go_last() {
     assert!(places(&w, "report").is_empty(), "it is done, and not run again");
     assert_eq!(places(&w, "logs"), ["n2"]);
     assert_eq!(status(&w, "n1").2, Some(DrainStatus::Complete));
-    // The node takes work again when somebody says so.
+    // The node gets work again when an operator makes it eligible.
     change(&mut w, DrainChange::SetEligible { node: "n1".into(), eligible: true });
     w.settle();
     assert_eq!(places(&w, "logs"), ["n1", "n2"]);
@@ -166,7 +165,7 @@ fn a_cancelled_drain_leaves_what_is_there() {
     assert_eq!(early, Outcome::Refused(Refusal::Drain(DrainRefusal::Draining("n1".into()))));
     change(&mut w, DrainChange::Cancel { node: "n1".into(), eligible: true, meta: StringMap::new() });
     assert_eq!(status(&w, "n1"), (false, SchedulingEligibility::Eligible, Some(DrainStatus::Canceled)));
-    // Not even a change of the cluster moves it now.
+    // Not even a cluster change migrates it now.
     w.add(node(2));
     w.wake();
     go_on(&mut w, None);
@@ -193,7 +192,7 @@ fn what_is_marked_while_the_scheduler_looks_is_looked_at_once_more() {
         Outcome::Evals(evals) => evals.len(),
         other => panic!("{other:?}"),
     };
-    // The second comes while an evaluation for the first is open, whose worker may have its view already.
+    // The second is marked while the first one's evaluation is pending, and that worker may already have taken its snapshot.
     assert_eq!([evals(0), evals(0), evals(1), evals(1)], [1, 0, 1, 0]);
 }
 

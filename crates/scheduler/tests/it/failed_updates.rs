@@ -21,7 +21,7 @@ pub(crate) fn force_drain(w: &mut World, node: &str) {
     tick(w);
 }
 
-/// Crashes an allocation of the version, and lets the deployment run into its deadline.
+/// Crashes an allocation of the version, and lets the deployment miss its progress deadline.
 fn fail(w: &mut World, version: u64) {
     w.report_alloc(&of_version(w, version), Failed, Some(false));
     tick(w);

@@ -1,4 +1,4 @@
-//! Situations and what is decided in them, as text. Accept a change with `INSTA_UPDATE=always cargo test -p floe-scheduler`.
+//! Snapshot tests of scheduling decisions. Accept a change with `INSTA_UPDATE=always cargo test -p floe-scheduler`.
 
 use crate::support::{World, changed, constraint, job, key, node, parallel, service, static_port};
 use floe_model::{
@@ -17,7 +17,7 @@ macro_rules! golden {
     };
 }
 
-/// A settled cluster of `nodes` nodes where `job` runs.
+/// A settled cluster of `nodes` nodes that runs `job`.
 fn running(nodes: usize, job: &floe_model::Job) -> World {
     let mut w = World::with_nodes(nodes);
     w.register(job);
@@ -719,7 +719,7 @@ fn fail_deployment(w: &mut World) {
     w.run(Command::UpdateDeployment { id, status: DeploymentStatus::Failed, description: "test".to_owned() });
 }
 
-/// Found by a random history: the first of three found nothing until the other two had moved.
+/// The first of three replacements fits only after the other two have moved.
 #[test]
 fn successors_make_room_for_each_other() {
     let j = job("report", JobType::Batch, 3);
@@ -737,7 +737,7 @@ fn successors_make_room_for_each_other() {
     golden!(w);
 }
 
-/// Found by a random history: what failed under an old version waits for its delay also when the new version's deployment failed.
+/// An old version's failed allocation waits for its reschedule delay even if the new version's deployment failed.
 #[test]
 fn an_old_version_still_waits_when_the_new_one_failed() {
     let mut w = running(2, &service(2));
@@ -756,7 +756,7 @@ fn an_old_version_still_waits_when_the_new_one_failed() {
     golden!(w);
 }
 
-/// Found by a random history: an allocation that waited for its successor came back beside the one that had taken its index.
+/// An allocation that awaits rescheduling must not come back beside a later one that took its index.
 #[test]
 fn a_wait_ends_when_another_takes_the_index() {
     let mut w = running(2, &service(1));

@@ -1,4 +1,4 @@
-//! The node autoscaler's decisions, with the real state and scheduler and a target in memory.
+//! The node autoscaler's decisions, with the real state and scheduler and an in-memory target.
 
 use crate::support::{World, constraint, job, node};
 use floe_control::autoscaler::{
@@ -184,7 +184,7 @@ fn max_counts_every_machine_and_unrecorded_server() {
     pool.rounds(3);
     assert!(pool.created == 1 && pool.reported("at its max of 3"));
     assert_eq!(pool.reserve("late", 2), Outcome::Refused(Refusal::Machine(MachineRefusal::Limit(2))));
-    // The earlier leader's request takes effect after its machine was given up.
+    // The earlier leader's request takes effect after its machine was abandoned.
     pool.rounds(20);
     assert!(!pool.record().machines.contains_key("of-an-earlier-leader"));
     pool.servers.push("of-an-earlier-leader".to_owned());
@@ -247,7 +247,7 @@ fn a_node_with_a_host_volume_is_never_deleted() {
     let mut pool = Pool::of(1);
     pool.policy = policy((0, 9), fixed(0), json!({}));
     pool.rounds(1);
-    // The volume appears after the drain, while the decision to delete is on its way.
+    // The volume appears after the drain, while the delete command is in flight.
     pool.w.add(with_volume);
     let refusal = Outcome::Refused(Refusal::Machine(MachineRefusal::HasVolume("data".to_owned())));
     assert_eq!(pool.change("m1", MachineAction::Delete { timed_out: false }), refusal);

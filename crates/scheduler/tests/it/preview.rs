@@ -1,4 +1,4 @@
-//! What a preview says is what a registration then does.
+//! Checks that a preview matches the registration that follows it.
 
 use crate::support::{World, changed, constraint, job, key, node, parallel};
 use floe_model::{AllocClientStatus, Job, JobType, NodeStatus, canonical::canonicalize, change::spec_changed, diff::DiffType};
@@ -12,7 +12,7 @@ fn canonical(job: &Job) -> Job {
     job
 }
 
-/// Previews a job, then registers it and answers its evaluation; checks that both are the same and that the preview changed nothing.
+/// Previews a job, then registers and schedules it. Asserts that both agree, and that the preview changed nothing.
 fn previewed(w: &mut World, job: &Job) -> Preview {
     let job = canonical(job);
     let seed = w.seed();
@@ -34,7 +34,7 @@ fn previewed(w: &mut World, job: &Job) -> Preview {
     let others = done.plan.evals.iter().chain(done.plan.on_commit.iter().filter(|e| e.id != eval.id));
     assert_eq!(kinds(said.evals.iter().collect()), kinds(others.collect()));
 
-    // The numbers are those of the plan, too: no group is counted that nothing is done to.
+    // The counts must match the plan too.
     let desired = said.desired();
     let sum = |of: fn(&floe_model::diff::DesiredUpdates) -> u64| desired.values().map(of).sum::<u64>();
     let fresh = done.plan.placements.iter().filter(|p| w.state.alloc(&p.id).is_none()).count() as u64;
@@ -91,7 +91,7 @@ fn an_update_is_done_in_the_pace_of_its_policy() {
     patient.task_groups[0].tasks[0].kill_timeout = Some(floe_model::Nanos::from_secs(9));
     assert_eq!(counts(&previewed(&mut w, &patient)), (0, 0, 3, 0, 0));
     let mut w = settled(2, &service);
-    // The one that stays gets the new version, in place.
+    // The remaining allocation is updated in place.
     assert_eq!(counts(&previewed(&mut w, &parallel(crate::support::service(1), 1))), (0, 2, 1, 0, 0));
 }
 
@@ -121,7 +121,7 @@ fn a_stopped_job_is_started_again_and_a_running_one_stopped() {
     assert_eq!(counts(&previewed(&mut w, &Job { stop: true, ..service })).1, 2);
 }
 
-/// A job in few words.
+/// An arbitrary small job.
 fn any_job(job_type: JobType) -> impl Strategy<Value = Job> {
     let cpu = prop_oneof![Just(300i64), Just(1500), Just(3000)];
     (0..7i64, 0..3u8, cpu, 0..4i64, any::<bool>(), any::<bool>()).prop_map(move |(count, version, cpu, pace, linux, stop)| {
@@ -136,7 +136,7 @@ fn any_job(job_type: JobType) -> impl Strategy<Value = Job> {
     })
 }
 
-/// What happened before: jobs, nodes that go, and reports.
+/// Builds a random history of registrations, node changes and client reports.
 fn happen(w: &mut World, jobs: &[Job], whims: &[u8]) {
     for (job, whim) in jobs.iter().zip(whims) {
         w.register(job);

@@ -1,4 +1,4 @@
-//! What must hold of every decision, whatever the cluster, the job and their history.
+//! Invariants of every scheduling decision, for arbitrary clusters, jobs and histories.
 
 use crate::support::{World, asking, changed, constraint, gpus, job, key, node, static_port};
 use floe_model::{
@@ -11,7 +11,7 @@ use floe_state::{Command, State, fit::Usage};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-/// What may happen to a cluster with one job.
+/// An event in a cluster with one job.
 #[derive(Clone, Debug)]
 enum Event {
     Node { i: usize, cpu: i64, dc2: bool, windows: bool, eligible: bool, gpus: usize, well: bool },
@@ -26,7 +26,7 @@ enum Event {
     FailDeployment,
 }
 
-/// A job, in few words.
+/// The parameters of a test job.
 #[derive(Clone, Copy, Debug)]
 struct Spec {
     count: i64,
@@ -161,7 +161,7 @@ fn wake(w: &mut World) {
     }
 }
 
-/// Answers an evaluation and checks everything that must hold of the answer.
+/// Processes an evaluation and checks all invariants of the decision.
 fn answer(w: &mut World, eval: &Evaluation) {
     let seed = w.seed();
     let decision = schedule(Request { view: &w.state, eval, now: w.now, seed });
@@ -169,11 +169,11 @@ fn answer(w: &mut World, eval: &Evaluation) {
     assert_eq!(decision, w.decide_with(eval, seed), "depends on what was remembered");
     check_plan(&w.state, &decision);
     for waits in decision.plan.on_commit.iter().filter(|e| e.status == EvalStatus::Blocked) {
-        // Or the servers take every earlier change for one that it has not seen, and ask again for ever.
+        // Otherwise the servers would treat every earlier change as unseen, and unblock the evaluation forever.
         assert_eq!(waits.snapshot_index, w.state.index());
     }
     let before = w.state.clone();
-    // Panics when a node is rejected: a plan from the present state always fits it.
+    // Panics if a node is rejected: a plan made from the current state must always fit it.
     w.apply(&decision.plan);
     check_state(&before, &w.state);
     let again_seed = w.seed();
@@ -183,7 +183,7 @@ fn answer(w: &mut World, eval: &Evaluation) {
     assert!(quiet, "not idempotent:\n{}after\n{}", words(&w.state, &again), words(&before, &decision));
 }
 
-/// Placements go where the job may go; the update keeps its pace.
+/// Checks that placements are feasible, and that the update respects `max_parallel`.
 fn check_plan(state: &State, decision: &Decision) {
     let plan = &decision.plan;
     let job = plan.job.as_deref();
@@ -212,17 +212,17 @@ fn check_plan(state: &State, decision: &Decision) {
     }
 }
 
-/// Nodes are not overfull; a group has no more than it wants, each index once; siblings keep apart where they must.
+/// Checks that no node is overcommitted, and that the group stays within its count and has unique names.
 fn check_state(before: &State, state: &State) {
     for node in state.nodes() {
-        // Counted anew, so that what the state keeps is not asked about itself.
+        // Recomputed, so that the check does not rely on the state's own accounting.
         let count = |s: &State| {
             let mut usage = Usage::of_node(node);
             s.allocs_of_node(&node.id).filter(|a| !a.is_terminal()).for_each(|a| usage.add(a));
             usage
         };
         let (was, is) = (count(before), count(state));
-        // A node that shrank may be overfull; nothing may make it worse.
+        // A node that shrank may be overcommitted, but no plan may make that worse.
         if is.check(node).is_err() {
             assert!(was.check(node).is_err() && is.count() <= was.count(), "made node {} overfull", node.id);
         }

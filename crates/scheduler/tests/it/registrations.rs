@@ -1,4 +1,4 @@
-//! Registrations of scheduled allocations: interpolation, restarts and address changes, with and without older servers.
+//! Service registrations of scheduled allocations: interpolation, restarts and address changes, with and without older servers.
 
 use crate::support::{World, node, service, static_port};
 use floe_model::{

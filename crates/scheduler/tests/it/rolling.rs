@@ -1,10 +1,10 @@
-//! Changes that all of a group read, with the leader's turns and the state together: who acts when.
+//! Tests how the leader paces a change that a whole group sees, such as a template update: which allocation may apply it when.
 
 use crate::support::{World, service};
 use floe_control::rolling::{LAPSES_AFTER, LISTENS, Rolling};
 use floe_model::{AllocClientStatus, AllocId};
 
-/// A healthy service of three, with a leader that has listened, and the ids of its allocations.
+/// A healthy service of three allocations, a leader past its initial grace period, and the allocation IDs.
 fn three() -> (World, Rolling, Vec<AllocId>) {
     let mut w = World::with_nodes(3).of_today();
     w.register(&service(3));
@@ -26,7 +26,7 @@ fn the_next_acts_when_the_one_before_has_been_well_for_long_enough() {
         why.starts_with("1 other allocations in the group") && why.contains(ids[0].as_str()) && why.ends_with("update.max_parallel is 1"),
         "{why}"
     );
-    // It restarts, is well, restarts again, and is well for 10 s.
+    // The allocation restarts, becomes healthy, restarts again, and then stays healthy for 10 s.
     for (is_well, seconds) in [(false, 5), (true, 9), (false, 5), (true, 9)] {
         assert!(rolling.acts(&w.state, &ids[0], is_well, w.now));
         w.wait(seconds);
@@ -38,7 +38,7 @@ fn the_next_acts_when_the_one_before_has_been_well_for_long_enough() {
     assert!(rolling.take(&w.state, &ids[2], w.now, w.now).is_err());
 }
 
-/// What all of them cannot live with must not end all of them.
+/// A change that breaks every allocation must not take all of them down.
 #[test]
 fn one_that_fails_holds_up_the_others_until_another_one_is_well_in_its_place() {
     let (mut w, mut rolling, ids) = three();

@@ -1,4 +1,4 @@
-//! Which blocked evaluations the end of an allocation wakes.
+//! Tests which blocked evaluations are unblocked when an allocation ends.
 
 use crate::support::{World, asking, constraint, gpus, job, key, node, static_port};
 use floe_model::{AllocClientStatus, EvalStatus, Job, JobType};

@@ -1,4 +1,4 @@
-//! Volumes of nodes: placed where they are, one by one where each allocation has its own; and words for what is not there.
+//! Host volumes: allocations are placed on the nodes that have them, including `per_alloc` volumes, and missing volumes are explained.
 
 mod claims;
 
@@ -38,7 +38,7 @@ fn pairs(list: &[(&str, &str)]) -> Vec<(String, String)> {
 #[test]
 fn each_allocation_goes_to_the_node_that_has_the_volume_of_its_index() {
     let mut w = World::default();
-    // None of them is the first in every order of nodes.
+    // No single node order would produce the expected placements by accident.
     for (i, name) in [(1, "other"), (2, "data[1]"), (3, "data"), (4, "data[0]")] {
         w.add(with_volume(i, name));
     }
@@ -46,11 +46,11 @@ fn each_allocation_goes_to_the_node_that_has_the_volume_of_its_index() {
     w.settle();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n4"), ("web.g[1]", "n2")]));
     assert!(w.log.contains("Nodes with missing host volume \"data[2]\": 4 nodes excluded by filter"), "{}", w.log);
-    // It comes with a node, and the one that waited is placed.
+    // A node with the missing volume joins, and the queued allocation is placed.
     w.add(with_volume(5, "data[2]"));
     w.wake();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n4"), ("web.g[1]", "n2"), ("web.g[2]", "n5")]));
-    // An update goes where the volume is.
+    // Replacements stay on the nodes with their volumes.
     let mut changed = asking(3, true);
     changed.task_groups[0].tasks[0].env.insert("A".to_owned(), "b".to_owned());
     changed.task_groups[0].update = None;
@@ -73,7 +73,7 @@ fn what_no_node_has_is_said() {
     assert!(w.log.contains("Nodes with missing host volume \"data\": 1 node excluded by filter"), "{}", w.log);
 }
 
-/// A volume `data` that was made on a node.
+/// Creates a dynamic host volume `data` on a node.
 fn made(w: &mut World, i: usize) -> String {
     let wish = HostVolume {
         name: "data".to_owned(),
@@ -109,7 +109,7 @@ fn a_made_volume_is_used_as_it_allows() {
     made(&mut w, 2);
     w.wake();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1"), ("web.g[1]", "n2")]));
-    // An update takes the place of what writes now.
+    // A replacement may take over from the current writer.
     job.task_groups[0].tasks[0].env.insert("A".to_owned(), "b".to_owned());
     (job.update, job.task_groups[0].update) = (None, None);
     w.register(&job);
@@ -130,7 +130,7 @@ fn what_is_sticky_comes_back_to_its_volume_or_waits_for_it() {
     w.register(&job);
     w.settle();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1")]));
-    // Another node has one of the same name, and more room.
+    // Another node has a volume of the same name, and more free capacity.
     made(&mut w, 2);
     w.node_status("n1", NodeStatus::Down);
     w.settle();

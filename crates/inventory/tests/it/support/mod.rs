@@ -1,4 +1,4 @@
-//! Clusters and inventories in few words.
+//! Builders for test clusters and inventories.
 #![allow(dead_code, clippy::unwrap_used, reason = "each test uses a part of it")]
 
 use floe_inventory::{Cluster, Declared, Host, Node, Role, Running, Server};
@@ -40,7 +40,7 @@ pub(crate) fn host(name: &str, number: u8, role: Role, datacenter: &str) -> Host
     }
 }
 
-/// A server that is well, and neither votes nor leads.
+/// A healthy non-voting server.
 pub(crate) fn server(id: &str, name: &str, address: &str) -> Server {
     Server {
         id: id.to_owned(),
@@ -53,7 +53,7 @@ pub(crate) fn server(id: &str, name: &str, address: &str) -> Server {
     }
 }
 
-/// A node that is as its host is declared.
+/// A node that matches its declared host.
 pub(crate) fn node(id: &str, declared: &Declared, host: &Host, version: &str) -> Node {
     Node {
         id: id.to_owned(),
@@ -68,7 +68,7 @@ pub(crate) fn node(id: &str, declared: &Declared, host: &Host, version: &str) ->
     }
 }
 
-/// A machine of a cluster: what it is as a server (votes, well, version) and as a node (status, datacenter, version).
+/// A machine with an optional server (is voter, is healthy, version) and an optional node (status, datacenter, version).
 #[derive(Clone)]
 pub(crate) struct Machine {
     pub(crate) name: &'static str,
@@ -77,7 +77,7 @@ pub(crate) struct Machine {
     pub(crate) node: Option<(NodeStatus, &'static str, &'static str)>,
 }
 
-/// A cluster of machines; nobody leads.
+/// A cluster of these machines, without a leader.
 pub(crate) fn running(machines: impl IntoIterator<Item = Machine>) -> Running {
     let mut cluster = Running { region: Some("global".to_owned()), ..Running::default() };
     for (n, machine) in machines.into_iter().enumerate() {
@@ -103,7 +103,7 @@ pub(crate) fn running(machines: impl IntoIterator<Item = Machine>) -> Running {
     cluster
 }
 
-/// Compares with what is written down; `INVENTORY_ACCEPT=1` writes it down anew.
+/// Compares `actual` with a golden file; `INVENTORY_ACCEPT=1` rewrites the file.
 pub(crate) fn compare(name: &str, said: &str) {
     let path = format!("{}/tests/golden/{name}", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("INVENTORY_ACCEPT").is_some() {

@@ -1,4 +1,4 @@
-//! A small cluster that is driven by hand: nodes, jobs and reports go in, plans come out as words.
+//! A manually driven test cluster: takes nodes, jobs and client reports, and logs the resulting plans as text.
 #![allow(dead_code, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::expect_used, unreachable_pub)]
 
 use floe_model::{
@@ -26,7 +26,7 @@ pub struct World {
     pub now: Timestamp,
     scheduler: Scheduler,
     seed: u64,
-    /// What happened, in words.
+    /// A transcript of the plans so far.
     pub log: String,
 }
 
@@ -43,7 +43,7 @@ impl Default for World {
 }
 
 impl World {
-    /// A cluster with `n` equal nodes `n1`, `n2`, ...
+    /// A cluster with `n` identical nodes `n1`, `n2`, ...
     pub fn with_nodes(n: usize) -> Self {
         let mut world = World::default();
         for i in 1..=n {
@@ -62,7 +62,7 @@ impl World {
         (self.seed, 42)
     }
 
-    /// All servers know all that this build does.
+    /// Raises the cluster version to that of this build.
     pub fn of_today(mut self) -> Self {
         self.run(Command::SetClusterVersion { version: CLUSTER_VERSION });
         self
@@ -106,7 +106,7 @@ impl World {
         self.run(Command::EvaluateJob { key: key(id) });
     }
 
-    /// The newest allocation of that name that is not over.
+    /// The newest non-terminal allocation with this name.
     pub fn find(&self, name: &str) -> Arc<Allocation> {
         let live = |a: &&Arc<Allocation>| a.name == name && !a.is_terminal();
         self.state.allocs().filter(live).max_by_key(|a| a.create_index).unwrap_or_else(|| panic!("no live allocation {name}")).clone()
@@ -149,14 +149,14 @@ impl World {
         self.run(Command::UpdateAllocs { updates: vec![update] });
     }
 
-    /// All live allocations of a job run (and are healthy, if wanted).
+    /// Reports all live allocations of a job as running, with the given health.
     pub fn all_run(&mut self, id: &str, healthy: Option<bool>) {
         for alloc in self.live(id) {
             self.report_alloc(&alloc, AllocClientStatus::Running, healthy);
         }
     }
 
-    /// Evaluations whose time has come, oldest first.
+    /// Pending evaluations that are due, oldest first.
     pub fn due(&self) -> Vec<Arc<Evaluation>> {
         let due = |e: &&Arc<Evaluation>| e.status == EvalStatus::Pending && e.wait_until <= self.now;
         let mut evals: Vec<_> = self.state.evals().filter(due).cloned().collect();
@@ -169,7 +169,7 @@ impl World {
         self.decide_with(eval, seed)
     }
 
-    /// Decides with a scheduler that remembers what it has seen so far.
+    /// Schedules with the world's scheduler, which keeps its cache between calls.
     pub fn decide_with(&mut self, eval: &Evaluation, seed: (u64, u64)) -> Decision {
         self.scheduler.schedule(Request { view: &self.state, eval, now: self.now, seed })
     }
@@ -181,7 +181,7 @@ impl World {
         }
     }
 
-    /// Answers one evaluation and notes what was done.
+    /// Schedules one evaluation, logs the plan and applies it.
     pub fn answer(&mut self, eval: &Evaluation) {
         let decision = self.decide(eval);
         let words = transcript(&self.state, eval, &decision, self.now);
@@ -189,7 +189,7 @@ impl World {
         self.apply(&decision.plan);
     }
 
-    /// Answers every evaluation that is due, until there is none.
+    /// Processes due evaluations until there are none.
     pub fn settle(&mut self) {
         for _ in 0..100 {
             let Some(eval) = self.due().first().cloned() else { return };
@@ -198,7 +198,7 @@ impl World {
         panic!("the cluster does not come to rest:\n{}", self.log);
     }
 
-    /// Blocked evaluations are looked at again, as after a change of the cluster.
+    /// Processes all blocked evaluations, as after a cluster change.
     pub fn wake(&mut self) {
         let blocked: Vec<_> = self.state.evals().filter(|e| e.status == EvalStatus::Blocked).cloned().collect();
         for eval in blocked {
@@ -206,12 +206,12 @@ impl World {
         }
     }
 
-    /// Forgets the log: what follows is what a test is about.
+    /// Discards the log of the test's setup.
     pub fn quiet(&mut self) {
         self.log.clear();
     }
 
-    /// What is there now.
+    /// Logs a job's allocations and deployments.
     pub fn show(&mut self, id: &str) {
         let mut rows: Vec<String> = self
             .state
@@ -243,7 +243,7 @@ pub fn node(i: usize) -> Node {
     n
 }
 
-/// `n` GPUs of one model; the odd ones only where all are `well`.
+/// `n` GPUs of one model. The odd ones are unhealthy unless `all_healthy` is set.
 pub fn gpus(n: usize, well: bool) -> NodeDeviceResource {
     let instance = |i: usize| NodeDevice { id: format!("gpu{i}"), healthy: well || i.is_multiple_of(2), ..NodeDevice::default() };
     let memory = Attribute { int_val: Some(80), unit: "GiB".to_owned(), ..Attribute::default() };
@@ -256,7 +256,7 @@ pub fn gpus(n: usize, well: bool) -> NodeDeviceResource {
     }
 }
 
-/// Asks for devices, for the only task of a job.
+/// Adds a device request to the job's only task.
 pub fn asking(mut job: Job, name: &str, count: u64) -> Job {
     let device = RequestedDevice { name: name.to_owned(), count: Some(count), ..RequestedDevice::default() };
     job.task_groups[0].tasks[0].resources.as_mut().unwrap().devices.push(device);
@@ -275,7 +275,7 @@ pub fn service(count: i64) -> Job {
     job("web", JobType::Service, count)
 }
 
-/// The same job, asking for something that needs new allocations.
+/// The same job with a change that requires a destructive update.
 pub fn changed(job: &Job, value: &str) -> Job {
     let mut job = job.clone();
     job.task_groups[0].tasks[0].env.insert("V".to_owned(), value.to_owned());
@@ -296,7 +296,7 @@ pub fn static_port(label: &str, value: i64) -> NetworkResource {
     NetworkResource { mode: "host".to_owned(), reserved_ports: vec![port], ..NetworkResource::default() }
 }
 
-/// The plan in words: names instead of ids, in an order that does not depend on chance.
+/// Formats a plan with names instead of IDs, in a deterministic order.
 pub fn transcript(state: &State, eval: &Evaluation, decision: &Decision, now: Timestamp) -> String {
     let plan = &decision.plan;
     let version =

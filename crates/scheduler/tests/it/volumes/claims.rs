@@ -25,7 +25,7 @@ fn machine(i: usize, is_local: bool) -> Node {
     node
 }
 
-/// Its affinity pulls it away from `n1`.
+/// A job whose affinity pulls it away from `n1`.
 fn database() -> Job {
     let (l_target, r_target) = ("${node.unique.name}".to_owned(), "node-1".to_owned());
     Job { affinities: vec![Affinity { l_target, r_target, operand: "!=".to_owned(), weight: Some(100) }], ..asking(1, false) }
